@@ -164,7 +164,7 @@ simulate: build
 
 .PHONY: soak
 soak: build
-	QUORATE_SPILL= cargo test $(CARGO_SCOPE) --test it greed::long::greedy -- --include-ignored
+	QUORATE_SPILL= cargo test $(CARGO_SCOPE) --test it statement_memory::long::greedy -- --include-ignored
 	QUORATE_STATEMENTS=1000000 cargo test $(CARGO_SCOPE) --test it generated:: -- --include-ignored
 	tests/queries/run --quorate "$(BIN)/quorate" --instances 3 --seed 100 --seeds 20 --cases 1000
 

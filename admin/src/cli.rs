@@ -9,7 +9,7 @@ mod supervision;
 
 pub use backup::{BackupArgs, DeleteArgs, GridBackupArgs, GridRestoreArgs, RestoreArgs, Transfer};
 use clap::{Args, Parser, Subcommand};
-pub use distribution::{DistributeArgs, Manner};
+pub use distribution::{ConfirmArgs, DistributeArgs};
 pub use export::{ExportArgs, ImportArgs, Tables};
 pub use model::{InstallationArgs, ModelCommand, VersionArgs};
 use quorate_proto::DEFAULT_PEER_PORT;
@@ -464,7 +464,7 @@ pub enum Command {
         dry_run: bool,
         /// How to go about it.
         #[command(flatten)]
-        manner: Manner,
+        manner: ConfirmArgs,
     },
     /// Back up a running database, or show, control or verify its backups.
     ///
@@ -564,7 +564,7 @@ pub enum Command {
 impl Command {
     /// Whether it changes nothing and writes no file, so that it can be watched.
     #[must_use]
-    pub fn only_shows(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         use ModelCommand::{HostList, InstallationList, InstanceList, ModelCompare, ModelList};
 
         match self {
@@ -636,7 +636,7 @@ pub struct ModeArgs {
 impl ModeArgs {
     /// The word of the protocol.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn protocol_value(self) -> &'static str {
         match self {
             Self { transactional: true, .. } => "transactional",
             Self { abort: true, .. } => "abort",
@@ -708,7 +708,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn grammar_is_sound() {
+    fn the_clap_definition_is_valid() {
         help::command().debug_assert();
     }
 

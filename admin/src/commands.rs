@@ -17,7 +17,7 @@ use std::cell::{Cell, RefCell};
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
-use quorate_proto::{ANSWER_BYTES_MAX, admin as pb};
+use quorate_proto::{RESPONSE_BYTES_MAX, admin as pb};
 use serde::Serialize;
 
 use self::managers::Change;
@@ -27,33 +27,34 @@ use crate::client::{Failure, Grid, Kind};
 use crate::style::Style;
 use crate::wait::{self, Goal};
 use crate::zone::Zone;
-use crate::{inspect, plain, render};
+use crate::{inspect, printable, render};
 
 /// How long an ordinary request may take; the grid itself waits some seconds for an active management instance.
-const LIMIT: Duration = Duration::from_secs(20);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a comparison of all replicas may take.
-const VERIFY_LIMIT: Duration = Duration::from_secs(600);
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long the grid waits for the hash of one replica.
-const REPLICA_LIMIT: Duration = Duration::from_secs(120);
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(120);
 /// When it is said that a comparison takes its time.
 const VERIFY_NOTICE: Duration = Duration::from_secs(2);
 
 /// Runs a command and prints what comes of it.
 pub async fn run(cli: &Cli) -> Exit {
-    let pass = cli.certificates.as_deref().map(|directory| crate::pass::Pass::open(directory, &cli.user)).transpose();
+    let auth =
+        cli.certificates.as_deref().map(|directory| crate::auth::ClientAuth::open(directory, &cli.user)).transpose();
     let session = Session {
-        grid: Grid::new(&cli.at, cli.json).showing(pass.as_ref().ok().cloned().flatten()),
+        grid: Grid::new(&cli.at, cli.json).with_auth(auth.as_ref().ok().cloned().flatten()),
         user: cli.user.clone(),
         json: cli.json,
         zone: Zone::of_operator(),
         printed: Cell::new(false),
         style: Style::of(&std::io::stdout(), cli.color),
-        style_of_errors: Style::of(&std::io::stderr(), cli.color),
+        error_style: Style::of(&std::io::stderr(), cli.color),
     };
-    if let Some(warning) = session.grid.pass().and_then(|pass| pass.expiry_warning()) {
+    if let Some(warning) = session.grid.auth().and_then(|auth| auth.expiry_warning()) {
         note(&warning);
     }
-    let ran = match (pass, cli.watch) {
+    let ran = match (auth, cli.watch) {
         (Ok(_), None) => session.run(&cli.command).await,
         (Ok(_), Some(seconds)) => session.watch(&cli.command, Duration::from_secs(seconds)).await,
         (Err(error), _) => Err(Failure::Other(error.to_string())),
@@ -61,8 +62,8 @@ pub async fn run(cli: &Cli) -> Exit {
     match ran {
         Ok(exit) => exit,
         Err(failure) => {
-            if !matches!(failure, Failure::Unread) {
-                session.complain(&failure);
+            if !matches!(failure, Failure::BrokenPipe) {
+                session.print_failure(&failure);
             }
             failure.exit()
         }
@@ -105,7 +106,7 @@ struct Session {
     /// Standard output has its one JSON document.
     printed: Cell<bool>,
     style: Style,
-    style_of_errors: Style,
+    error_style: Style,
 }
 
 impl Session {
@@ -130,7 +131,7 @@ impl Session {
             Command::MgmtActiveSwitch { instance } => self.mgmt_change(Change::Switch, instance.as_deref()).await,
             Command::MgmtStandbyStart { instance } => self.mgmt_change(Change::Start, instance.as_deref()).await,
             Command::MgmtStandbyStop { instance } => self.mgmt_change(Change::Stop, instance.as_deref()).await,
-            Command::MgmtActiveStart { force } => self.mgmt_change(Change::Era { force: *force }, None).await,
+            Command::MgmtActiveStart { force } => self.mgmt_change(Change::NewGeneration { force: *force }, None).await,
             Command::InstanceStop { instance, drain, force, wait } => {
                 self.instance_stop(
                     pb::InstanceStopRequest { instance: instance.clone(), drain: *drain, force: *force },
@@ -190,7 +191,7 @@ impl Session {
             Command::DbDurability { database, durability, wait } => {
                 let request = pb::DbDurabilityRequest { database: database.clone(), durability: *durability };
                 let send = async |mut client: pb::AdminClient<_>| client.db_durability(request.clone()).await;
-                let reply = self.grid.call(Kind::Change, LIMIT, send).await?;
+                let reply = self.grid.call(Kind::Change, REQUEST_TIMEOUT, send).await?;
                 wait::until_done(&self.grid, &reply, Goal::Durability(*durability), *wait, |_| {}).await?;
                 self.print(&reply, || format!("Database {} has durability {durability}\n", reply.database))?;
                 Ok(Exit::Done)
@@ -217,7 +218,9 @@ impl Session {
                 let words = ["unload started", "is already unloaded, or being unloaded"];
                 self.change(Goal::Unloaded, words, *wait, send).await
             }
-            Command::DbDisconnect { database, mode, wait } => self.db_disconnect(database, mode.word(), *wait).await,
+            Command::DbDisconnect { database, mode, wait } => {
+                self.db_disconnect(database, mode.protocol_value(), *wait).await
+            }
             Command::DbDisconnectStatus { database } => {
                 let reply = wait::disconnect_status(&self.grid, database).await?;
                 self.print(&reply, || inspect::disconnect(&reply, self.zone))?;
@@ -249,7 +252,7 @@ impl Session {
                     .map_err(|error| Failure::Other(format!("cannot locate this program: {error}")))?;
                 let (version, program) = (env!("CARGO_PKG_VERSION"), program.display().to_string());
                 let document = serde_json::json!({ "version": version, "program": program });
-                self.print(&document, || format!("quorate-admin {version} at {}\n", plain::text(&program)))?;
+                self.print(&document, || format!("quorate-admin {version} at {}\n", printable::text(&program)))?;
                 Ok(Exit::Done)
             }
             Command::XactList { database } => {
@@ -261,7 +264,7 @@ impl Session {
             Command::XactRollback { database, transaction } => {
                 let request = pb::XactRollbackRequest { database: database.clone(), transaction: transaction.clone() };
                 let send = async |mut client: pb::AdminClient<_>| client.xact_rollback(request.clone()).await;
-                let reply = self.grid.call(Kind::Change, LIMIT, send).await?;
+                let reply = self.grid.call(Kind::Change, REQUEST_TIMEOUT, send).await?;
                 self.print(&reply, || {
                     format!(
                         "The session of transaction {} was terminated; the transaction is rolled back unless it was \
@@ -293,7 +296,7 @@ impl Session {
     async fn grid_create(&self, name: &str, k: u32) -> Result<Exit, Failure> {
         let request = pb::GridCreateRequest { name: name.to_owned(), k };
         let send = async |mut client: pb::AdminClient<_>| client.grid_create(request.clone()).await;
-        let reply = self.grid.call(Kind::Change, LIMIT, send).await?;
+        let reply = self.grid.call(Kind::Change, REQUEST_TIMEOUT, send).await?;
         self.print(&reply, || {
             let stores = reply.instances.iter().filter(|instance| instance.data).count();
             let missing = (reply.k as usize).saturating_sub(stores);
@@ -308,7 +311,7 @@ impl Session {
                     managers.join(", ")
                 ),
             };
-            let first = if self.grid.pass().is_some() { format!("quorate-admin gridSecure; {first}") } else { first };
+            let first = if self.grid.auth().is_some() { format!("quorate-admin gridSecure; {first}") } else { first };
             format!(
                 "Grid {} created with k = {} (GUID {})\n\n{}\nNext: {first}quorate-admin dbCreate NAME\n",
                 reply.name,
@@ -322,7 +325,7 @@ impl Session {
 
     async fn display(&self) -> Result<pb::GridDisplayReply, Failure> {
         let send = async |mut client: pb::AdminClient<_>| client.grid_display(pb::GridDisplayRequest {}).await;
-        self.grid.ask(LIMIT, |reply: &pb::GridDisplayReply| &reply.stale, send).await
+        self.grid.call_allowing_stale(REQUEST_TIMEOUT, |reply: &pb::GridDisplayReply| &reply.stale, send).await
     }
 
     async fn grid_display(&self) -> Result<Exit, Failure> {
@@ -336,7 +339,8 @@ impl Session {
 
     async fn grid_events(&self, last: u32) -> Result<Exit, Failure> {
         let send = async |mut client: pb::AdminClient<_>| client.grid_events(pb::GridEventsRequest { last }).await;
-        let reply = self.grid.ask(LIMIT, |reply: &pb::GridEventsReply| &reply.stale, send).await?;
+        let reply =
+            self.grid.call_allowing_stale(REQUEST_TIMEOUT, |reply: &pb::GridEventsReply| &reply.stale, send).await?;
         self.print(&reply, || {
             let stale = reply.stale.as_ref().map(|stale| render::stale(stale, self.zone) + "\n").unwrap_or_default();
             stale + &render::events(&reply, self.zone)
@@ -347,7 +351,8 @@ impl Session {
     async fn grid_upgrade(&self, request: pb::GridUpgradeRequest) -> Result<Exit, Failure> {
         let send = async |mut client: pb::AdminClient<_>| client.grid_upgrade(request).await;
         // Also a question where it changes something: what is finalised already stays so.
-        let reply = self.grid.ask(LIMIT, |reply: &pb::GridUpgradeReply| &reply.stale, send).await?;
+        let reply =
+            self.grid.call_allowing_stale(REQUEST_TIMEOUT, |reply: &pb::GridUpgradeReply| &reply.stale, send).await?;
         self.print(&reply, || {
             let stale = reply.stale.as_ref().map(|stale| render::stale(stale, self.zone) + "\n").unwrap_or_default();
             let word = if reply.auto_placement { "auto" } else { "hash" };
@@ -367,8 +372,10 @@ impl Session {
             pb::AdminClient<tonic::transport::Channel>,
         ) -> Result<tonic::Response<pb::DbChangeReply>, tonic::Status>,
     ) -> Result<Exit, Failure> {
-        let reply = self.grid.call(Kind::Change, LIMIT, send).await?;
-        self.began(&reply, wait, || format!("Database {} {}\n", reply.database, words[usize::from(reply.already)]))?;
+        let reply = self.grid.call(Kind::Change, REQUEST_TIMEOUT, send).await?;
+        self.print_started(&reply, wait, || {
+            format!("Database {} {}\n", reply.database, words[usize::from(reply.already)])
+        })?;
         if let Some(limit) = wait.wait {
             wait::until_done(&self.grid, &reply, goal, limit, note_progress).await?;
             if !self.json {
@@ -387,8 +394,8 @@ impl Session {
     async fn db_disconnect(&self, database: &str, mode: &str, wait: WaitArgs) -> Result<Exit, Failure> {
         let request = pb::DbDisconnectRequest { database: database.to_owned(), mode: mode.to_owned() };
         let send = async |mut client: pb::AdminClient<_>| client.db_disconnect(request.clone()).await;
-        let reply = self.grid.call(Kind::Change, LIMIT, send).await?;
-        self.began(&reply, wait, || format!("Database {} disconnect started\n", reply.database))?;
+        let reply = self.grid.call(Kind::Change, REQUEST_TIMEOUT, send).await?;
+        self.print_started(&reply, wait, || format!("Database {} disconnect started\n", reply.database))?;
         if let Some(limit) = wait.wait {
             wait::until_disconnected(&self.grid, &reply, limit, note_progress).await?;
             if !self.json {
@@ -400,9 +407,9 @@ impl Session {
 
     async fn connections(&self, database: &str, holdings: bool) -> Result<pb::DbConnectionsReply, Failure> {
         let request =
-            pb::DbConnectionsRequest { database: database.to_owned(), holdings, answer_max: ANSWER_BYTES_MAX };
+            pb::DbConnectionsRequest { database: database.to_owned(), holdings, answer_max: RESPONSE_BYTES_MAX };
         let send = async |mut client: pb::AdminClient<_>| client.db_connections(request.clone()).await;
-        self.grid.call(Kind::Question, LIMIT, send).await
+        self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await
     }
 
     /// Shows something again and again, until the operator interrupts. Nobody answering is shown like anything else.
@@ -419,7 +426,7 @@ impl Session {
                 if !matches!(failure, Failure::Unreachable { .. }) {
                     return Err(failure);
                 }
-                self.complain(&failure);
+                self.print_failure(&failure);
             }
             if !terminal && !self.json {
                 show("\n")?;
@@ -431,7 +438,8 @@ impl Session {
     async fn db_list(&self) -> Result<Exit, Failure> {
         let request = pb::DbStatusRequest { database: None };
         let send = async |mut client: pb::AdminClient<_>| client.db_status(request.clone()).await;
-        let reply = self.grid.ask(LIMIT, |reply: &pb::DbStatusReply| &reply.stale, send).await?;
+        let reply =
+            self.grid.call_allowing_stale(REQUEST_TIMEOUT, |reply: &pb::DbStatusReply| &reply.stale, send).await?;
         self.print(&reply, || {
             let stale = reply.stale.as_ref().map(|stale| render::stale(stale, self.zone) + "\n").unwrap_or_default();
             stale + &render::list(&reply.databases)
@@ -442,7 +450,8 @@ impl Session {
     async fn db_status(&self, database: Option<&str>, sections: SectionArgs) -> Result<Exit, Failure> {
         let request = pb::DbStatusRequest { database: database.map(str::to_owned) };
         let send = async |mut client: pb::AdminClient<_>| client.db_status(request.clone()).await;
-        let reply = self.grid.ask(LIMIT, |reply: &pb::DbStatusReply| &reply.stale, send).await?;
+        let reply =
+            self.grid.call_allowing_stale(REQUEST_TIMEOUT, |reply: &pb::DbStatusReply| &reply.stale, send).await?;
         let sections = sections.resolved();
         let mut parts: Vec<String> = Vec::new();
         parts.extend(reply.stale.as_ref().map(|stale| render::stale(stale, self.zone)));
@@ -477,14 +486,14 @@ impl Session {
             if sections.details {
                 let request = pb::DbDetailsRequest { database: database.clone() };
                 let send = async |mut client: pb::AdminClient<_>| client.db_details(request.clone()).await;
-                let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
+                let reply = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
                 parts.push(inspect::details(&reply, self.zone));
                 document.details.get_or_insert_default().push(reply);
             }
             if sections.epochs {
                 let request = pb::DbEpochsRequest { database: database.clone() };
                 let send = async |mut client: pb::AdminClient<_>| client.db_epochs(request.clone()).await;
-                let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
+                let reply = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
                 parts.push(backup::epochs(&reply, self.zone));
                 document.epochs.get_or_insert_default().push(reply);
             }
@@ -500,14 +509,14 @@ impl Session {
     async fn db_verify(&self, database: &str) -> Result<Exit, Failure> {
         let request = pb::DbVerifyRequest { database: database.to_owned() };
         let send = async |mut client: pb::AdminClient<_>| client.db_verify(request.clone()).await;
-        let answer = self.grid.call(Kind::Question, VERIFY_LIMIT, send);
+        let answer = self.grid.call(Kind::ReadOnly, VERIFY_TIMEOUT, send);
         let mut answer = std::pin::pin!(answer);
         let reply = match tokio::time::timeout(VERIFY_NOTICE, &mut answer).await {
             Ok(reply) => reply?,
             Err(_) => {
                 note(&format!(
                     "  comparing; a copy that returns no hash within {} s is reported as not compared",
-                    REPLICA_LIMIT.as_secs()
+                    REPLICA_TIMEOUT.as_secs()
                 ));
                 answer.await?
             }
@@ -524,7 +533,7 @@ impl Session {
     }
 
     fn print<T: Serialize>(&self, reply: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
-        self.print_verbatim(reply, || self.style.dress(&text()))
+        self.print_verbatim(reply, || self.style.apply(&text()))
     }
 
     /// For what is the content of a file.
@@ -532,29 +541,34 @@ impl Session {
         if self.json {
             self.printed.set(true);
             let json = serde_json::to_string_pretty(reply).map_err(|error| Failure::Other(error.to_string()))?;
-            show(&format!("{}\n", plain::json(&json)))
+            show(&format!("{}\n", printable::json(&json)))
         } else {
             show(&text())
         }
     }
 
     /// Prints that a change began. It is waited for also when nobody reads that.
-    fn began<T: Serialize>(&self, reply: &T, wait: WaitArgs, text: impl FnOnce() -> String) -> Result<(), Failure> {
+    fn print_started<T: Serialize>(
+        &self,
+        reply: &T,
+        wait: WaitArgs,
+        text: impl FnOnce() -> String,
+    ) -> Result<(), Failure> {
         match self.print(reply, text) {
-            Err(Failure::Unread) if wait.wait.is_some() => Ok(()),
+            Err(Failure::BrokenPipe) if wait.wait.is_some() => Ok(()),
             printed => printed,
         }
     }
 
-    fn complain(&self, failure: &Failure) {
+    fn print_failure(&self, failure: &Failure) {
         if self.json && !self.printed.get() {
             // Standard error and the exit code tell it too.
             let _ = self.print(&failure.document(), String::new);
         }
-        note(&self.style_of_errors.dress(&failure.to_string()));
+        note(&self.error_style.apply(&failure.to_string()));
         let hint = failure.hint();
         if !hint.is_empty() {
-            note(&self.style_of_errors.dress(&format!("  {hint}")));
+            note(&self.error_style.apply(&format!("  {hint}")));
         }
     }
 }
@@ -577,7 +591,7 @@ fn show(text: &str) -> Result<(), Failure> {
     }
     let mut out = std::io::stdout().lock();
     out.write_all(text.as_bytes()).and_then(|()| out.flush()).map_err(|error| match error.kind() {
-        std::io::ErrorKind::BrokenPipe => Failure::Unread,
+        std::io::ErrorKind::BrokenPipe => Failure::BrokenPipe,
         _ => Failure::Other(format!("cannot write to standard output: {error}")),
     })
 }

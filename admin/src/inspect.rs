@@ -39,7 +39,7 @@ pub fn connections(reply: &pb::DbConnectionsReply, zone: Zone) -> String {
         })
         .collect();
     let title = format!("Database {} connections as of {}", reply.database, zone.ctime(reply.as_of_ms));
-    format!("{title}\n\n{}{}", table::render(&columns, &rows), silent(&reply.silent))
+    format!("{title}\n\n{}{}", table::render(&columns, &rows), render_unreachable(&reply.silent))
 }
 
 /// Leaves the open transactions of a database, oldest first; those whose session is gone come before all.
@@ -93,7 +93,7 @@ pub fn transactions(reply: &pb::DbConnectionsReply, zone: Zone) -> String {
         .collect();
     let title = format!("Database {} open transactions as of {}", reply.database, zone.ctime(reply.as_of_ms));
     let body = if rows.is_empty() { "No transaction is open\n".to_owned() } else { table::render(&columns, &rows) };
-    format!("{title}\n\n{body}{}", silent(&reply.silent))
+    format!("{title}\n\n{body}{}", render_unreachable(&reply.silent))
 }
 
 /// `h:mm:ss`. Two clocks may disagree about a moment; no age is below nothing.
@@ -147,7 +147,7 @@ pub fn details(reply: &pb::DbDetailsReply, zone: Zone) -> String {
         })
         .collect();
     let title = format!("Database {} element details as of {}", reply.database, zone.ctime(reply.as_of_ms));
-    format!("{title}\n\n{}{}", table::render(&columns, &rows), silent(&reply.silent))
+    format!("{title}\n\n{}{}", table::render(&columns, &rows), render_unreachable(&reply.silent))
 }
 
 /// Bytes in the unit that leaves at least two digits.
@@ -239,7 +239,7 @@ pub fn disconnect(reply: &pb::DbDisconnectStatusReply, zone: Zone) -> String {
 }
 
 /// Who did not answer, or not with all.
-fn silent(silent: &[pb::Silence]) -> String {
+fn render_unreachable(silent: &[pb::Silence]) -> String {
     let lines: Vec<String> = silent
         .iter()
         .map(|silence| {
@@ -255,7 +255,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ages_and_sizes_are_read_at_a_glance() {
+    fn ages_and_sizes_are_human_readable() {
         assert_eq!([age(-5), age(59_999), age(3_725_000)], ["0:00:00", "0:00:59", "1:02:05"]);
         assert_eq!([size(10_239), size(10_240), size(20 << 20)], ["10239 B", "10 KiB", "20 MiB"]);
     }

@@ -13,12 +13,12 @@
 //! Answers go to standard output, progress and errors to standard error. The exit code tells what happened: see [`Exit`].
 
 pub mod argv;
+pub mod auth;
 pub mod cli;
 pub mod client;
 pub mod commands;
 pub mod inspect;
-pub mod pass;
-pub mod plain;
+pub mod printable;
 pub mod render;
 pub mod style;
 pub mod table;

@@ -12,7 +12,7 @@ fn main() -> ExitCode {
     let grammar = help::command();
     let argv = normalise(&grammar, std::env::args_os().collect());
     let parsed = grammar.try_get_matches_from(argv).and_then(|matches| Cli::from_arg_matches(&matches));
-    let parsed = parsed.and_then(|cli| match cli.watch.is_none() || cli.command.only_shows() {
+    let parsed = parsed.and_then(|cli| match cli.watch.is_none() || cli.command.is_read_only() {
         true => Ok(cli),
         false => Err(help::command()
             .error(clap::error::ErrorKind::ArgumentConflict, "--watch works only with read-only commands")),

@@ -17,7 +17,7 @@ const YELLOW: &str = "33";
 const CYAN: &str = "36";
 
 const GOOD: &[&str] = &["healthy", "opened", "up", "OK", "serving", "correct", "identical"];
-const PASSING: &[&str] = &[
+const TRANSIENT: &[&str] = &[
     "loading",
     "opening",
     "creating",
@@ -64,14 +64,14 @@ impl Style {
 
     /// The screen in this style.
     #[must_use]
-    pub fn dress(self, screen: &str) -> String {
+    pub fn apply(self, screen: &str) -> String {
         let fitted = self.width.map_or_else(|| screen.to_owned(), |width| fit(screen, width));
         if !self.has_colour {
             return fitted;
         }
         let lines: Vec<&str> = fitted.split('\n').collect();
         let painted = lines.iter().enumerate().map(|(n, line)| match lines.get(n + 1) {
-            Some(next) if is_rule(next) => paint(line, BOLD),
+            Some(next) if is_header_rule(next) => paint(line, BOLD),
             _ => paint_words(line),
         });
         painted.collect::<Vec<_>>().join("\n")
@@ -87,7 +87,7 @@ fn paint_words(line: &str) -> String {
         return paint_words(before) + &paint(command, CYAN);
     }
     let colour = |word: &str| {
-        [(GOOD, GREEN), (PASSING, YELLOW), (BAD, RED)].into_iter().find(|(words, _)| words.contains(&word))
+        [(GOOD, GREEN), (TRANSIENT, YELLOW), (BAD, RED)].into_iter().find(|(words, _)| words.contains(&word))
     };
     let pieces = line.split_inclusive([' ', '.']).map(|piece| {
         let word = piece.trim_end_matches([' ', '.']);
@@ -97,13 +97,13 @@ fn paint_words(line: &str) -> String {
 }
 
 /// Whether a line is the one under the headings of a table.
-fn is_rule(line: &str) -> bool {
+fn is_header_rule(line: &str) -> bool {
     line.starts_with("--")
         && line.split(' ').all(|dashes| !dashes.is_empty() && dashes.bytes().all(|byte| byte == b'-'))
 }
 
 /// A text before and from a column of the terminal.
-fn cut(text: &str, column: usize) -> (&str, &str) {
+fn split_at_column(text: &str, column: usize) -> (&str, &str) {
     let mut used = 0;
     let beyond = text.char_indices().find(|(_, character)| {
         used += character.width().unwrap_or(0);
@@ -116,7 +116,7 @@ fn cut(text: &str, column: usize) -> (&str, &str) {
 pub(crate) fn wrap(lead: &str, mut text: &str, width: usize) -> Vec<String> {
     let (indent, mut lines) = (lead.width(), Vec::new());
     loop {
-        let (fits, rest) = cut(text, width.saturating_sub(indent).max(2));
+        let (fits, rest) = split_at_column(text, width.saturating_sub(indent).max(2));
         let end = if rest.is_empty() || rest.starts_with(' ') {
             fits.len()
         } else {
@@ -135,7 +135,7 @@ pub(crate) fn wrap(lead: &str, mut text: &str, width: usize) -> Vec<String> {
 fn fit(screen: &str, width: usize) -> String {
     let (lines, mut fitted, mut at) = (Vec::from_iter(screen.split('\n')), Vec::new(), 0);
     while let Some(line) = lines.get(at) {
-        match lines.get(at + 1).filter(|rule| is_rule(rule) && rule.len() > width) {
+        match lines.get(at + 1).filter(|rule| is_header_rule(rule) && rule.len() > width) {
             None => {
                 fitted.push((*line).to_owned());
                 at += 1;
@@ -154,7 +154,7 @@ fn fit_table(headings: &str, rule: &str, rows: &[&str], width: usize) -> Vec<Str
     let last = rule.rfind(' ').map_or(0, |blank| blank + 1);
     if last + WRAPPED_MIN <= width {
         let wrapped = |row: &&str| {
-            let (lead, text) = cut(row, last);
+            let (lead, text) = split_at_column(row, last);
             wrap(lead, text, width)
         };
         return [wrapped(&headings), vec![rule[..width].to_owned()], rows.iter().flat_map(wrapped).collect()].concat();
@@ -162,7 +162,7 @@ fn fit_table(headings: &str, rule: &str, rows: &[&str], width: usize) -> Vec<Str
     let cells = |mut line: &str| -> Vec<String> {
         let cell = |dashes: &str| {
             let cell;
-            (cell, line) = cut(line, dashes.len() + 1);
+            (cell, line) = split_at_column(line, dashes.len() + 1);
             cell.trim().to_owned()
         };
         rule.split(' ').map(cell).collect()
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn a_table_fits_any_width_and_loses_nothing() {
-        let fitted = |width| Style { width: Some(width), has_colour: false }.dress(&screen());
+        let fitted = |width| Style { width: Some(width), has_colour: false }.apply(&screen());
         assert_eq!(fitted(100), screen());
         assert!(fitted(44).ends_with("東京    12 opened\nhost2   12 down   no connection to the\n                  instance since an hour ago\n"), "{}", fitted(44));
         assert!(fitted(30).contains("\nHost    東京\nElem    12\nStatus  opened\n\nHost    host2\n"), "{}", fitted(30));
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn colour_changes_no_word() {
         let plain = screen() + "  Next: quorate-admin dbLoad demo\n";
-        let painted = Style { width: None, has_colour: true }.dress(&plain);
+        let painted = Style { width: None, has_colour: true }.apply(&plain);
         for part in ["\x1b[32mhealthy", "\x1b[31mdown", "\x1b[1mHost", "\x1b[36mquorate-admin dbLoad demo\x1b[0m"] {
             assert!(painted.contains(part), "{part:?} in {painted:?}");
         }

@@ -11,11 +11,11 @@ use quorate_proto::Refused;
 use quorate_proto::admin as pb;
 
 use crate::client::{Failure, Grid, Kind};
-use crate::plain;
+use crate::printable;
 pub(crate) use watch::{JobWatch, Poll, Watch, is_about_database};
 
 /// How long one look may take.
-const LOOK_LIMIT: Duration = Duration::from_secs(10);
+const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Number of the refusal that says that there is no such database.
 const NO_DATABASE: u32 = 2;
@@ -88,10 +88,10 @@ impl Goal {
 }
 
 /// The newest status; `None` when only a stale one is to be had.
-async fn look(grid: &Grid, database: &str) -> Result<Option<pb::DatabaseStatus>, Failure> {
+async fn fetch_status(grid: &Grid, database: &str) -> Result<Option<pb::DatabaseStatus>, Failure> {
     let request = pb::DbStatusRequest { database: Some(database.to_owned()) };
     let send = async |mut client: pb::AdminClient<_>| client.db_status(request.clone()).await;
-    let reply = grid.ask(LOOK_LIMIT, |reply: &pb::DbStatusReply| &reply.stale, send).await?;
+    let reply = grid.call_allowing_stale(POLL_TIMEOUT, |reply: &pb::DbStatusReply| &reply.stale, send).await?;
     if reply.stale.is_some() {
         return Ok(None);
     }
@@ -112,9 +112,9 @@ pub async fn until_done(
     let mut steps: Vec<String> = Vec::new();
     let poll = async || {
         let (mut state, mut unanswered) = ("no majority of the management instances answers".to_owned(), None);
-        match look(grid, &change.database).await {
+        match fetch_status(grid, &change.database).await {
             Ok(Some(status)) if status.sequence >= change.sequence => {
-                if judge(&status, change, goal)? {
+                if check_goal(&status, change, goal)? {
                     return Ok(Poll::Done(()));
                 }
                 state = describe(&status, goal);
@@ -134,7 +134,7 @@ pub async fn until_done(
             "The change continues in the background. Check its progress: quorate-admin dbStatus {} -all",
             change.database
         );
-        let steps = steps.iter().map(|step| format!("Next: {}", plain::text(step))).chain([look]);
+        let steps = steps.iter().map(|step| format!("Next: {}", printable::text(step))).chain([look]);
         Ok(Poll::Pending { state, hint: steps.collect::<Vec<_>>().join("\n  "), unanswered })
     };
     Watch::new(limit).until(progress, poll).await
@@ -146,7 +146,7 @@ fn unreachable(failure: Failure, limit: u64) -> (String, Option<Failure>) {
 }
 
 /// Whether the goal is reached.
-fn judge(status: &pb::DatabaseStatus, change: &pb::DbChangeReply, goal: Goal) -> Result<bool, Failure> {
+fn check_goal(status: &pb::DatabaseStatus, change: &pb::DbChangeReply, goal: Goal) -> Result<bool, Failure> {
     if !goal.is_wanted(&status.wanted) {
         return Err(refused(
             format!("Another command has changed the desired state of database {} to {}", status.name, status.wanted),
@@ -199,7 +199,7 @@ fn judge(status: &pb::DatabaseStatus, change: &pb::DbChangeReply, goal: Goal) ->
 
 /// With `--json` the grid's texts come as they are, but this goes to the terminal.
 fn refused(text: String, hint: String) -> Failure {
-    Failure::Refused(Refused { number: 0, text: plain::text(&text).into(), hint: plain::text(&hint).into() })
+    Failure::Refused(Refused { number: 0, text: printable::text(&text).into(), hint: printable::text(&hint).into() })
 }
 
 /// `6 of 9 elements loaded (2 loading, 1 down)`.
@@ -226,7 +226,7 @@ fn describe(status: &pb::DatabaseStatus, goal: Goal) -> String {
 /// When nobody answers, or there is no such database.
 pub async fn disconnect_status(grid: &Grid, database: &str) -> Result<pb::DbDisconnectStatusReply, Failure> {
     let request = pb::DbDisconnectStatusRequest { database: database.to_owned() };
-    grid.call(Kind::Question, LOOK_LIMIT, async |mut client| client.db_disconnect_status(request.clone()).await).await
+    grid.call(Kind::ReadOnly, POLL_TIMEOUT, async |mut client| client.db_disconnect_status(request.clone()).await).await
 }
 
 /// Waits until no session is left that the wish concerns. `limit` in seconds, 0: none.
@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn why_an_element_failed_commands_no_terminal() {
+    fn control_characters_in_an_element_failure_are_escaped() {
         let failed = pb::Element {
             replica_set: 1,
             status: "load failed".to_owned(),
@@ -286,7 +286,7 @@ mod tests {
             ..Default::default()
         };
         let status = pb::DatabaseStatus { wanted: "loaded".to_owned(), elements: vec![failed], ..Default::default() };
-        let failure = judge(&status, &pb::DbChangeReply::default(), Goal::Loaded).expect_err("it stays so");
+        let failure = check_goal(&status, &pb::DbChangeReply::default(), Goal::Loaded).expect_err("it stays so");
         assert!(failure.to_string().ends_with(r"is load failed: \u{1b}[2J"), "{failure}");
     }
 }

@@ -102,6 +102,6 @@ pub fn run(command: Certificate) -> anyhow::Result<String> {
 fn show(directory: &std::path::Path) -> anyhow::Result<String> {
     let credentials = Credentials::open(directory)?;
     let subject = credentials.subject();
-    let ends = chrono::DateTime::from_timestamp(credentials.ends(), 0).unwrap_or_default();
+    let ends = chrono::DateTime::from_timestamp(credentials.expires_at(), 0).unwrap_or_default();
     Ok(format!("{}: {subject}, key {}, valid until {}", directory.display(), subject.key, ends.date_naive()))
 }

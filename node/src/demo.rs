@@ -69,12 +69,12 @@ async fn run_demo(args: DemoArgs) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("watch for SIGTERM")?;
     let mut hangup = signal(SignalKind::hangup()).context("watch for SIGHUP")?;
 
-    say(&format!("{} in {}", layout.describe(), layout.folder().display()));
+    print_line(&format!("{} in {}", layout.describe(), layout.folder().display()));
     let (mut children, mut events) = Children::start(&layout)?;
 
     let ready = tokio::select! {
         done = setup::bring_up(&mut layout) => done.map(|()| true),
-        lost = given_up(&mut events) => Err(lost),
+        lost = wait_for_failure(&mut events) => Err(lost),
         _ = interrupt.recv() => Ok(false),
         _ = terminate.recv() => Ok(false),
         _ = hangup.recv() => Ok(false),
@@ -83,15 +83,23 @@ async fn run_demo(args: DemoArgs) -> anyhow::Result<()> {
         Ok(true) => {
             for instance in layout.instances() {
                 let pid = children.pid(instance.number).map_or("-".to_owned(), |pid| pid.to_string());
-                say(&format!("{} pid {pid} {} admin {}", instance.name, instance.url(), instance.peer_address()));
+                print_line(&format!(
+                    "{} pid {pid} {} admin {}",
+                    instance.name,
+                    instance.url(),
+                    instance.peer_address()
+                ));
             }
-            say(&format!("for applications: {}?{READ_COMMITTED}", layout.url()));
-            say(&format!("console: {}", layout.console().unwrap_or("none, because its ports are in use".to_owned())));
-            say("open to everybody on this machine: no passwords, no TLS");
+            print_line(&format!("for applications: {}?{READ_COMMITTED}", layout.url()));
+            print_line(&format!(
+                "console: {}",
+                layout.console().unwrap_or("none, because its ports are in use".to_owned())
+            ));
+            print_line("open to everybody on this machine: no passwords, no TLS");
             if crate::IS_QUICK_BUILD {
-                say("this build is unoptimized and slow; after `make build`, `make demo` runs the fast one");
+                print_line("this build is unoptimized and slow; after `make build`, `make demo` runs the fast one");
             }
-            say("ready");
+            print_line("ready");
             let foreground = async {
                 if args.no_shell {
                     interrupt.recv().await;
@@ -104,7 +112,7 @@ async fn run_demo(args: DemoArgs) -> anyhow::Result<()> {
             // An instance that is given up does not end the demo: seeing the others go on is what it is for.
             let report = async {
                 while let Some(event) = events.recv().await {
-                    complain(&event);
+                    report_event(&event);
                 }
                 std::future::pending::<()>().await;
             };
@@ -121,7 +129,7 @@ async fn run_demo(args: DemoArgs) -> anyhow::Result<()> {
     };
     children.stop().await;
     if ended.is_ok() {
-        say(&format!("stopped; the data stays in {}", layout.folder().display()));
+        print_line(&format!("stopped; the data stays in {}", layout.folder().display()));
     }
     ended
 }
@@ -130,23 +138,23 @@ async fn run_demo(args: DemoArgs) -> anyhow::Result<()> {
 const READ_COMMITTED: &str = "options=-c%20default_transaction_isolation%3Dread%5C%20committed";
 
 /// Waits until an instance is given up, and says so as an error; restarts are reported on the way.
-async fn given_up(events: &mut mpsc::UnboundedReceiver<Event>) -> anyhow::Error {
+async fn wait_for_failure(events: &mut mpsc::UnboundedReceiver<Event>) -> anyhow::Error {
     loop {
         match events.recv().await {
             Some(event @ Event::GivenUp { .. }) => return anyhow::anyhow!("{event}"),
-            Some(event) => complain(&event),
+            Some(event) => report_event(&event),
             None => std::future::pending().await,
         }
     }
 }
 
 /// A line for whoever started the demo, scripts included: it is out before anything else happens.
-fn say(line: &str) {
+fn print_line(line: &str) {
     let mut out = std::io::stdout().lock();
     // A closed terminal is no reason to stop the grid; the hangup signal is.
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }
 
-fn complain(event: &Event) {
+fn report_event(event: &Event) {
     let _ = writeln!(std::io::stderr(), "{event}");
 }

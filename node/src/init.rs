@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use quorate_files::{about, replace_file};
+use quorate_files::{file_context, replace_file};
 use quorate_tls::Credentials;
 use quorate_tls::Kind;
 use quorate_tls::authority::{self, Request, for_days};
@@ -75,7 +75,7 @@ impl InitArgs {
     }
 
     /// The keys that a host adds to the package's file.
-    fn keys_of(&self, host: &str) -> anyhow::Result<toml::Table> {
+    fn host_config(&self, host: &str) -> anyhow::Result<toml::Table> {
         let wildcard = if host.contains(':') { "::" } else { "0.0.0.0" };
         let texts = [
             ("grid", self.grid.clone()),
@@ -100,11 +100,11 @@ impl InitArgs {
 }
 
 fn read(path: &Path) -> anyhow::Result<String> {
-    std::fs::read_to_string(path).map_err(about("read", path))
+    std::fs::read_to_string(path).map_err(file_context("read", path))
 }
 
 /// Issues a certificate unless the directory has a usable one.
-fn certify(signer: &Path, kind: Kind, name: &str, directory: &Path) -> anyhow::Result<()> {
+fn ensure_certificate(signer: &Path, kind: Kind, name: &str, directory: &Path) -> anyhow::Result<()> {
     if Credentials::open(directory).is_err() {
         let addresses = [name, "localhost", "127.0.0.1", "::1"].map(str::to_owned);
         let addresses = if kind == Kind::Instance { &addresses[..] } else { &[] };
@@ -149,7 +149,7 @@ pub fn run(args: &InitArgs) -> anyhow::Result<String> {
     ensure!(BTreeSet::from_iter(&args.hosts).len() == hosts, "a host is named twice");
     // Two copies need a witness on a third host.
     let needed = if args.k() == 2 { 3 } else { args.k() as usize };
-    let all_keys = args.hosts.iter().map(|host| args.keys_of(host)).collect::<anyhow::Result<Vec<_>>>()?;
+    let all_keys = args.hosts.iter().map(|host| args.host_config(host)).collect::<anyhow::Result<Vec<_>>>()?;
     ensure!(needed <= hosts, "k = {} needs at least {needed} hosts; name more hosts, or lower -k", args.k());
 
     let out = args.out.clone().unwrap_or_else(|| PathBuf::from(&args.grid));
@@ -157,7 +157,7 @@ pub fn run(args: &InitArgs) -> anyhow::Result<String> {
     if !quorate_files::may_exist(&signer.join("ca.crt")) {
         authority::create(&signer)?;
     }
-    certify(&signer, Kind::Operator, &args.operator, &out.join(&args.operator))?;
+    ensure_certificate(&signer, Kind::Operator, &args.operator, &out.join(&args.operator))?;
     if !quorate_files::may_exist(&password_file) {
         let password = Alphanumeric.sample_string(&mut rand::rng(), PASSWORD_LENGTH);
         replace_file(&password_file, format!("{password}\n").as_bytes())?;
@@ -165,7 +165,7 @@ pub fn run(args: &InitArgs) -> anyhow::Result<String> {
     let verifier = crate::instance::read_verifier(&password_file).context("the superuser's password")?;
     for (host, keys) in args.hosts.iter().zip(all_keys) {
         let directory = out.join("hosts").join(host);
-        certify(&signer, Kind::Instance, host, &directory)?;
+        ensure_certificate(&signer, Kind::Instance, host, &directory)?;
         let mut files = vec![("password-verifier".to_owned(), verifier.clone())];
         for name in CERTIFICATE_FILES {
             files.push((format!("certificates/{name}"), read(&directory.join(name))?));

@@ -1,8 +1,8 @@
 //! The log of the process: lines go to standard error by way of a thread of their own.
 //!
 //! Who logs never waits for whoever reads the log, and never fails with it: a reader may hang or leave, a disk may be full. Lines wait in a buffer of
-//! [`WAITING_MAX`] bytes. Those that find no room in it, or cannot be written, are counted, and their number is logged once lines get through again.
-//! Only what ends the process waits until its reason is out, and for [`LAST_LINES_MAX`] at most.
+//! [`BUFFER_BYTES_MAX`] bytes. Those that find no room in it, or cannot be written, are counted, and their number is logged once lines get through again.
+//! Only what ends the process waits until its reason is out, and for [`FLUSH_TIMEOUT`] at most.
 //!
 //! The thread lives as long as the process, since the log does.
 
@@ -15,13 +15,13 @@ use tracing::Metadata;
 use tracing_subscriber::fmt::MakeWriter;
 
 /// Most bytes of lines that wait to be written.
-const WAITING_MAX: usize = 1 << 20;
+const BUFFER_BYTES_MAX: usize = 1 << 20;
 
 /// How long the end of the process waits for the last lines.
-const LAST_LINES_MAX: Duration = Duration::from_millis(500);
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Between two attempts to write to what takes nothing at the moment and does not block.
-const TRY_AGAIN: Duration = Duration::from_millis(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The way into the log. Clones share it.
 #[derive(Clone)]
@@ -32,7 +32,7 @@ pub struct Log {
 #[derive(Default)]
 struct Shared {
     queue: Mutex<Queue>,
-    news: Condvar,
+    queued: Condvar,
     written: Condvar,
 }
 
@@ -62,7 +62,7 @@ impl Log {
     }
 
     /// Logs a text as it is, which begins a line and ends one.
-    pub fn say(&self, text: &str) {
+    pub fn write_raw(&self, text: &str) {
         self.push(format!("{text}\n").as_bytes());
     }
 
@@ -70,19 +70,19 @@ impl Log {
     pub fn flush(&self) {
         let mut queue = self.shared.queue.lock();
         let logged = queue.logged;
-        self.shared.written.wait_while_for(&mut queue, |queue| queue.done < logged, LAST_LINES_MAX);
+        self.shared.written.wait_while_for(&mut queue, |queue| queue.done < logged, FLUSH_TIMEOUT);
     }
 
     fn push(&self, lines: &[u8]) {
         let mut queue = self.shared.queue.lock();
         queue.logged += 1;
-        if queue.waiting.len() + lines.len() <= WAITING_MAX {
+        if queue.waiting.len() + lines.len() <= BUFFER_BYTES_MAX {
             queue.waiting.extend_from_slice(lines);
         } else {
             queue.lost += count(lines);
         }
         drop(queue);
-        self.shared.news.notify_one();
+        self.shared.queued.notify_one();
     }
 }
 
@@ -125,7 +125,7 @@ fn write_all(shared: &Shared, mut writer: Writer<impl Write>) {
     loop {
         let mut queue = shared.queue.lock();
         // Lost lines alone are no news: while nothing can be written there is no end of them.
-        shared.news.wait_while(&mut queue, |queue| queue.waiting.is_empty());
+        shared.queued.wait_while(&mut queue, |queue| queue.waiting.is_empty());
         lines.clear();
         std::mem::swap(&mut lines, &mut queue.waiting);
         let (logged, lost) = (queue.logged, std::mem::take(&mut queue.lost));
@@ -147,13 +147,13 @@ struct Writer<W> {
 impl<W: Write> Writer<W> {
     /// Writes lines, behind which others were lost.
     fn write(&mut self, lines: &[u8], lost: u64) {
-        self.tell_lost();
+        self.report_lost();
         self.lost += self.put(lines);
         self.lost += lost;
-        self.tell_lost();
+        self.report_lost();
     }
 
-    fn tell_lost(&mut self) {
+    fn report_lost(&mut self) {
         if self.lost > 0 {
             let notice = format!("quorate: {} lines of the log were lost here: they could not be written\n", self.lost);
             if self.put(notice.as_bytes()) == 0 {
@@ -188,7 +188,7 @@ impl<W: Write> Writer<W> {
                 Ok(more) => sent += more,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 // Whoever started the process, or shares its terminal, may have made it so.
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => std::thread::sleep(TRY_AGAIN),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => std::thread::sleep(RETRY_INTERVAL),
                 Err(_) => break,
             }
         }
@@ -230,16 +230,16 @@ mod tests {
     }
 
     #[test]
-    fn who_logs_does_not_wait_for_a_reader_that_hangs_and_lost_lines_are_counted() {
+    fn logging_does_not_block_on_a_hung_reader_and_counts_lost_lines() {
         let (pipe, reader) = sync_channel(0);
         let log = Log::start(Pipe(pipe)).expect("started");
         let line = "x".repeat(999);
         // More than twice what may wait: one buffer may be on its way already.
-        let all = 2 * WAITING_MAX / 1000 + 500;
-        (0..all).for_each(|_| log.say(&line));
+        let all = 2 * BUFFER_BYTES_MAX / 1000 + 500;
+        (0..all).for_each(|_| log.write_raw(&line));
         let before = std::time::Instant::now();
         log.flush();
-        assert!(before.elapsed() >= LAST_LINES_MAX, "nothing was read");
+        assert!(before.elapsed() >= FLUSH_TIMEOUT, "nothing was read");
         // Each buffer is followed by its own notice, and their number depends on when the writer thread started.
         let (mut written, mut lost) = (0, 0);
         while written + lost < all {
@@ -252,7 +252,7 @@ mod tests {
         }
         assert_eq!(written + lost, all);
         assert!(lost > 0, "the buffer is bounded");
-        log.say("again");
+        log.write_raw("again");
         assert_eq!(read_until(&reader, "\n"), "again\n");
     }
 
@@ -261,12 +261,12 @@ mod tests {
 
     impl Write for Disk {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            let (room, file) = &mut *self.0.lock();
-            if *room == 0 {
+            let (capacity, file) = &mut *self.0.lock();
+            if *capacity == 0 {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            let fits = bytes.len().min(*room);
-            *room -= fits;
+            let fits = bytes.len().min(*capacity);
+            *capacity -= fits;
             file.extend_from_slice(&bytes[..fits]);
             Ok(fits)
         }
@@ -277,15 +277,15 @@ mod tests {
     }
 
     #[test]
-    fn after_a_full_disk_logging_goes_on_and_says_what_is_missing() {
+    fn logging_resumes_after_a_full_disk_and_reports_lost_lines() {
         let disk = Arc::new(Mutex::new((9, Vec::new())));
         let log = Log::start(Disk(disk.clone())).expect("started");
         for line in ["first", "second", "third"] {
-            log.say(line);
+            log.write_raw(line);
             log.flush();
         }
         disk.lock().0 = 1000;
-        log.say("fourth");
+        log.write_raw("fourth");
         log.flush();
         let written = String::from_utf8(disk.lock().1.clone()).expect("text");
         let notice = "quorate: 2 lines of the log were lost here: they could not be written";
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reason_of_an_end_is_out_before_the_process_ends() {
+    fn a_fatal_message_is_flushed_before_the_process_exits() {
         let disk = Arc::new(Mutex::new((1000, Vec::new())));
         let log = Log::start(Disk(disk.clone())).expect("started");
         let subscriber = tracing_subscriber::fmt().with_writer(log).with_ansi(false).finish();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Parser as _;
-use quorate_budget::Counted;
+use quorate_budget::CountingAllocator;
 use quorate_node::cli::{Arguments, Command};
 use quorate_node::config::{Config, ConfigError};
 use quorate_node::logging::Log;
@@ -19,14 +19,14 @@ use tokio::sync::oneshot;
 use tracing_subscriber::EnvFilter;
 
 #[global_allocator]
-static ALLOCATOR: Counted = Counted;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 /// What an instance logs. Of openraft nothing: its errors are about its own channels closing while a group stops, and what is wrong with a replica
 /// ends the process with a reason of ours.
-const LOGS: &str = "info,openraft=off";
+const DEFAULT_LOG_FILTER: &str = "info,openraft=off";
 
 /// How long the tasks that are left when an instance has ended may take to end too: what they do at that moment, since they are not waited for.
-const TASKS_END_MAX: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
@@ -38,7 +38,7 @@ fn main() -> ExitCode {
         }
     };
     let is_server = matches!(arguments.command, Command::Start { .. } | Command::Supervise(_));
-    let logs = if is_server { logs_wanted(&log) } else { EnvFilter::new("warn") };
+    let logs = if is_server { filter_from_env(&log) } else { EnvFilter::new("warn") };
     let fatal = format!("{}=error", quorate_raft::FATAL).parse().expect("a target and a level are a filter");
     tracing_subscriber::fmt()
         .with_env_filter(logs.add_directive(fatal))
@@ -48,9 +48,9 @@ fn main() -> ExitCode {
         .init();
     report_panics(log.clone(), is_server);
     let code = run(arguments.command).unwrap_or_else(|error| {
-        log.say(&format!("quorate: {error:#}"));
+        log.write_raw(&format!("quorate: {error:#}"));
         // As for flags that clap refuses.
-        let is_usage = error.is::<ConfigError>() || error.is::<demo::layout::WrongFlags>();
+        let is_usage = error.is::<ConfigError>() || error.is::<demo::layout::UsageError>();
         if is_usage { ExitCode::from(2) } else { ExitCode::FAILURE }
     });
     log.flush();
@@ -58,12 +58,12 @@ fn main() -> ExitCode {
 }
 
 /// What `QUORATE_LOG` asks for.
-fn logs_wanted(log: &Log) -> EnvFilter {
-    let Ok(wanted) = std::env::var("QUORATE_LOG") else { return EnvFilter::new(LOGS) };
+fn filter_from_env(log: &Log) -> EnvFilter {
+    let Ok(wanted) = std::env::var("QUORATE_LOG") else { return EnvFilter::new(DEFAULT_LOG_FILTER) };
     EnvFilter::try_new(quorate_node::log_filter::expand(&wanted)).unwrap_or_else(|error| {
         let why = format!("invalid value {wanted:?} for QUORATE_LOG ({error}); using the default log level");
-        log.say(&format!("quorate: {why}"));
-        EnvFilter::new(LOGS)
+        log.write_raw(&format!("quorate: {why}"));
+        EnvFilter::new(DEFAULT_LOG_FILTER)
     })
 }
 
@@ -73,10 +73,10 @@ fn report_panics(log: Log, is_server: bool) {
     std::panic::set_hook(Box::new(move |panic| {
         let thread = std::thread::current();
         let name = thread.name().unwrap_or("<unnamed>");
-        log.say(&format!("thread '{name}' {panic}"));
+        log.write_raw(&format!("thread '{name}' {panic}"));
         let trace = Backtrace::capture();
         if trace.status() == BacktraceStatus::Captured {
-            log.say(&format!("stack backtrace:\n{trace}"));
+            log.write_raw(&format!("stack backtrace:\n{trace}"));
         }
         match name {
             "consensus" | "log-writer" if is_server => quorate_raft::fatal("a Raft thread panicked"),
@@ -117,11 +117,11 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
             let result = runtime.block_on(async {
                 let stop = instance::Stop::default();
                 // Before there is anything that has to end in order.
-                tokio::spawn(end_when_wanted(exit_with_parent, stop.clone())?);
+                tokio::spawn(watch_stop_signals(exit_with_parent, stop.clone())?);
                 instance::run(config, stop).await
             });
             // Not in the background: what still used a store while the process ends would crash it.
-            runtime.shutdown_timeout(TASKS_END_MAX);
+            runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
             result.map(|()| ExitCode::SUCCESS)
         }
         Command::Supervise(args) => {
@@ -163,7 +163,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
 
 /// Watches from now on for what ends an instance: SIGTERM, which drains it first; a second one, SIGINT, or the end of its parent. SIGUSR1 is
 /// its supervisor's: as SIGTERM, but the instance does not stay stopped.
-fn end_when_wanted(exit_with_parent: bool, stop: instance::Stop) -> anyhow::Result<impl Future<Output = ()>> {
+fn watch_stop_signals(exit_with_parent: bool, stop: instance::Stop) -> anyhow::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate()).context("watch for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("watch for SIGINT")?;
     let mut supervisor = signal(SignalKind::user_defined1()).context("watch for SIGUSR1")?;
@@ -179,7 +179,7 @@ fn end_when_wanted(exit_with_parent: bool, stop: instance::Stop) -> anyhow::Resu
     Ok(async move {
         let terminated_twice = async {
             tokio::select! {
-                _ = terminate.recv() => stop.on_purpose("SIGTERM"),
+                _ = terminate.recv() => stop.mark_deliberate("SIGTERM"),
                 _ = supervisor.recv() => {}
             }
             stop.drained.cancel();
@@ -188,7 +188,7 @@ fn end_when_wanted(exit_with_parent: bool, stop: instance::Stop) -> anyhow::Resu
         tokio::select! {
             () = terminated_twice => {}
             // A demo's children get the terminal's Ctrl-C as well as its parent; the parent decides when they end.
-            _ = interrupt.recv(), if !exit_with_parent => stop.on_purpose("SIGINT"),
+            _ = interrupt.recv(), if !exit_with_parent => stop.mark_deliberate("SIGINT"),
             _ = parent_gone, if exit_with_parent => {}
         }
         stop.now.cancel();

@@ -24,16 +24,16 @@ fn cpu() -> f64 {
     fields.skip(11).take(2).filter_map(|f| f.parse::<f64>().ok()).sum::<f64>() / 100.0
 }
 
-/// Runs `lanes` of a job for a while and prints what they did.
-async fn measure<F>(what: &str, lanes: usize, time: Duration, job: impl Fn(usize) -> F)
+/// Runs `workers` of a job for a while and prints what they did.
+async fn measure<F>(what: &str, workers: usize, time: Duration, job: impl Fn(usize) -> F)
 where
     F: Future<Output = Vec<Duration>> + Send + 'static,
 {
     let (began, before) = (Instant::now(), cpu());
-    let lanes: Vec<_> = (0..lanes).map(|lane| tokio::spawn(job(lane))).collect();
+    let workers: Vec<_> = (0..workers).map(|worker| tokio::spawn(job(worker))).collect();
     let mut took = Vec::new();
-    for lane in lanes {
-        took.extend(lane.await.expect("a lane does not panic"));
+    for worker in workers {
+        took.extend(worker.await.expect("a lane does not panic"));
     }
     let (seconds, used) = (began.elapsed().as_secs_f64(), cpu() - before);
     took.sort();
@@ -49,8 +49,8 @@ where
     );
 }
 
-fn leader(groups: &[(Group, u64)], lane: usize) -> (Group, u64) {
-    groups[lane % groups.len()].clone()
+fn leader(groups: &[(Group, u64)], worker: usize) -> (Group, u64) {
+    groups[worker % groups.len()].clone()
 }
 
 async fn run() {
@@ -69,8 +69,8 @@ async fn run() {
     let syncs = || (1..=3).map(|i| grid.running(i).raft.log().syncs()).sum::<u64>();
     let entries = || groups.iter().map(|(group, _)| group.last_index()).sum::<u64>();
     let (syncs_before, entries_before) = (syncs(), entries());
-    measure(&format!("{proposers} proposers, {sets} sets, {bytes} bytes"), proposers, time, |lane| {
-        let (group, term) = leader(&groups, lane);
+    measure(&format!("{proposers} proposers, {sets} sets, {bytes} bytes"), proposers, time, |worker| {
+        let (group, term) = leader(&groups, worker);
         async move {
             let mut took = Vec::new();
             let began = Instant::now();
@@ -79,7 +79,7 @@ async fn run() {
                 if asked - began > time {
                     break;
                 }
-                let command = support::command((lane as u64) << 40 | number, &vec![7; bytes]);
+                let command = support::command((worker as u64) << 40 | number, &vec![7; bytes]);
                 group.propose(term, command).await.expect("nobody takes the leadership away");
                 took.push(asked.elapsed());
             }
@@ -88,14 +88,14 @@ async fn run() {
     })
     .await;
     println!("    {} fsyncs on all hosts, {} entries", syncs() - syncs_before, entries() - entries_before);
-    measure(&format!("{proposers} provers"), proposers, time, |lane| {
-        let (group, term) = leader(&groups, lane);
+    measure(&format!("{proposers} provers"), proposers, time, |worker| {
+        let (group, term) = leader(&groups, worker);
         async move {
             let mut took = Vec::new();
             let began = Instant::now();
             while began.elapsed() < time {
                 let asked = Instant::now();
-                assert!(group.prove(term).await, "nobody takes the leadership away");
+                assert!(group.confirm_leadership(term).await, "nobody takes the leadership away");
                 took.push(asked.elapsed());
             }
             took

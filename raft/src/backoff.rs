@@ -12,15 +12,15 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::pulse::{CALM, beat};
+use crate::tick::{IDLE_TICK, aligned_tick};
 
 /// For this long, an election or a stall counts.
-const MEMORY: Duration = Duration::from_secs(30);
+const HISTORY_WINDOW: Duration = Duration::from_secs(30);
 /// Elections that follow each other this closely have one cause, such as a host that led several groups.
 const EPISODE: Duration = Duration::from_secs(2);
-/// So many episodes within [`MEMORY`] cause no delay.
+/// So many episodes within [`HISTORY_WINDOW`] cause no delay.
 const EPISODES_TOLERATED: usize = 2;
-/// From so many stalls within [`MEMORY`] on, the instance counts as starved.
+/// From so many stalls within [`HISTORY_WINDOW`] on, the instance counts as starved.
 const STALLS_STARVED: usize = 3;
 /// In election timeouts: the delay for each further episode, that after a stall, and the longest. After a stall, a
 /// leader pauses for two timeouts before it sends heartbeats again.
@@ -56,19 +56,19 @@ impl ElectionBackoff {
     /// The state as of now. An election timer may fire before the overdue tick.
     fn current(&self) -> parking_lot::MutexGuard<'_, State> {
         let (mut state, now) = (self.state.lock(), Instant::now());
-        if now - state.ticked > CALM + self.timeout {
+        if now - state.ticked > IDLE_TICK + self.timeout {
             state.stalls.push_back(now);
             state.ticked = now;
         }
-        state.stalls.retain(|at| now - *at < MEMORY);
-        state.episodes.retain(|at| now - *at < MEMORY);
+        state.stalls.retain(|at| now - *at < HISTORY_WINDOW);
+        state.episodes.retain(|at| now - *at < HISTORY_WINDOW);
         state
     }
 
     /// Notices the stalls of the runtime that it runs on. Never returns.
     pub(crate) async fn watch(self: Arc<Self>) {
         loop {
-            beat(CALM).await;
+            aligned_tick(IDLE_TICK).await;
             self.current().ticked = Instant::now();
         }
     }
@@ -87,7 +87,7 @@ impl ElectionBackoff {
     }
 
     /// Whether leaders keep changing.
-    pub(crate) fn is_unsteady(&self) -> bool {
+    pub(crate) fn has_leader_churn(&self) -> bool {
         self.current().episodes.len() > EPISODES_TOLERATED
     }
 
@@ -99,10 +99,10 @@ impl ElectionBackoff {
     /// Attempts at an election that follow each other within this time share one delay, though the leader was
     /// heard between them. Not after a stall of this instance, which explains the silence better.
     pub(crate) fn series_gap(&self) -> Duration {
-        if self.has_stalled(&self.current()) { Duration::ZERO } else { self.timeout * SERIES_GAP }
+        if self.has_recently_stalled(&self.current()) { Duration::ZERO } else { self.timeout * SERIES_GAP }
     }
 
-    fn has_stalled(&self, state: &State) -> bool {
+    fn has_recently_stalled(&self, state: &State) -> bool {
         state.stalls.back().is_some_and(|at| at.elapsed() < self.timeout * AFTER_STALL)
     }
 
@@ -114,7 +114,7 @@ impl ElectionBackoff {
         }
         let state = self.current();
         let steps = u32::try_from(state.episodes.len().saturating_sub(EPISODES_TOLERATED)).unwrap_or(DELAY_MAX);
-        let has_stalled = self.has_stalled(&state);
+        let has_stalled = self.has_recently_stalled(&state);
         due.elapsed() >= self.timeout * DELAY_MAX || (!has_stalled && due.elapsed() >= self.timeout * STEP * steps)
     }
 }
@@ -147,13 +147,13 @@ mod tests {
             delays.push(delay(&backoff).await);
             sleep(EPISODE).await;
         }
-        assert_eq!((delays, backoff.is_unsteady()), (vec![0, 0, 2, 4, 4], true));
-        sleep(MEMORY).await;
-        assert_eq!((delay(&backoff).await, backoff.is_unsteady(), backoff.is_starved()), (0, false, false));
+        assert_eq!((delays, backoff.has_leader_churn()), (vec![0, 0, 2, 4, 4], true));
+        sleep(HISTORY_WINDOW).await;
+        assert_eq!((delay(&backoff).await, backoff.has_leader_churn(), backoff.is_starved()), (0, false, false));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn own_stalls_delay_an_election_but_not_for_ever() {
+    async fn own_stalls_delay_an_election_for_a_bounded_time() {
         let backoff = Arc::new(ElectionBackoff::new(TIMEOUT));
         tokio::spawn(backoff.clone().watch());
         advance(2 * TIMEOUT).await;
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_impaired_instance_stands_after_all_others_but_stands_in_the_end() {
+    async fn an_impaired_instance_campaigns_after_all_others() {
         let (backoff, due) = (ElectionBackoff::new(TIMEOUT), Instant::now());
         advance(DELAY_MAX * TIMEOUT).await;
         assert!(backoff.allows(due, false) && !backoff.allows(due, true));

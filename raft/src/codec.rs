@@ -17,31 +17,31 @@ use openraft::vote::RaftLeaderIdExt;
 use openraft::{EntryPayload, Membership};
 use serde::{Deserialize, Serialize};
 
-use crate::peers::marks::Mark;
+use crate::peers::log_marks::LogMark;
 use crate::types::{Batch, ElementId, Member, RaftEntry, RaftLogId, RaftVote, StoredMembership, Types};
 
 const ENTRY_VERSION: u8 = 1;
 /// Bytes of an entry's form before its body: version, term, index, kind.
-const ENTRY_HEAD: usize = 18;
+const ENTRY_HEADER_BYTES: usize = 18;
 const KIND_BLANK: u8 = 0;
 const KIND_BATCH: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LogIdForm {
+pub(crate) struct EncodedLogId {
     pub term: u64,
     pub index: u64,
 }
 
-impl From<&RaftLogId> for LogIdForm {
+impl From<&RaftLogId> for EncodedLogId {
     fn from(id: &RaftLogId) -> Self {
         Self { term: id.committed_leader_id().term, index: id.index }
     }
 }
 
-impl From<LogIdForm> for RaftLogId {
-    fn from(form: LogIdForm) -> Self {
-        log_id(form.term, form.index)
+impl From<EncodedLogId> for RaftLogId {
+    fn from(encoded: EncodedLogId) -> Self {
+        log_id(encoded.term, encoded.index)
     }
 }
 
@@ -51,34 +51,34 @@ pub(crate) fn log_id(term: u64, index: u64) -> RaftLogId {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct VoteForm {
+pub(crate) struct EncodedVote {
     pub term: u64,
     pub leader: ElementId,
     pub committed: bool,
 }
 
-impl From<&RaftVote> for VoteForm {
+impl From<&RaftVote> for EncodedVote {
     fn from(vote: &RaftVote) -> Self {
         Self { term: vote.leader_id.term, leader: vote.leader_id.voted_for, committed: vote.committed }
     }
 }
 
-impl From<VoteForm> for RaftVote {
-    fn from(form: VoteForm) -> Self {
-        let mut vote = RaftVote::new(form.term, form.leader);
-        vote.committed = form.committed;
+impl From<EncodedVote> for RaftVote {
+    fn from(encoded: EncodedVote) -> Self {
+        let mut vote = RaftVote::new(encoded.term, encoded.leader);
+        vote.committed = encoded.committed;
         vote
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct MembershipForm {
+pub(crate) struct EncodedMembership {
     /// The voters: one set, or two while a change is under way.
     pub configs: Vec<BTreeSet<ElementId>>,
     pub members: BTreeMap<ElementId, Member>,
 }
 
-impl From<&Membership<ElementId, Member>> for MembershipForm {
+impl From<&Membership<ElementId, Member>> for EncodedMembership {
     fn from(membership: &Membership<ElementId, Member>) -> Self {
         Self {
             configs: membership.get_joint_config().clone(),
@@ -87,23 +87,23 @@ impl From<&Membership<ElementId, Member>> for MembershipForm {
     }
 }
 
-impl TryFrom<MembershipForm> for Membership<ElementId, Member> {
+impl TryFrom<EncodedMembership> for Membership<ElementId, Member> {
     type Error = io::Error;
 
-    fn try_from(form: MembershipForm) -> Result<Self, io::Error> {
-        Membership::new(form.configs, form.members).map_err(|e| invalid(format!("membership: {e}")))
+    fn try_from(encoded: EncodedMembership) -> Result<Self, io::Error> {
+        Membership::new(encoded.configs, encoded.members).map_err(|e| invalid(format!("membership: {e}")))
     }
 }
 
 /// What a state machine stores beside its data: how far it has applied, and the membership in force there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct AppliedForm {
-    pub last: Option<LogIdForm>,
-    pub membership_at: Option<LogIdForm>,
-    pub membership: MembershipForm,
+pub(crate) struct AppliedState {
+    pub last: Option<EncodedLogId>,
+    pub membership_at: Option<EncodedLogId>,
+    pub membership: EncodedMembership,
 }
 
-impl AppliedForm {
+impl AppliedState {
     pub(crate) fn new(last: Option<&RaftLogId>, membership: &StoredMembership) -> Self {
         Self {
             last: last.map(Into::into),
@@ -127,11 +127,14 @@ pub(crate) fn from_bytes<'a, T: Deserialize<'a>>(bytes: &'a [u8], what: &str) ->
 }
 
 /// A form, and behind it the mark of its sender if there is one.
-pub(crate) fn to_marked<T: Serialize>(mark: Option<Mark>, value: &T) -> Bytes {
+pub(crate) fn encode_with_mark<T: Serialize>(mark: Option<LogMark>, value: &T) -> Bytes {
     mark.map_or_else(|| to_bytes(value), |mark| to_bytes(&(value, mark)))
 }
 
-pub(crate) fn from_marked<'a, T: Deserialize<'a>>(bytes: &'a [u8], what: &str) -> Result<(T, Option<Mark>), io::Error> {
+pub(crate) fn decode_with_mark<'a, T: Deserialize<'a>>(
+    bytes: &'a [u8],
+    what: &str,
+) -> Result<(T, Option<LogMark>), io::Error> {
     let (value, rest) = postcard::take_from_bytes(bytes).map_err(|e| invalid(format!("decode {what}: {e}")))?;
     Ok((value, (!rest.is_empty()).then(|| from_bytes(rest, what)).transpose()?))
 }
@@ -141,10 +144,10 @@ fn invalid(message: String) -> io::Error {
 }
 
 /// Appends an entry's form, checksum included.
-pub(crate) fn put_entry(entry: &RaftEntry, out: &mut BytesMut) {
+pub(crate) fn encode_entry(entry: &RaftEntry, out: &mut BytesMut) {
     let start = out.len();
     out.put_u8(ENTRY_VERSION);
-    let id = LogIdForm::from(&entry.log_id);
+    let id = EncodedLogId::from(&entry.log_id);
     out.put_u64(id.term);
     out.put_u64(id.index);
     match &entry.payload {
@@ -158,21 +161,21 @@ pub(crate) fn put_entry(entry: &RaftEntry, out: &mut BytesMut) {
         }
         EntryPayload::Membership(membership) => {
             out.put_u8(KIND_MEMBERSHIP);
-            out.put_slice(&to_bytes(&MembershipForm::from(membership)));
+            out.put_slice(&to_bytes(&EncodedMembership::from(membership)));
         }
     }
     let checksum = crc32fast::hash(&out[start..]);
     out.put_u32(checksum);
 }
 
-/// The same entry with its commands as parts of `form`, its own form. Commands arrive as parts of network buffers that hold much else; whoever
+/// The same entry with its commands as parts of `encoded`, its own form. Commands arrive as parts of network buffers that hold much else; whoever
 /// keeps an entry for long keeps this one, so that it keeps no more memory than it has bytes.
-pub(crate) fn share(entry: RaftEntry, form: &Bytes) -> RaftEntry {
+pub(crate) fn rebase_on_encoded(entry: RaftEntry, encoded: &Bytes) -> RaftEntry {
     let EntryPayload::Normal(batch) = entry.payload else { return entry };
-    let mut at = ENTRY_HEAD;
+    let mut at = ENTRY_HEADER_BYTES;
     let part = |command: Bytes| {
         at += 4 + command.len();
-        form.slice(at - command.len()..at)
+        encoded.slice(at - command.len()..at)
     };
     let commands = batch.commands.into_iter().map(part).collect();
     RaftEntry { log_id: entry.log_id, payload: EntryPayload::Normal(Batch { commands }) }
@@ -188,7 +191,7 @@ pub(crate) fn entry_size(entry: &RaftEntry) -> usize {
 }
 
 /// Decodes the form of one entry; its commands share `bytes`.
-pub(crate) fn get_entry(bytes: Bytes) -> Result<RaftEntry, io::Error> {
+pub(crate) fn decode_entry(bytes: Bytes) -> Result<RaftEntry, io::Error> {
     if bytes.len() < 22 {
         return Err(invalid("log entry is cut short".into()));
     }
@@ -220,29 +223,29 @@ pub(crate) fn get_entry(bytes: Bytes) -> Result<RaftEntry, io::Error> {
             }
             EntryPayload::Normal(Batch { commands })
         }
-        KIND_MEMBERSHIP => EntryPayload::Membership(from_bytes::<MembershipForm>(&rest, "membership")?.try_into()?),
+        KIND_MEMBERSHIP => EntryPayload::Membership(from_bytes::<EncodedMembership>(&rest, "membership")?.try_into()?),
         kind => return Err(invalid(format!("log entry of unknown kind {kind}"))),
     };
     Ok(RaftEntry { log_id: log_id(term, index), payload })
 }
 
 #[derive(Serialize, Deserialize)]
-struct AppendHead {
-    vote: VoteForm,
-    prev: Option<LogIdForm>,
-    commit: Option<LogIdForm>,
+struct AppendHeader {
+    vote: EncodedVote,
+    prev: Option<EncodedLogId>,
+    commit: Option<EncodedLogId>,
 }
 
-/// Most bytes that [`put_append`] adds to the sizes of its entries.
+/// Most bytes that [`encode_append`] adds to the sizes of its entries.
 fn append_size(request: &AppendEntriesRequest<Types>) -> usize {
     64 + request.entries.iter().map(|e| entry_size(e) + 4).sum::<usize>()
 }
 
 /// Request form: length of the head (4), head, then per entry its length (4) and form.
-pub(crate) fn put_append(request: &AppendEntriesRequest<Types>, mark: Option<Mark>, out: &mut BytesMut) {
-    let head = to_marked(
+pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>, mark: Option<LogMark>, out: &mut BytesMut) {
+    let head = encode_with_mark(
         mark,
-        &AppendHead {
+        &AppendHeader {
             vote: (&request.vote).into(),
             prev: request.prev_log_id.as_ref().map(Into::into),
             commit: request.leader_commit.as_ref().map(Into::into),
@@ -254,18 +257,18 @@ pub(crate) fn put_append(request: &AppendEntriesRequest<Types>, mark: Option<Mar
     for entry in &request.entries {
         let at = out.len();
         out.put_u32(0);
-        put_entry(entry, out);
+        encode_entry(entry, out);
         let length = (out.len() - at - 4) as u32;
         out[at..at + 4].copy_from_slice(&length.to_be_bytes());
     }
 }
 
-pub(crate) fn get_append(mut bytes: Bytes) -> Result<(AppendEntriesRequest<Types>, Option<Mark>), io::Error> {
-    let head_bytes = take_block(&mut bytes)?;
-    let (head, mark) = from_marked::<AppendHead>(&head_bytes, "append request")?;
+pub(crate) fn decode_append(mut bytes: Bytes) -> Result<(AppendEntriesRequest<Types>, Option<LogMark>), io::Error> {
+    let head_bytes = take_length_prefixed(&mut bytes)?;
+    let (head, mark) = decode_with_mark::<AppendHeader>(&head_bytes, "append request")?;
     let mut entries = Vec::new();
     while bytes.has_remaining() {
-        entries.push(get_entry(take_block(&mut bytes)?)?);
+        entries.push(decode_entry(take_length_prefixed(&mut bytes)?)?);
     }
     let request = AppendEntriesRequest {
         vote: head.vote.into(),
@@ -276,7 +279,7 @@ pub(crate) fn get_append(mut bytes: Bytes) -> Result<(AppendEntriesRequest<Types
     Ok((request, mark))
 }
 
-fn take_block(bytes: &mut Bytes) -> Result<Bytes, io::Error> {
+fn take_length_prefixed(bytes: &mut Bytes) -> Result<Bytes, io::Error> {
     if bytes.remaining() < 4 {
         return Err(invalid("message is cut short".into()));
     }
@@ -288,14 +291,14 @@ fn take_block(bytes: &mut Bytes) -> Result<Bytes, io::Error> {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) enum AppendAnswer {
+pub(crate) enum WireAppendResponse {
     Success,
-    PartialSuccess(Option<LogIdForm>),
+    PartialSuccess(Option<EncodedLogId>),
     Conflict,
-    HigherVote(VoteForm),
+    HigherVote(EncodedVote),
 }
 
-impl AppendAnswer {
+impl WireAppendResponse {
     /// For a request that ends at `last`. The wire format has no conflict hints.
     pub(crate) fn new(result: AppendResult<Types>, last: Option<RaftLogId>) -> Self {
         match result {
@@ -325,40 +328,40 @@ impl AppendAnswer {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct VoteAsk {
-    pub vote: VoteForm,
-    pub last: Option<LogIdForm>,
+pub(crate) struct WireVoteRequest {
+    pub vote: EncodedVote,
+    pub last: Option<EncodedLogId>,
     pub transfer: bool,
 }
 
-impl VoteAsk {
+impl WireVoteRequest {
     /// The vote of the leader that has handed over follows the form, where older binaries ignore it.
     pub(crate) fn encode(request: &VoteRequest<Types>) -> Bytes {
-        let from = request.leadership_transfer_from.as_ref().map(VoteForm::from);
+        let from = request.leadership_transfer_from.as_ref().map(EncodedVote::from);
         let last = request.last_log_id.as_ref().map(Into::into);
-        let ask = VoteAsk { vote: (&request.vote).into(), last, transfer: from.is_some() };
-        from.map_or_else(|| to_bytes(&ask), |from| to_bytes(&(&ask, from)))
+        let wire_request = WireVoteRequest { vote: (&request.vote).into(), last, transfer: from.is_some() };
+        from.map_or_else(|| to_bytes(&wire_request), |from| to_bytes(&(&wire_request, from)))
     }
 
     /// An older binary does not name the leader that has handed over, so that is taken to be the one voted for here.
-    pub(crate) fn decode(bytes: &[u8], own_vote: Option<VoteForm>) -> Result<VoteRequest<Types>, io::Error> {
-        let (ask, rest): (VoteAsk, _) =
+    pub(crate) fn decode(bytes: &[u8], own_vote: Option<EncodedVote>) -> Result<VoteRequest<Types>, io::Error> {
+        let (wire_request, rest): (WireVoteRequest, _) =
             postcard::take_from_bytes(bytes).map_err(|e| invalid(format!("decode vote request: {e}")))?;
         let from = if rest.is_empty() { own_vote } else { Some(from_bytes(rest, "vote request")?) };
-        let mut request = VoteRequest::new(ask.vote.into(), ask.last.map(Into::into));
-        request.leadership_transfer_from = from.filter(|_| ask.transfer).map(Into::into);
+        let mut request = VoteRequest::new(wire_request.vote.into(), wire_request.last.map(Into::into));
+        request.leadership_transfer_from = from.filter(|_| wire_request.transfer).map(Into::into);
         Ok(request)
     }
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct VoteAnswer {
-    pub vote: VoteForm,
+pub(crate) struct WireVoteResponse {
+    pub vote: EncodedVote,
     pub granted: bool,
-    pub last: Option<LogIdForm>,
+    pub last: Option<EncodedLogId>,
 }
 
-impl From<&VoteResponse<Types>> for VoteAnswer {
+impl From<&VoteResponse<Types>> for WireVoteResponse {
     fn from(response: &VoteResponse<Types>) -> Self {
         Self {
             vote: (&response.vote).into(),
@@ -368,9 +371,9 @@ impl From<&VoteResponse<Types>> for VoteAnswer {
     }
 }
 
-impl From<VoteAnswer> for VoteResponse<Types> {
-    fn from(answer: VoteAnswer) -> Self {
-        VoteResponse::new(RaftVote::from(answer.vote), answer.last.map(Into::into), answer.granted)
+impl From<WireVoteResponse> for VoteResponse<Types> {
+    fn from(response: WireVoteResponse) -> Self {
+        VoteResponse::new(RaftVote::from(response.vote), response.last.map(Into::into), response.granted)
     }
 }
 
@@ -394,17 +397,17 @@ mod tests {
     }
 
     #[test]
-    fn append_requests_survive_the_wire() {
+    fn append_requests_round_trip() {
         let request = AppendEntriesRequest {
             vote: RaftVote::new_committed(7, 3),
             prev_log_id: Some(log_id(6, 0)),
             entries: samples(),
             leader_commit: None,
         };
-        let mut form = BytesMut::new();
-        put_append(&request, None, &mut form);
-        assert!(form.len() <= append_size(&request));
-        let (back, _) = get_append(form.freeze()).expect("what was encoded decodes");
+        let mut encoded = BytesMut::new();
+        encode_append(&request, None, &mut encoded);
+        assert!(encoded.len() <= append_size(&request));
+        let (back, _) = decode_append(encoded.freeze()).expect("what was encoded decodes");
         assert_eq!(back.vote, request.vote);
         assert_eq!(back.prev_log_id, request.prev_log_id);
         assert_eq!(back.entries, request.entries);
@@ -412,54 +415,56 @@ mod tests {
     }
 
     #[test]
-    fn a_vote_request_names_the_leader_that_has_handed_over_and_older_binaries_still_read_it() {
+    fn a_vote_request_names_the_transferring_leader_and_older_binaries_decode_it() {
         let (former, own) = (RaftVote::new_committed(5, 1), RaftVote::new_committed(6, 2));
         let plain = VoteRequest::<Types>::new(RaftVote::new(7, 3), Some(log_id(5, 9)));
         let mut transfer = plain.clone();
         transfer.leadership_transfer_from = Some(former);
-        let decode = |bytes: &[u8]| VoteAsk::decode(bytes, Some((&own).into())).expect("what was encoded decodes");
-        assert_eq!(decode(&VoteAsk::encode(&plain)), plain);
+        let decode =
+            |bytes: &[u8]| WireVoteRequest::decode(bytes, Some((&own).into())).expect("what was encoded decodes");
+        assert_eq!(decode(&WireVoteRequest::encode(&plain)), plain);
         // With the receiver's own vote in its place, a delayed transfer would depose the later leader.
-        assert_eq!(decode(&VoteAsk::encode(&transfer)), transfer);
+        assert_eq!(decode(&WireVoteRequest::encode(&transfer)), transfer);
 
-        let older: VoteAsk = from_bytes(&VoteAsk::encode(&transfer), "vote request").expect("the rest is ignored");
+        let older: WireVoteRequest =
+            from_bytes(&WireVoteRequest::encode(&transfer), "vote request").expect("the rest is ignored");
         assert_eq!(decode(&to_bytes(&older)).leadership_transfer_from, Some(own));
     }
 
     #[test]
-    fn a_shared_entry_equals_its_original_and_lies_in_its_form() {
+    fn a_rebased_entry_is_equal_and_points_into_its_encoding() {
         for sample in samples() {
             let mut out = BytesMut::new();
-            put_entry(&sample, &mut out);
-            let form = out.freeze();
-            let shared = share(sample.clone(), &form);
+            encode_entry(&sample, &mut out);
+            let encoded = out.freeze();
+            let shared = rebase_on_encoded(sample.clone(), &encoded);
             assert_eq!(shared, sample);
             if let EntryPayload::Normal(batch) = shared.payload {
-                let within = form.as_ptr_range();
+                let within = encoded.as_ptr_range();
                 assert!(batch.commands.iter().all(|c| c.is_empty() || within.contains(&c.as_ptr())));
             }
         }
     }
 
     #[test]
-    fn any_flipped_bit_of_an_entry_is_noticed() {
+    fn any_flipped_bit_of_an_entry_is_detected() {
         for sample in samples().into_iter().filter(|e| entry_size(e) < 1000) {
             let mut out = BytesMut::new();
-            put_entry(&sample, &mut out);
+            encode_entry(&sample, &mut out);
             for bit in 0..out.len() * 8 {
                 let mut damaged = out.clone();
                 damaged[bit / 8] ^= 1 << (bit % 8);
-                assert!(get_entry(damaged.freeze()).is_err(), "bit {bit} of {sample}");
+                assert!(decode_entry(damaged.freeze()).is_err(), "bit {bit} of {sample}");
             }
         }
     }
 
     #[test]
-    fn a_cut_entry_is_refused() {
+    fn a_truncated_entry_is_refused() {
         let mut out = BytesMut::new();
-        put_entry(&samples()[1], &mut out);
+        encode_entry(&samples()[1], &mut out);
         for length in [0, 1, 21, out.len() - 1] {
-            assert!(get_entry(Bytes::copy_from_slice(&out[..length])).is_err());
+            assert!(decode_entry(Bytes::copy_from_slice(&out[..length])).is_err());
         }
     }
 }

@@ -10,13 +10,13 @@ use tokio::time::Instant;
 use crate::types::{GroupId, InstanceId};
 
 /// A handover, or the end of a process, explains an election that begins so soon after it.
-const EXPLAINS_FOR: Duration = Duration::from_secs(2);
+const TRIGGER_VALIDITY: Duration = Duration::from_secs(2);
 
 /// Why a group needed another leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trigger {
     /// The old one asked for it.
-    Handover,
+    LeadershipTransfer,
     /// Its machine said that its process has ended.
     ProcessEnded,
     /// Nothing was heard of it.
@@ -47,10 +47,10 @@ pub struct Failover {
 }
 
 #[derive(Default)]
-struct Seen {
+struct TrackerState {
     /// The last leader that was known, and its term.
     leader: Option<(InstanceId, u64)>,
-    heard: Option<Instant>,
+    last_contact: Option<Instant>,
     cause: Option<(Trigger, Instant)>,
     vacant_since: Option<Instant>,
     /// When this member first and last wanted an election, in its current series of attempts against this leader.
@@ -61,21 +61,21 @@ struct Seen {
 
 /// What one member has seen.
 #[derive(Default)]
-pub(crate) struct Witnessed(Mutex<Seen>);
+pub(crate) struct FailoverTracker(Mutex<TrackerState>);
 
-impl Witnessed {
+impl FailoverTracker {
     /// The leader of a term was heard.
-    pub(crate) fn hear(&self, term: u64, at: Instant) {
+    pub(crate) fn record_contact(&self, term: u64, at: Instant) {
         let mut seen = self.0.lock();
         if seen.leader.is_some_and(|(_, known)| known == term) {
-            seen.heard = Some(at);
+            seen.last_contact = Some(at);
         }
     }
 
     /// An election is about to begin for this reason.
-    pub(crate) fn expect(&self, trigger: Trigger) {
+    pub(crate) fn record_trigger(&self, trigger: Trigger) {
         let mut seen = self.0.lock();
-        if seen.cause.is_none_or(|(_, at)| at.elapsed() > EXPLAINS_FOR) {
+        if seen.cause.is_none_or(|(_, at)| at.elapsed() > TRIGGER_VALIDITY) {
             seen.cause = Some((trigger, Instant::now()));
         }
     }
@@ -83,7 +83,7 @@ impl Witnessed {
     /// The last leader that was known, and for how long it has been missed; `None` if that is this member, or it knows none.
     pub(crate) fn silence(&self) -> Option<(InstanceId, Duration)> {
         let seen = self.0.lock();
-        Some((seen.leader?.0, seen.heard.or(seen.vacant_since)?.elapsed()))
+        Some((seen.leader?.0, seen.last_contact.or(seen.vacant_since)?.elapsed()))
     }
 
     /// Notes that this member wants an election, and says since when. `None` if it has never known a leader.
@@ -93,7 +93,7 @@ impl Witnessed {
     pub(crate) fn election_due(&self, gap: Duration) -> Option<Instant> {
         let (mut seen, now) = (self.0.lock(), Instant::now());
         seen.leader?;
-        let continues = |last: Instant| seen.heard.is_none_or(|heard| heard < last) || now - last < gap;
+        let continues = |last: Instant| seen.last_contact.is_none_or(|heard| heard < last) || now - last < gap;
         let first = seen.election_due.filter(|(_, last)| continues(*last)).map_or(now, |(first, _)| first);
         seen.election_due = Some((first, now));
         Some(first)
@@ -104,7 +104,7 @@ impl Witnessed {
     }
 
     /// Takes note of who leads in which term, and of the term in which this member `serves`. Gives the changes that are complete with that.
-    pub(crate) fn see(
+    pub(crate) fn observe_leader(
         &self,
         (group, own): (GroupId, InstanceId),
         leader: Option<(InstanceId, u64)>,
@@ -119,15 +119,16 @@ impl Witnessed {
             Some((new, term)) => {
                 let before = std::mem::replace(
                     &mut *seen,
-                    Seen { leader, heard: (new != own).then_some(now), ..Seen::default() },
+                    TrackerState { leader, last_contact: (new != own).then_some(now), ..TrackerState::default() },
                 );
                 if let Some((old, _)) = before.leader {
                     let vacant = before.vacant_since.unwrap_or(now);
-                    let cause = before.cause.filter(|(_, at)| vacant.saturating_duration_since(*at) <= EXPLAINS_FOR);
+                    let cause =
+                        before.cause.filter(|(_, at)| vacant.saturating_duration_since(*at) <= TRIGGER_VALIDITY);
                     let (trigger, noticed) = cause.unwrap_or((Trigger::Silence, vacant));
                     let began = before
-                        .heard
-                        .filter(|_| trigger != Trigger::Handover)
+                        .last_contact
+                        .filter(|_| trigger != Trigger::LeadershipTransfer)
                         .map_or(noticed, |heard| heard.min(noticed));
                     let (detection, election) = (noticed - began, now - noticed);
                     let began = SystemTime::now() - (now - began);
@@ -151,14 +152,14 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_leader_that_keeps_falling_silent_does_not_restart_the_delay_of_an_election() {
-        let (member, gap) = (Witnessed::default(), Duration::from_secs(4));
+    async fn an_intermittently_silent_leader_does_not_restart_the_election_delay() {
+        let (member, gap) = (FailoverTracker::default(), Duration::from_secs(4));
         assert_eq!(member.election_due(gap), None);
-        member.see((GroupId::MANAGEMENT, 2), Some((1, 4)), None);
+        member.observe_leader((GroupId::MANAGEMENT, 2), Some((1, 4)), None);
         let first = member.election_due(gap);
         for _ in 0..3 {
             tokio::time::advance(gap / 2).await;
-            member.hear(4, Instant::now());
+            member.record_contact(4, Instant::now());
             assert_eq!(member.election_due(gap), first);
         }
         tokio::time::advance(gap).await;
@@ -169,28 +170,28 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn each_step_is_timed_and_an_old_cause_explains_nothing() {
-        let (member, own, ms) = (Witnessed::default(), (GroupId::MANAGEMENT, 2), Duration::from_millis);
-        assert_eq!(member.see(own, Some((1, 4)), None), []);
-        member.expect(Trigger::Handover);
+    async fn each_failover_step_is_timed_and_an_expired_trigger_is_ignored() {
+        let (member, own, ms) = (FailoverTracker::default(), (GroupId::MANAGEMENT, 2), Duration::from_millis);
+        assert_eq!(member.observe_leader(own, Some((1, 4)), None), []);
+        member.record_trigger(Trigger::LeadershipTransfer);
         tokio::time::advance(ms(5000)).await;
-        member.hear(4, Instant::now());
+        member.record_contact(4, Instant::now());
         tokio::time::advance(ms(900)).await;
         assert_eq!(member.silence(), Some((1, ms(900))));
-        assert_eq!(member.see(own, None, None), []);
+        assert_eq!(member.observe_leader(own, None, None), []);
         tokio::time::advance(ms(20)).await;
-        assert_eq!(member.see(own, Some((2, 5)), None), []);
+        assert_eq!(member.observe_leader(own, Some((2, 5)), None), []);
         tokio::time::advance(ms(7)).await;
-        let [won] = &member.see(own, Some((2, 5)), Some(5))[..] else { panic!("one is complete") };
+        let [won] = &member.observe_leader(own, Some((2, 5)), Some(5))[..] else { panic!("one is complete") };
         assert_eq!((won.trigger, won.old, won.new, won.term), (Trigger::Silence, 1, 2, 5));
         assert_eq!((won.detection, won.election, won.takeover), (ms(900), ms(20), Some(ms(7))));
 
-        member.expect(Trigger::Handover);
+        member.record_trigger(Trigger::LeadershipTransfer);
         tokio::time::advance(ms(3)).await;
-        let [given] = &member.see(own, Some((3, 6)), None)[..] else { panic!("one is complete") };
+        let [given] = &member.observe_leader(own, Some((3, 6)), None)[..] else { panic!("one is complete") };
         assert_eq!(
             (given.trigger, given.detection, given.election, given.takeover),
-            (Trigger::Handover, ms(0), ms(3), None)
+            (Trigger::LeadershipTransfer, ms(0), ms(3), None)
         );
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Life of a proposal: [`Group::propose`] queues the command; the batcher takes what waits, makes one entry of it and hands it to openraft with the term
 //! it was validated in; the log is written here and at the followers; once a quorum has it, it is committed, applied, and the machine's
-//! reply comes back. A proposal that does not come back is [`Lost`]: it may have been committed, or may still be.
+//! reply comes back. A proposal that does not come back is [`OutcomeUnknown`]: it may have been committed, or may still be.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -25,23 +25,23 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::failover::{Trigger, Witnessed};
+use crate::commit_updates::CommitUpdateRequests;
+use crate::failover::{FailoverTracker, Trigger};
 use crate::host::RaftHost;
 use crate::leadership::Leadership;
+use crate::leadership_drain::{Precheck, Readiness, query_readiness};
 use crate::lease::Leases;
 use crate::log::GroupLog;
-use crate::machine::{self, Adapter, Durable, StateMachine};
+use crate::machine::{self, Adapter, DurableState, StateMachine};
 use crate::network::Network;
-use crate::notices::Demands;
-use crate::proof::Voters;
-use crate::pulse;
+use crate::proposal_window::{ProposalWindow, STUCK};
 use crate::quiescence::Quiescence;
 use crate::quorum_loss::QuorumLoss;
-use crate::retirement::{Precheck, Readiness, readiness};
+use crate::read_index::Voters;
 use crate::slow_disk::Acknowledged;
-use crate::snapshot::{Copies, Incoming, Outgoing};
+use crate::snapshot::{IncomingSnapshots, OutgoingSnapshots, SnapshotProgress};
+use crate::tick;
 use crate::types::{Batch, ElementId, GroupId, InstanceId, LeaderId, Member, StoredMembership, Types};
-use crate::window::{STUCK, Window};
 
 pub(crate) type RaftHandle = Raft<Types, Adapter>;
 
@@ -55,19 +55,19 @@ pub const COMMAND_BYTES_MAX: usize = 48 << 20;
 const _: () = assert!(COMMAND_BYTES_MAX + 4 * BATCH_BYTES < crate::peers::MESSAGE_BYTES_MAX);
 
 /// How many entries an element may be behind, and how long ago it may have answered, to be asked to lead.
-pub(crate) const UP_TO_DATE: u64 = 64;
-const HEARD_LATELY: Duration = Duration::from_secs(1);
+pub(crate) const UP_TO_DATE_LAG_MAX: u64 = 64;
+const RECENT_CONTACT: Duration = Duration::from_secs(1);
 
 /// How long each voter that is left gives the one before it to succeed a leader that has ended: a few times what an election takes.
-const SUCCESSION_TURN: Duration = Duration::from_millis(120);
+const FAILOVER_TURN: Duration = Duration::from_millis(120);
 
 /// Why a proposal has no reply: its outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the outcome of the proposal is unknown")]
-pub struct Lost;
+pub struct OutcomeUnknown;
 
 /// The reply to a command that Raft did not take: it is in no log, and never will be. Replies of machines are longer.
-pub const NOT_TAKEN: Bytes = Bytes::new();
+pub const NOT_PROPOSED: Bytes = Bytes::new();
 
 /// What a group is started with.
 pub struct GroupOptions {
@@ -97,15 +97,15 @@ pub(crate) struct Inner {
     pub(crate) host: RaftHost,
     /// The members that keep no state, as far as this element was told.
     pub(crate) witnesses: Mutex<Vec<ElementId>>,
-    pub(crate) incoming: Incoming,
-    pub(crate) outgoing: Arc<Outgoing>,
-    pub(crate) witnessed: Arc<Witnessed>,
+    pub(crate) incoming_snapshots: IncomingSnapshots,
+    pub(crate) outgoing_snapshots: Arc<OutgoingSnapshots>,
+    pub(crate) failover_tracker: Arc<FailoverTracker>,
     pub(crate) acknowledged: Acknowledged,
     pub(crate) quiescence: Arc<Quiescence>,
     /// `None` unless the instance has them switched on.
     pub(crate) leases: Option<Arc<Leases>>,
-    demands: Arc<Demands>,
-    durable: Durable,
+    commit_requests: Arc<CommitUpdateRequests>,
+    durable: DurableState,
     /// Held by the one flush that is under way.
     purging: tokio::sync::Mutex<()>,
     proposals: mpsc::UnboundedSender<Proposal>,
@@ -113,16 +113,16 @@ pub(crate) struct Inner {
     voters: Mutex<Option<(Arc<StoredMembership>, Arc<Voters>)>>,
     leader: watch::Sender<Option<ElementId>>,
     /// What there was when a leader was first heard in this run.
-    first_heard: OnceLock<FirstHeard>,
+    first_leader_contact: OnceLock<FirstLeaderContact>,
     pub(crate) stop: CancellationToken,
     tasks: TaskTracker,
 }
 
-struct FirstHeard {
+struct FirstLeaderContact {
     /// Up to where the leader had committed.
     committed: u64,
     /// Where this element's log ended.
-    held: u64,
+    last_index: u64,
 }
 
 struct Proposal {
@@ -151,12 +151,12 @@ impl Group {
         }
         let leadership = Arc::new(Leadership::new(element, log.clone(), applied.unwrap_or(0)));
         let tasks = TaskTracker::new();
-        let outgoing = Arc::new(Outgoing::default());
+        let outgoing = Arc::new(OutgoingSnapshots::default());
         let adapter = Adapter::open(machine.clone(), leadership.clone(), outgoing.clone(), tasks.token())?;
         let durable = adapter.durable.clone();
-        let demands = Arc::<Demands>::default();
+        let commit_requests = Arc::<CommitUpdateRequests>::default();
         let leases = host.log().has_leases().then(Arc::<Leases>::default);
-        let witnessed = Arc::<Witnessed>::default();
+        let failover_tracker = Arc::<FailoverTracker>::default();
         let quiescence = Arc::<Quiescence>::default();
         let leader_lease = Duration::from_millis(host.raft_config().election_timeout_max);
         let quorum_loss =
@@ -166,12 +166,12 @@ impl Group {
             group: id,
             machine: Arc::downgrade(&machine),
             outgoing: outgoing.clone(),
-            demands: demands.clone(),
+            commit_requests: commit_requests.clone(),
             leases: leases.clone(),
             scratch: scratch.join("outgoing"),
             tasks: tasks.clone(),
             backoff: host.backoff().clone(),
-            witnessed: witnessed.clone(),
+            failover_tracker: failover_tracker.clone(),
             quorum_loss: quorum_loss.clone(),
             leader_lease,
         };
@@ -189,26 +189,28 @@ impl Group {
             log,
             host: host.clone(),
             witnesses: Mutex::default(),
-            incoming: Incoming::new(scratch.join("incoming")),
-            outgoing,
-            witnessed,
+            incoming_snapshots: IncomingSnapshots::new(scratch.join("incoming")),
+            outgoing_snapshots: outgoing,
+            failover_tracker,
             acknowledged: Acknowledged::default(),
             quiescence,
             leases: leases.clone(),
-            demands,
+            commit_requests,
             durable,
             purging: tokio::sync::Mutex::default(),
             proposals,
             voters: Mutex::default(),
             leader: watch::channel(None).0,
-            first_heard: OnceLock::new(),
+            first_leader_contact: OnceLock::new(),
             stop: CancellationToken::new(),
             tasks,
         });
-        inner.tasks.spawn(batch(inner.clone(), queue));
-        inner.tasks.spawn(follow(inner.clone()));
+        inner.tasks.spawn(batch_proposals(inner.clone(), queue));
+        inner.tasks.spawn(watch_raft_metrics(inner.clone()));
         let heartbeat = Duration::from_millis(inner.raft.config().heartbeat_interval);
-        inner.tasks.spawn(inner.stop.clone().run_until_cancelled_owned(pulse::keep(inner.clone(), heartbeat)));
+        inner
+            .tasks
+            .spawn(inner.stop.clone().run_until_cancelled_owned(tick::send_heartbeats(inner.clone(), heartbeat)));
         let group = Self { inner };
         if let Some(leases) = leases {
             group
@@ -242,14 +244,18 @@ impl Group {
 
     /// Proposes a command validated in `term`. The order of calls is the order in the log. An error means that the outcome is unknown
     /// (except that a command longer than [`COMMAND_BYTES_MAX`] is never proposed).
-    pub fn propose(&self, term: u64, command: Bytes) -> impl Future<Output = Result<Bytes, Lost>> + Send + use<> {
+    pub fn propose(
+        &self,
+        term: u64,
+        command: Bytes,
+    ) -> impl Future<Output = Result<Bytes, OutcomeUnknown>> + Send + use<> {
         let (reply, replied) = oneshot::channel();
         self.propose_to(term, command, reply);
-        async move { replied.await.ok().filter(|reply| *reply != NOT_TAKEN).ok_or(Lost) }
+        async move { replied.await.ok().filter(|reply| *reply != NOT_PROPOSED).ok_or(OutcomeUnknown) }
     }
 
     /// Like [`Group::propose`], answering through the caller's channel; dropping it means that the outcome is unknown. Besides the machine's replies
-    /// [`NOT_TAKEN`] may come.
+    /// [`NOT_PROPOSED`] may come.
     pub fn propose_to(&self, term: u64, command: Bytes, reply: oneshot::Sender<Bytes>) {
         // A group that was shut down drops the proposal and with it the channel.
         drop(self.inner.proposals.send(Proposal { term, command, reply }));
@@ -269,19 +275,21 @@ impl Group {
 
     /// The instance of the last leader that this element knew, and for how long it has missed that one. `None` while it leads, or has known none.
     pub fn leader_silence(&self) -> Option<(InstanceId, Duration)> {
-        self.inner.witnessed.silence()
+        self.inner.failover_tracker.silence()
     }
 
     /// Whether this element has lately heard from a leader or, if it leads, from a majority. A leader that it merely
     /// remembers does not count.
-    pub fn is_in_touch(&self) -> bool {
-        let Inner { raft, element, witnessed, leader, quiescence, .. } = &*self.inner;
+    pub fn has_recent_contact(&self) -> bool {
+        let Inner { raft, element, failover_tracker, leader, quiescence, .. } = &*self.inner;
         // By then an election would have begun.
         let limit = 2 * self.inner.leader_lease();
         let leader = *leader.borrow();
         match leader {
             None => false,
-            Some(leader) if leader != *element => witnessed.silence().is_some_and(|(_, silence)| silence < limit),
+            Some(leader) if leader != *element => {
+                failover_tracker.silence().is_some_and(|(_, silence)| silence < limit)
+            }
             Some(_) if self.voters().is_quorum_where(|voter| voter == *element) => true,
             Some(_) if quiescence.confirmed_ago().is_some_and(|ago| ago < limit) => true,
             Some(_) => raft.metrics().borrow_watched().last_quorum_acked.is_some_and(|at| at.elapsed() < limit),
@@ -294,12 +302,12 @@ impl Group {
     }
 
     /// Whether this element led in `term` at some moment after the call began.
-    pub async fn prove(&self, term: u64) -> bool {
+    pub async fn confirm_leadership(&self, term: u64) -> bool {
         let Inner { id, element, leadership, host, .. } = &*self.inner;
         if !leadership.votes_for_itself(term) {
             return false;
         }
-        host.prover().prove(*id, *element, term, self.inner.voters(), leadership.clone()).await
+        host.quorum_checker().check(*id, *element, term, self.inner.voters(), leadership.clone()).await
     }
 
     /// The vote that this element holds now: for whom, and in which term.
@@ -309,20 +317,20 @@ impl Group {
 
     /// Whether this element led in `term` at a moment when `voter` is known to have held its [vote](Group::vote) for it in that term. Asks nobody, and so
     /// says yes only where two votes are a quorum.
-    pub fn is_proved_by(&self, term: u64, voter: ElementId) -> bool {
-        let agrees = |element| element == self.inner.element || element == voter;
-        self.inner.voters().is_quorum_where(agrees) && self.inner.leadership.votes_for_itself(term)
+    pub fn is_confirmed_by(&self, term: u64, voter: ElementId) -> bool {
+        let is_approved = |element| element == self.inner.element || element == voter;
+        self.inner.voters().is_quorum_where(is_approved) && self.inner.leadership.votes_for_itself(term)
     }
 
     /// Has the follower on `instance` hear without delay that entries up to `index` are committed: somebody there is about to wait for them.
     /// Otherwise one that [may lag](StateMachine::may_lag) hears of it with the next heartbeat, or with some append.
-    pub fn tell_committed(&self, instance: InstanceId, index: u64) {
-        self.inner.demands.of(instance).raise(index);
+    pub fn request_commit_update(&self, instance: InstanceId, index: u64) {
+        self.inner.commit_requests.of(instance).raise(index);
     }
 
     /// Has the follower on `instance` hear of commits with every append for a while: somebody there may soon read from it.
-    pub fn keep_informed(&self, instance: InstanceId) {
-        self.inner.demands.of(instance).note_use();
+    pub fn request_eager_commit_updates(&self, instance: InstanceId) {
+        self.inner.commit_requests.of(instance).note_use();
     }
 
     /// Index of the last entry applied here, with changes.
@@ -342,7 +350,7 @@ impl Group {
     }
 
     /// Whether a majority counts on this element: it votes by a membership that is committed, and by both halves of one that is a step between two.
-    pub fn has_vote(&self) -> bool {
+    pub fn is_committed_voter(&self) -> bool {
         let newest = self.inner.raft.metrics().borrow_watched().membership_config.clone();
         let applied = *self.watch_applied().borrow();
         newest.log_id().as_ref().is_some_and(|id| id.index <= applied)
@@ -350,8 +358,8 @@ impl Group {
     }
 
     /// Copies that this element receives from its leader.
-    pub fn copies(&self) -> Copies {
-        self.inner.incoming.copies()
+    pub fn snapshot_progress(&self) -> SnapshotProgress {
+        self.inner.incoming_snapshots.progress()
     }
 
     /// Index of the last entry in this element's log.
@@ -363,7 +371,7 @@ impl Group {
     /// from one that knew; `None` before that, unless it leads. Its own log alone does not tell: that may end long before the leader's begins. What
     /// came later does not count, so that an element that keeps up is ready under load as well.
     pub fn left_to_apply(&self) -> Option<u64> {
-        let Some(FirstHeard { committed, held }) = self.inner.first_heard.get() else {
+        let Some(FirstLeaderContact { committed, last_index: held }) = self.inner.first_leader_contact.get() else {
             return self.term().map(|_| 0);
         };
         // What was held may have been cut off since, as never committed.
@@ -392,34 +400,38 @@ impl Group {
     }
 
     /// The same, with a last word of the caller when nothing else stands in the way. Its no is a refusal of the kind [`ErrorKind::Interrupted`].
-    pub async fn transfer_leader_if(&self, to: ElementId, agrees: BoxFuture<'_, bool>) -> Result<(), std::io::Error> {
-        self.transfer(to, Precheck::Ask, agrees).await
+    pub async fn transfer_leader_if(
+        &self,
+        to: ElementId,
+        is_approved: BoxFuture<'_, bool>,
+    ) -> Result<(), std::io::Error> {
+        self.transfer(to, Precheck::Needed, is_approved).await
     }
 
     pub(crate) async fn transfer(
         &self,
         to: ElementId,
         precheck: Precheck,
-        agrees: BoxFuture<'_, bool>,
+        is_approved: BoxFuture<'_, bool>,
     ) -> Result<(), std::io::Error> {
         if to == self.inner.element {
             return Ok(());
         }
-        self.check_successor(to, precheck).await?;
-        if self.let_leases_end().await {
-            self.check_successor(to, precheck).await?;
+        self.check_transfer_target(to, precheck).await?;
+        if self.await_lease_expiry().await {
+            self.check_transfer_target(to, precheck).await?;
         }
-        if !agrees.await {
+        if !is_approved.await {
             return Err(ErrorKind::Interrupted.into());
         }
         self.send_leader_state(to).await;
-        self.inner.witnessed.expect(Trigger::Handover);
+        self.inner.failover_tracker.record_trigger(Trigger::LeadershipTransfer);
         self.inner.quiescence.transferred_in.store(self.term().unwrap_or(0), std::sync::atomic::Ordering::Relaxed);
         self.inner.wake_members().await;
         self.inner.raft.trigger().transfer_leader(to).await.map_err(|e| std::io::Error::other(e.to_string()))
     }
 
-    async fn check_successor(&self, to: ElementId, precheck: Precheck) -> Result<(), std::io::Error> {
+    async fn check_transfer_target(&self, to: ElementId, precheck: Precheck) -> Result<(), std::io::Error> {
         self.inner.wake_members().await;
         let Inner { id, raft, .. } = &*self.inner;
         let refuse = |why: &str| Err(std::io::Error::other(format!("element {to} cannot take over {id}: {why}")));
@@ -430,37 +442,39 @@ impl Group {
         if !metrics.membership_config.voter_ids().any(|voter| voter == to) {
             return refuse("it is not a voter");
         }
-        if self.knows_as_witness(to) && !self.needs_witness_to_lead(&metrics) {
+        if self.is_known_witness(to) && !self.needs_witness_to_lead(&metrics) {
             return refuse("it is a witness");
         }
         let instance = self.inner.voters().instances.get(&to).copied();
         let unreachable = instance.is_none_or(|instance| self.inner.host.peers().unreachable(instance) == Some(true));
-        if unreachable || !was_heard(&metrics, to) {
+        if unreachable || !responded_recently(&metrics, to) {
             return refuse("it does not answer");
         }
         let refuse_as = |kind, why| refuse(why).map_err(|error| std::io::Error::new(kind, error));
-        if let Some(instance) = instance.filter(|_| !self.is_witness() && precheck == Precheck::Ask) {
-            match readiness(self.inner.host.peers(), instance).await {
-                Some(Readiness::Retiring) => return refuse_as(ErrorKind::ResourceBusy, "its instance is stopping"),
-                Some(Readiness::Unfit) if self.inner.host.is_fit() => {
+        if let Some(instance) = instance.filter(|_| !self.is_witness() && precheck == Precheck::Needed) {
+            match query_readiness(self.inner.host.peers(), instance).await {
+                Some(Readiness::Draining) => return refuse_as(ErrorKind::ResourceBusy, "its instance is stopping"),
+                Some(Readiness::Unhealthy) if self.inner.host.is_healthy() => {
                     return refuse_as(
                         ErrorKind::ResourceBusy,
                         "its disk is full, slow or not responding, or its network is impaired",
                     );
                 }
-                Some(Readiness::Slow) if self.inner.host.is_fit() && !self.inner.host.is_giving_up_leaderships() => {
+                Some(Readiness::Slow)
+                    if self.inner.host.is_healthy() && !self.inner.host.is_giving_up_leaderships() =>
+                {
                     return refuse_as(
                         ErrorKind::ResourceBusy,
                         "its round trips take longer than the heartbeat interval",
                     );
                 }
-                Some(Readiness::Ready | Readiness::Unfit | Readiness::Slow) => {}
+                Some(Readiness::Ready | Readiness::Unhealthy | Readiness::Slow) => {}
                 None => return refuse_as(ErrorKind::WouldBlock, "it does not answer in time"),
             }
         }
         let has = replication.get(&to).and_then(|id| id.as_ref().map(|id| id.index + 1)).unwrap_or(0);
         // A witness may not have what the other one lacks, however little that is.
-        let slack = if self.is_witness() { 0 } else { UP_TO_DATE };
+        let slack = if self.is_witness() { 0 } else { UP_TO_DATE_LAG_MAX };
         if has + slack < metrics.last_log_index.map_or(0, |index| index + 1) {
             return refuse_as(ErrorKind::WouldBlock, "it has not caught up with the leader");
         }
@@ -470,7 +484,7 @@ impl Group {
     /// Stands for election because the leader's instance is among those that are `gone`, as if the leader had handed over to this element: voters
     /// then do not hold against it that the leader was heard lately. The voters that are left take turns, in an order that all know without
     /// talking, so that two do not split the votes; the next one tries if the one before it lacked entries.
-    pub(crate) async fn succeed(&self, gone: &BTreeSet<InstanceId>) {
+    pub(crate) async fn campaign_after_leader_exit(&self, gone: &BTreeSet<InstanceId>) {
         let Inner { id, element, raft, .. } = &*self.inner;
         let is_left = |voter: &ElementId| {
             let instance = self.inner.voters().instances.get(voter).copied();
@@ -481,17 +495,18 @@ impl Group {
         if left.is_empty() {
             return;
         }
-        self.inner.witnessed.expect(Trigger::ProcessEnded);
+        self.inner.failover_tracker.record_trigger(Trigger::ProcessEnded);
         if let Some((_, leader)) = self.leader_hint().filter(|(_, leader)| gone.contains(leader)) {
-            crate::succession::until_quorum_has_lost(self.inner.host.peers(), self, leader).await;
+            crate::fast_failover::await_quorum_disconnected(self.inner.host.peers(), self, leader).await;
         }
         let first = id.set as usize % left.len();
         left.rotate_left(first);
-        left.sort_by_key(|voter| self.knows_as_witness(*voter));
+        left.sort_by_key(|voter| self.is_known_witness(*voter));
         let Some(turn) = left.iter().position(|voter| voter == element) else { return };
         // Nobody can stand while it keeps its vote for a lease, so turns begin behind that.
-        let free = self.inner.log.vote_kept_until().map_or(Duration::ZERO, |until| until - tokio::time::Instant::now());
-        tokio::time::sleep(free + SUCCESSION_TURN * turn as u32).await;
+        let free =
+            self.inner.log.vote_promised_until().map_or(Duration::ZERO, |until| until - tokio::time::Instant::now());
+        tokio::time::sleep(free + FAILOVER_TURN * turn as u32).await;
         let metrics = raft.metrics().borrow_watched().clone();
         if metrics.current_leader.is_some_and(|leader| is_left(&leader)) {
             return;
@@ -537,15 +552,15 @@ impl Group {
         Ok(())
     }
 
-    /// Flushes the machine and lets go of log entries that are more than `keep` behind what is durable then. Entries that a copy under way
+    /// Flushes the machine and lets go of log entries that are more than `send_heartbeats` behind what is durable then. Entries that a copy under way
     /// will need next stay. Returns once the purge is under way; it fails if that takes longer than [`QUORUM_WAIT`].
     pub async fn flush_and_purge(&self, keep: u64) -> Result<(), std::io::Error> {
-        self.flush_and_purge_past(keep, None).await
+        self.flush_and_purge_up_to(keep, None).await
     }
 
-    /// The same, and entries up to `needless` go even if they are among those to `keep`.
-    pub async fn flush_and_purge_past(&self, keep: u64, needless: Option<u64>) -> Result<(), std::io::Error> {
-        let Inner { id, raft, machine, log, outgoing, durable, purging, .. } = &*self.inner;
+    /// The same, and entries up to `purgeable` go even if they are among those to `send_heartbeats`.
+    pub async fn flush_and_purge_up_to(&self, keep: u64, purgeable: Option<u64>) -> Result<(), std::io::Error> {
+        let Inner { id, raft, machine, log, outgoing_snapshots: outgoing, durable, purging, .. } = &*self.inner;
         let fail = |e: &dyn std::fmt::Display| std::io::Error::other(format!("flush {id}: {e}"));
         let _alone = purging.lock().await;
         let flushing = machine.clone();
@@ -556,15 +571,15 @@ impl Group {
         });
         // A store that cannot keep what it holds must not go on acknowledging.
         let state = match state.await? {
-            Err(error) if !machine.is_given_up() => crate::fatal(&format!("flush {id}: {error}")),
+            Err(error) if !machine.is_abandoned() => crate::fatal(&format!("flush {id}: {error}")),
             state => state?,
         };
         let Some(last) = state.0.as_ref().map(|id| id.index) else { return Ok(()) };
         *durable.lock() = Some(state);
         let replicated = raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
         let matched = |element| replicated.get(&element)?.as_ref().map(|id| id.index);
-        let needed = outgoing.needed(last, matched).unwrap_or(u64::MAX);
-        let Some(upto) = last.checked_sub(keep).max(needless).map(|upto| upto.min(last).min(needed)) else {
+        let needed = outgoing.log_needed_from(last, matched).unwrap_or(u64::MAX);
+        let Some(upto) = last.checked_sub(keep).max(purgeable).map(|upto| upto.min(last).min(needed)) else {
             return Ok(());
         };
         if log.purged_index() >= Some(upto) {
@@ -582,7 +597,7 @@ impl Group {
     pub async fn shut_down(&self) {
         self.inner.stop.cancel();
         self.inner.leadership.end(self.inner.machine.as_ref());
-        self.inner.host.forget(self.inner.id);
+        self.inner.host.unregister_group(self.inner.id);
         if let Err(error) = self.inner.raft.shutdown().await {
             tracing::warn!(group = %self.inner.id, %error, "Raft did not end cleanly");
         }
@@ -593,13 +608,14 @@ impl Group {
 
 impl Inner {
     /// A leader that knows says up to where it has committed.
-    pub(crate) fn hears(&self, committed: u64) {
-        self.first_heard.get_or_init(|| FirstHeard { committed, held: self.log.last_index().unwrap_or(0) });
+    pub(crate) fn record_leader_commit(&self, committed: u64) {
+        self.first_leader_contact
+            .get_or_init(|| FirstLeaderContact { committed, last_index: self.log.last_index().unwrap_or(0) });
     }
 
     /// Whether this element follows `leader`, and has heard from a leader in this run.
     pub(crate) fn has_heard_from(&self, leader: ElementId) -> bool {
-        self.first_heard.get().is_some() && *self.leader.borrow() == Some(leader)
+        self.first_leader_contact.get().is_some() && *self.leader.borrow() == Some(leader)
     }
 
     /// The newest membership in the log.
@@ -627,29 +643,29 @@ impl Inner {
 }
 
 /// Whether a member has answered its leader lately.
-pub(crate) fn was_heard(metrics: &RaftMetrics<Types>, member: ElementId) -> bool {
+pub(crate) fn responded_recently(metrics: &RaftMetrics<Types>, member: ElementId) -> bool {
     let heard = metrics.heartbeat.as_ref().and_then(|heard| heard.get(&member)?.as_ref());
-    heard.is_some_and(|heard| heard.elapsed() <= HEARD_LATELY)
+    heard.is_some_and(|heard| heard.elapsed() <= RECENT_CONTACT)
 }
 
 /// Makes entries of what waits.
-async fn batch(inner: Arc<Inner>, mut queue: mpsc::UnboundedReceiver<Proposal>) {
+async fn batch_proposals(inner: Arc<Inner>, mut queue: mpsc::UnboundedReceiver<Proposal>) {
     let Inner { raft, stop, .. } = &*inner;
-    let mut under_way = FuturesUnordered::new();
+    let mut in_flight = FuturesUnordered::new();
     let mut waiting: Vec<Proposal> = Vec::new();
-    let mut window = Window::default();
+    let mut window = ProposalWindow::default();
     // One timer for many entries: setting one costs a system call.
-    let mut look = std::pin::pin!(pulse::beat(STUCK));
+    let mut timer = std::pin::pin!(tick::aligned_tick(STUCK));
     loop {
         while waiting.len() < BATCH_COMMANDS
             && let Ok(proposal) = queue.try_recv()
         {
             waiting.push(proposal);
         }
-        if under_way.is_empty() && !waiting.is_empty() {
+        if in_flight.is_empty() && !waiting.is_empty() {
             inner.wake_for_writes().await;
         }
-        while under_way.len() < window.size() && !waiting.is_empty() {
+        while in_flight.len() < window.size() && !waiting.is_empty() {
             let term = waiting[0].term;
             let mut bytes = 0;
             let count = waiting
@@ -667,8 +683,8 @@ async fn batch(inner: Arc<Inner>, mut queue: mpsc::UnboundedReceiver<Proposal>) 
             let began = Instant::now();
             window.begin(commands.iter().map(Bytes::len).sum(), began);
             match raft.write(Batch { commands }).with_leader(leader).responder(responder).await {
-                Ok(()) => under_way.push(async move {
-                    deliver(completed.await.ok(), term, replies);
+                Ok(()) => in_flight.push(async move {
+                    deliver_replies(completed.await.ok(), term, replies);
                     began
                 }),
                 Err(error) => tracing::warn!(%error, "Raft is not accepting writes"),
@@ -676,15 +692,15 @@ async fn batch(inner: Arc<Inner>, mut queue: mpsc::UnboundedReceiver<Proposal>) 
         }
         tokio::select! {
             // What could not be sent yet need not wake this thread.
-            taken = queue.recv_many(&mut waiting, BATCH_COMMANDS), if under_way.len() < window.size() => {
+            taken = queue.recv_many(&mut waiting, BATCH_COMMANDS), if in_flight.len() < window.size() => {
                 if taken == 0 {
                     return;
                 }
             }
-            Some(began) = under_way.next() => window.end(began, Instant::now()),
-            () = &mut look, if window.size() == 1 && !under_way.is_empty() => {
-                look.set(pulse::beat(STUCK));
-                window.look(Instant::now());
+            Some(began) = in_flight.next() => window.end(began, Instant::now()),
+            () = &mut timer, if window.size() == 1 && !in_flight.is_empty() => {
+                timer.set(tick::aligned_tick(STUCK));
+                window.check_stuck(Instant::now());
             }
             () = stop.cancelled() => return,
         }
@@ -692,28 +708,28 @@ async fn batch(inner: Arc<Inner>, mut queue: mpsc::UnboundedReceiver<Proposal>) 
 }
 
 /// Hands out replies; whoever gets none finds its sender dropped, which means unknown.
-fn deliver(result: Option<ClientWriteResult<Types>>, term: u64, replies: Vec<oneshot::Sender<Bytes>>) {
+fn deliver_replies(result: Option<ClientWriteResult<Types>>, term: u64, replies: Vec<oneshot::Sender<Bytes>>) {
     match result {
         Some(Ok(response)) => {
             let applied_in = response.log_id.committed_leader_id().term;
             assert_eq!(applied_in, term, "a command is applied only in the term in which it was validated");
             assert_eq!(response.data.0.len(), replies.len(), "one reply a command");
             for (reply, bytes) in replies.into_iter().zip(response.data.0) {
-                debug_assert_ne!(bytes, NOT_TAKEN, "machines reply with something");
+                debug_assert_ne!(bytes, NOT_PROPOSED, "machines reply with something");
                 drop(reply.send(bytes));
             }
         }
         // openraft answers so only before it appends: it does not lead, or has not heard from a majority for the time of its lease. What it appended
         // and another leader cut off has an answer of its own (`LogEntryDiscarded`), and may yet be committed.
         Some(Err(ClientWriteError::ForwardToLeader(_))) => {
-            replies.into_iter().for_each(|reply| drop(reply.send(NOT_TAKEN)));
+            replies.into_iter().for_each(|reply| drop(reply.send(NOT_PROPOSED)));
         }
         Some(Err(_)) | None => {}
     }
 }
 
 /// Keeps what others ask for often up to date with openraft's own view.
-async fn follow(inner: Arc<Inner>) {
+async fn watch_raft_metrics(inner: Arc<Inner>) {
     let (mut metrics, mut applied) = (inner.raft.server_metrics(), inner.leadership.watch_applied());
     let own = (inner.id, inner.host.peers().identity().instance);
     loop {
@@ -732,15 +748,15 @@ async fn follow(inner: Arc<Inner>) {
             inner.wake_follower();
             let leader = leads.and_then(|leader| Some((*inner.voters().instances.get(&leader)?, term)));
             inner
-                .witnessed
-                .see(own, leader, inner.leadership.term())
+                .failover_tracker
+                .observe_leader(own, leader, inner.leadership.term())
                 .into_iter()
-                .for_each(|seen| inner.host.tell(seen));
+                .for_each(|seen| inner.host.report_failover(seen));
         }
         tokio::select! {
-            Ok(()) = applied.changed(), if inner.witnessed.is_taking_over() => {}
+            Ok(()) = applied.changed(), if inner.failover_tracker.is_taking_over() => {}
             changed = metrics.changed() => if changed.is_err() {
-                if !inner.stop.is_cancelled() && !inner.machine.is_given_up() {
+                if !inner.stop.is_cancelled() && !inner.machine.is_abandoned() {
                     crate::fatal(&format!("the Raft task of {} stopped unexpectedly", inner.id));
                 }
                 return;

@@ -16,26 +16,26 @@ use tokio::sync::broadcast;
 use tokio::time::Instant;
 
 use crate::backoff::ElectionBackoff;
-use crate::codec::{self, AppendAnswer, VoteAnswer, VoteAsk};
+use crate::codec::{self, WireAppendResponse, WireVoteRequest, WireVoteResponse};
 use crate::failover::{Failover, Trigger};
+use crate::fast_failover;
 use crate::group::{Group, GroupOptions};
+use crate::leadership_drain::{self, ReadinessFlags};
 use crate::log::LogStore;
-use crate::network::{TransferAsk, service};
-use crate::peers::{Identity, Peers, Service, marks};
-use crate::proof::Prover;
+use crate::network::{WireTransferRequest, service};
+use crate::peers::{Identity, Peers, Service, log_marks};
 use crate::quiescence;
-use crate::retirement::{self, Retiring};
+use crate::read_index::QuorumChecker;
 use crate::slow_disk;
 use crate::snapshot;
-use crate::succession;
 use crate::types::{GroupId, InstanceId, Types};
 
 /// So many changes of leaders may wait for somebody who watches them.
-const FAILOVERS_WAITING: usize = 1024;
+const FAILOVER_QUEUE_MAX: usize = 1024;
 
 /// Times of the protocol.
 #[derive(Clone, Debug)]
-pub struct RaftTimes {
+pub struct RaftTimeouts {
     /// How often a leader makes itself heard.
     pub heartbeat: Duration,
     /// A follower that has heard nothing for `election_max`, and for a further random time between these, stands for election.
@@ -44,7 +44,7 @@ pub struct RaftTimes {
     pub election_max: Duration,
 }
 
-impl Default for RaftTimes {
+impl Default for RaftTimeouts {
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(150),
@@ -63,10 +63,10 @@ pub struct RaftHost {
 struct Shared {
     log: Arc<LogStore>,
     peers: Peers,
-    prover: Prover,
+    quorum_checker: QuorumChecker,
     config: Arc<Config>,
     groups: Arc<Groups>,
-    retiring: Arc<Retiring>,
+    readiness: Arc<ReadinessFlags>,
     backoff: Arc<ElectionBackoff>,
     /// One lock for each group that is starting: a start replays its log, and must not hold up the others.
     starting: Mutex<HashMap<GroupId, Weak<tokio::sync::Mutex<()>>>>,
@@ -77,7 +77,7 @@ pub(crate) type Groups = RwLock<HashMap<GroupId, Group>>;
 
 impl RaftHost {
     /// Registers the services of Raft with `peers`. Call it on the runtime on which consensus is to run.
-    pub fn new(log: Arc<LogStore>, peers: Peers, times: &RaftTimes) -> Result<Self, io::Error> {
+    pub fn new(log: Arc<LogStore>, peers: Peers, times: &RaftTimeouts) -> Result<Self, io::Error> {
         let config = Config {
             cluster_name: "quorate".into(),
             heartbeat_interval: times.heartbeat.as_millis() as u64,
@@ -97,38 +97,53 @@ impl RaftHost {
             ..Config::default()
         };
         let config = Arc::new(config.validate().map_err(|e| io::Error::other(e.to_string()))?);
-        peers.run_on(tokio::runtime::Handle::current());
+        peers.set_runtime(tokio::runtime::Handle::current());
         let groups = Arc::new(Groups::default());
-        let prover = Prover::start(&peers, groups.clone());
+        let quorum_checker = QuorumChecker::start(&peers, groups.clone());
         for kind in [
             service::APPEND,
             service::VOTE,
             service::PRE_VOTE,
             service::TRANSFER,
             service::SNAPSHOT,
-            service::HELD,
+            service::DURABLE_INDEX,
             service::LEASE,
             service::LEADER_STATE,
         ] {
             peers.register(kind, Arc::new(Receiver { kind, groups: groups.clone() }));
         }
         peers.register(service::SHARED_HEARTBEAT, Arc::new(quiescence::Receiver(groups.clone())));
-        peers.run(quiescence::keep(peers.clone(), groups.clone(), times.heartbeat, times.election_max));
+        peers.run(quiescence::run_shared_heartbeats(
+            peers.clone(),
+            groups.clone(),
+            times.heartbeat,
+            times.election_max,
+        ));
         peers.set_heartbeat(times.heartbeat);
-        let retiring = Arc::<Retiring>::default();
-        peers.register(retirement::SERVICE, retiring.clone());
-        peers.register(marks::SERVICE, peers.marks().clone());
+        let readiness = Arc::<ReadinessFlags>::default();
+        peers.register(leadership_drain::SERVICE, readiness.clone());
+        peers.register(log_marks::SERVICE, peers.marks().clone());
         let running = groups.clone();
-        peers.run(marks::spread(peers.clone(), move || fellows(&running)));
-        peers.run(succession::succeed(peers.clone(), groups.clone()));
-        peers.run(succession::make_way(peers.clone(), groups.clone()));
-        peers.run(crate::impairment::watch(groups.clone(), retiring.clone()));
-        peers.run(peers.clone().keep_examining());
+        peers.run(log_marks::broadcast(peers.clone(), move || voter_instances(&running)));
+        peers.run(fast_failover::replace_exited_leaders(peers.clone(), groups.clone()));
+        peers.run(fast_failover::step_down_if_unreachable(peers.clone(), groups.clone()));
+        peers.run(crate::host_health::watch(groups.clone(), readiness.clone()));
+        peers.run(peers.clone().run_mtu_probes());
         let backoff = Arc::new(ElectionBackoff::new(times.election_max));
         peers.run(backoff.clone().watch());
-        let (starting, failovers) = (Default::default(), broadcast::Sender::new(FAILOVERS_WAITING));
+        let (starting, failovers) = (Default::default(), broadcast::Sender::new(FAILOVER_QUEUE_MAX));
         Ok(Self {
-            shared: Arc::new(Shared { log, peers, prover, config, groups, retiring, backoff, starting, failovers }),
+            shared: Arc::new(Shared {
+                log,
+                peers,
+                quorum_checker,
+                config,
+                groups,
+                readiness,
+                backoff,
+                starting,
+                failovers,
+            }),
         })
     }
 
@@ -162,35 +177,35 @@ impl RaftHost {
     }
 
     /// From now on no leader hands over to this instance.
-    pub fn retire(&self) {
-        self.shared.retiring.is_retiring.store(true, Ordering::Relaxed);
+    pub fn begin_drain(&self) {
+        self.shared.readiness.is_draining.store(true, Ordering::Relaxed);
     }
 
     /// Whether it has been told to.
-    pub fn is_retiring(&self) -> bool {
-        self.shared.retiring.is_retiring.load(Ordering::Relaxed)
+    pub fn is_draining(&self) -> bool {
+        self.shared.readiness.is_draining.load(Ordering::Relaxed)
     }
 
     /// While it is unfit, only a leader that retires or is unfit itself hands over to this instance.
-    pub fn set_unfit(&self, is_unfit: bool) {
-        self.shared.retiring.is_unfit.store(is_unfit, Ordering::Relaxed);
+    pub fn set_unhealthy(&self, is_unhealthy: bool) {
+        self.shared.readiness.is_unhealthy.store(is_unhealthy, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_fit(&self) -> bool {
-        !self.is_retiring() && !self.is_unfit()
+    pub(crate) fn is_healthy(&self) -> bool {
+        !self.is_draining() && !self.is_unhealthy()
     }
 
     pub(crate) fn is_giving_up_leaderships(&self) -> bool {
-        self.shared.retiring.is_impaired.load(Ordering::Relaxed)
+        self.shared.readiness.is_impaired.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn is_unfit(&self) -> bool {
-        self.shared.retiring.is_unfit.load(Ordering::Relaxed)
+    pub(crate) fn is_unhealthy(&self) -> bool {
+        self.shared.readiness.is_unhealthy.load(Ordering::Relaxed)
     }
 
     /// Whether leaders keep being replaced for their silence. Transfers that are not needed should wait then.
-    pub fn is_unsteady(&self) -> bool {
-        self.shared.backoff.is_unsteady()
+    pub fn has_leader_churn(&self) -> bool {
+        self.shared.backoff.has_leader_churn()
     }
 
     /// Whether this instance has lately stalled several times for longer than the election timeout.
@@ -218,7 +233,7 @@ impl RaftHost {
         self.shared.failovers.subscribe()
     }
 
-    pub(crate) fn tell(&self, failover: Failover) {
+    pub(crate) fn report_failover(&self, failover: Failover) {
         if failover.trigger == Trigger::Silence {
             self.shared.backoff.note_election();
         }
@@ -232,7 +247,7 @@ impl RaftHost {
     }
 
     /// The groups that are led here.
-    pub fn led(&self) -> Vec<Group> {
+    pub fn led_groups(&self) -> Vec<Group> {
         self.shared.groups.read().values().filter(|group| group.term().is_some()).cloned().collect()
     }
 
@@ -246,26 +261,26 @@ impl RaftHost {
         &self.shared.peers
     }
 
-    pub(crate) fn prover(&self) -> &Prover {
-        &self.shared.prover
+    pub(crate) fn quorum_checker(&self) -> &QuorumChecker {
+        &self.shared.quorum_checker
     }
 
     pub(crate) fn raft_config(&self) -> Arc<Config> {
         self.shared.config.clone()
     }
 
-    pub(crate) fn forget(&self, id: GroupId) {
+    pub(crate) fn unregister_group(&self, id: GroupId) {
         self.shared.groups.write().remove(&id);
     }
 }
 
 /// The instances that vote in any of the groups.
-fn fellows(groups: &Groups) -> BTreeSet<InstanceId> {
-    let mut fellows = BTreeSet::new();
+fn voter_instances(groups: &Groups) -> BTreeSet<InstanceId> {
+    let mut voter_instances = BTreeSet::new();
     for group in groups.read().values() {
-        fellows.extend(group.voters().electorate().map(|(_, instance)| instance));
+        voter_instances.extend(group.voters().iter().map(|(_, instance)| instance));
     }
-    fellows
+    voter_instances
 }
 
 /// Hands messages of peers to the element they are for.
@@ -293,10 +308,10 @@ impl Service for Receiver {
             service::VOTE => Box::pin(vote(group, message, false)),
             service::PRE_VOTE => Box::pin(vote(group, message, true)),
             service::TRANSFER => Box::pin(transfer(group, message)),
-            service::HELD => Box::pin(std::future::ready(Ok(codec::to_bytes(&group.held())))),
-            service::LEASE => Box::pin(std::future::ready(group.promise(&message))),
+            service::DURABLE_INDEX => Box::pin(std::future::ready(Ok(codec::to_bytes(&group.durable_index())))),
+            service::LEASE => Box::pin(std::future::ready(group.handle_lease_request(&message))),
             service::LEADER_STATE => {
-                group.inner.machine.expect_leader_state(&message);
+                group.inner.machine.import_leader_state(&message);
                 Box::pin(std::future::ready(Ok(Bytes::new())))
             }
             _ => Box::pin(install(group, message)),
@@ -309,35 +324,35 @@ fn refuse(text: String) -> BoxFuture<'static, Result<Bytes, String>> {
 }
 
 async fn append(group: Group, from: InstanceId, message: Bytes) -> Result<Bytes, String> {
-    let (request, mark) = codec::get_append(message).map_err(|e| e.to_string())?;
+    let (request, mark) = codec::decode_append(message).map_err(|e| e.to_string())?;
     let marks = group.inner.host.peers().marks();
     marks.note(from, mark);
     if let Some(committed) = committed_by(&request) {
-        group.inner.hears(committed);
+        group.inner.record_leader_commit(committed);
     }
     let arrived = Instant::now();
-    let (claim, term) = (slow_disk::claim(&request), request.vote.leader_id.term);
+    let (ack, term) = (slow_disk::acknowledged_position(&request), request.vote.leader_id.term);
     let last = request.last_log_id();
-    let writing = || group.inner.host.log().writing_for();
+    let writing = || group.inner.host.log().current_write_duration();
     // A timer costs a system call.
     let may_wait = request.entries.is_empty() && writing().is_some();
-    let repeated = async {
-        tokio::time::sleep(slow_disk::PATIENCE).await;
-        claim.is_some_and(|claim| group.inner.acknowledged.covers(claim, group.vote(), writing()))
+    let can_repeat_ack = async {
+        tokio::time::sleep(slow_disk::APPEND_WAIT).await;
+        ack.is_some_and(|ack| group.inner.acknowledged.covers(ack, group.vote(), writing()))
     };
     let response = tokio::select! {
         biased;
         response = group.inner.raft.append_entries(request) => response.map_err(|e| e.to_string())?,
-        true = repeated, if may_wait => Ok(last),
+        true = can_repeat_ack, if may_wait => Ok(last),
     };
-    if let Some(claim) = claim.filter(|_| response == Ok(last)) {
-        group.inner.acknowledged.note(claim);
+    if let Some(ack) = ack.filter(|_| response == Ok(last)) {
+        group.inner.acknowledged.note(ack);
     }
     if !matches!(response, Err(AppendError::HigherVote(_))) {
-        group.inner.witnessed.hear(term, arrived);
+        group.inner.failover_tracker.record_contact(term, arrived);
         group.inner.wake_follower();
     }
-    Ok(codec::to_marked(marks.own(), &AppendAnswer::new(response, last)))
+    Ok(codec::encode_with_mark(marks.own(), &WireAppendResponse::new(response, last)))
 }
 
 /// Up to where everything was committed when the sender became leader, or further. It knows that once it has committed an entry of its own term;
@@ -348,22 +363,24 @@ fn committed_by(request: &AppendEntriesRequest<Types>) -> Option<u64> {
 }
 
 async fn vote(group: Group, message: Bytes, pre: bool) -> Result<Bytes, String> {
-    let request = VoteAsk::decode(&message, group.inner.log.issued_vote()).map_err(|e| e.to_string())?;
+    let request = WireVoteRequest::decode(&message, group.inner.log.issued_vote()).map_err(|e| e.to_string())?;
     let response = match pre {
         true if group.inner.refuses_pre_vote() => return Err("the group has a leader".to_owned()),
         true => group.inner.raft.pre_vote(request).await,
         false => group.inner.raft.vote(request).await,
     };
-    Ok(codec::to_marked(
+    Ok(codec::encode_with_mark(
         group.inner.host.peers().marks().own(),
-        &VoteAnswer::from(&response.map_err(|e| e.to_string())?),
+        &WireVoteResponse::from(&response.map_err(|e| e.to_string())?),
     ))
 }
 
 async fn transfer(group: Group, message: Bytes) -> Result<Bytes, String> {
-    let ask: TransferAsk = codec::from_bytes(&message, "transfer request").map_err(|e| e.to_string())?;
-    let request = TransferLeaderRequest::new(ask.from.into(), ask.to, ask.last.map(Into::into));
-    group.inner.witnessed.expect(Trigger::Handover);
+    let wire_request: WireTransferRequest =
+        codec::from_bytes(&message, "transfer request").map_err(|e| e.to_string())?;
+    let request =
+        TransferLeaderRequest::new(wire_request.from.into(), wire_request.to, wire_request.last.map(Into::into));
+    group.inner.failover_tracker.record_trigger(Trigger::LeadershipTransfer);
     let response = group.inner.raft.handle_transfer_leader(request).await.map_err(|e| e.to_string())?;
     Ok(codec::to_bytes(&response.is_ok()))
 }
@@ -371,12 +388,12 @@ async fn transfer(group: Group, message: Bytes) -> Result<Bytes, String> {
 async fn install(group: Group, message: Bytes) -> Result<Bytes, String> {
     let inner = group.inner.clone();
     inner
-        .incoming
-        .take(message, group.is_witness(), async |vote, directory, state| {
+        .incoming_snapshots
+        .handle(message, group.is_witness(), async |vote, directory, state| {
             tracing::info!(group = %group.id(), element = group.element(), "installing a copy");
             let snapshot = snapshot::received(&vote, directory, state).map_err(|e| e.to_string())?;
-            let answer = group.inner.raft.install_full_snapshot(vote.into(), snapshot).await;
-            Ok((&answer.map_err(|e| e.to_string())?.vote).into())
+            let response = group.inner.raft.install_full_snapshot(vote.into(), snapshot).await;
+            Ok((&response.map_err(|e| e.to_string())?.vote).into())
         })
         .await
 }
@@ -387,17 +404,17 @@ mod tests {
     use crate::types::RaftVote;
 
     #[test]
-    fn a_leader_is_believed_once_it_has_committed_in_its_own_term() {
-        let says = |leader_commit| {
+    fn a_leaders_commit_index_counts_once_it_has_committed_in_its_own_term() {
+        let committed = |leader_commit| {
             let vote = RaftVote::new_committed(7, 3);
             committed_by(&AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit })
         };
-        assert_eq!(says(None), None, "it was just elected");
+        assert_eq!(committed(None), None, "it was just elected");
         assert_eq!(
-            says(Some(codec::log_id(5, 90))),
+            committed(Some(codec::log_id(5, 90))),
             None,
             "what it knew as a follower, or from an earlier time as leader"
         );
-        assert_eq!(says(Some(codec::log_id(7, 120))), Some(120));
+        assert_eq!(committed(Some(codec::log_id(7, 120))), Some(120));
     }
 }

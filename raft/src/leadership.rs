@@ -20,7 +20,7 @@ pub(crate) struct Leadership {
     /// The term in which this element leads; 0 if it does not.
     term: AtomicU64,
     /// The term of the vote found at start: what was led in it died with the process that led.
-    floor: u64,
+    startup_term: u64,
     /// The element was shut down.
     ended: AtomicBool,
     applied: watch::Sender<u64>,
@@ -31,7 +31,15 @@ impl Leadership {
     pub(crate) fn new(element: ElementId, log: GroupLog, applied: u64) -> Self {
         let floor = log.issued_vote().map_or(0, |vote| vote.term);
         let (term, ended) = (AtomicU64::new(0), AtomicBool::new(false));
-        Self { element, log, term, floor, ended, applied: watch::channel(applied).0, changing: Mutex::new(()) }
+        Self {
+            element,
+            log,
+            term,
+            startup_term: floor,
+            ended,
+            applied: watch::channel(applied).0,
+            changing: Mutex::new(()),
+        }
     }
 
     /// The term in which this element leads, if its own vote still says so.
@@ -42,7 +50,7 @@ impl Leadership {
 
     /// Whether the vote issued last is for this element in `term`, which is one of this run's, and the element still runs.
     pub(crate) fn votes_for_itself(&self, term: u64) -> bool {
-        term > self.floor && !self.ended.load(Ordering::Acquire) && self.votes_for(self.element, term)
+        term > self.startup_term && !self.ended.load(Ordering::Acquire) && self.votes_for(self.element, term)
     }
 
     /// Whether the vote issued last is for `leader` in `term`.

@@ -3,7 +3,7 @@
 //! One [`RaftHost`] an instance holds the shared [`log`], the [`peers`] and a [`Group`] for each element. Elements are [`StateMachine`]s over
 //! opaque commands; this crate knows nothing of SQL or transactions.
 //!
-//! Unless leases are asked for, it relies on nobody's clock: reads are proved by asking a quorum ([`Group::prove`]), timeouts only decide when to try something.
+//! Unless leases are asked for, it relies on nobody's clock: reads are proved by asking a quorum ([`Group::confirm_leadership`]), timeouts only decide when to try something.
 //! What can no longer be trusted ends the process ([`fatal`]); its supervisor starts it again.
 
 use std::io::Write as _;
@@ -13,41 +13,41 @@ use futures::FutureExt;
 
 mod backoff;
 mod codec;
+mod commit_updates;
 mod failover;
+mod fast_failover;
 mod group;
 mod host;
-mod impairment;
+mod host_health;
 mod leadership;
+mod leadership_drain;
 mod lease;
 pub mod log;
 mod machine;
 mod members;
 mod network;
-mod notices;
+#[cfg(test)]
+mod openraft_suite;
 pub mod peers;
-mod proof;
-mod pulse;
+mod proposal_window;
 mod quiescence;
 mod quorum_loss;
-mod retirement;
-mod revival;
+mod read_index;
 mod slow_disk;
 mod snapshot;
-mod succession;
-#[cfg(test)]
-mod suite;
+mod survivor_bootstrap;
+mod tick;
 pub mod types;
-mod window;
 mod witness;
 
 pub use failover::{Failover, Trigger};
-pub use group::{COMMAND_BYTES_MAX, Group, GroupOptions, Lost, NOT_TAKEN, QUORUM_WAIT};
-pub use host::{RaftHost, RaftTimes};
-pub use machine::{Committed, MachineFailed, StateMachine};
+pub use group::{COMMAND_BYTES_MAX, Group, GroupOptions, NOT_PROPOSED, OutcomeUnknown, QUORUM_WAIT};
+pub use host::{RaftHost, RaftTimeouts};
+pub use machine::{CommittedEntry, StateMachine, StateMachineError};
 pub use network::FIRST_FREE_SERVICE;
-pub use pulse::{CALM, beat};
-pub use revival::{Unapplied, first_state};
-pub use snapshot::{Copies, FREE_LEAST};
+pub use snapshot::{FREE_SPACE_MIN, SnapshotProgress};
+pub use survivor_bootstrap::{UnappliedEntries, bootstrap_raft_state};
+pub use tick::{IDLE_TICK, aligned_tick};
 pub use types::{ElementId, GroupId, InstanceId, Member};
 
 /// Target of the event with which [`fatal`] says why the process ends. Whoever writes the log has to have written it when the event returns, and must
@@ -66,15 +66,15 @@ pub fn fatal(why: &str) -> ! {
 }
 
 /// Work that must not stop half way while the rest of the process goes on: a panic in it ends the process.
-pub fn vital<T>(what: &'static str, work: impl Future<Output = T>) -> impl Future<Output = T> {
+pub fn abort_on_panic<T>(what: &'static str, work: impl Future<Output = T>) -> impl Future<Output = T> {
     // An async block would hold the work twice, and copy it.
     AssertUnwindSafe(work).catch_unwind().map(move |ended| ended.unwrap_or_else(|_| fatal(what)))
 }
 
 /// Ends the process if the thread that holds it panics: what it does must not stop half way while the rest goes on.
-pub(crate) struct EndOnPanic(pub &'static str);
+pub(crate) struct AbortOnPanic(pub &'static str);
 
-impl Drop for EndOnPanic {
+impl Drop for AbortOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             fatal(self.0);

@@ -16,10 +16,10 @@ use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::EndOnPanic;
-use crate::codec::{self, AppliedForm};
+use crate::AbortOnPanic;
+use crate::codec::{self, AppliedState};
 use crate::leadership::Leadership;
-use crate::snapshot::Outgoing;
+use crate::snapshot::OutgoingSnapshots;
 use crate::types::{RaftLogId, Replies, StoredMembership, Types};
 
 /// Most bytes of commands handed to the machine in one call.
@@ -27,7 +27,7 @@ const APPLY_BYTES_MAX: usize = 4 << 20;
 
 /// A committed entry.
 #[derive(Clone, Debug)]
-pub struct Committed {
+pub struct CommittedEntry {
     /// Position in the log.
     pub index: u64,
     /// Term in which it was proposed.
@@ -39,21 +39,21 @@ pub struct Committed {
 /// A machine that can no longer be trusted. The process ends, unless the machine [is given up](StateMachine::is_given_up).
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct MachineFailed(pub String);
+pub struct StateMachineError(pub String);
 
 /// A replicated, deterministic state machine with its own durable store.
 pub trait StateMachine: Send + Sync + 'static {
     /// The `raft_state` of the last batch that the store holds; `None` for an empty store.
-    fn raft_state(&self) -> Result<Option<Bytes>, MachineFailed>;
+    fn raft_state(&self) -> Result<Option<Bytes>, StateMachineError>;
     /// Applies committed entries in order and stores `raft_state` in the same batch. Same entries, same replies, on every element:
     /// no clock, no randomness. One reply a command, one list an entry.
-    fn apply(&self, entries: &[Committed], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, MachineFailed>;
+    fn apply(&self, entries: &[CommittedEntry], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, StateMachineError>;
     /// Makes everything applied durable and returns the `raft_state` that is durable now.
-    fn flush(&self) -> Result<Option<Bytes>, MachineFailed>;
+    fn flush(&self) -> Result<Option<Bytes>, StateMachineError>;
     /// Writes a copy of the store into `directory`, which does not exist yet, and returns the copy's `raft_state`.
-    fn checkpoint(&self, directory: &Path) -> Result<Bytes, MachineFailed>;
+    fn checkpoint(&self, directory: &Path) -> Result<Bytes, StateMachineError>;
     /// Replaces the store by the copy in `directory`, durably; the directory may be consumed.
-    fn install(&self, directory: &Path) -> Result<(), MachineFailed>;
+    fn install(&self, directory: &Path) -> Result<(), StateMachineError>;
     /// This element leads in `term` and has applied every entry of earlier terms; nothing of this term was applied yet.
     fn became_leader(&self, term: u64);
     /// This element does not lead any more, or may not.
@@ -63,7 +63,7 @@ pub trait StateMachine: Send + Sync + 'static {
         Box::pin(std::future::ready(None))
     }
     /// Receives the result of the leader's [`StateMachine::export_leader_state`]. The transfer may still fail.
-    fn expect_leader_state(&self, state: &[u8]) {
+    fn import_leader_state(&self, state: &[u8]) {
         let _ = state;
     }
     /// Whether it keeps nothing but `raft_state`. Such a machine is given no commands, and neither makes nor installs copies.
@@ -71,10 +71,10 @@ pub trait StateMachine: Send + Sync + 'static {
         false
     }
     /// Whether it has failed in a way that leaves the rest of the process sound, so that its owner shuts only this group down.
-    fn is_given_up(&self) -> bool {
+    fn is_abandoned(&self) -> bool {
         false
     }
-    /// Whether followers may apply up to a heartbeat late, since whoever reads from them says what it needs ([`crate::Group::tell_committed`]).
+    /// Whether followers may apply up to a heartbeat late, since whoever reads from them says what it needs ([`crate::Group::request_commit_update`]).
     fn may_lag(&self) -> bool {
         false
     }
@@ -90,17 +90,17 @@ pub enum SnapshotData {
 }
 
 /// How far a machine is durable: its last log id and the membership there.
-pub(crate) type Durable = Arc<Mutex<Option<(Option<RaftLogId>, StoredMembership)>>>;
+pub(crate) type DurableState = Arc<Mutex<Option<(Option<RaftLogId>, StoredMembership)>>>;
 
 /// The adapter.
 #[derive(Clone)]
 pub(crate) struct Adapter {
     machine: Arc<dyn StateMachine>,
     leadership: Arc<Leadership>,
-    outgoing: Arc<Outgoing>,
+    outgoing: Arc<OutgoingSnapshots>,
     applied: Option<RaftLogId>,
     membership: StoredMembership,
-    pub durable: Durable,
+    pub durable: DurableState,
     /// Lets the element's end wait until nothing is applied any more.
     _token: TaskTrackerToken,
 }
@@ -109,15 +109,15 @@ impl Adapter {
     pub(crate) fn open(
         machine: Arc<dyn StateMachine>,
         leadership: Arc<Leadership>,
-        outgoing: Arc<Outgoing>,
+        outgoing: Arc<OutgoingSnapshots>,
         token: TaskTrackerToken,
     ) -> Result<Self, io::Error> {
         let (applied, membership) = decode(machine.raft_state().map_err(failed)?)?;
-        Ok(Self { machine, leadership, outgoing, applied, membership, durable: Durable::default(), _token: token })
+        Ok(Self { machine, leadership, outgoing, applied, membership, durable: DurableState::default(), _token: token })
     }
 
     fn apply_some(&mut self, some: &mut Vec<EntryResponder<Types>>) -> Result<(), io::Error> {
-        let _watch = EndOnPanic("a state machine panicked");
+        let _watch = AbortOnPanic("a state machine panicked");
         let mut entries = Vec::with_capacity(some.len());
         let mut responders = Vec::with_capacity(some.len());
         for (entry, responder) in some.drain(..) {
@@ -133,10 +133,10 @@ impl Adapter {
                 }
             };
             self.applied = Some(entry.log_id);
-            entries.push(Committed { index, term, commands });
+            entries.push(CommittedEntry { index, term, commands });
             responders.push(responder);
         }
-        let state = codec::to_bytes(&AppliedForm::new(self.applied.as_ref(), &self.membership));
+        let state = codec::to_bytes(&AppliedState::new(self.applied.as_ref(), &self.membership));
         let replies = self.machine.apply(&entries, state).map_err(failed)?;
         assert_eq!(replies.len(), entries.len(), "the machine answers every entry");
         if let Some(last) = entries.last() {
@@ -223,7 +223,7 @@ impl RaftStateMachine<Types> for Adapter {
             return Ok(());
         };
         let machine = self.machine.clone();
-        let position = codec::to_bytes(&AppliedForm::new(meta.last_log_id.as_ref(), &meta.last_membership));
+        let position = codec::to_bytes(&AppliedState::new(meta.last_log_id.as_ref(), &meta.last_membership));
         let install = move || match machine.is_witness() {
             true => machine.apply(&[], position).and_then(|_| machine.flush()).map(drop),
             false => machine.install(&directory),
@@ -247,18 +247,18 @@ impl RaftStateMachine<Types> for Adapter {
             return Ok(None);
         }
         let applied = (self.applied, self.membership.clone());
-        Ok(Some(local(self.outgoing.least().filter(|(last, _)| *last < applied.0).unwrap_or(applied))))
+        Ok(Some(local(self.outgoing.oldest_state().filter(|(last, _)| *last < applied.0).unwrap_or(applied))))
     }
 }
 
 pub(crate) fn decode(state: Option<Bytes>) -> Result<(Option<RaftLogId>, StoredMembership), io::Error> {
     match state {
-        Some(bytes) => codec::from_bytes::<AppliedForm>(&bytes, "applied state")?.into_parts(),
+        Some(bytes) => codec::from_bytes::<AppliedState>(&bytes, "applied state")?.into_parts(),
         None => Ok((None, StoredMembership::default())),
     }
 }
 
-fn failed(error: MachineFailed) -> io::Error {
+fn failed(error: StateMachineError) -> io::Error {
     tracing::error!(%error, "a state machine failed");
     io::Error::other(error.0)
 }

@@ -12,12 +12,12 @@ use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{ChangeMembers, RaftMetrics};
 
-use crate::group::{Group, UP_TO_DATE, was_heard};
-use crate::retirement::Offer;
+use crate::group::{Group, UP_TO_DATE_LAG_MAX, responded_recently};
+use crate::leadership_drain::TransferOutcome;
 use crate::types::{ElementId, InstanceId, Member, Types};
 
 /// How long a member that keeps up may take for an entry.
-const KEEP_UP_MAX: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The last entry that a leader knows to be on a member's disk.
 pub(crate) fn matched(metrics: &RaftMetrics<Types>, member: ElementId) -> Option<u64> {
@@ -29,7 +29,7 @@ impl Group {
     /// them hands over before the voters change if it can, else afterwards. Without a majority it waits; it may be given up at any moment.
     ///
     /// `needs_all`: no newcomer makes up for what those that go hold, so the voters that stay have to be up to date too.
-    pub fn approach<'a>(
+    pub fn step_membership<'a>(
         &'a self,
         wanted: &'a BTreeMap<ElementId, Member>,
         needs_all: bool,
@@ -42,12 +42,12 @@ impl Group {
             if changed_at > *self.watch_applied().borrow() {
                 return Ok(false);
             }
-            let needed = changed_at.max(self.last_index().saturating_sub(UP_TO_DATE));
+            let needed = changed_at.max(self.last_index().saturating_sub(UP_TO_DATE_LAG_MAX));
             let may_vote = |id: &ElementId| {
                 members.voter_ids().any(|voter| voter == *id) || matched(&metrics, *id) >= Some(needed)
             };
             let own = self.element();
-            let answering = wanted.keys().filter(|id| **id == own || was_heard(&metrics, **id)).count();
+            let responsive = wanted.keys().filter(|id| **id == own || responded_recently(&metrics, **id)).count();
             let (ready, stays) = (wanted.keys().all(may_vote), wanted.contains_key(&own));
             let voters: BTreeSet<ElementId> = wanted.keys().copied().collect();
             let unwanted: BTreeSet<ElementId> =
@@ -56,9 +56,9 @@ impl Group {
             missing.retain(|id, _| members.get_node(id).is_none());
             let change = if ready && members.get_joint_config().iter().ne([&voters]) {
                 // A joint step that the new voters cannot commit would stop the group.
-                if answering * 2 <= wanted.len()
-                    || (needs_all && members.get_joint_config().len() == 1 && !self.keep_up(&voters).await)
-                    || (!stays && self.offer_lead(|id| voters.contains(&id)).await != Offer::Declined)
+                if responsive * 2 <= wanted.len()
+                    || (needs_all && members.get_joint_config().len() == 1 && !self.await_caught_up(&voters).await)
+                    || (!stays && self.offer_leadership(|id| voters.contains(&id)).await != TransferOutcome::Declined)
                 {
                     return Ok(false);
                 }
@@ -69,7 +69,7 @@ impl Group {
                 ChangeMembers::AddNodes(missing)
             } else {
                 if ready && !stays {
-                    self.abdicate().await;
+                    self.step_down().await;
                 }
                 return Ok(ready && stays);
             };
@@ -82,30 +82,30 @@ impl Group {
     }
 
     /// Whether all that is committed now is soon on the disks of these members. One whose disk hangs still answers.
-    async fn keep_up(&self, members: &BTreeSet<ElementId>) -> bool {
+    async fn await_caught_up(&self, members: &BTreeSet<ElementId>) -> bool {
         let committed = Some(*self.watch_applied().borrow());
         let have_it = |metrics: &RaftMetrics<Types>| members.iter().all(|id| matched(metrics, *id) >= committed);
-        self.inner.raft.wait(Some(KEEP_UP_MAX)).metrics(have_it, "those that stay are up to date").await.is_ok()
+        self.inner.raft.wait(Some(CATCH_UP_TIMEOUT)).metrics(have_it, "those that stay are up to date").await.is_ok()
     }
 
     /// Whether an element votes in the newest membership, or in the one that it leads to if it is a step between two.
-    pub fn counts_on(&self, element: ElementId) -> bool {
+    pub fn is_target_voter(&self, element: ElementId) -> bool {
         self.voters().configs.last().is_some_and(|voters| voters.contains(&element))
     }
 
     /// Limits the copies that this element sends to newcomers to so many bytes a second together; 0: any.
-    pub fn limit_copies(&self, newcomers: Vec<ElementId>, bandwidth: u64) {
-        self.inner.outgoing.limit(newcomers, bandwidth);
+    pub fn limit_snapshot_bandwidth(&self, new_members: Vec<ElementId>, bandwidth: u64) {
+        self.inner.outgoing_snapshots.limit(new_members, bandwidth);
     }
 
     /// Whether this element would fill a newcomer by a copy, rather than by all of its log.
-    pub fn fills_by_copy(&self) -> bool {
+    pub fn seeds_by_snapshot(&self) -> bool {
         self.inner.log.purged_index().is_some()
     }
 
     /// Sees to it that it would.
-    pub async fn fill_by_copy(&self) -> Result<(), io::Error> {
-        if self.fills_by_copy() {
+    pub async fn force_seeding_by_snapshot(&self) -> Result<(), io::Error> {
+        if self.seeds_by_snapshot() {
             return Ok(());
         }
         // The first entry is enough to be missed, and members that are behind still find theirs.
@@ -114,7 +114,7 @@ impl Group {
     }
 
     /// The instances of the voters as this element knows them: one set, or two during a change. A leader needs a majority of each.
-    pub fn electorates(&self) -> Vec<BTreeSet<InstanceId>> {
+    pub fn voter_instance_sets(&self) -> Vec<BTreeSet<InstanceId>> {
         let voters = self.voters();
         let instances =
             |ids: &BTreeSet<ElementId>| ids.iter().filter_map(|id| voters.instances.get(id)).copied().collect();

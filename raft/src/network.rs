@@ -27,11 +27,11 @@ use tokio::time::{Instant, Sleep};
 use tokio_util::task::TaskTracker;
 
 use crate::backoff::ElectionBackoff;
-use crate::codec::{self, AppendAnswer, LogIdForm, VoteAnswer, VoteAsk, VoteForm};
-use crate::failover::Witnessed;
+use crate::codec::{self, EncodedLogId, EncodedVote, WireAppendResponse, WireVoteRequest, WireVoteResponse};
+use crate::commit_updates::{CommitUpdateRequests, CommitUpdates};
+use crate::failover::FailoverTracker;
 use crate::lease::Leases;
 use crate::machine::{SnapshotData, StateMachine};
-use crate::notices::{Demands, Notices};
 use crate::peers::{Call, CallError, Class, Peers};
 use crate::quorum_loss::QuorumLoss;
 use crate::snapshot;
@@ -44,9 +44,9 @@ pub(crate) mod service {
     pub const VOTE: u8 = 2;
     pub const PRE_VOTE: u8 = 3;
     pub const TRANSFER: u8 = 4;
-    pub const PROBE: u8 = 5;
+    pub const QUORUM_CHECK: u8 = 5;
     pub const SNAPSHOT: u8 = 6;
-    pub const HELD: u8 = 7;
+    pub const DURABLE_INDEX: u8 = 7;
     pub const LEASE: u8 = 9;
     pub const LEADER_STATE: u8 = 10;
     pub const SHARED_HEARTBEAT: u8 = 11;
@@ -61,7 +61,7 @@ const PIPELINE: usize = 64;
 const PIPELINE_BYTES: usize = 4 << 20;
 
 /// The patience with a vote, in leader leases. A late vote still counts, and under load it may be the only kind.
-const VOTE_PATIENCE: u32 = 4;
+const VOTE_TIMEOUT_LEASES: u32 = 4;
 
 /// How long a follower that could not be reached is left alone.
 const BACKOFF: Duration = Duration::from_millis(50);
@@ -73,15 +73,15 @@ pub(crate) struct Network {
     pub group: GroupId,
     /// Weak, because openraft keeps a client until its request ends, which a peer with a hung disk may put off.
     pub machine: Weak<dyn StateMachine>,
-    pub outgoing: Arc<snapshot::Outgoing>,
-    pub demands: Arc<Demands>,
+    pub outgoing: Arc<snapshot::OutgoingSnapshots>,
+    pub commit_requests: Arc<CommitUpdateRequests>,
     pub leases: Option<Arc<Leases>>,
     /// Where checkpoints for others are made.
     pub scratch: std::path::PathBuf,
     /// What uses the machine holds a token, so that the element's end can wait for it.
     pub tasks: TaskTracker,
     pub backoff: Arc<ElectionBackoff>,
-    pub witnessed: Arc<Witnessed>,
+    pub failover_tracker: Arc<FailoverTracker>,
     pub quorum_loss: Arc<QuorumLoss>,
     /// `election_max`: the time for which an answered heartbeat keeps a leader in office.
     pub leader_lease: Duration,
@@ -118,7 +118,7 @@ pub(crate) struct Client {
 }
 
 /// Begins a message to an element: group, element; the body follows.
-fn begin(group: GroupId, element: ElementId, body_bytes: usize) -> BytesMut {
+fn begin_message(group: GroupId, element: ElementId, body_bytes: usize) -> BytesMut {
     let mut out = BytesMut::with_capacity(16 + body_bytes);
     out.put_u64(group.as_u64());
     out.put_u64(element);
@@ -126,28 +126,28 @@ fn begin(group: GroupId, element: ElementId, body_bytes: usize) -> BytesMut {
 }
 
 /// A whole message to an element.
-pub(crate) fn address(group: GroupId, element: ElementId, body: &[u8]) -> Bytes {
-    let mut out = begin(group, element, body.len());
+pub(crate) fn message_to(group: GroupId, element: ElementId, body: &[u8]) -> Bytes {
+    let mut out = begin_message(group, element, body.len());
     out.put_slice(body);
     out.freeze()
 }
 
 #[derive(Serialize, Deserialize)]
-pub(crate) struct TransferAsk {
-    pub from: VoteForm,
+pub(crate) struct WireTransferRequest {
+    pub from: EncodedVote,
     pub to: ElementId,
-    pub last: Option<LogIdForm>,
+    pub last: Option<EncodedLogId>,
 }
 
 impl Client {
     fn send(&self, service: u8, body: &[u8]) -> Call {
-        let message = address(self.network.group, self.target, body);
+        let message = message_to(self.network.group, self.target, body);
         self.network.peers.send(self.instance, Class::Consensus, service, message)
     }
 
     /// Refuses a heartbeat or a new stream of appends while the leader pauses. Without a quorum it accepts no
     /// proposals, so a stream that is open dries up.
-    fn check_quorum(&self) -> Result<(), RPCError<Types>> {
+    fn refuse_during_quorum_loss(&self) -> Result<(), RPCError<Types>> {
         if self.network.quorum_loss.is_pausing(self.since) {
             return Err(RPCError::Unreachable(Unreachable::new(&AnyError::error("the leader has lost its quorum"))));
         }
@@ -165,17 +165,17 @@ impl Client {
             self.term.store(term, Ordering::Relaxed);
             leases.gate.note_sent(term, committed, change.map(|entry| entry.log_id.index));
         }
-        let mut message = begin(self.network.group, self.target, 0);
-        codec::put_append(request, self.network.peers.marks().own(), &mut message);
+        let mut message = begin_message(self.network.group, self.target, 0);
+        codec::encode_append(request, self.network.peers.marks().own(), &mut message);
         let bytes = message.len();
         let class = if is_large(request) { Class::Bulk } else { Class::Consensus };
         (self.network.peers.send(self.instance, class, service::APPEND, message.freeze()), bytes)
     }
 
     /// Waits until openraft may hear that the target has the log up to an entry.
-    async fn pass(&self, has: Option<RaftLogId>) {
+    async fn await_lease_holders(&self, has: Option<RaftLogId>) {
         if let (Some(leases), Some(has)) = (&self.network.leases, has) {
-            leases.gate.pass(self.target, self.term.load(Ordering::Relaxed), has.index).await;
+            leases.gate.await_lease_holders(self.target, self.term.load(Ordering::Relaxed), has.index).await;
         }
     }
 
@@ -187,49 +187,49 @@ impl Client {
     ) -> Result<A, RPCError<Types>> {
         let bytes = tokio::time::timeout(limit, self.send(service, body))
             .await
-            .map_err(|e| network(&e))?
-            .map_err(|e| unreachable(&e))?;
+            .map_err(|e| network_error(&e))?
+            .map_err(|e| call_error(&e))?;
         self.decode(&bytes)
     }
 
-    async fn ask_for_vote(
+    async fn request_vote(
         &self,
         service: u8,
         request: &VoteRequest<Types>,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let limit = self.network.leader_lease * VOTE_PATIENCE;
-        self.call::<VoteAnswer>(service, &VoteAsk::encode(request), limit).await.map(Into::into)
+        let limit = self.network.leader_lease * VOTE_TIMEOUT_LEASES;
+        self.call::<WireVoteResponse>(service, &WireVoteRequest::encode(request), limit).await.map(Into::into)
     }
 
     /// An answer; its mark is noted before anybody counts on it.
     fn decode<A: for<'de> Deserialize<'de>>(&self, bytes: &[u8]) -> Result<A, RPCError<Types>> {
-        let (answer, mark) = codec::from_marked(bytes, "answer of a peer").map_err(|e| network(&e))?;
+        let (response, mark) = codec::decode_with_mark(bytes, "answer of a peer").map_err(|e| network_error(&e))?;
         self.network.peers.marks().note(self.instance, mark);
-        Ok(answer)
+        Ok(response)
     }
 }
 
 /// For errors behind which openraft should wait a little before it tries again.
-fn unreachable(error: &CallError) -> RPCError<Types> {
+fn call_error(error: &CallError) -> RPCError<Types> {
     match error {
         CallError::NotSent { .. } | CallError::Refused { .. } => RPCError::Unreachable(Unreachable::new(error)),
-        CallError::Lost { .. } => network(error),
+        CallError::Lost { .. } => network_error(error),
     }
 }
 
-fn network(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
+fn network_error(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
     RPCError::Network(NetworkError::new(error))
 }
 
-fn append_answer(
+fn decode_append_response(
     client: &Client,
     result: Result<Bytes, CallError>,
     previous: Option<RaftLogId>,
     last: Option<RaftLogId>,
 ) -> Result<AppendResult<Types>, RPCError<Types>> {
-    let bytes = result.map_err(|e| unreachable(&e))?;
-    let answer: AppendAnswer = client.decode(&bytes)?;
-    answer.into_result(previous, last).map_err(|e| network(&e))
+    let bytes = result.map_err(|e| call_error(&e))?;
+    let response: WireAppendResponse = client.decode(&bytes)?;
+    response.into_result(previous, last).map_err(|e| network_error(&e))
 }
 
 /// Whether an append would hold up the heartbeats of all groups, and so takes the bulk connection. It fills the
@@ -239,12 +239,12 @@ fn is_large(request: &AppendEntriesRequest<Types>) -> bool {
 }
 
 /// An append under way, with the log ids before and at its last entry.
-struct Sent {
+struct InFlightAppend {
     previous: Option<RaftLogId>,
     last: Option<RaftLogId>,
     bytes: usize,
     is_empty: bool,
-    answer: Call,
+    response: Call,
 }
 
 /// Sends what `input` produces and hands back the answers in order; ends after the first that is not a success, since what was sent behind
@@ -252,10 +252,10 @@ struct Sent {
 struct Pipeline<'c, S> {
     client: &'c Client,
     input: Option<S>,
-    notices: Notices,
-    sent: VecDeque<Sent>,
+    commit_updates: CommitUpdates,
+    sent: VecDeque<InFlightAppend>,
     /// A large append that waits for the answers to earlier ones, which it could overtake on its connection.
-    held: Option<AppendEntriesRequest<Types>>,
+    deferred: Option<AppendEntriesRequest<Types>>,
     /// Set once all that remains of the stream is a heartbeat.
     deadline: Option<Pin<Box<Sleep>>>,
 }
@@ -265,14 +265,14 @@ where
     S: Stream<Item = AppendEntriesRequest<Types>> + Unpin,
 {
     fn send(&mut self, request: &AppendEntriesRequest<Types>) {
-        let (answer, bytes) = self.client.send_append(request);
+        let (response, bytes) = self.client.send_append(request);
         let last = request.entries.last().map(|e| e.log_id).or(request.prev_log_id);
-        self.sent.push_back(Sent {
+        self.sent.push_back(InFlightAppend {
             previous: request.prev_log_id,
             last,
             bytes,
             is_empty: request.entries.is_empty(),
-            answer,
+            response,
         });
     }
 
@@ -282,37 +282,37 @@ where
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<AppendResult<Types>, RPCError<Types>>>> {
-        if self.input.is_some() || self.held.is_some() || !self.sent.iter().all(|sent| sent.is_empty) {
+        if self.input.is_some() || self.deferred.is_some() || !self.sent.iter().all(|sent| sent.is_empty) {
             return Poll::Pending;
         }
         let limit = self.client.network.leader_lease;
         ready!(self.deadline.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit))).as_mut().poll(context));
         self.sent.clear();
-        Poll::Ready(Some(Err(network(&io::Error::new(io::ErrorKind::TimedOut, "a heartbeat was not answered")))))
+        Poll::Ready(Some(Err(network_error(&io::Error::new(io::ErrorKind::TimedOut, "a heartbeat was not answered")))))
     }
 
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<AppendResult<Types>, RPCError<Types>>>> {
-        if let Some(request) = self.held.take_if(|_| self.sent.is_empty()) {
+        if let Some(request) = self.deferred.take_if(|_| self.sent.is_empty()) {
             self.send(&request);
         }
         while let Some(input) = &mut self.input
-            && self.held.is_none()
+            && self.deferred.is_none()
             && self.sent.len() < PIPELINE
             && self.sent.iter().map(|sent| sent.bytes).sum::<usize>() < PIPELINE_BYTES
         {
             let request = match input.poll_next_unpin(context) {
-                Poll::Ready(Some(request)) => self.notices.admit(request),
+                Poll::Ready(Some(request)) => self.commit_updates.filter(request),
                 Poll::Ready(None) => {
                     self.input = None;
-                    self.notices.release()
+                    self.commit_updates.release()
                 }
-                Poll::Pending => match self.notices.needed(context) {
+                Poll::Pending => match self.commit_updates.poll_needed(context) {
                     None => break,
                     needed => needed,
                 },
             };
             match request {
-                Some(request) if is_large(&request) && !self.sent.is_empty() => self.held = Some(request),
+                Some(request) if is_large(&request) && !self.sent.is_empty() => self.deferred = Some(request),
                 Some(request) => self.send(&request),
                 None => {}
             }
@@ -320,10 +320,11 @@ where
         let Some(first) = self.sent.front_mut() else {
             return if self.input.is_none() { Poll::Ready(None) } else { Poll::Pending };
         };
-        let Poll::Ready(answer) = first.answer.poll_unpin(context) else { return self.poll_deadline(context) };
-        let result = self.sent.pop_front().map(|sent| append_answer(self.client, answer, sent.previous, sent.last));
+        let Poll::Ready(response) = first.response.poll_unpin(context) else { return self.poll_deadline(context) };
+        let result =
+            self.sent.pop_front().map(|sent| decode_append_response(self.client, response, sent.previous, sent.last));
         if !matches!(result, Some(Ok(Ok(_)))) {
-            (self.input, self.held) = (None, None);
+            (self.input, self.deferred) = (None, None);
             self.sent.clear();
         }
         Poll::Ready(result)
@@ -338,12 +339,13 @@ impl RaftNetworkV2<Types> for Client {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendResult<Types>, RPCError<Types>> {
-        self.check_quorum()?;
-        let response =
-            tokio::time::timeout(option.hard_ttl(), self.send_append(&request).0).await.map_err(|e| network(&e))?;
-        let result = append_answer(self, response, request.prev_log_id, request.last_log_id())?;
+        self.refuse_during_quorum_loss()?;
+        let response = tokio::time::timeout(option.hard_ttl(), self.send_append(&request).0)
+            .await
+            .map_err(|e| network_error(&e))?;
+        let result = decode_append_response(self, response, request.prev_log_id, request.last_log_id())?;
         if let Ok(has) = &result {
-            self.pass(*has).await;
+            self.await_lease_holders(*has).await;
         }
         Ok(result)
     }
@@ -359,25 +361,31 @@ impl RaftNetworkV2<Types> for Client {
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
-        if let Err(error) = self.check_quorum() {
+        if let Err(error) = self.refuse_during_quorum_loss() {
             return Box::pin(futures::future::ready(Err(error)));
         }
-        let demand = self.network.demands.of(self.instance);
+        let commit_request = self.network.commit_requests.of(self.instance);
         if !self.network.machine().is_ok_and(|machine| machine.may_lag()) {
-            demand.raise(u64::MAX);
+            commit_request.raise(u64::MAX);
         }
         let client: &'s Client = self;
-        let notices = Notices::new(demand, client.network.leases.is_some());
-        let mut pipeline =
-            Pipeline { client, input: Some(input), notices, sent: VecDeque::new(), held: None, deadline: None };
-        let answers = futures::stream::poll_fn(move |context| pipeline.poll_next(context));
+        let commit_updates = CommitUpdates::new(commit_request, client.network.leases.is_some());
+        let mut pipeline = Pipeline {
+            client,
+            input: Some(input),
+            commit_updates,
+            sent: VecDeque::new(),
+            deferred: None,
+            deadline: None,
+        };
+        let responses = futures::stream::poll_fn(move |context| pipeline.poll_next(context));
         let stream: BoxStream<'s, _> = match client.network.leases {
-            None => Box::pin(answers),
-            Some(_) => Box::pin(answers.then(move |answer| async move {
-                if let Ok(Ok(has)) = &answer {
-                    client.pass(*has).await;
+            None => Box::pin(responses),
+            Some(_) => Box::pin(responses.then(move |response| async move {
+                if let Ok(Ok(has)) = &response {
+                    client.await_lease_holders(*has).await;
                 }
-                answer
+                response
             })),
         };
         Box::pin(futures::future::ready(Ok(stream)))
@@ -388,7 +396,7 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.ask_for_vote(service::VOTE, &request).await
+        self.request_vote(service::VOTE, &request).await
     }
 
     async fn pre_vote(
@@ -400,13 +408,13 @@ impl RaftNetworkV2<Types> for Client {
         let (backoff, is_impaired) = (&self.network.backoff, self.network.peers.is_impaired());
         if self
             .network
-            .witnessed
+            .failover_tracker
             .election_due(backoff.series_gap())
             .is_some_and(|due| !backoff.allows(due, is_impaired))
         {
             return Err(RPCError::Unreachable(Unreachable::new(&AnyError::error("the election is delayed"))));
         }
-        self.ask_for_vote(service::PRE_VOTE, &request).await
+        self.request_vote(service::PRE_VOTE, &request).await
     }
 
     async fn full_snapshot(
@@ -419,11 +427,11 @@ impl RaftNetworkV2<Types> for Client {
         // What openraft will take the target to have when this succeeds.
         let least = snapshot.meta.last_log_id;
         let transfer = snapshot::send(&self.network, &vote, least, self.target, self.instance);
-        let answer = tokio::select! {
+        let response = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
-            answer = transfer => answer,
+            response = transfer => response,
         };
-        let vote = answer.map_err(|e: io::Error| StreamingError::Unreachable(Unreachable::new(&e)))?;
+        let vote = response.map_err(|e: io::Error| StreamingError::Unreachable(Unreachable::new(&e)))?;
         Ok(SnapshotResponse::new(vote.into()))
     }
 
@@ -432,12 +440,12 @@ impl RaftNetworkV2<Types> for Client {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        let ask = TransferAsk {
+        let wire_request = WireTransferRequest {
             from: request.from_leader().into(),
             to: *request.to_node_id(),
             last: request.last_log_id().map(Into::into),
         };
-        let accepted: bool = self.call(service::TRANSFER, &codec::to_bytes(&ask), option.hard_ttl()).await?;
+        let accepted: bool = self.call(service::TRANSFER, &codec::to_bytes(&wire_request), option.hard_ttl()).await?;
         if accepted {
             return Ok(Ok(()));
         }

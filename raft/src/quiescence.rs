@@ -2,12 +2,12 @@
 //!
 //! A leader whose members have all had its whole log for [`IDLE_AFTER`] becomes *quiescent*: it sends no heartbeats of
 //! its own, and its instance lists it in the shared heartbeat. A follower that confirms its entry stops openraft's
-//! election timer, and [`keep`] times the leader's silence in its place, with the same timeouts. A proposal, a change
+//! election timer, and [`run_shared_heartbeats`] times the leader's silence in its place, with the same timeouts. A proposal, a change
 //! of members or leader, or a missing confirmation wakes the leader, whose next heartbeat wakes the followers.
 //! A quiescent element also frees its cached log entries, since no member needs them.
 //!
 //! Safety does not depend on any of this: quorum checks and read leases ask about votes, and never count heartbeats.
-//! For liveness, a follower's election timer is off only while [`keep`] watches that follower.
+//! For liveness, a follower's election timer is off only while [`run_shared_heartbeats`] watches that follower.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,14 +25,14 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::group::{Group, Inner, was_heard};
+use crate::group::{Group, Inner, responded_recently};
 use crate::host::Groups;
 use crate::members::matched;
 use crate::network::service;
 use crate::peers::{Class, Identity, Peers, Service};
 use crate::quorum_loss::is_sole_voter;
 use crate::types::{ElementId, GroupId, InstanceId, Types};
-use crate::{beat, codec, slow_disk};
+use crate::{aligned_tick, codec, slow_disk};
 
 /// Well above the time for which a member counts as heard. A leader that is handing over sends no heartbeats, and so
 /// never becomes quiescent.
@@ -141,7 +141,8 @@ impl Inner {
         let (applied, metrics) = (self.leadership.last_applied(), self.raft.metrics());
         let is_settled = self.log.last_index() <= Some(applied) && {
             let metrics = metrics.borrow_watched();
-            followers(&metrics).all(|member| matched(&metrics, member) >= Some(applied) && was_heard(&metrics, member))
+            followers(&metrics)
+                .all(|member| matched(&metrics, member) >= Some(applied) && responded_recently(&metrics, member))
         };
         is_settled
             && self.quiescence.state.send_if_modified(|state| {
@@ -162,7 +163,7 @@ impl Inner {
 
     /// The same until all members have been heard, for decisions that depend on which of them respond.
     pub(crate) async fn wake_members(&self) {
-        self.wake_until(|metrics| followers(metrics).all(|member| was_heard(metrics, member))).await;
+        self.wake_until(|metrics| followers(metrics).all(|member| responded_recently(metrics, member))).await;
         self.wake_for_writes().await;
     }
 
@@ -202,7 +203,7 @@ impl Inner {
     }
 
     fn leader_silence(&self) -> Duration {
-        self.witnessed.silence().map_or(Duration::MAX, |(_, silence)| silence)
+        self.failover_tracker.silence().map_or(Duration::MAX, |(_, silence)| silence)
     }
 
     /// Whether this follower is exactly where the leader believes it to be. If so, it becomes quiescent.
@@ -213,7 +214,7 @@ impl Inner {
         if !is_current {
             return false;
         }
-        self.witnessed.hear(entry.term, now);
+        self.failover_tracker.record_contact(entry.term, now);
         self.quiescence.state.send_if_modified(|state| {
             let is_awake = state.mode == Mode::Awake;
             if is_awake {
@@ -255,9 +256,9 @@ impl SharedHeartbeat {
     async fn send(self, peers: &Peers, to: InstanceId, limit: Duration) {
         let sent = Instant::now();
         let call = peers.send(to, Class::Consensus, service::SHARED_HEARTBEAT, codec::to_bytes(&self.entries));
-        let answer = tokio::time::timeout(limit, call).await.ok().and_then(Result::ok);
+        let response = tokio::time::timeout(limit, call).await.ok().and_then(Result::ok);
         let confirmed: Vec<bool> =
-            answer.and_then(|bytes| codec::from_bytes(&bytes, "confirmations").ok()).unwrap_or_default();
+            response.and_then(|bytes| codec::from_bytes(&bytes, "confirmations").ok()).unwrap_or_default();
         for (_, leader) in self.leaders.iter().enumerate().filter(|(at, _)| confirmed.get(*at) != Some(&true)) {
             leader.wake_leader(sent);
         }
@@ -265,15 +266,20 @@ impl SharedHeartbeat {
 }
 
 /// Sends the shared heartbeats of an instance, and times the elections of its quiescent followers. Never returns.
-pub(crate) async fn keep(peers: Peers, groups: Arc<Groups>, heartbeat: Duration, leader_lease: Duration) {
+pub(crate) async fn run_shared_heartbeats(
+    peers: Peers,
+    groups: Arc<Groups>,
+    heartbeat: Duration,
+    leader_lease: Duration,
+) {
     let (mut calls, mut timers) = (FuturesUnordered::new(), FuturesUnordered::new());
-    let mut tick = std::pin::pin!(beat(heartbeat));
+    let mut tick = std::pin::pin!(aligned_tick(heartbeat));
     loop {
         tokio::select! {
             biased;
             Some(()) = calls.next() => continue,
             Some(()) = timers.next() => continue,
-            () = &mut tick => tick.set(beat(heartbeat)),
+            () = &mut tick => tick.set(aligned_tick(heartbeat)),
         }
         let mut heartbeats = BTreeMap::<InstanceId, SharedHeartbeat>::new();
         for group in groups.read().values() {
@@ -315,16 +321,19 @@ pub(crate) struct Receiver(pub(crate) Arc<Groups>);
 
 impl Service for Receiver {
     fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let answer = codec::from_bytes::<Vec<Entry>>(&message, "shared heartbeat").map(|entries| {
+        let response = codec::from_bytes::<Vec<Entry>>(&message, "shared heartbeat").map(|entries| {
             let (groups, now) = (self.0.read(), Instant::now());
             // As with its own heartbeats, a leader must find out about a disk that hangs.
-            let hangs = groups.values().next().is_some_and(|any| slow_disk::hangs(any.inner.host.log().writing_for()));
+            let hangs = groups
+                .values()
+                .next()
+                .is_some_and(|any| slow_disk::is_hung(any.inner.host.log().current_write_duration()));
             let confirms = |entry: &Entry| {
                 let group = groups.get(&entry.group).filter(|group| !hangs && group.element() == entry.follower);
                 group.is_some_and(|group| group.inner.confirm(entry, now))
             };
             codec::to_bytes(&Vec::from_iter(entries.iter().map(confirms)))
         });
-        Box::pin(std::future::ready(answer.map_err(|error| error.to_string())))
+        Box::pin(std::future::ready(response.map_err(|error| error.to_string())))
     }
 }

@@ -12,14 +12,14 @@ use parking_lot::Mutex;
 use crate::types::{ElementId, Types};
 
 /// A write that has waited for so long hangs.
-const HANGS: Duration = Duration::from_secs(2);
+const HUNG_WRITE: Duration = Duration::from_secs(2);
 
 /// For so long openraft's own answer is waited for.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(30);
+pub(crate) const APPEND_WAIT: Duration = Duration::from_millis(30);
 
 /// Whether a disk hangs whose current write has taken so long.
-pub(crate) fn hangs(writing: Option<Duration>) -> bool {
-    writing >= Some(HANGS)
+pub(crate) fn is_hung(writing: Option<Duration>) -> bool {
+    writing >= Some(HUNG_WRITE)
 }
 
 /// A leader and its term.
@@ -30,7 +30,7 @@ type Leader = (ElementId, u64);
 pub(crate) struct Acknowledged(Mutex<Option<(Leader, u64)>>);
 
 /// Whose request it is, and up to where success acknowledges the log.
-pub(crate) fn claim(request: &AppendEntriesRequest<Types>) -> Option<(Leader, u64)> {
+pub(crate) fn acknowledged_position(request: &AppendEntriesRequest<Types>) -> Option<(Leader, u64)> {
     let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)?;
     Some(((request.vote.leader_id.voted_for, request.vote.leader_id.term), last.index))
 }
@@ -51,7 +51,7 @@ impl Acknowledged {
         writing: Option<Duration>,
     ) -> bool {
         vote == Some(leader)
-            && !hangs(writing)
+            && !is_hung(writing)
             && self.0.lock().is_some_and(|(known, up_to)| known == leader && index <= up_to)
     }
 }
@@ -61,13 +61,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_said_is_said_again() {
-        let (said, leader, slow) = (Acknowledged::default(), (3, 7), Some(Duration::from_secs(1)));
-        [(leader, 20), (leader, 10), ((2, 6), 99)].into_iter().for_each(|claim| said.note(claim));
-        assert!(said.covers((leader, 20), Some(leader), slow));
-        assert!(!said.covers((leader, 21), Some(leader), slow));
-        assert!(!said.covers((leader, 20), Some((1, 8)), slow));
-        assert!(!said.covers(((1, 8), 20), Some((1, 8)), slow));
-        assert!(!said.covers((leader, 20), Some(leader), Some(HANGS)));
+    fn only_an_acknowledged_position_is_acknowledged_again() {
+        let (acknowledged, leader, slow) = (Acknowledged::default(), (3, 7), Some(Duration::from_secs(1)));
+        [(leader, 20), (leader, 10), ((2, 6), 99)].into_iter().for_each(|ack| acknowledged.note(ack));
+        assert!(acknowledged.covers((leader, 20), Some(leader), slow));
+        assert!(!acknowledged.covers((leader, 21), Some(leader), slow));
+        assert!(!acknowledged.covers((leader, 20), Some((1, 8)), slow));
+        assert!(!acknowledged.covers(((1, 8), 20), Some((1, 8)), slow));
+        assert!(!acknowledged.covers((leader, 20), Some(leader), Some(HUNG_WRITE)));
     }
 }

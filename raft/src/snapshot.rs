@@ -7,8 +7,8 @@
 //!
 //! openraft counts a follower that has installed a copy as holding everything up to the log id that it was told when the transfer began. So a
 //! checkpoint kept from a broken transfer is used again only if it reaches that far; while one is kept, openraft is told no more than it holds
-//! ([`Outgoing::least`]). It goes on from there although the copy reaches further, so the log behind it stays until the follower has caught up
-//! ([`Outgoing::needed`]), or each copy would be followed by another one. A copy never goes out under a vote older than its last entry: the sender may have
+//! ([`OutgoingSnapshots::oldest_state`]). It goes on from there although the copy reaches further, so the log behind it stays until the follower has caught up
+//! ([`OutgoingSnapshots::log_needed_from`]), or each copy would be followed by another one. A copy never goes out under a vote older than its last entry: the sender may have
 //! ceased to lead meanwhile.
 
 use std::collections::HashMap;
@@ -24,13 +24,13 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::codec::{self, VoteForm};
+use crate::codec::{self, EncodedVote};
 use crate::machine::{self, SnapshotData};
-use crate::network::{Network, address, service};
+use crate::network::{Network, message_to, service};
 use crate::peers::{CallError, Class};
 use crate::types::{ElementId, RaftLogId, RaftVote, StoredMembership, Types};
 
-const CHUNK: usize = 512 << 10;
+const CHUNK_BYTES: usize = 512 << 10;
 
 /// A received file is synced at this interval, so that other groups' commits never wait behind a whole file.
 const SYNC_BYTES: u64 = 8 << 20;
@@ -39,19 +39,19 @@ const SYNC_BYTES: u64 = 8 << 20;
 const OFFERS_MAX: usize = 2;
 
 /// How long a checkpoint waits for its broken transfer to go on.
-const KEEP: Duration = Duration::from_secs(120);
+const CHECKPOINT_RETENTION: Duration = Duration::from_secs(120);
 
 /// A transfer of which nothing has come for so long counts as given up: another leader may have found that the log is enough.
-const GIVEN_UP: Duration = Duration::from_secs(5);
+const TRANSFER_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a copy leaves free on the disk: log and stores end the process when they cannot write.
-pub const FREE_LEAST: u64 = 256 << 20;
+pub const FREE_SPACE_MIN: u64 = 256 << 20;
 
 /// A copy that was refused is not made again before this: each one costs the leader's store a flush.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
 /// An element so many entries behind, or fewer, follows the log.
-const FOLLOWS: u64 = 64;
+const CAUGHT_UP_LAG_MAX: u64 = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct FileOffer {
@@ -60,7 +60,7 @@ struct FileOffer {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Ask<'a> {
+enum Request<'a> {
     /// Whether the element runs, before anything is made for it.
     Ready,
     /// What the copy consists of.
@@ -77,43 +77,43 @@ enum Ask<'a> {
     /// Everything was sent: install it.
     Install {
         id: Uuid,
-        vote: VoteForm,
+        vote: EncodedVote,
         #[serde(with = "serde_bytes")]
         state: &'a [u8],
     },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Answer {
+enum Response {
     Ready,
     /// How much of each file is here.
     Have(Vec<u64>),
     Taken,
     Damaged,
-    Installed(VoteForm),
+    Installed(EncodedVote),
     /// Ready, and a witness: it wants no files.
     Witness,
 }
 
 /// Checkpoints kept by a leader while transfers of them are under way, by target.
 #[derive(Default)]
-pub(crate) struct Outgoing {
-    copies: Mutex<HashMap<ElementId, (Arc<Copy>, Instant)>>,
+pub(crate) struct OutgoingSnapshots {
+    checkpoints: Mutex<HashMap<ElementId, (Arc<Copy>, Instant)>>,
     /// Elements that were sent a copy and do not follow the log yet.
-    behind: Mutex<HashMap<ElementId, Behind>>,
+    catching_up: Mutex<HashMap<ElementId, CatchUp>>,
     /// Elements, and the most bytes a second that their copies may take together; 0: any.
     limit: Mutex<(Vec<ElementId>, u64)>,
 }
 
 /// Where an element goes on in the log, and when it last got anywhere.
-struct Behind {
+struct CatchUp {
     from: u64,
-    moved: Instant,
+    last_progress: Instant,
     /// It has taken something from the log since it was sent its copy.
-    follows: bool,
+    has_log_entries: bool,
 }
 
-impl Outgoing {
+impl OutgoingSnapshots {
     /// Limits the copies for these elements, also those under way; 0: not at all.
     pub(crate) fn limit(&self, targets: Vec<ElementId>, bandwidth: u64) {
         *self.limit.lock() = (targets, bandwidth);
@@ -128,9 +128,10 @@ impl Outgoing {
 
     /// Removes the copies that no transfer uses, if they have expired or are obsolete for their target.
     fn discard(&self, is_obsolete: impl Fn(ElementId, &Copy) -> bool) {
-        let mut copies = self.copies.lock();
-        let discarded = Vec::from_iter(copies.extract_if(|target, (copy, used)| {
-            Arc::strong_count(copy) == 1 && (used.elapsed() >= KEEP || is_obsolete(*target, copy))
+        let mut copies = self.checkpoints.lock();
+        let discarded = Vec::from_iter(copies.extract_if(|target, (checkpoint, used)| {
+            Arc::strong_count(checkpoint) == 1
+                && (used.elapsed() >= CHECKPOINT_RETENTION || is_obsolete(*target, checkpoint))
         }));
         if !discarded.is_empty() {
             // Their files may be the last links to gigabytes.
@@ -139,50 +140,55 @@ impl Outgoing {
     }
 
     /// The applied state of the oldest copy under way. Lets go of copies whose transfer broke and did not go on.
-    pub(crate) fn least(&self) -> Option<(Option<RaftLogId>, StoredMembership)> {
+    pub(crate) fn oldest_state(&self) -> Option<(Option<RaftLogId>, StoredMembership)> {
         self.discard(|_, _| false);
-        let copies = self.copies.lock();
-        let least = copies.values().map(|(copy, _)| copy).min_by(|a, b| a.last.cmp(&b.last))?;
+        let copies = self.checkpoints.lock();
+        let least = copies.values().map(|(checkpoint, _)| checkpoint).min_by(|a, b| a.last.cmp(&b.last))?;
         Some((least.last, least.membership.clone()))
     }
 
     /// From where on the log is needed by elements that were sent a copy. `last`: its end; `matched`: how far an element is known to have it.
-    pub(crate) fn needed(&self, last: u64, matched: impl Fn(ElementId) -> Option<u64>) -> Option<u64> {
+    pub(crate) fn log_needed_from(&self, last: u64, matched: impl Fn(ElementId) -> Option<u64>) -> Option<u64> {
         // The target may have caught up under another leader.
-        self.discard(|target, copy| matched(target) >= Some(copy.last_index()));
-        let copies = self.copies.lock();
+        self.discard(|target, checkpoint| matched(target) >= Some(checkpoint.last_index()));
+        let copies = self.checkpoints.lock();
         // Every target goes on behind the oldest copy, so a log without those entries would make it need another.
-        let mut needed = copies.values().map(|(copy, _)| copy.last_index()).min();
-        self.behind.lock().retain(|element, place| {
+        let mut needed = copies.values().map(|(checkpoint, _)| checkpoint.last_index()).min();
+        self.catching_up.lock().retain(|element, place| {
             if let Some(matched) = matched(*element).filter(|matched| *matched > place.from) {
-                *place = Behind { from: matched, moved: Instant::now(), follows: true };
+                *place = CatchUp { from: matched, last_progress: Instant::now(), has_log_entries: true };
             }
             // Of one that is let go of too: what is purged now must not overtake it.
             needed = Some(needed.map_or(place.from, |least| least.min(place.from)));
-            let caught_up = place.follows && place.from + FOLLOWS >= last;
-            copies.contains_key(element) || (!caught_up && place.moved.elapsed() < KEEP)
+            let caught_up = place.has_log_entries && place.from + CAUGHT_UP_LAG_MAX >= last;
+            copies.contains_key(element) || (!caught_up && place.last_progress.elapsed() < CHECKPOINT_RETENTION)
         });
         needed
     }
 
     /// An element goes on behind this entry once it has its copy.
-    fn note_place(&self, element: ElementId, told: &Option<RaftLogId>) {
-        let from = told.as_ref().map_or(0, |id| id.index);
-        self.behind.lock().insert(element, Behind { from, moved: Instant::now(), follows: false });
+    fn record_resume_point(&self, element: ElementId, log_id: &Option<RaftLogId>) {
+        let from = log_id.as_ref().map_or(0, |id| id.index);
+        self.catching_up
+            .lock()
+            .insert(element, CatchUp { from, last_progress: Instant::now(), has_log_entries: false });
     }
 
-    /// The copy kept for a target, if it holds everything up to `least`.
-    fn kept(&self, target: ElementId, least: &Option<RaftLogId>) -> Option<Arc<Copy>> {
-        let copies = self.copies.lock();
-        copies.get(&target).filter(|(copy, _)| copy.last >= *least).map(|(copy, _)| copy.clone())
+    /// The copy kept for a target, if it holds everything up to `oldest_state`.
+    fn reusable_checkpoint(&self, target: ElementId, least: &Option<RaftLogId>) -> Option<Arc<Copy>> {
+        let copies = self.checkpoints.lock();
+        copies
+            .get(&target)
+            .filter(|(checkpoint, _)| checkpoint.last >= *least)
+            .map(|(checkpoint, _)| checkpoint.clone())
     }
 
-    fn keep(&self, target: ElementId, copy: Arc<Copy>) {
-        self.copies.lock().insert(target, (copy, Instant::now()));
+    fn retain_checkpoint(&self, target: ElementId, checkpoint: Arc<Copy>) {
+        self.checkpoints.lock().insert(target, (checkpoint, Instant::now()));
     }
 
-    fn forget(&self, target: ElementId) {
-        self.copies.lock().remove(&target);
+    fn drop_checkpoint(&self, target: ElementId) {
+        self.checkpoints.lock().remove(&target);
     }
 }
 
@@ -209,7 +215,7 @@ impl Copy {
         self.last.as_ref().map_or(0, |id| id.index)
     }
 
-    fn make(network: &Network, target: ElementId, with_files: bool) -> Result<Self, io::Error> {
+    fn create(network: &Network, target: ElementId, with_files: bool) -> Result<Self, io::Error> {
         let (id, machine) = (Uuid::new_v4(), network.machine()?);
         std::fs::create_dir_all(&network.scratch)?;
         let directory = network.scratch.join(format!("checkpoint-{target}-{id}"));
@@ -238,72 +244,74 @@ impl Copy {
     }
 }
 
-/// Sends a copy of the local store, which holds everything up to `least`, to `target` and has it installed; answers the target's vote.
+/// Sends a copy of the local store, which holds everything up to `oldest_state`, to `target` and has it installed; answers the target's vote.
 pub(crate) async fn send(
     network: &Network,
     vote: &RaftVote,
     least: Option<RaftLogId>,
     target: ElementId,
     instance: u32,
-) -> Result<VoteForm, io::Error> {
+) -> Result<EncodedVote, io::Error> {
     if network.machine()?.is_witness() {
         return Err(io::Error::other("a witness has no copy to give"));
     }
-    let receiver = Receiver { network, element: target, instance };
-    // Before anything takes time: if the log were purged beyond `least` meanwhile, the target would need another copy. One that is away holds back
+    let receiver = Target { network, element: target, instance };
+    // Before anything takes time: if the log were purged beyond `oldest_state` meanwhile, the target would need another copy. One that is away holds back
     // only what came since the last attempt, as each begins at the newest entry applied.
-    network.outgoing.note_place(target, &least);
+    network.outgoing.record_resume_point(target, &least);
     let with_files = receiver.wants_files().await?;
     let token = network.tasks.token();
-    let copy = match network.outgoing.kept(target, &least) {
-        Some(copy) => copy,
+    let checkpoint = match network.outgoing.reusable_checkpoint(target, &least) {
+        Some(checkpoint) => checkpoint,
         None => {
             // First the old one, whose files keep disk space.
-            network.outgoing.forget(target);
+            network.outgoing.drop_checkpoint(target);
             let network = network.clone();
-            let copy = quorate_platform::spawn_blocking(move || {
+            let checkpoint = quorate_platform::spawn_blocking(move || {
                 let _token = token;
-                Copy::make(&network, target, with_files)
+                Copy::create(&network, target, with_files)
             });
-            Arc::new(copy.await??)
+            Arc::new(checkpoint.await??)
         }
     };
-    if copy.last < least {
+    if checkpoint.last < least {
         return Err(io::Error::other("the copy lacks entries that were applied before it was made"));
     }
-    if copy.last.as_ref().is_some_and(|id| id.committed_leader_id().term > vote.leader_id.term) {
+    if checkpoint.last.as_ref().is_some_and(|id| id.committed_leader_id().term > vote.leader_id.term) {
         return Err(io::Error::other("this element does not lead any more"));
     }
-    network.outgoing.keep(target, copy.clone());
-    tracing::info!(group = %network.group, target, files = copy.files.len(), "sending a copy");
-    let result = receiver.take(&copy, vote).await;
+    network.outgoing.retain_checkpoint(target, checkpoint.clone());
+    tracing::info!(group = %network.group, target, files = checkpoint.files.len(), "sending a copy");
+    let result = receiver.send_checkpoint(&checkpoint, vote).await;
     // A transfer that broke on the way goes on with the same copy; anything else starts afresh.
     match &result {
-        Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => network.outgoing.keep(target, copy),
+        Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {
+            network.outgoing.retain_checkpoint(target, checkpoint)
+        }
         Err(error) => {
             tracing::warn!(group = %network.group, target, %error, "could not send a copy of the element");
-            network.outgoing.forget(target);
-            drop(copy);
+            network.outgoing.drop_checkpoint(target);
+            drop(checkpoint);
             tokio::time::sleep(REFUSED_PAUSE).await;
         }
         Ok(_) => {
-            network.outgoing.note_place(target, &least);
-            network.outgoing.forget(target);
+            network.outgoing.record_resume_point(target, &least);
+            network.outgoing.drop_checkpoint(target);
         }
     }
     result
 }
 
 /// The element that a copy is for, as its leader reaches it.
-struct Receiver<'n> {
+struct Target<'n> {
     network: &'n Network,
     element: ElementId,
     instance: u32,
 }
 
-impl Receiver<'_> {
-    async fn call(&self, ask: &Ask<'_>) -> Result<Answer, io::Error> {
-        let message = address(self.network.group, self.element, &codec::to_bytes(ask));
+impl Target<'_> {
+    async fn call(&self, wire_request: &Request<'_>) -> Result<Response, io::Error> {
+        let message = message_to(self.network.group, self.element, &codec::to_bytes(wire_request));
         let call = self.network.peers.call(self.instance, Class::Bulk, service::SNAPSHOT, message);
         let bytes = call.await.map_err(|e| match e {
             CallError::NotSent { .. } | CallError::Lost { .. } => io::Error::new(io::ErrorKind::ConnectionAborted, e),
@@ -314,23 +322,25 @@ impl Receiver<'_> {
 
     /// Fails unless it runs.
     async fn wants_files(&self) -> Result<bool, io::Error> {
-        match self.call(&Ask::Ready).await? {
-            Answer::Ready => Ok(true),
-            Answer::Witness => Ok(false),
-            answer => Err(io::Error::other(format!("unexpected answer to the question for readiness: {answer:?}"))),
+        match self.call(&Request::Ready).await? {
+            Response::Ready => Ok(true),
+            Response::Witness => Ok(false),
+            response => Err(io::Error::other(format!("unexpected answer to the question for readiness: {response:?}"))),
         }
     }
 
     /// Sends what it has not yet, and has it installed.
-    async fn take(&self, copy: &Copy, vote: &RaftVote) -> Result<VoteForm, io::Error> {
-        let Answer::Have(have) = self.call(&Ask::Offer { id: copy.id, files: copy.files.clone() }).await? else {
+    async fn send_checkpoint(&self, checkpoint: &Copy, vote: &RaftVote) -> Result<EncodedVote, io::Error> {
+        let Response::Have(have) =
+            self.call(&Request::Offer { id: checkpoint.id, files: checkpoint.files.clone() }).await?
+        else {
             return Err(io::Error::other("unexpected answer to an offer"));
         };
         let mut sent = Instant::now();
-        for (number, (file, have)) in copy.files.iter().zip(have).enumerate() {
+        for (number, (file, have)) in checkpoint.files.iter().zip(have).enumerate() {
             let mut offset = have;
             while offset < file.bytes {
-                let path = copy.directory.join(&file.name);
+                let path = checkpoint.directory.join(&file.name);
                 let data = quorate_platform::spawn_blocking(move || read_chunk(&path, offset)).await??;
                 if data.is_empty() {
                     return Err(io::Error::other(format!("{} is shorter than its offer", file.name)));
@@ -341,20 +351,22 @@ impl Receiver<'_> {
                 }
                 sent = Instant::now();
                 let checksum = crc32fast::hash(&data);
-                match self.call(&Ask::Chunk { id: copy.id, file: number as u32, offset, checksum, data: &data }).await?
+                match self
+                    .call(&Request::Chunk { id: checkpoint.id, file: number as u32, offset, checksum, data: &data })
+                    .await?
                 {
-                    Answer::Taken => offset += length,
-                    Answer::Damaged => {
+                    Response::Taken => offset += length,
+                    Response::Damaged => {
                         let group = self.network.group;
                         tracing::warn!(%group, file = file.name, offset, "a chunk of a copy failed its checksum in transit")
                     }
-                    answer => return Err(io::Error::other(format!("unexpected answer to a chunk: {answer:?}"))),
+                    response => return Err(io::Error::other(format!("unexpected answer to a chunk: {response:?}"))),
                 }
             }
         }
-        match self.call(&Ask::Install { id: copy.id, vote: vote.into(), state: &copy.state }).await? {
-            Answer::Installed(vote) => Ok(vote),
-            answer => Err(io::Error::other(format!("unexpected answer to an install: {answer:?}"))),
+        match self.call(&Request::Install { id: checkpoint.id, vote: vote.into(), state: &checkpoint.state }).await? {
+            Response::Installed(vote) => Ok(vote),
+            response => Err(io::Error::other(format!("unexpected answer to an install: {response:?}"))),
         }
     }
 }
@@ -362,14 +374,14 @@ impl Receiver<'_> {
 fn read_chunk(path: &Path, offset: u64) -> Result<Vec<u8>, io::Error> {
     let mut file = std::fs::File::open(path)?;
     file.seek(SeekFrom::Start(offset))?;
-    let mut data = Vec::with_capacity(CHUNK);
-    file.take(CHUNK as u64).read_to_end(&mut data)?;
+    let mut data = Vec::with_capacity(CHUNK_BYTES);
+    file.take(CHUNK_BYTES as u64).read_to_end(&mut data)?;
     Ok(data)
 }
 
 /// The receiving side of one element.
 #[derive(Clone)]
-pub(crate) struct Incoming {
+pub(crate) struct IncomingSnapshots {
     shared: Arc<Shared>,
 }
 
@@ -377,57 +389,57 @@ struct Shared {
     directory: PathBuf,
     /// Copies under way. Held while files are written, so that pieces that came over a broken and a new connection do not mix.
     offers: Mutex<Vec<(Uuid, Vec<FileOffer>)>>,
-    copies: Mutex<Copies>,
+    progress: Mutex<SnapshotProgress>,
     /// When the last piece came.
-    moved: Mutex<Option<Instant>>,
+    last_progress: Mutex<Option<Instant>>,
 }
 
 /// Copies that an element has received since it was started, for displays.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Copies {
+pub struct SnapshotProgress {
     /// Bytes received of the copy under way, and all of its bytes.
     pub receiving: Option<(u64, u64)>,
     /// How many were installed.
     pub installed: u64,
 }
 
-impl Incoming {
+impl IncomingSnapshots {
     pub(crate) fn new(directory: PathBuf) -> Self {
         Self {
             shared: Arc::new(Shared {
                 directory,
                 offers: Mutex::default(),
-                copies: Mutex::default(),
-                moved: Mutex::default(),
+                progress: Mutex::default(),
+                last_progress: Mutex::default(),
             }),
         }
     }
 
-    pub(crate) fn copies(&self) -> Copies {
-        let mut copies = *self.shared.copies.lock();
-        if self.shared.moved.lock().is_none_or(|moved| moved.elapsed() > GIVEN_UP) {
+    pub(crate) fn progress(&self) -> SnapshotProgress {
+        let mut copies = *self.shared.progress.lock();
+        if self.shared.last_progress.lock().is_none_or(|moved| moved.elapsed() > TRANSFER_IDLE_TIMEOUT) {
             copies.receiving = None;
         }
         copies
     }
 
     /// Handles one message; `install` is given the complete copy.
-    pub(crate) async fn take<I, F>(&self, message: Bytes, witness: bool, install: I) -> Result<Bytes, String>
+    pub(crate) async fn handle<I, F>(&self, message: Bytes, witness: bool, install: I) -> Result<Bytes, String>
     where
-        I: FnOnce(VoteForm, PathBuf, Bytes) -> F,
-        F: Future<Output = Result<VoteForm, String>>,
+        I: FnOnce(EncodedVote, PathBuf, Bytes) -> F,
+        F: Future<Output = Result<EncodedVote, String>>,
     {
         let shared = self.shared.clone();
         // Disks are slow, and this is the network's task.
         let step = quorate_platform::spawn_blocking(move || shared.step(&message)).await.map_err(|e| e.to_string())?;
         let step = step.map_err(|e| format!("{}: {e}", self.shared.directory.display()))?;
-        let answer = match step {
-            Step::Answer(Answer::Ready) if witness => Answer::Witness,
-            Step::Answer(answer) => answer,
+        let response = match step {
+            Step::Response(Response::Ready) if witness => Response::Witness,
+            Step::Response(response) => response,
             Step::Install { directory, vote, state } => {
-                let answer = install(vote, directory.clone(), state).await;
+                let response = install(vote, directory.clone(), state).await;
                 // A sender that is no leader any more has had nothing installed; another one may be sending.
-                let installed = answer.as_ref().is_ok_and(|answer| *answer == vote);
+                let installed = response.as_ref().is_ok_and(|response| *response == vote);
                 let shared = self.shared.clone();
                 let cleared = quorate_platform::spawn_blocking(move || {
                     // The machine may have consumed it, or not wanted it.
@@ -437,42 +449,42 @@ impl Incoming {
                     }
                 });
                 drop(cleared.await);
-                let answer = answer?;
-                let mut copies = self.shared.copies.lock();
-                *copies = Copies { receiving: None, installed: copies.installed + 1 };
-                Answer::Installed(answer)
+                let response = response?;
+                let mut copies = self.shared.progress.lock();
+                *copies = SnapshotProgress { receiving: None, installed: copies.installed + 1 };
+                Response::Installed(response)
             }
         };
-        Ok(codec::to_bytes(&answer))
+        Ok(codec::to_bytes(&response))
     }
 }
 
 enum Step {
-    Answer(Answer),
-    Install { directory: PathBuf, vote: VoteForm, state: Bytes },
+    Response(Response),
+    Install { directory: PathBuf, vote: EncodedVote, state: Bytes },
 }
 
 impl Shared {
     fn step(&self, message: &[u8]) -> Result<Step, io::Error> {
-        let answer = match codec::from_bytes::<Ask>(message, "snapshot message")? {
-            Ask::Ready => Answer::Ready,
-            Ask::Offer { id, files } => Answer::Have(self.offer(id, files)?),
-            Ask::Chunk { id, file, offset, checksum, data } => {
+        let response = match codec::from_bytes::<Request>(message, "snapshot message")? {
+            Request::Ready => Response::Ready,
+            Request::Offer { id, files } => Response::Have(self.offer(id, files)?),
+            Request::Chunk { id, file, offset, checksum, data } => {
                 if crc32fast::hash(data) == checksum {
                     self.chunk(id, file, offset, data)?;
-                    Answer::Taken
+                    Response::Taken
                 } else {
-                    Answer::Damaged
+                    Response::Damaged
                 }
             }
-            Ask::Install { id, vote, state } => {
+            Request::Install { id, vote, state } => {
                 return Ok(Step::Install { directory: self.complete(id)?, vote, state: Bytes::copy_from_slice(state) });
             }
         };
-        Ok(Step::Answer(answer))
+        Ok(Step::Response(response))
     }
 
-    fn copy_directory(&self, id: Uuid) -> PathBuf {
+    fn snapshot_directory(&self, id: Uuid) -> PathBuf {
         self.directory.join(id.to_string())
     }
 
@@ -481,30 +493,30 @@ impl Shared {
         if files.iter().any(|f| outside(&f.name)) {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "the offer names files outside its directory"));
         }
-        let directory = self.copy_directory(id);
+        let directory = self.snapshot_directory(id);
         let mut offers = self.offers.lock();
         if !offers.iter().any(|(known, _)| *known == id) {
             std::fs::create_dir_all(&directory)?;
             offers.push((id, files.clone()));
             if offers.len() > OFFERS_MAX {
                 let (old, _) = offers.remove(0);
-                std::fs::remove_dir_all(self.copy_directory(old))?;
+                std::fs::remove_dir_all(self.snapshot_directory(old))?;
             }
         }
         let have = |file: &FileOffer| std::fs::metadata(directory.join(&file.name)).map_or(0, |m| m.len());
         let have: Vec<u64> = files.iter().map(have).collect();
         let missing: u64 = files.iter().zip(&have).map(|(file, have)| file.bytes.saturating_sub(*have)).sum();
-        if !self.has_room(missing)? {
+        if !self.has_disk_space(missing)? {
             // What others have begun to send goes first.
             self.remove_offers(&mut offers, |known| known != id);
-            if !self.has_room(missing)? {
+            if !self.has_disk_space(missing)? {
                 self.remove_offers(&mut offers, |_| true);
                 let text = format!("not enough disk space for the remaining {} MiB of the copy", missing >> 20);
                 return Err(io::Error::new(io::ErrorKind::StorageFull, text));
             }
         }
-        *self.moved.lock() = Some(Instant::now());
-        self.copies.lock().receiving = Some((have.iter().sum(), files.iter().map(|file| file.bytes).sum()));
+        *self.last_progress.lock() = Some(Instant::now());
+        self.progress.lock().receiving = Some((have.iter().sum(), files.iter().map(|file| file.bytes).sum()));
         Ok(have)
     }
 
@@ -512,7 +524,7 @@ impl Shared {
         let offers = self.offers.lock();
         let offer =
             find(&offers, id)?.get(number as usize).ok_or_else(|| io::Error::other("the offer has no such file"))?;
-        let path = self.copy_directory(id).join(&offer.name);
+        let path = self.snapshot_directory(id).join(&offer.name);
         let mut file = std::fs::OpenOptions::new().create(true).truncate(false).write(true).open(path)?;
         let (length, end) = (file.metadata()?.len(), offset + data.len() as u64);
         if end <= length {
@@ -531,15 +543,15 @@ impl Shared {
         if end == offer.bytes || end / SYNC_BYTES > offset / SYNC_BYTES {
             file.sync_all()?;
         }
-        *self.moved.lock() = Some(Instant::now());
-        if let Some((received, all)) = &mut self.copies.lock().receiving {
+        *self.last_progress.lock() = Some(Instant::now());
+        if let Some((received, all)) = &mut self.progress.lock().receiving {
             *received = (*received + data.len() as u64).min(*all);
         }
         Ok(())
     }
 
-    fn has_room(&self, bytes: u64) -> Result<bool, io::Error> {
-        Ok(quorate_files::disk_space(&self.directory)?.available >= bytes.saturating_add(FREE_LEAST))
+    fn has_disk_space(&self, bytes: u64) -> Result<bool, io::Error> {
+        Ok(quorate_files::disk_space(&self.directory)?.available >= bytes.saturating_add(FREE_SPACE_MIN))
     }
 
     /// Removes what other leaders have begun to send: a copy has been installed, and the log goes on from there.
@@ -549,7 +561,7 @@ impl Shared {
 
     fn remove_offers(&self, offers: &mut Vec<(Uuid, Vec<FileOffer>)>, unwanted: impl Fn(Uuid) -> bool) {
         for (id, _) in offers.extract_if(.., |(id, _)| unwanted(*id)) {
-            let directory = self.copy_directory(id);
+            let directory = self.snapshot_directory(id);
             if let Err(error) = std::fs::remove_dir_all(&directory) {
                 tracing::warn!(directory = %directory.display(), %error, "could not remove an abandoned copy");
             }
@@ -558,7 +570,7 @@ impl Shared {
 
     /// The directory of a copy of which nothing is missing; it is on disk.
     fn complete(&self, id: Uuid) -> Result<PathBuf, io::Error> {
-        let directory = self.copy_directory(id);
+        let directory = self.snapshot_directory(id);
         let mut offers = self.offers.lock();
         for file in find(&offers, id)? {
             let path = directory.join(&file.name);
@@ -584,7 +596,7 @@ fn find(offers: &[(Uuid, Vec<FileOffer>)], id: Uuid) -> Result<&[FileOffer], io:
 
 /// What openraft needs to know of a received copy, which it then installs.
 pub(crate) fn received(
-    vote: &VoteForm,
+    vote: &EncodedVote,
     directory: PathBuf,
     state: Bytes,
 ) -> Result<openraft::type_config::alias::SnapshotOf<Types, SnapshotData>, io::Error> {

@@ -11,13 +11,13 @@ use futures::future::join_all;
 use openraft::RaftMetrics;
 
 use crate::codec;
-use crate::group::{Group, was_heard};
-use crate::network::{address, service};
+use crate::group::{Group, responded_recently};
+use crate::network::{message_to, service};
 use crate::peers::Class;
 use crate::types::{ElementId, Types};
 
 /// How long a member may take to say what it holds.
-const ANSWER_MAX: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Group {
     /// Whether this element is one.
@@ -30,16 +30,20 @@ impl Group {
         witnesses.clone_into(&mut self.inner.witnesses.lock());
     }
 
-    pub(crate) fn knows_as_witness(&self, element: ElementId) -> bool {
+    pub(crate) fn is_known_witness(&self, element: ElementId) -> bool {
         self.inner.witnesses.lock().contains(&element)
     }
 
     /// Whether this leader is giving up its leaderships and reaches no other replica. A witness may reach one, bring it
     /// up to date and hand over to it.
     pub(crate) fn needs_witness_to_lead(&self, metrics: &RaftMetrics<Types>) -> bool {
-        let is_other_replica = |voter: &ElementId| *voter != self.element() && !self.knows_as_witness(*voter);
+        let is_other_replica = |voter: &ElementId| *voter != self.element() && !self.is_known_witness(*voter);
         self.inner.host.is_giving_up_leaderships()
-            && !metrics.membership_config.voter_ids().filter(is_other_replica).any(|voter| was_heard(metrics, voter))
+            && !metrics
+                .membership_config
+                .voter_ids()
+                .filter(is_other_replica)
+                .any(|voter| responded_recently(metrics, voter))
     }
 
     /// Index of the last entry that this element's log has let go of.
@@ -48,24 +52,24 @@ impl Group {
     }
 
     /// Up to where entries are committed and on this element's disk: it will never ask for them again.
-    pub(crate) fn held(&self) -> Option<u64> {
+    pub(crate) fn durable_index(&self) -> Option<u64> {
         let applied = *self.watch_applied().borrow();
         self.inner.log.flushed_index().min(Some(applied))
     }
 
     /// Asks each member that is no witness up to where it needs no entries any more; `None` for one that does not say.
-    pub async fn ask_holdings(&self) -> Vec<(ElementId, Option<u64>)> {
-        let copies = self.members().into_iter().filter(|(element, _)| !self.knows_as_witness(*element));
-        let answers = copies.map(|(element, member)| async move {
+    pub async fn query_durable_indexes(&self) -> Vec<(ElementId, Option<u64>)> {
+        let copies = self.members().into_iter().filter(|(element, _)| !self.is_known_witness(*element));
+        let responses = copies.map(|(element, member)| async move {
             let call = self.inner.host.peers().call(
                 member.instance,
                 Class::Consensus,
-                service::HELD,
-                address(self.id(), element, &[]),
+                service::DURABLE_INDEX,
+                message_to(self.id(), element, &[]),
             );
-            let answer = tokio::time::timeout(ANSWER_MAX, call).await.ok().and_then(Result::ok);
-            (element, answer.and_then(|bytes| codec::from_bytes(&bytes, "what a member holds").ok()?))
+            let response = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.ok().and_then(Result::ok);
+            (element, response.and_then(|bytes| codec::from_bytes(&bytes, "what a member holds").ok()?))
         });
-        join_all(answers).await
+        join_all(responses).await
     }
 }

@@ -68,10 +68,11 @@ async fn sampled_groups(
     let ids = BTreeSet::from_iter(traces.iter().flat_map(|trace| &trace.accesses).map(|access| access.table));
     let mut tables = BTreeMap::new();
     for table in ids.into_iter().filter_map(|id| catalog.table_by_id(id)) {
-        let estimates = match database.gateways().board().estimates.get(table.storage_id, Purpose::Display) {
-            Some(cached) => cached,
-            None => recent_statistics(database, table).await?,
-        };
+        let estimates =
+            match database.gateways().session_registry().table_statistics.get(table.storage_id, Purpose::Display) {
+                Some(cached) => cached,
+                None => recent_statistics(database, table).await?,
+            };
         tables.insert(table.id, (table.clone(), estimates));
     }
     let groups = groups::split(traces, &tables, sets.count, constraints);

@@ -1,14 +1,14 @@
 //! What sessions of any gateways do with each other: advisory locks, notifications, signals, and the settings that they leave to later ones.
 //!
-//! All that has to last is rows, written by ordinary transactions. Messages between gateways ([`crate::board`]) only wake those who wait, and tell
+//! All that has to last is rows, written by ordinary transactions. Messages between gateways ([`crate::session_registry`]) only wake those who wait, and tell
 //! whether a holder is still there; one that is lost costs time.
 
 mod advisory;
 mod defaults;
+mod monitoring;
 mod notifications;
 mod replication;
-mod waiting;
-mod watching;
+mod wait_graph;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -19,31 +19,31 @@ use futures::stream::FuturesUnordered;
 
 pub use notifications::Notification;
 pub(crate) use replication::require_replication;
-pub use waiting::advisory_waits;
+pub use wait_graph::advisory_waits;
 
-use crate::answer::Notice;
-use crate::board::{Answer, Member, Question, Signal, locked};
-use crate::cancel::{Timer, within};
-use crate::catalog::{Rights, denied};
+use crate::cancel::{Timer, with_timeout};
+use crate::catalog::{Rights, permission_denied};
 use crate::context::{GridCall, SessionCall};
 use crate::error::Error;
+use crate::response::Notice;
+use crate::session_registry::{RegistryRequest, RegistryResponse, SessionEntry, Signal, locked};
 use crate::storage::system_rows::{decode, encode};
 use crate::storage::{Database, Transaction, TransactionOptions};
 use crate::types::Type;
 use crate::value::{Array, Value};
 
 /// How long a commit waits for the gateways that it has news for.
-const NEWS_PATIENCE: Duration = Duration::from_millis(100);
+const BROADCAST_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// One session's part in it.
 pub(crate) struct Coordination {
     database: Arc<dyn Database>,
     pub timer: Arc<dyn Timer>,
-    pub member: Arc<Member>,
+    pub registry_entry: Arc<SessionEntry>,
     /// The session has used any of this. Most never do, and pay only for looking here.
     is_used: AtomicBool,
-    /// See [`Coordination::wait_in_place`].
-    waits_in_place: AtomicBool,
+    /// See [`Coordination::set_waits_inline`].
+    waits_inline: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -52,7 +52,7 @@ struct State {
     locks: advisory::Locks,
     outbox: notifications::Outbox,
     listener: Option<notifications::Listener>,
-    slots: replication::SlotUse,
+    slots: replication::SlotState,
     changes_defaults: bool,
     warnings: Vec<Notice>,
 }
@@ -66,13 +66,13 @@ pub(crate) struct Mark {
 
 impl Coordination {
     pub(crate) fn new(database: Arc<dyn Database>, timer: Arc<dyn Timer>, process_id: i32, user: &str) -> Coordination {
-        let member = database.gateways().board().enter(process_id, user);
+        let member = database.gateways().session_registry().register(process_id, user);
         Coordination {
             database,
             timer,
-            member,
+            registry_entry: member,
             is_used: false.into(),
-            waits_in_place: false.into(),
+            waits_inline: false.into(),
             state: Mutex::default(),
         }
     }
@@ -92,8 +92,8 @@ impl Coordination {
 
     /// Says whether the running statement has committed a transaction. It cannot be retried then, so its calls wait for
     /// advisory locks themselves.
-    pub(crate) fn wait_in_place(&self, waits: bool) {
-        self.waits_in_place.store(waits, Ordering::Relaxed);
+    pub(crate) fn set_waits_inline(&self, waits: bool) {
+        self.waits_inline.store(waits, Ordering::Relaxed);
     }
 
     /// Runs a function's call. Unless it [waits in place](Coordination::wait_in_place), it asks for a lock only once.
@@ -105,22 +105,22 @@ impl Coordination {
     ) -> Result<Value, Error> {
         Ok(match call {
             GridCall::Lock { lock, for_transaction, waits } => {
-                if waits && self.waits_in_place.load(Ordering::Relaxed) {
-                    self.await_in_place(lock, lock_timeout).await?;
+                if waits && self.waits_inline.load(Ordering::Relaxed) {
+                    self.await_inline(lock, lock_timeout).await?;
                 }
                 let is_held = self.lock(lock, for_transaction, waits).await?;
-                if waits { nothing() } else { Value::Bool(is_held) }
+                if waits { void_value() } else { Value::Bool(is_held) }
             }
             GridCall::Signal(process_id, signal) => Value::Bool(self.signal(process_id, signal, rights).await?),
             GridCall::ResetStatements if !rights.is_superuser => {
-                return Err(denied("must be superuser to reset statement statistics"));
+                return Err(permission_denied("must be superuser to reset statement statistics"));
             }
             GridCall::ResetStatements => {
                 self.reset_statements().await;
-                nothing()
+                void_value()
             }
             GridCall::Blockers(process_id) => {
-                let blockers = self.waiting().await.blockers_of(process_id);
+                let blockers = self.wait_graph().await.blockers_of(process_id);
                 Value::Array(Arc::new(Array::new(Type::Int32, blockers.into_iter().map(Value::Int32).collect())))
             }
         })
@@ -133,31 +133,31 @@ impl Coordination {
             SessionCall::UnlockAll => self.unlock_all(),
             SessionCall::Notify(channel, payload) => self.notify(channel, payload)?,
         }
-        Ok(nothing())
+        Ok(void_value())
     }
 
     async fn signal(&self, process_id: i32, signal: Signal, rights: &Rights) -> Result<bool, Error> {
-        self.database.require("a signal to another session")?;
+        self.database.require_feature("a signal to another session")?;
         let signals_all = rights.inherited.contains(crate::catalog::predefined_roles::SIGNAL_BACKEND);
         let ordinary = rights.roles.all.iter().filter(|(_, role)| !role.superuser).map(|(name, _)| name);
         let ordinary = ordinary.filter(|name| signals_all || rights.inherited.contains(*name));
-        let question =
-            Question::Signal(process_id, signal, (!rights.is_superuser).then(|| ordinary.cloned().collect()));
-        let mut answers = self.ask_all(&question);
-        let is_there = loop {
-            match answers.next().await {
+        let request =
+            RegistryRequest::Signal(process_id, signal, (!rights.is_superuser).then(|| ordinary.cloned().collect()));
+        let mut responses = self.request_all(&request);
+        let exists = loop {
+            match responses.next().await {
                 None => break false,
-                Some(Some(Answer::Yes)) => break true,
-                Some(Some(Answer::Denied)) => {
-                    return Err(denied("must be a member of the role whose session is signalled"));
+                Some(Some(RegistryResponse::Yes)) => break true,
+                Some(Some(RegistryResponse::Denied)) => {
+                    return Err(permission_denied("must be a member of the role whose session is signalled"));
                 }
                 Some(_) => {}
             }
         };
-        if !is_there {
+        if !exists {
             self.warn(format!("PID {process_id} is not a session of this database"));
         }
-        Ok(is_there)
+        Ok(exists)
     }
 
     pub(crate) fn mark(&self) -> Mark {
@@ -195,19 +195,19 @@ impl Coordination {
                 self.feed().log_messages(&outbox.messages, &mut *transaction).await?;
             }
         } else {
-            self.check_locks_now_and_then().await?;
+            self.check_locks_periodically().await?;
         }
         transaction.commit().await?;
         if !has_written {
             // Its snapshot may be one that nothing can be written from.
-            self.send_alone(&outbox).await?;
+            self.send_in_own_transaction(&outbox).await?;
             if !outbox.messages.is_empty() {
-                self.feed().log_alone(&outbox.messages).await?;
+                self.feed().log_in_own_transaction(&outbox.messages).await?;
             }
         }
-        self.committed(outbox, listener).await;
+        self.after_commit(outbox, listener).await;
         if changes_defaults {
-            self.tell_all(&Question::DefaultsChanged).await;
+            self.broadcast(&RegistryRequest::DefaultsChanged).await;
         }
         Ok(())
     }
@@ -228,20 +228,23 @@ impl Coordination {
         self.database.begin(&TransactionOptions::default())
     }
 
-    async fn ask(&self, gateway: u32, question: &Question) -> Option<Answer> {
-        decode(&self.database.gateways().ask(gateway, encode(question)).await?).ok()
+    async fn request(&self, gateway: u32, request: &RegistryRequest) -> Option<RegistryResponse> {
+        decode(&self.database.gateways().send_request(gateway, encode(request)).await?).ok()
     }
 
-    fn ask_all<'a>(&'a self, question: &'a Question) -> FuturesUnordered<impl Future<Output = Option<Answer>> + 'a> {
-        self.database.gateways().numbers().into_iter().map(|gateway| self.ask(gateway, question)).collect()
+    fn request_all<'a>(
+        &'a self,
+        request: &'a RegistryRequest,
+    ) -> FuturesUnordered<impl Future<Output = Option<RegistryResponse>> + 'a> {
+        self.database.gateways().all_numbers().into_iter().map(|gateway| self.request(gateway, request)).collect()
     }
 
-    async fn tell_all(&self, news: &Question) {
-        within(&*self.timer, NEWS_PATIENCE, self.ask_all(news).count()).await;
+    async fn broadcast(&self, request: &RegistryRequest) {
+        with_timeout(&*self.timer, BROADCAST_TIMEOUT, self.request_all(request).count()).await;
     }
 }
 
 /// The result of PostgreSQL's functions that return `void`.
-fn nothing() -> Value {
+fn void_value() -> Value {
     Value::text("")
 }

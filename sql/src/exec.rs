@@ -9,7 +9,6 @@ mod bitmap;
 mod blocking;
 mod change_capture;
 mod children;
-mod collected;
 pub mod context;
 pub mod copy;
 mod create_as;
@@ -23,10 +22,10 @@ mod exclusion;
 mod frame;
 mod index_build;
 mod index_reader;
+mod input_spool;
 mod integrity;
 mod key_index;
 pub(crate) mod locking;
-pub(crate) mod mend;
 mod merge;
 mod old_rows;
 mod operator;
@@ -38,6 +37,7 @@ mod pushdown;
 mod reader;
 mod referenced_partitions;
 mod referential_actions;
+pub(crate) mod repair;
 pub(crate) mod roles;
 pub(crate) mod routines;
 mod row_limits;
@@ -76,8 +76,8 @@ pub use write::{Written, change, insert};
 
 use self::spill::SpoolSpace;
 use crate::error::{Error, SqlState};
-use crate::logical::expression::{Scope, Slot};
-use crate::physical::statement::{Body, Prerequisite};
+use crate::logical::expression::{ExecParam, Scope};
+use crate::physical::statement::{Body, PlannedInitPlan};
 use crate::plan::Plan;
 use crate::storage::{Database, Transaction};
 use crate::value::{Array, Row, Value, row_memory};
@@ -96,7 +96,7 @@ pub struct Run {
     /// Values of the parameters, of the plan's types.
     pub parameters: Vec<Value>,
     /// What was worked out first.
-    pub slots: Vec<Slot>,
+    pub init_plan_results: Vec<ExecParam>,
     /// Bytes that each stage may hold.
     pub work_memory: usize,
     /// Whether it can be left to the commit to find keys that are taken: that is part of the statement, and is repeated if it loses.
@@ -113,8 +113,8 @@ impl Run {
         Run {
             plan,
             parameters,
-            slots: Vec::new(),
-            work_memory: context.remembered.work_memory,
+            init_plan_results: Vec::new(),
+            work_memory: context.session_state.work_memory,
             commits: false,
             materialized: Materialized::default(),
             profile: None,
@@ -125,8 +125,8 @@ impl Run {
     /// Hides from this execution whatever routines write from now on.
     pub(crate) fn ensure_read_point(&mut self, transaction: &mut dyn Transaction) {
         let nesting = &mut self.context.nesting;
-        if nesting.point.is_none() && !nesting.has_no_tables {
-            nesting.point = Some(self.context.remembered.routines.read_point(&self.plan, transaction));
+        if nesting.read_point.is_none() && !nesting.has_no_tables {
+            nesting.read_point = Some(self.context.session_state.routines.read_point(&self.plan, transaction));
         }
     }
 
@@ -138,7 +138,12 @@ impl Run {
 
     /// What expressions are evaluated with.
     pub fn scope(&self) -> Scope<'_> {
-        Scope { context: &self.context, parameters: &self.parameters, slots: &self.slots, arguments: &[] }
+        Scope {
+            context: &self.context,
+            parameters: &self.parameters,
+            init_plan_results: &self.init_plan_results,
+            arguments: &[],
+        }
     }
 
     /// The bytes that an operator may hold before it spills, unless it can borrow more.
@@ -147,7 +152,7 @@ impl Run {
     }
 
     fn spool_space(&self) -> &Arc<SpoolSpace> {
-        let scratch = &self.context.remembered.scratch;
+        let scratch = &self.context.session_state.scratch;
         self.materialized.space.get_or_init(|| SpoolSpace::new(scratch.clone(), self.spill_threshold()))
     }
 
@@ -169,36 +174,40 @@ impl Run {
     ///
     /// # Errors
     /// What reading reports; 53200; 57014.
-    pub async fn prepare(&mut self, database: &dyn Database, transaction: &mut dyn Transaction) -> Result<(), Error> {
+    pub async fn run_init_plans(
+        &mut self,
+        database: &dyn Database,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
         let plan = self.plan.clone();
-        for prerequisite in &plan.prerequisites {
-            let slot = self.slot(prerequisite, database, transaction).await?;
-            self.slots.push(slot);
+        for init_plan in &plan.init_plans {
+            let slot = self.init_plan_result(init_plan, database, transaction).await?;
+            self.init_plan_results.push(slot);
         }
         Ok(())
     }
 
-    async fn slot(
+    async fn init_plan_result(
         &self,
-        prerequisite: &Prerequisite,
+        init_plan: &PlannedInitPlan,
         database: &dyn Database,
         transaction: &mut dyn Transaction,
-    ) -> Result<Slot, Error> {
-        match self.prerequisite(prerequisite, database, transaction).await {
-            result if matches!(prerequisite, Prerequisite::Calling(_)) => result,
-            Err(error) if matches!(error.code.class(), "21" | "22") => Ok(Slot::Failed(error)),
+    ) -> Result<ExecParam, Error> {
+        match self.run_init_plan(init_plan, database, transaction).await {
+            result if matches!(init_plan, PlannedInitPlan::Timed(_)) => result,
+            Err(error) if matches!(error.code.class(), "21" | "22") => Ok(ExecParam::Failed(error)),
             result => result,
         }
     }
 
-    async fn prerequisite(
+    async fn run_init_plan(
         &self,
-        prerequisite: &Prerequisite,
+        init_plan: &PlannedInitPlan,
         database: &dyn Database,
         transaction: &mut dyn Transaction,
-    ) -> Result<Slot, Error> {
-        Ok(Slot::Value(match prerequisite {
-            Prerequisite::Scalar(select) => {
+    ) -> Result<ExecParam, Error> {
+        Ok(ExecParam::Value(match init_plan {
+            PlannedInitPlan::Scalar(select) => {
                 let mut rows = self.collect(select, transaction, 2).await?;
                 if rows.len() > 1 {
                     let message = "more than one row returned by a subquery used as an expression";
@@ -206,20 +215,22 @@ impl Run {
                 }
                 rows.pop().and_then(|mut row| row.pop()).unwrap_or(Value::Null)
             }
-            Prerequisite::Calling(calling) => return evaluate::slot(calling, self, transaction).await,
-            Prerequisite::Unused => {
-                let named = self.context.nesting.relations.iter().find(|(slot, _)| *slot == self.slots.len());
-                return Ok(named.map_or(Slot::Value(Value::Null), |(_, rows)| Slot::Rows(rows.clone())));
+            PlannedInitPlan::Timed(calling) => return evaluate::init_plan_result(calling, self, transaction).await,
+            PlannedInitPlan::Unused => {
+                let named =
+                    self.context.nesting.relations.iter().find(|(slot, _)| *slot == self.init_plan_results.len());
+                return Ok(named.map_or(ExecParam::Value(Value::Null), |(_, rows)| ExecParam::Rows(rows.clone())));
             }
-            Prerequisite::Part(_) => return Err(Error::internal("a data-modifying CTE was run as a subquery")),
-            Prerequisite::List(select, element) => {
+            PlannedInitPlan::Part(_) => return Err(Error::internal("a data-modifying CTE was run as a subquery")),
+            PlannedInitPlan::List(select, element) => {
                 let rows = self.collect(select, transaction, usize::MAX).await?;
                 let values = rows.into_iter().filter_map(|mut row| row.pop()).collect();
                 Value::Array(Arc::new(Array::new(element.clone(), values)))
             }
-            Prerequisite::Exists(select) => Value::Bool(!self.collect(select, transaction, 1).await?.is_empty()),
-            Prerequisite::TxidCurrent => Value::Int64(transaction.txid_current().await?),
-            Prerequisite::TxidStatus(id) => match evaluate::values(&[id], &[], self, transaction).await?[0].as_i64() {
+            PlannedInitPlan::Exists(select) => Value::Bool(!self.collect(select, transaction, 1).await?.is_empty()),
+            PlannedInitPlan::TxidCurrent => Value::Int64(transaction.txid_current().await?),
+            PlannedInitPlan::TxidStatus(id) => match evaluate::values(&[id], &[], self, transaction).await?[0].as_i64()
+            {
                 Some(id) => Value::from(database.txid_status(id).await?),
                 None => Value::Null,
             },

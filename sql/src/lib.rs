@@ -12,12 +12,12 @@
 //! Modules are layers: each uses only the groups declared above its own. `tests/tests/tidy.rs` checks that.
 
 pub use quorate_sql_catalog::{
-    board, catalog, collation, context, databases, settings, statistics, storage, table_statistics,
+    catalog, collation, context, databases, session_registry, settings, statistics, storage, table_statistics,
 };
 pub use quorate_sql_functions::{cast, functions};
 pub use quorate_sql_parse::parse;
-pub use quorate_sql_plan::{bind, logical, physical, plan, planner, print, program, virtual_tables};
-use quorate_sql_types::{answer, cancel};
+pub use quorate_sql_plan::{bind, logical, physical, plan, planner, print, pushdown_plan, virtual_tables};
+use quorate_sql_types::{cancel, response};
 pub use quorate_sql_types::{corrections, error, format, key, keywords, row, types, value};
 
 pub mod replication;

@@ -8,11 +8,11 @@
 mod changes;
 mod ddl;
 mod gateways;
+mod history;
 mod locks;
 mod marks;
 mod options;
 mod pages;
-mod past;
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -24,20 +24,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
 
-use crate::board::{Board, locked as lock};
-use crate::catalog::{Catalog, Description, GridRole, Roles, RolesChange, Sequence, Table};
+use crate::catalog::{Catalog, GridRole, ObjectDescriptor, Roles, RolesChange, Sequence, Table};
 use crate::error::Error;
+use crate::session_registry::{SessionRegistry, locked as lock};
 use crate::storage::changes::ChangeLog;
 use crate::storage::{
-    Database, DetachedView, Epoch, Gateways, IfLocked, Isolation, LockStrength, Moment, Past, Placement, RangeRows,
-    RangeScan, ReadCounters, ReadMode, RowLock, Scan, ScanCursor, ScanPage, SequenceBlocks, StatementOptions,
-    StoredRow, Transaction, TransactionOptions, WriteMark,
+    AsOfTarget, Database, DetachedReadView, Epoch, Gateways, HistoricalSnapshot, IfLocked, Isolation, LockStrength,
+    Placement, RangeRows, RangeScan, ReadCounters, ReadMode, RowLock, Scan, ScanCursor, ScanPage, SequenceRanges,
+    StatementOptions, StoredRow, Transaction, TransactionOptions, WriteMark,
 };
 use crate::value::timestamp_from_system;
 pub use ddl::DdlFault;
 use ddl::Draft;
+use history::MemorySnapshot;
 use locks::Locks;
-use past::MemoryPast;
 
 const SETS: usize = 3;
 /// Rows of a page of a scan.
@@ -60,9 +60,9 @@ struct State {
     outcomes: HashMap<i64, &'static str>,
     locks: Locks,
     /// Of all gateways, by their numbers.
-    boards: Vec<Weak<Board>>,
+    registries: Vec<Weak<SessionRegistry>>,
     /// Commits that are still to fail with 40001, for tests.
-    races_to_lose: u32,
+    conflicts_to_inject: u32,
     /// Each with the newest commit in it. None is ever let go of.
     epochs: Vec<(Epoch, u64)>,
     roles: Arc<Roles>,
@@ -97,9 +97,9 @@ fn version_at(versions: &Versions, snapshot: u64) -> Option<Bytes> {
 pub struct MemoryDatabase {
     state: Arc<Mutex<State>>,
     cached: Arc<Mutex<Arc<Catalog>>>,
-    blocks: Arc<SequenceBlocks>,
+    sequence_ranges: Arc<SequenceRanges>,
     number: u32,
-    board: Arc<Board>,
+    registry: Arc<SessionRegistry>,
 }
 
 impl Default for MemoryDatabase {
@@ -122,8 +122,8 @@ impl MemoryDatabase {
             next_age: 1,
             outcomes: HashMap::new(),
             locks: Locks::default(),
-            boards: Vec::new(),
-            races_to_lose: 0,
+            registries: Vec::new(),
+            conflicts_to_inject: 0,
             epochs: Vec::new(),
             roles: Arc::default(),
             feature_level: u32::MAX,
@@ -137,13 +137,19 @@ impl MemoryDatabase {
     }
 
     fn gateway(state: Arc<Mutex<State>>, catalog: Arc<Catalog>) -> MemoryDatabase {
-        let board = Arc::<Board>::default();
+        let registry = Arc::<SessionRegistry>::default();
         let number = {
-            let boards = &mut lock(&state).boards;
-            boards.push(Arc::downgrade(&board));
-            boards.len() as u32 - 1
+            let registries = &mut lock(&state).registries;
+            registries.push(Arc::downgrade(&registry));
+            registries.len() as u32 - 1
         };
-        MemoryDatabase { blocks: Arc::default(), state, cached: Arc::new(Mutex::new(catalog)), number, board }
+        MemoryDatabase {
+            sequence_ranges: Arc::default(),
+            state,
+            cached: Arc::new(Mutex::new(catalog)),
+            number,
+            registry,
+        }
     }
 
     /// Another gateway of the same database, with the catalog cache as it is now.
@@ -168,17 +174,17 @@ impl MemoryDatabase {
     }
 
     /// Makes the next `count` commits fail with 40001.
-    pub fn lose_races(&self, count: u32) {
-        lock(&self.state).races_to_lose = count;
+    pub fn inject_conflicts(&self, count: u32) {
+        lock(&self.state).conflicts_to_inject = count;
     }
 
     fn transaction(&self, options: &TransactionOptions) -> MemoryTransaction {
         let mut state = lock(&self.state);
-        let age = options.age_of.unwrap_or(state.next_age);
+        let age = options.retry_age.unwrap_or(state.next_age);
         let owner = state.next_age;
         state.next_age += 1;
         MemoryTransaction {
-            past: None,
+            historical_catalog: None,
             database: self.clone(),
             age,
             owner,
@@ -201,9 +207,9 @@ impl MemoryDatabase {
             log: Vec::new(),
             changes: ChangeLog::default(),
             txid: None,
-            watched: options.id.clone(),
+            shared_id: options.id.clone(),
             isolation: None,
-            view: None,
+            read_view: None,
             lock_timeout: None,
         }
     }
@@ -226,26 +232,26 @@ impl Database for MemoryDatabase {
         Ok(lock(&self.state).epochs.iter().map(|(epoch, _)| *epoch).collect())
     }
 
-    async fn past(&self, moment: Moment) -> Result<Arc<dyn Past>, Error> {
+    async fn historical_snapshot(&self, moment: AsOfTarget) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
         let state = lock(&self.state);
         let found = state.epochs.iter().rfind(|(epoch, _)| match moment {
-            Moment::Epoch(number) => epoch.number == number,
-            Moment::Time(time) => epoch.time <= time,
+            AsOfTarget::Epoch(number) => epoch.number == number,
+            AsOfTarget::Time(time) => epoch.time <= time,
         });
-        let (Epoch { number: epoch, .. }, snapshot) = *found.ok_or_else(|| moment.is_not_kept())?;
+        let (Epoch { number: epoch, .. }, snapshot) = *found.ok_or_else(|| moment.not_retained_error())?;
         let (_, catalog) = state.catalogs.iter().rfind(|(at, _)| *at <= snapshot).expect("there is one from the start");
-        Ok(Arc::new(MemoryPast { database: self.clone(), epoch, snapshot, catalog: catalog.clone() }))
+        Ok(Arc::new(MemorySnapshot { database: self.clone(), epoch, snapshot, catalog: catalog.clone() }))
     }
 
-    async fn past_after(&self, after: u64) -> Result<Option<Arc<dyn Past>>, Error> {
+    async fn historical_snapshot_after(&self, after: u64) -> Result<Option<Arc<dyn HistoricalSnapshot>>, Error> {
         let current = {
             let state = lock(&self.state);
             state.epochs.last().filter(|(_, clock)| *clock == state.clock).map(|(epoch, _)| epoch.number)
         };
         match current {
             Some(number) if number <= after => Ok(None),
-            Some(number) => self.past(Moment::Epoch(number)).await.map(Some),
-            None => self.past(Moment::Epoch(self.create_epoch().await?)).await.map(Some),
+            Some(number) => self.historical_snapshot(AsOfTarget::Epoch(number)).await.map(Some),
+            None => self.historical_snapshot(AsOfTarget::Epoch(self.create_epoch().await?)).await.map(Some),
         }
     }
 
@@ -285,7 +291,7 @@ impl Database for MemoryDatabase {
     async fn change_roles(&self, change: RolesChange) -> Result<(), Error> {
         let state = &mut *lock(&self.state);
         if state.roles.version != change.version {
-            return Err(Error::retry("the roles were changed by another session"));
+            return Err(Error::serialization_failure("the roles were changed by another session"));
         }
         let mut roles = Roles { version: change.version + 1, ..(*state.roles).clone() };
         for (name, role) in change.roles {
@@ -296,8 +302,8 @@ impl Database for MemoryDatabase {
         Ok(())
     }
 
-    fn sequence_blocks(&self) -> &SequenceBlocks {
-        &self.blocks
+    fn sequence_ranges(&self) -> &SequenceRanges {
+        &self.sequence_ranges
     }
 
     async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error> {
@@ -312,7 +318,7 @@ struct MemoryTransaction {
     owner: u64,
     snapshot: Option<u64>,
     /// It reads at an epoch, which had this catalog.
-    past: Option<Arc<Catalog>>,
+    historical_catalog: Option<Arc<Catalog>>,
     keys_read: BTreeSet<(usize, Bytes)>,
     ranges_read: Vec<(usize, Range<Bytes>)>,
     reads: ReadCounters,
@@ -320,7 +326,7 @@ struct MemoryTransaction {
     tables_used: HashMap<u32, u32>,
     sequences_used: Vec<Sequence>,
     /// Other catalog rows that it relies on, by their ids.
-    rows_used: HashMap<u32, Option<Description>>,
+    rows_used: HashMap<u32, Option<ObjectDescriptor>>,
     expected: Vec<(Bytes, Option<Bytes>)>,
     writes: BTreeMap<(usize, Bytes), Option<Bytes>>,
     inserts: BTreeSet<(usize, Bytes)>,
@@ -329,24 +335,24 @@ struct MemoryTransaction {
     /// It relies on the catalog as a whole.
     catalog_read: bool,
     altered: Option<Draft>,
-    savepoints: Vec<Copy>,
+    savepoints: Vec<Savepoint>,
     marks: Vec<marks::Marked>,
     read_mark: Option<WriteMark>,
     /// The keys written while there were marks.
     log: Vec<Bytes>,
     changes: ChangeLog,
     txid: Option<i64>,
-    watched: Option<Arc<AtomicU64>>,
+    shared_id: Option<Arc<AtomicU64>>,
     /// Of its first statement.
     isolation: Option<Isolation>,
     /// Below serializable, the commit that its client reads at.
-    view: Option<u64>,
+    read_view: Option<u64>,
     /// There is no clock here: who has one does not wait.
     lock_timeout: Option<Duration>,
 }
 
 /// What a savepoint brings back.
-struct Copy {
+struct Savepoint {
     number: u64,
     log_length: usize,
     writes: BTreeMap<(usize, Bytes), Option<Bytes>>,
@@ -382,8 +388,8 @@ impl MemoryTransaction {
     }
 
     /// Whether everything read so far is still as it was at the snapshot.
-    fn holds(&self, state: &State) -> bool {
-        let (Some(snapshot), None) = (self.snapshot, &self.past) else { return true };
+    fn reads_are_valid(&self, state: &State) -> bool {
+        let (Some(snapshot), None) = (self.snapshot, &self.historical_catalog) else { return true };
         let catalog = state.catalog();
         let tables = self
             .tables_used
@@ -403,13 +409,13 @@ impl MemoryTransaction {
         let sequences =
             self.sequences_used.iter().all(|used| catalog.sequence_by_id(used.id).is_some_and(|now| **now == *used));
         let expected = self.expected.iter().all(|(key, value)| state.at(0, key, state.clock) == *value);
-        let rows = self.rows_used.iter().all(|(id, row)| catalog.description(*id) == *row);
+        let rows = self.rows_used.iter().all(|(id, row)| catalog.descriptor(*id) == *row);
         tables && sequences && rows && expected && whole && keys && self.ranges_read.iter().all(unchanged)
     }
 
     /// Moves the snapshot up to now, if all that was read is unchanged; whether it is.
-    fn catch_up(&mut self, state: &State) -> bool {
-        let holds = self.holds(state);
+    fn refresh_snapshot(&mut self, state: &State) -> bool {
+        let holds = self.reads_are_valid(state);
         if holds {
             self.snapshot = Some(state.clock);
         }
@@ -417,10 +423,10 @@ impl MemoryTransaction {
     }
 
     /// What a read sees: the client's view, or the snapshot, which is the newest below serializable.
-    fn seen(&mut self, client: bool, state: &State) -> (u64, bool) {
-        match self.view {
+    fn visible_version(&mut self, client: bool, state: &State) -> (u64, bool) {
+        match self.read_view {
             Some(view) if client => return (view, false),
-            Some(_) => drop(self.catch_up(state)),
+            Some(_) => drop(self.refresh_snapshot(state)),
             None => {}
         }
         (self.snapshot(state), true)
@@ -437,20 +443,26 @@ impl MemoryTransaction {
         let is_newer = is_seen
             && self.isolation == Some(Isolation::RepeatableRead)
             && self.own(set, key).is_none()
-            && self.view.is_some_and(|view| changed > view);
-        if is_newer || (changed > self.snapshot(&state) && !self.catch_up(&state)) {
-            return Err(Error::retry("could not serialize access due to concurrent update"));
+            && self.read_view.is_some_and(|view| changed > view);
+        if is_newer || (changed > self.snapshot(&state) && !self.refresh_snapshot(&state)) {
+            return Err(Error::serialization_failure("could not serialize access due to concurrent update"));
         }
         Ok(true)
     }
 
     async fn lock(&mut self, range: Range<Bytes>, how: RowLock) -> Result<bool, Error> {
         let (owner, age, state) = (self.owner, self.age, self.database.state.clone());
-        if let Some(watched) = &self.watched {
+        if let Some(watched) = &self.shared_id {
             watched.store(owner, Ordering::Relaxed);
         }
-        let wanted =
-            locks::Wanted { owner, age, range, how, is_weak: self.view.is_some(), waits: self.lock_timeout.is_none() };
+        let wanted = locks::LockRequest {
+            owner,
+            age,
+            range,
+            mode: how,
+            is_below_serializable: self.read_view.is_some(),
+            waits: self.lock_timeout.is_none(),
+        };
         std::future::poll_fn(|context| lock(&state).locks.poll(&wanted, context)).await
     }
 }
@@ -475,13 +487,13 @@ impl Transaction for MemoryTransaction {
         let database = self.database.clone();
         let state = lock(&database.state);
         match self.isolation.get_or_insert(options.isolation) {
-            _ if self.past.is_some() => return,
+            _ if self.historical_catalog.is_some() => return,
             Isolation::Serializable => return,
-            Isolation::ReadCommitted => self.view = Some(state.clock),
-            Isolation::RepeatableRead => self.view = self.view.or(Some(state.clock)),
+            Isolation::ReadCommitted => self.read_view = Some(state.clock),
+            Isolation::RepeatableRead => self.read_view = self.read_view.or(Some(state.clock)),
         }
         self.renew_catalog(&state);
-        self.catch_up(&state);
+        self.refresh_snapshot(&state);
         // The commit reports a conflict.
         drop(self.rebase(&state));
     }
@@ -494,16 +506,16 @@ impl Transaction for MemoryTransaction {
         self.validate().await
     }
 
-    async fn detach_view(&mut self) -> Result<Option<DetachedView>, Error> {
-        Ok(Some(Box::new(self.view)))
+    async fn detach_read_view(&mut self) -> Result<Option<DetachedReadView>, Error> {
+        Ok(Some(Box::new(self.read_view)))
     }
 
-    fn swap_view(&mut self, view: &mut dyn Any) {
-        std::mem::swap(&mut self.view, view.downcast_mut().expect("it was detached here"));
+    fn swap_read_view(&mut self, view: &mut dyn Any) {
+        std::mem::swap(&mut self.read_view, view.downcast_mut().expect("it was detached here"));
     }
 
-    fn renew_view(&mut self) -> Option<DetachedView> {
-        self.begin_nested_view()
+    fn renew_read_view(&mut self) -> Option<DetachedReadView> {
+        self.begin_nested_read_view()
     }
 
     fn set_lock_timeout(&mut self, timeout: Option<std::time::Duration>) {
@@ -516,7 +528,7 @@ impl Transaction for MemoryTransaction {
     }
 
     async fn catalog(&mut self) -> Result<Arc<Catalog>, Error> {
-        let catalog = match self.altered.as_ref().map(|draft| &draft.own).or(self.past.as_ref()) {
+        let catalog = match self.altered.as_ref().map(|draft| &draft.own).or(self.historical_catalog.as_ref()) {
             Some(altered) => altered.clone(),
             None => self.database.cached_catalog(),
         };
@@ -527,7 +539,7 @@ impl Transaction for MemoryTransaction {
     async fn catalog_is_current(&mut self) -> Result<bool, Error> {
         let database = self.database.clone();
         let state = lock(&database.state);
-        self.catalog_read |= self.view.is_none() || !state.merges_ddl();
+        self.catalog_read |= self.read_view.is_none() || !state.merges_ddl();
         if self.altered.is_some() {
             return Ok(true);
         }
@@ -587,11 +599,11 @@ impl Transaction for MemoryTransaction {
         let database = self.database.clone();
         self.snapshot(&lock(&database.state));
         if let Some(catalog) = self.altered.as_ref().map(|draft| &draft.base).or(self.catalog.as_ref()) {
-            self.rows_used.entry(id).or_insert_with(|| catalog.description(id));
+            self.rows_used.entry(id).or_insert_with(|| catalog.descriptor(id));
         }
     }
 
-    fn expects(&mut self, key: Bytes, value: Option<Bytes>) {
+    fn expect_row(&mut self, key: Bytes, value: Option<Bytes>) {
         self.expected.push((key, value));
     }
 
@@ -602,7 +614,7 @@ impl Transaction for MemoryTransaction {
             self.reads.replica_sets.insert(set as u32 + 1);
             let is_there = match mode {
                 ReadMode::Lock(how) => self.lock_key(set, key, how, !key.starts_with(&[0; 3])).await?,
-                ReadMode::Claim | ReadMode::Vacate if self.view.is_some() => {
+                ReadMode::UniqueCheck | ReadMode::UniqueRemoval if self.read_view.is_some() => {
                     self.lock_key(set, key, RowLock::EXCLUSIVE, false).await?
                 }
                 _ => true,
@@ -613,7 +625,7 @@ impl Transaction for MemoryTransaction {
             }
             let database = self.database.clone();
             let state = lock(&database.state);
-            let (snapshot, binds) = self.seen(mode == ReadMode::Client, &state);
+            let (snapshot, binds) = self.visible_version(mode == ReadMode::Client, &state);
             if binds {
                 self.keys_read.insert((set, key.clone()));
             }
@@ -629,7 +641,7 @@ impl Transaction for MemoryTransaction {
 
     async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
         let before = self.reads.round_trips;
-        let ranges = scan.one_by_one(self).await?;
+        let ranges = scan.scan_sequentially(self).await?;
         self.reads.round_trips = before + 1;
         Ok(ranges)
     }
@@ -641,7 +653,7 @@ impl Transaction for MemoryTransaction {
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
         let database = self.database.clone();
         let state = lock(&database.state);
-        let (snapshot, binds) = self.seen(scan.client, &state);
+        let (snapshot, binds) = self.visible_version(scan.client, &state);
         let sets = Self::sets(scan.placement);
         let mut rows: Vec<(usize, Bytes, Bytes)> = Vec::new();
         let mut wrote = false;
@@ -666,9 +678,9 @@ impl Transaction for MemoryTransaction {
         rows.truncate(PAGE_ROWS);
         self.reads.rows += rows.len() as u64;
         self.reads.round_trips += 1;
-        if let Some(program) = scan.program.as_ref().filter(|_| !wrote) {
+        if let Some(program) = scan.pushdown.as_ref().filter(|_| !wrote) {
             let pairs: Vec<(Bytes, Bytes)> = rows.into_iter().map(|(_, key, value)| (key, value)).collect();
-            let (output, stopped) = crate::program::over(program, &pairs)?;
+            let (output, stopped) = crate::pushdown_plan::run_on_rows(program, &pairs)?;
             return match stopped {
                 Some(stopped) => Err(stopped.error),
                 None => Ok(ScanPage { rows: Vec::new(), output: Some(output), next }),
@@ -724,7 +736,7 @@ impl Transaction for MemoryTransaction {
 
     fn savepoint(&mut self, number: u64) {
         let (writes, inserts, altered) = (self.writes.clone(), self.inserts.clone(), self.altered.clone());
-        self.savepoints.push(Copy { number, log_length: self.log.len(), writes, inserts, altered });
+        self.savepoints.push(Savepoint { number, log_length: self.log.len(), writes, inserts, altered });
         self.changes.savepoint(number);
     }
 
@@ -767,11 +779,11 @@ impl Transaction for MemoryTransaction {
 
     async fn validate(&mut self) -> Result<(), Error> {
         let state = lock(&self.database.state);
-        if self.holds(&state) {
+        if self.reads_are_valid(&state) {
             return Ok(());
         }
         self.renew_catalog(&state);
-        Err(Error::retry("could not serialize access: what was read has changed"))
+        Err(Error::serialization_failure("could not serialize access: what was read has changed"))
     }
 
     fn has_written(&self) -> bool {
@@ -781,14 +793,14 @@ impl Transaction for MemoryTransaction {
     async fn commit(mut self: Box<Self>) -> Result<(), Error> {
         let database = self.database.clone();
         let mut state = lock(&database.state);
-        if state.races_to_lose > 0 {
-            state.races_to_lose -= 1;
+        if state.conflicts_to_inject > 0 {
+            state.conflicts_to_inject -= 1;
             drop(state);
-            return Err(Error::retry("could not serialize access: a test wanted this"));
+            return Err(Error::serialization_failure("could not serialize access: a test wanted this"));
         }
-        let failure = if !self.holds(&state) || self.rebase(&state).is_err() {
+        let failure = if !self.reads_are_valid(&state) || self.rebase(&state).is_err() {
             self.renew_catalog(&state);
-            Some(Error::retry("could not serialize access: what was read has changed"))
+            Some(Error::serialization_failure("could not serialize access: what was read has changed"))
         } else {
             let existing = self
                 .inserts

@@ -33,7 +33,7 @@ pub use streaming::{Batch, Consumer, Streaming};
 
 use crate::cancel::Timer;
 use crate::error::{Error, SqlState};
-use crate::storage::{Database, Moment, Past, Transaction, TransactionOptions};
+use crate::storage::{AsOfTarget, Database, HistoricalSnapshot, Transaction, TransactionOptions};
 
 /// The attempts at a step that conflicts with other transactions, and the growth of the pause between them.
 const ATTEMPTS_MAX: u32 = 30;
@@ -47,13 +47,13 @@ pub struct Feed {
 }
 
 /// Whether an error is caused by a conflict or by an epoch that has expired.
-fn is_race(error: &Error) -> bool {
+fn is_conflict(error: &Error) -> bool {
     error.code.class() == "40" || error.code == SqlState::SNAPSHOT_TOO_OLD
 }
 
 /// Whether an error ends once the replica sets respond again.
 fn is_transient(error: &Error) -> bool {
-    is_race(error)
+    is_conflict(error)
         || matches!(error.code.class(), "08" | "58")
         || [SqlState::READ_ONLY_SQL_TRANSACTION, SqlState::LOCK_NOT_AVAILABLE].contains(&error.code)
 }
@@ -76,8 +76,8 @@ impl Feed {
     }
 
     /// The database at an epoch that has all commits before the call.
-    async fn snapshot(&self) -> Result<Arc<dyn Past>, Error> {
-        self.database.past(Moment::Epoch(self.database.create_epoch().await?)).await
+    async fn snapshot(&self) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
+        self.database.historical_snapshot(AsOfTarget::Epoch(self.database.create_epoch().await?)).await
     }
 
     fn is_available(&self) -> bool {
@@ -93,10 +93,13 @@ impl Feed {
     }
 
     /// Retries an idempotent step while it loses races.
-    async fn retried<T, F: Future<Output = Result<T, Error>>>(&self, mut step: impl FnMut() -> F) -> Result<T, Error> {
+    async fn with_retries<T, F: Future<Output = Result<T, Error>>>(
+        &self,
+        mut step: impl FnMut() -> F,
+    ) -> Result<T, Error> {
         for attempt in 1..ATTEMPTS_MAX {
             match step().await {
-                Err(error) if is_race(&error) => {}
+                Err(error) if is_conflict(&error) => {}
                 result => return result,
             }
             self.timer.sleep(PAUSE_STEP * attempt).await;

@@ -19,7 +19,7 @@ pub use schedule::{Budget, SampleKind, Schedule};
 
 use crate::catalog::{Index, Statistics, Table};
 use crate::error::Error;
-use crate::storage::{Database, Placement, RangeRows, RangeScan, ReadExtent, Transaction, TransactionOptions};
+use crate::storage::{Database, Placement, RangeRows, RangeScan, ReadOnlyScope, Transaction, TransactionOptions};
 use crate::table_statistics::{Origin, Purpose, TableStatistics};
 use crate::value::timestamp_from_system;
 
@@ -92,7 +92,7 @@ pub async fn table_statistics(table: &Table, source: &mut dyn Source) -> Result<
 /// Estimates for a caller that cannot wait for the background sampler: the cached ones if they are recent, or else a
 /// new sample of the committed rows. That is cached only where a background sampler will keep it fresh.
 pub(crate) async fn recent_statistics(database: &dyn Database, table: &Table) -> Result<Arc<TableStatistics>, Error> {
-    let cache = &database.gateways().board().estimates;
+    let cache = &database.gateways().session_registry().table_statistics;
     let oldest = timestamp_from_system(SystemTime::now() - RECENT);
     let is_recent = |cached: &Arc<TableStatistics>| cached.manual.last.max(cached.automatic.last) >= Some(oldest);
     if let Some(cached) = cache.get(table.storage_id, Purpose::Display).filter(is_recent) {
@@ -101,7 +101,7 @@ pub(crate) async fn recent_statistics(database: &dyn Database, table: &Table) ->
     let started = Instant::now();
     let estimates = {
         let mut snapshot = database.begin(&TransactionOptions::default())?;
-        snapshot.only_reads(ReadExtent::Block);
+        snapshot.declare_read_only(ReadOnlyScope::Block);
         // The newest rows may hold enum labels that the caller's definition of the table lacks.
         let catalog = snapshot.catalog().await?;
         let is_same =
@@ -122,7 +122,7 @@ pub(crate) fn store(database: &dyn Database, table: &Table, estimates: TableStat
     let is_committed = origin != Origin::Manual { uncommitted: true }
         && database.cached_catalog().table_by_id(table.id).is_some_and(is_same);
     let estimates = if is_committed { estimates } else { estimates.without_values() };
-    database.gateways().board().estimates.store(table.storage_id, estimates, origin);
+    database.gateways().session_registry().table_statistics.store(table.storage_id, estimates, origin);
 }
 
 /// Samples an index. `None` if it has too few entries to predict later ones.

@@ -141,7 +141,7 @@ impl Drop for SpillFile {
         if self.length() < LARGE_FILE_BYTES {
             drop(file);
         } else {
-            quorate_budget::aside(|| drop(file));
+            quorate_budget::run_blocking(|| drop(file));
         }
         self.scratch.spilled.fetch_sub(self.length(), Relaxed);
     }

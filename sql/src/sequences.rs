@@ -4,7 +4,7 @@
 //! block of an epoch that was the newest at some time in its statement. It learns that by asking a leader, or, for an INSERT that can be repeated
 //! unseen, by having the transaction compare the epoch together with the catalog, which costs no message.
 //!
-//! A block is fetched before each statement that is known to need one ([`Numbers::prepare`]), so `nextval` waits only
+//! A block is fetched before each statement that is known to need one ([`SessionSequences::prepare`]), so `nextval` waits only
 //! when that block runs out.
 //!
 //! In a database with [`ordered`] sequences, those with `CACHE 1` have one block for all gateways instead.
@@ -30,18 +30,18 @@ pub use ordered::serve;
 use crate::catalog::{Catalog, Sequence};
 use crate::error::{Error, SqlState};
 use crate::storage::system_rows::{SystemRow, encode};
-use crate::storage::{Block, Database, Transaction};
+use crate::storage::{Database, SequenceRange, Transaction};
 
 /// What a session knows of sequences.
 #[derive(Debug, Default)]
-pub(crate) struct Numbers {
-    known: Mutex<Known>,
+pub(crate) struct SessionSequences {
+    state: Mutex<SequenceState>,
     /// False only if there are no batches and no expected rows. Most statements look at nothing else.
     has_batches: AtomicBool,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct SequenceState {
     /// By counter: the least epoch from which may be drawn.
     epochs: HashMap<u128, u64>,
     /// By sequence: `currval`.
@@ -56,29 +56,29 @@ struct Known {
     expected_rows: i64,
 }
 
-impl Known {
-    fn note(&mut self, sequence: &Sequence, number: i64) -> i64 {
+impl SequenceState {
+    fn record_value(&mut self, sequence: &Sequence, number: i64) -> i64 {
         self.current.insert(sequence.id, number);
         self.last = Some(sequence.id);
         number
     }
 }
 
-fn serves(block: &Block, sequence: &Sequence, epoch: u64) -> bool {
-    block.given < block.size && block.epoch >= epoch && block.steps == sequence.steps
+fn can_draw_from(range: &SequenceRange, sequence: &Sequence, epoch: u64) -> bool {
+    range.used < range.size && range.epoch >= epoch && range.steps == sequence.params
 }
 
-impl Numbers {
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+impl SessionSequences {
+    fn state(&self) -> MutexGuard<'_, SequenceState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// What is drawn next has to make sure of its epoch again.
-    pub(crate) fn forget_epochs(&self) {
-        self.known().epochs.clear();
+    pub(crate) fn invalidate_epochs(&self) {
+        self.state().epochs.clear();
     }
 
-    /// Whether [`Numbers::return_unused`] may have anything to do.
+    /// Whether [`SessionSequences::return_unused`] may have anything to do.
     pub(crate) fn has_batches(&self) -> bool {
         self.has_batches.load(Ordering::Relaxed)
     }
@@ -86,16 +86,16 @@ impl Numbers {
     /// Before each statement, nested ones too. It may follow a lock wait, so its values must not be older than it is.
     pub(crate) fn end_batches(&self) {
         if self.has_batches() {
-            let mut known = self.known();
-            known.expected_rows = 0;
-            known.batches.values_mut().for_each(Batch::end);
+            let mut state = self.state();
+            state.expected_rows = 0;
+            state.batches.values_mut().for_each(Batch::end);
         }
     }
 
     /// Has the running statement reserve so many values of each ordered sequence with its first request.
     pub(crate) fn expect_rows(&self, rows: usize) {
         if rows > 1 {
-            self.known().expected_rows = i64::try_from(rows).unwrap_or(i64::MAX);
+            self.state().expected_rows = i64::try_from(rows).unwrap_or(i64::MAX);
             self.has_batches.store(true, Ordering::Relaxed);
         }
     }
@@ -104,7 +104,7 @@ impl Numbers {
     pub(crate) async fn return_unused(&self, database: &dyn Database) {
         self.end_batches();
         self.has_batches.store(false, Ordering::Relaxed);
-        let batches = std::mem::take(&mut self.known().batches);
+        let batches = std::mem::take(&mut self.state().batches);
         for batch in batches.into_values() {
             batch.return_unused(database).await;
         }
@@ -112,25 +112,23 @@ impl Numbers {
 
     /// DISCARD SEQUENCES.
     pub(crate) fn discard(&self) {
-        let mut known = self.known();
-        *known = Known { temporary: std::mem::take(&mut known.temporary), ..Known::default() };
+        let mut state = self.state();
+        *state = SequenceState { temporary: std::mem::take(&mut state.temporary), ..SequenceState::default() };
     }
 
     /// Takes the epoch of the gateway's block for the newest; `transaction` fails with 40001 if it is not.
-    pub(crate) fn presume_epoch(
-        &self,
-        database: &dyn Database,
-        sequence: &Sequence,
-        transaction: &mut dyn Transaction,
-    ) {
+    pub(crate) fn assume_epoch(&self, database: &dyn Database, sequence: &Sequence, transaction: &mut dyn Transaction) {
         if sequence.is_temporary() || ordered::applies_to(database, sequence) {
             return;
         }
-        let block = *database.sequence_blocks().of(sequence.counter).block();
+        let range = *database.sequence_ranges().for_counter(sequence.counter).range();
         // One that cycles may end the epoch by this very statement.
-        if let Some(Block { epoch, .. }) = block.filter(|block| block.given < block.size && !sequence.steps.cycle) {
-            transaction.expects(SystemRow::epoch(sequence.counter).key, (epoch > 0).then(|| encode(&epoch)));
-            self.known().epochs.insert(sequence.counter, epoch);
+        if let Some(SequenceRange { epoch, .. }) =
+            range.filter(|range| range.used < range.size && !sequence.params.cycle)
+        {
+            transaction
+                .expect_row(SystemRow::sequence_epoch(sequence.counter).key, (epoch > 0).then(|| encode(&epoch)));
+            self.state().epochs.insert(sequence.counter, epoch);
         }
     }
 
@@ -139,20 +137,20 @@ impl Numbers {
         if sequence.is_temporary() || ordered::applies_to(database, sequence) {
             return Ok(());
         }
-        let known = self.known().epochs.get(&sequence.counter).copied();
-        let epoch = match known {
+        let state = self.state().epochs.get(&sequence.counter).copied();
+        let epoch = match state {
             Some(epoch) => epoch,
             None => Box::pin(counter::epoch(database, sequence)).await?,
         };
-        self.known().epochs.insert(sequence.counter, epoch);
-        let stock = database.sequence_blocks().of(sequence.counter);
-        let has_one = || stock.block().is_some_and(|block| serves(&block, sequence, epoch));
+        self.state().epochs.insert(sequence.counter, epoch);
+        let cache = database.sequence_ranges().for_counter(sequence.counter);
+        let has_one = || cache.range().is_some_and(|range| can_draw_from(&range, sequence, epoch));
         if !has_one() {
-            let _turn = stock.turn.lock().await;
+            let _turn = cache.refill_lock.lock().await;
             if !has_one() {
-                let old = stock.block().take();
-                let new = Box::pin(counter::take_block(database, sequence, old, None)).await?;
-                *stock.block() = Some(new);
+                let old = cache.range().take();
+                let new = Box::pin(counter::reserve_range(database, sequence, old, None)).await?;
+                *cache.range() = Some(new);
             }
         }
         Ok(())
@@ -161,12 +159,12 @@ impl Numbers {
     /// `nextval`, if it needs no wait.
     pub(crate) fn try_next(&self, database: &dyn Database, sequence: &Sequence) -> Result<Option<i64>, Error> {
         if sequence.is_temporary() {
-            return self.known().next_temporary(sequence).map(Some);
+            return self.state().next_temporary(sequence).map(Some);
         }
         if ordered::applies_to(database, sequence) {
-            let mut known = self.known();
-            let number = known.batches.get_mut(&sequence.counter).and_then(|batch| batch.next(sequence));
-            return Ok(number.map(|number| known.note(sequence, number)));
+            let mut state = self.state();
+            let number = state.batches.get_mut(&sequence.counter).and_then(|batch| batch.next(sequence));
+            return Ok(number.map(|number| state.record_value(sequence, number)));
         }
         Ok(self.draw(database, sequence))
     }
@@ -184,25 +182,25 @@ impl Numbers {
 
     async fn draw_batch(&self, database: &dyn Database, sequence: &Sequence) -> Result<i64, Error> {
         let (previous, count) = {
-            let mut known = self.known();
-            (known.batches.remove(&sequence.counter), known.expected_rows)
+            let mut state = self.state();
+            (state.batches.remove(&sequence.counter), state.expected_rows)
         };
         let (number, batch) = Box::pin(Batch::draw(database, sequence, previous, count)).await?;
         self.has_batches.store(true, Ordering::Relaxed);
-        let mut known = self.known();
-        known.batches.insert(sequence.counter, batch);
-        Ok(known.note(sequence, number))
+        let mut state = self.state();
+        state.batches.insert(sequence.counter, batch);
+        Ok(state.record_value(sequence, number))
     }
 
     fn draw(&self, database: &dyn Database, sequence: &Sequence) -> Option<i64> {
-        let mut known = self.known();
-        let epoch = *known.epochs.get(&sequence.counter)?;
-        let stock = database.sequence_blocks().of(sequence.counter);
-        let mut block = stock.block();
-        let block = block.as_mut().filter(|block| serves(block, sequence, epoch))?;
-        let number = block.number(block.given);
-        block.given += 1;
-        Some(known.note(sequence, number))
+        let mut state = self.state();
+        let epoch = *state.epochs.get(&sequence.counter)?;
+        let cache = database.sequence_ranges().for_counter(sequence.counter);
+        let mut range = cache.range();
+        let range = range.as_mut().filter(|range| can_draw_from(range, sequence, epoch))?;
+        let number = range.value(range.used);
+        range.used += 1;
+        Some(state.record_value(sequence, number))
     }
 
     /// `setval`. Errors: 22003, and those of transactions.
@@ -213,22 +211,22 @@ impl Numbers {
         value: i64,
         called: bool,
     ) -> Result<(), Error> {
-        let (min, max) = (sequence.steps.min, sequence.steps.max);
+        let (min, max) = (sequence.params.min, sequence.params.max);
         if !(min..=max).contains(&value) {
             let message =
                 format!("setval: value {value} is out of bounds for sequence \"{}\" ({min}..{max})", sequence.name);
             return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message));
         }
         if sequence.is_temporary() {
-            self.known().temporary.insert(sequence.counter, (value, called));
+            self.state().temporary.insert(sequence.counter, (value, called));
         } else {
-            self.known().batches.remove(&sequence.counter);
+            self.state().batches.remove(&sequence.counter);
             let epoch = counter::set(database, sequence, value, called).await?;
-            database.sequence_blocks().of(sequence.counter).block().take_if(|block| block.epoch < epoch);
-            self.known().epochs.insert(sequence.counter, epoch);
+            database.sequence_ranges().for_counter(sequence.counter).range().take_if(|range| range.epoch < epoch);
+            self.state().epochs.insert(sequence.counter, epoch);
         }
         if called {
-            self.known().current.insert(sequence.id, value);
+            self.state().current.insert(sequence.id, value);
         }
         Ok(())
     }
@@ -236,7 +234,7 @@ impl Numbers {
     /// `last_value` and `is_called`.
     pub(crate) async fn position(&self, database: &dyn Database, sequence: &Sequence) -> Result<(i64, bool), Error> {
         if sequence.is_temporary() {
-            return Ok(self.known().temporary_position(sequence));
+            return Ok(self.state().temporary_position(sequence));
         }
         if !ordered::applies_to(database, sequence) {
             return position(database, sequence).await;
@@ -247,7 +245,7 @@ impl Numbers {
 
     /// `currval`. Errors: 55000.
     pub(crate) fn current(&self, sequence: &Sequence) -> Result<i64, Error> {
-        self.known()
+        self.state()
             .current
             .get(&sequence.id)
             .copied()
@@ -262,7 +260,7 @@ impl Numbers {
 
     /// The OID of the sequence that `lastval` reads.
     pub(crate) fn last_sequence(&self) -> Option<u32> {
-        self.known().last
+        self.state().last
     }
 }
 

@@ -21,17 +21,17 @@ mod detach;
 mod epochs;
 mod explain;
 mod indexes;
-mod losses;
+mod lifecycle;
 mod maintenance;
-mod others;
 mod parameters;
 mod pipeline;
 mod placement;
 mod prepared;
-mod repeat;
 mod replication;
+mod retry;
 mod roles;
 mod savepoints;
+mod set_loss;
 mod snapshots;
 mod statement;
 mod streams;
@@ -44,48 +44,48 @@ use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-pub use crate::answer::{Column, CommandTag, Notice, NoticeMessage};
-pub use crate::board::Termination;
 pub use crate::cancel::{CancelHandle, Timer};
 pub use crate::coordination::{Notification, advisory_waits};
+pub use crate::response::{Column, CommandTag, Notice, NoticeMessage};
+pub use crate::session_registry::Termination;
 pub use crate::value::Row;
-pub use activity::Watcher;
+pub use activity::ActivityHandle;
 pub use api::{CopyFormat, Environment, TransactionStatus};
 pub use pipeline::PipelinedStatement;
 pub use placement::PlacementReviews;
 pub use prepared::Prepared;
-pub use replication::Replicated;
+pub use replication::ReplicationResult;
 pub use statement::HELD_BACK_BYTES_MAX;
 pub use streams::{CopyIn, CopyOut, Execution, RowStream, Script};
 
 use cursors::Cursor;
 use futures::future::BoxFuture;
 pub use parameters::{encoded_parameter, parameter_type};
-use prepared::{Cache, single};
+use prepared::{Cache, parse_single};
 use savepoints::Savepoint;
-use statement::End;
-use transaction::{Block, Open};
+use statement::CommitMode;
+use transaction::{Block, OpenTransaction};
 
 use crate::catalog::SearchPath;
 use crate::coordination::Coordination;
 use crate::error::{Error, SqlState};
-use crate::exec::context::{Identity, Remembered};
+use crate::exec::context::{Identity, SessionState};
 use crate::format::FormatSettings;
 use crate::parse::TransactionModes;
 use crate::settings::Settings;
-use crate::storage::{Database, Past};
+use crate::storage::{Database, HistoricalSnapshot};
 use crate::types::Type;
 use crate::value::Value;
 
 /// Named statements a session may keep.
 const STATEMENTS_MAX: usize = 10_000;
 
-/// One client's session. Its methods are called one at a time; [`Session::cancellation`] is for other threads.
+/// One client's session. Its methods are called one at a time; [`Session::cancel_handle`] is for other threads.
 pub struct Session {
     database: Arc<dyn Database>,
     environment: Environment,
     identity: Arc<Identity>,
-    remembered: Arc<Remembered>,
+    state: Arc<SessionState>,
     settings: Settings,
     cancel: CancelHandle,
     /// Of the transaction that is open or was last; 0 as long as it has none.
@@ -95,26 +95,26 @@ pub struct Session {
     block_began: Option<i64>,
     /// The characteristics that AND CHAIN passed to the block; none for a block that began otherwise.
     chained_modes: TransactionModes,
-    open: Option<Open>,
+    open: Option<OpenTransaction>,
     /// What the block reads, if not the present.
-    past: Option<Arc<dyn Past>>,
+    historical_snapshot: Option<Arc<dyn HistoricalSnapshot>>,
     /// The snapshots that the transaction has exported. They stay readable until it ends.
-    exported: Vec<Arc<dyn Past>>,
+    exported_snapshots: Vec<Arc<dyn HistoricalSnapshot>>,
     /// An epoch is to be made behind the commit.
     wants_epoch: bool,
     serial: u64,
     /// Of the block, the oldest first.
     savepoints: Vec<Savepoint>,
     /// What ended the transaction of a block with savepoints: there is nothing left to go on with, or to commit.
-    lost: Option<Error>,
+    abort_error: Option<Error>,
     /// Portals bound after so many savepoints were made are gone.
-    portals_end: Option<u64>,
+    portal_cutoff: Option<u64>,
     statements: HashMap<String, Arc<Prepared>>,
     cursors: HashMap<String, Cursor>,
     /// What runs is one of several statements of a simple query, which are a block of their own.
-    several: bool,
+    in_implicit_block: bool,
     /// The statements that are pipelined behind the running one.
-    following: Option<Arc<[PipelinedStatement]>>,
+    pipelined: Option<Arc<[PipelinedStatement]>>,
     cache: Cache,
     notices: Vec<Notice>,
 }
@@ -140,24 +140,24 @@ impl Session {
             environment,
             identity,
             settings,
-            cancel: coordination.member.cancel.clone(),
-            transaction_id: coordination.member.transaction.clone(),
-            remembered: Arc::new(Remembered::new(coordination, scratch, work_memory)),
+            cancel: coordination.registry_entry.cancel.clone(),
+            transaction_id: coordination.registry_entry.transaction.clone(),
+            state: Arc::new(SessionState::new(coordination, scratch, work_memory)),
             block: Block::None,
             block_began: None,
             chained_modes: TransactionModes::default(),
             open: None,
-            past: None,
-            exported: Vec::new(),
+            historical_snapshot: None,
+            exported_snapshots: Vec::new(),
             wants_epoch: false,
             serial: 0,
             savepoints: Vec::new(),
-            lost: None,
-            portals_end: None,
+            abort_error: None,
+            portal_cutoff: None,
             statements: HashMap::new(),
             cursors: HashMap::new(),
-            several: false,
-            following: None,
+            in_implicit_block: false,
+            pipelined: None,
             cache: Cache::default(),
             notices: Vec::new(),
         })
@@ -174,7 +174,7 @@ impl Session {
         parameter_types: &'a [Option<Type>],
     ) -> BoxFuture<'a, Result<Arc<Prepared>, Error>> {
         Box::pin(async move {
-            match self.prepare_or_fail(sql, parameter_types).await {
+            match self.prepare_inner(sql, parameter_types).await {
                 Ok(prepared) => Ok(prepared),
                 Err(error) => {
                     self.fail(&error).await;
@@ -184,28 +184,28 @@ impl Session {
         })
     }
 
-    async fn prepare_or_fail(&mut self, sql: &str, parameter_types: &[Option<Type>]) -> Result<Arc<Prepared>, Error> {
+    async fn prepare_inner(&mut self, sql: &str, parameter_types: &[Option<Type>]) -> Result<Arc<Prepared>, Error> {
         if self.block != Block::Failed
             && let Some(prepared) = self.cache.prepared(sql, parameter_types)
         {
             // Its columns may have changed since.
             let catalog =
                 self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.cached_catalog());
-            let settings = self.settings.view();
+            let settings = self.settings.snapshot();
             let path = SearchPath { setting: settings.search_path(), rights: self.rights()? };
-            if prepared.fits(&catalog, &path) && prepared.has_format(settings.format()) {
+            if prepared.is_valid_for(&catalog, &path) && prepared.has_format(settings.format()) {
                 return Ok(prepared);
             }
         }
-        let Some(parsed) = single(sql, &self.identity.database)? else {
+        let Some(parsed) = parse_single(sql, &self.identity.database)? else {
             return Ok(Arc::new(Prepared { compiled: None, parameters: Vec::new(), columns: None }));
         };
         self.refuse_in_failed_block(&parsed.statement)?;
         self.cancel.clear();
-        let cached = parsed.statement.is_about_rows();
+        let cached = parsed.statement.is_query_or_dml();
         let prepared = Arc::new(self.prepare_parsed(parsed, parameter_types).await?);
         if cached {
-            self.cache.keep_prepared(sql, parameter_types, &prepared);
+            self.cache.insert_prepared(sql, parameter_types, &prepared);
         }
         Ok(prepared)
     }
@@ -222,10 +222,11 @@ impl Session {
     ) -> Result<Execution, Error> {
         let Some(compiled) = &statement.compiled else { return Ok(Execution::Empty) };
         self.cancel.clear();
-        self.several = false;
-        let execution = self.run(compiled, parameters, if then_sync { End::Commit } else { End::Stay }).await?;
+        self.in_implicit_block = false;
+        let execution =
+            self.run(compiled, parameters, if then_sync { CommitMode::Commit } else { CommitMode::KeepOpen }).await?;
         if let Execution::Rows(rows) = &execution
-            && !statement.described(rows.columns())
+            && !statement.matches_columns(rows.columns())
         {
             let error = Error::changed_result();
             self.fail(&error).await;
@@ -288,22 +289,22 @@ impl Session {
     /// Notices since the last call, to be sent before the end of the answer.
     pub fn notices(&mut self) -> Vec<NoticeMessage> {
         let mut notices = std::mem::take(&mut self.notices);
-        notices.append(&mut self.remembered.coordination.warnings());
-        let of_routines = self.remembered.routines.take_notices();
+        notices.append(&mut self.state.coordination.warnings());
+        let of_routines = self.state.routines.take_notices();
         if notices.is_empty() {
             return of_routines;
         }
-        notices.retain(|notice| self.settings.view().shows_notice(notice.severity));
+        notices.retain(|notice| self.settings.snapshot().shows_notice(notice.severity));
         notices.into_iter().map(NoticeMessage::from).chain(of_routines).collect()
     }
 
     /// Forgets a cancel request that came for what ran before.
-    pub fn forget_cancel(&self) {
+    pub fn clear_cancel(&self) {
         self.cancel.clear();
     }
 
     /// For cancel requests.
-    pub fn cancellation(&self) -> CancelHandle {
+    pub fn cancel_handle(&self) -> CancelHandle {
         self.cancel.clone()
     }
 
@@ -318,9 +319,9 @@ impl Session {
     }
 
     /// Replaces each `regclass` and `regtype` in values that go out as text by its name.
-    pub fn name_objects<'v>(&self, ty: &Type, values: impl Iterator<Item = &'v mut Value>) {
+    pub fn resolve_object_names<'v>(&self, ty: &Type, values: impl Iterator<Item = &'v mut Value>) {
         let catalog = self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.cached_catalog());
-        let context = self.surroundings().context(&catalog, self.now());
+        let context = self.session_context().for_statement(&catalog, self.now());
         values.for_each(|value| *value = crate::cast::with_object_names(&context, value, ty));
     }
 
@@ -403,10 +404,10 @@ impl Session {
     pub fn close(mut self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.roll_back().await;
-            self.remembered.coordination.unlock_all();
+            self.state.coordination.unlock_all();
             self.release_locks().await;
-            if self.remembered.coordination.is_used() {
-                self.remembered.coordination.clean_up_slots(true).await;
+            if self.state.coordination.is_used() {
+                self.state.coordination.clean_up_slots(true).await;
             }
         })
     }

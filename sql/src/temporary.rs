@@ -15,12 +15,12 @@ use quorate_async_trait::async_trait;
 use snapshot::Snapshot;
 pub(crate) use transaction::wrap;
 
-use crate::board::locked;
 use crate::catalog::temporary::{IDS, Overlay, SCHEMA_ID, schema};
 use crate::catalog::{Catalog, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::OnCommit;
 use crate::sampling::{self, Probe, Source};
+use crate::session_registry::locked;
 use crate::storage::RangeRows;
 use crate::table_statistics::TableStatistics;
 

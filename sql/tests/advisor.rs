@@ -16,9 +16,9 @@ use rand::{Rng as _, SeedableRng as _};
 /// All of the first 128 transactions are sampled, so that the advice does not depend on chance.
 const TRANSACTIONS: usize = 128;
 
-struct NoTime;
+struct NoopTimer;
 
-impl Timer for NoTime {
+impl Timer for NoopTimer {
     fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
         Box::pin(pending())
     }
@@ -35,7 +35,7 @@ impl Client {
 
     fn of(database: Arc<MemoryDatabase>, process_id: i32, scratch: Arc<Scratch>, schema: &str) -> Client {
         let environment = Environment {
-            timer: Arc::new(NoTime),
+            timer: Arc::new(NoopTimer),
             process_id,
             startup_parameters: vec![("default_transaction_isolation".into(), "read committed".into())],
             work_memory: 64 << 20,
@@ -242,7 +242,7 @@ fn a_table_that_is_used_by_key_or_scanned_stays_hashed() {
 }
 
 #[test]
-fn an_automatic_move_needs_disk_space_and_is_not_taken_back_for_a_day() {
+fn an_automatic_move_needs_disk_space_and_is_not_reversed_for_a_day() {
     let (database, folder) = (Arc::new(MemoryDatabase::new()), tempfile::tempdir().unwrap());
     database.set_auto_placement(true);
     database.set_replica_sets(6);
@@ -257,14 +257,14 @@ fn an_automatic_move_needs_disk_space_and_is_not_taken_back_for_a_day() {
         (Client::of(database, 0, scratch.clone(), ""), PlacementReviews::default());
     let mut moves_at = |hours: u64, column: &str| {
         client.run("SELECT pg_stat_statements_reset()");
-        reviews.interrupt();
+        reviews.reset();
         let (start, mut due) = (Instant::now() + Duration::from_hours(hours), Vec::new());
         for seconds in 0..4 {
             client
                 .work(TRANSACTIONS, |_, rng| format!("SELECT * FROM kv WHERE {column} = {}", rng.random_range(1..900)));
             due = block_on(advisor.review_placement(&mut reviews, start + Duration::from_secs(seconds))).unwrap();
         }
-        due.iter().for_each(|it| assert!(block_on(advisor.follow_advice(it, &mut reviews)).unwrap()));
+        due.iter().for_each(|it| assert!(block_on(advisor.apply_advice(it, &mut reviews)).unwrap()));
         clauses(&due).join("; ")
     };
     scratch.limit_spill(20_000);

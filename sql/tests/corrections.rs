@@ -16,9 +16,9 @@ use quorate_sql::session::{Environment, Execution, Session, Timer};
 const LONG_ZERO: &str = "(0 / 100.0) * (5 / 100.0)";
 
 /// Short pauses end at once, and timeouts never.
-struct NoTime;
+struct NoopTimer;
 
-impl Timer for NoTime {
+impl Timer for NoopTimer {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
         if duration < Duration::from_secs(1) { Box::pin(async {}) } else { Box::pin(pending()) }
     }
@@ -34,7 +34,7 @@ impl Client {
         let database = MemoryDatabase::new();
         database.set_feature_level(level);
         let environment = Environment {
-            timer: Arc::new(NoTime),
+            timer: Arc::new(NoopTimer),
             process_id: 1,
             startup_parameters: Vec::new(),
             work_memory: 64 << 20,
@@ -85,7 +85,7 @@ impl Client {
     }
 
     fn finish(&mut self, build: Build) -> Result<bool, SqlState> {
-        block_on(self.session.continue_build(build)).map_err(|error| error.code)
+        block_on(self.session.resume_build(build)).map_err(|error| error.code)
     }
 }
 

@@ -1,7 +1,9 @@
 //! Indexes, constraints and sequences against seeded chance. `QUORATE_RUNS` sets the number of seeds, `QUORATE_SEED` repeats one.
 
+mod access_paths;
 mod ctes;
 mod ddl;
+mod faulty_storage;
 mod inverted;
 mod pace;
 mod partitions;
@@ -9,9 +11,7 @@ mod races;
 mod repeated_work;
 mod reports;
 mod rows_read;
-mod shaky;
 mod spilling;
-mod ways;
 mod windows;
 
 use std::sync::Arc;
@@ -29,16 +29,16 @@ fn seeds(usually: u64) -> std::ops::Range<u64> {
 }
 
 /// A pause is a turn for the others.
-struct Turns;
+struct YieldingTimer;
 
-impl Timer for Turns {
+impl Timer for YieldingTimer {
     fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
-        Box::pin(shaky::turn())
+        Box::pin(faulty_storage::yield_turn())
     }
 }
 
 fn session(database: impl Database + 'static) -> Session {
-    session_with(database, Arc::new(Turns))
+    session_with(database, Arc::new(YieldingTimer))
 }
 
 fn session_with(database: impl Database + 'static, timer: Arc<dyn Timer>) -> Session {

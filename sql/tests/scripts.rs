@@ -33,7 +33,7 @@ use quorate_sql::storage::Database as _;
 use quorate_sql::value::Value;
 
 /// Lets time pass: nothing ever comes through the channel.
-fn pass(duration: Duration) {
+fn sleep(duration: Duration) {
     let (_keep, nothing) = std::sync::mpsc::channel::<()>();
     let _ = nothing.recv_timeout(duration);
 }
@@ -44,7 +44,7 @@ impl Timer for ThreadTimer {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
         let (done, wait) = oneshot::channel();
         std::thread::spawn(move || {
-            pass(duration);
+            sleep(duration);
             let _ = done.send(());
         });
         wait.map(|_| ()).boxed()
@@ -235,7 +235,7 @@ impl goldenscript::Runner for Runner {
             return Ok(refusal.unwrap_or_default());
         }
         if command.name == "lose" {
-            self.database.lose_races(command.args[0].value.parse()?);
+            self.database.inject_conflicts(command.args[0].value.parse()?);
             return Ok(String::new());
         }
         let database = self.database.clone();
@@ -261,12 +261,12 @@ impl goldenscript::Runner for Runner {
             }
             "sync" => block_on(client.session.sync()),
             "cancelled" => {
-                let cancel = client.session.cancellation();
+                let cancel = client.session.cancel_handle();
                 std::thread::spawn(move || {
                     // Until the statement is sure to have begun.
                     for _ in 0..500 {
                         cancel.cancel();
-                        pass(Duration::from_millis(1));
+                        sleep(Duration::from_millis(1));
                     }
                 });
                 Ok(())
@@ -285,7 +285,7 @@ impl goldenscript::Runner for Runner {
             sql => block_on(client.simple(sql, &mut out)),
         };
         if let Err(mut error) = result {
-            client.session.conceal(&mut error);
+            client.session.redact_error(&mut error);
             explain(&error, &mut out);
         }
         let mut notices = String::new();

@@ -13,9 +13,9 @@ use quorate_sql::storage::Database as _;
 use quorate_sql::value::Value;
 
 /// Nothing here waits for time to pass.
-struct NoTime;
+struct NoopTimer;
 
-impl Timer for NoTime {
+impl Timer for NoopTimer {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
         if duration < Duration::from_secs(1) { Box::pin(async {}) } else { Box::pin(pending()) }
     }
@@ -27,7 +27,7 @@ fn session(database: &MemoryDatabase) -> Session {
 
 fn session_with(database: &MemoryDatabase, startup_parameters: Vec<(String, String)>) -> Session {
     let environment = Environment {
-        timer: Arc::new(NoTime),
+        timer: Arc::new(NoopTimer),
         process_id: 1,
         startup_parameters,
         work_memory: 64 << 20,
@@ -136,7 +136,7 @@ fn a_retried_statement_fetches_the_same_row_from_a_lazy_cursor() {
 }
 
 #[test]
-fn the_younger_of_two_that_wait_for_each_other_gives_way() {
+fn a_deadlock_aborts_the_younger_transaction() {
     let database = MemoryDatabase::new();
     let (mut a, mut b) = (session(&database), session(&database));
     block_on(run(&mut a, "create table t (a int primary key, b int); insert into t values (1, 0), (2, 0)"))
@@ -154,7 +154,7 @@ fn the_younger_of_two_that_wait_for_each_other_gives_way() {
 }
 
 #[test]
-fn rows_are_given_piece_by_piece_and_end_with_their_transaction() {
+fn a_row_stream_returns_batches_and_ends_with_its_transaction() {
     let mut session = session(&MemoryDatabase::new());
     block_on(run(
         &mut session,
@@ -191,15 +191,15 @@ fn rows_are_given_piece_by_piece_and_end_with_their_transaction() {
 }
 
 #[test]
-fn a_small_result_is_held_back_and_repeated_a_large_one_fails_at_its_end() {
+fn a_conflict_retries_a_small_result_and_fails_a_large_one() {
     let database = MemoryDatabase::new();
     let mut session = session(&database);
     block_on(run(&mut session, "create table t (a int primary key, b text); insert into t select x, repeat('x', 5000) from generate_series(1, 2000) as x"))
         .expect("set up");
-    database.lose_races(2);
+    database.inject_conflicts(2);
     assert_eq!(block_on(run(&mut session, "select count(*) from t")), Ok(vec![vec![Value::Int64(2000)]]));
 
-    database.lose_races(1);
+    database.inject_conflicts(1);
     let mut script = session.script("select * from t").expect("parses");
     let Some(Execution::Rows(mut rows)) = block_on(script.next(&mut session)).expect("starts") else {
         panic!("gives rows")
@@ -217,24 +217,24 @@ fn a_small_result_is_held_back_and_repeated_a_large_one_fails_at_its_end() {
 }
 
 #[test]
-fn a_race_lost_for_good_is_reported() {
+fn a_conflict_is_reported_when_retries_run_out() {
     let database = MemoryDatabase::new();
     let mut session = session(&database);
     block_on(run(&mut session, "create table t (a int primary key)")).expect("set up");
-    database.lose_races(u32::MAX);
+    database.inject_conflicts(u32::MAX);
     let error = block_on(run(&mut session, "insert into t values (1)")).map_err(|error| error.code);
     assert_eq!(error, Err(SqlState::SERIALIZATION_FAILURE));
-    database.lose_races(0);
+    database.inject_conflicts(0);
     assert_eq!(block_on(run(&mut session, "select count(*) from t")), Ok(vec![vec![Value::Int64(0)]]));
 }
 
 #[test]
-fn a_savepoint_takes_back_what_a_cancelled_statement_had_written() {
+fn rollback_to_savepoint_undoes_a_cancelled_statements_writes() {
     let mut session = session(&MemoryDatabase::new());
     let set_up = "create table t (a int primary key); begin; insert into t values (1); savepoint s";
     block_on(run(&mut session, set_up)).expect("set up");
     let mut script = session.script("insert into t select x from generate_series(2, 1000000000) as x").expect("parses");
-    session.cancellation().cancel();
+    session.cancel_handle().cancel();
     let cancelled = block_on(script.next(&mut session)).err().expect("it was cancelled");
     assert_eq!((cancelled.code, session.status()), (SqlState::QUERY_CANCELED, TransactionStatus::Failed));
     block_on(run(&mut session, "rollback to s")).expect("goes back");
@@ -256,7 +256,7 @@ fn savepoints_of_a_block_are_bounded() {
 }
 
 #[test]
-fn rows_and_keys_have_a_longest_length() {
+fn row_and_key_lengths_are_limited() {
     let database = MemoryDatabase::new();
     let mut session = session(&database);
     block_on(run(&mut session, "create table t (a text primary key, b text)")).expect("set up");
@@ -304,7 +304,7 @@ fn run_deep_expressions() {
 }
 
 #[test]
-fn a_scan_answers_the_same_with_and_without_its_program() {
+fn a_scan_returns_the_same_rows_with_and_without_pushdown() {
     let database = MemoryDatabase::new();
     let mut session = session(&database);
     let setup = "create table t (a int primary key, b int, c text, d numeric(8,2), e date, f float8, g timestamptz, h char(4));

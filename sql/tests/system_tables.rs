@@ -11,9 +11,9 @@ use quorate_sql::session::{Environment, Execution, Session, Timer};
 use quorate_sql::value::{Row, Value};
 use quorate_sql::virtual_tables::{VirtualTable, rows_built};
 
-struct NoTime;
+struct NoopTimer;
 
-impl Timer for NoTime {
+impl Timer for NoopTimer {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
         if duration < Duration::from_secs(1) { Box::pin(async {}) } else { Box::pin(pending()) }
     }
@@ -50,7 +50,7 @@ fn measure(session: &mut Session, sql: &str) -> (Vec<Row>, usize) {
 /// Has every kind of object and reference, and equal names in two schemas.
 fn session() -> Session {
     let environment = Environment {
-        timer: Arc::new(NoTime),
+        timer: Arc::new(NoopTimer),
         process_id: 1,
         startup_parameters: Vec::new(),
         work_memory: 64 << 20,

@@ -9,9 +9,9 @@ use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::session::{Environment, Session, Timer};
 use quorate_sql::storage::Database as _;
 
-struct NoTime;
+struct NoopTimer;
 
-impl Timer for NoTime {
+impl Timer for NoopTimer {
     fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
         Box::pin(pending())
     }
@@ -22,7 +22,7 @@ fn temporary_objects_stay_out_of_the_stored_catalog_at_feature_level_2() {
     let database = MemoryDatabase::new();
     database.set_feature_level(2);
     let environment = Environment {
-        timer: Arc::new(NoTime),
+        timer: Arc::new(NoopTimer),
         process_id: 1,
         startup_parameters: Vec::new(),
         work_memory: 64 << 20,

@@ -12,13 +12,13 @@ use crate::instance::program;
 use crate::sql::PASSWORD;
 
 /// No command that does not wait for the grid takes longer.
-const LIMIT: Duration = Duration::from_secs(30);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// But `dbVerify`, which goes through all rows and entries.
-pub const VERIFY_LIMIT: Duration = Duration::from_secs(180);
+pub const VERIFY_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// How a command ended.
 #[derive(Clone, Debug)]
-pub struct Ended {
+pub struct CommandOutput {
     /// Exit code: 0 done, 1 refused or failed, 2 usage, 3 unreachable, 4 timed out.
     pub code: i32,
     /// Standard output.
@@ -27,7 +27,7 @@ pub struct Ended {
     pub err: String,
 }
 
-impl Ended {
+impl CommandOutput {
     /// The output of a command that must have succeeded.
     pub fn done(self) -> anyhow::Result<String> {
         ensure!(self.code == 0, "exit code {}: {}{}", self.code, self.out, self.err);
@@ -54,13 +54,13 @@ impl Admin {
 
     /// The same with another program.
     #[must_use]
-    pub fn using(&self, program: &Path) -> Admin {
+    pub fn with_program(&self, program: &Path) -> Admin {
         Admin { program: program.to_owned(), ..self.clone() }
     }
 
     /// The same with these certificates, or without any.
     #[must_use]
-    pub fn showing(&self, certificates: Option<&Path>) -> Admin {
+    pub fn with_certificates(&self, certificates: Option<&Path>) -> Admin {
         Admin { certificates: certificates.map(Path::to_owned), ..self.clone() }
     }
 
@@ -75,16 +75,16 @@ impl Admin {
     ///
     /// # Panics
     /// When it does not end in time.
-    pub async fn run(&self, arguments: &[&str]) -> Ended {
-        self.run_within(LIMIT, arguments).await
+    pub async fn run(&self, arguments: &[&str]) -> CommandOutput {
+        self.run_within(COMMAND_TIMEOUT, arguments).await
     }
 
-    async fn run_within(&self, limit: Duration, arguments: &[&str]) -> Ended {
+    async fn run_within(&self, limit: Duration, arguments: &[&str]) -> CommandOutput {
         let output = tokio::time::timeout(limit, self.command(arguments).output())
             .await
             .unwrap_or_else(|_| panic!("quorate-admin {arguments:?} did not end within {limit:?}"))
             .expect("the program can be run");
-        Ended {
+        CommandOutput {
             code: output.status.code().unwrap_or(-1),
             out: String::from_utf8_lossy(&output.stdout).into_owned(),
             err: String::from_utf8_lossy(&output.stderr).into_owned(),
@@ -106,8 +106,11 @@ impl Admin {
                 output.push_str(&String::from_utf8_lossy(&buffer[..count]));
             }
         };
-        let shown = tokio::time::timeout(LIMIT, shown).await;
-        assert!(shown.is_ok(), "quorate-admin {arguments:?} did not show what was wanted within {LIMIT:?}: {output}");
+        let shown = tokio::time::timeout(COMMAND_TIMEOUT, shown).await;
+        assert!(
+            shown.is_ok(),
+            "quorate-admin {arguments:?} did not show what was wanted within {COMMAND_TIMEOUT:?}: {output}"
+        );
         output
     }
 
@@ -134,7 +137,7 @@ impl Admin {
 
     /// Compares all replicas of a database.
     pub async fn verify(&self, database: &str) -> anyhow::Result<DbVerifyReply> {
-        let ended = self.run_within(VERIFY_LIMIT, &["--json", "dbVerify", database]).await;
+        let ended = self.run_within(VERIFY_TIMEOUT, &["--json", "dbVerify", database]).await;
         serde_json::from_str(&ended.out).with_context(|| format!("understand {ended:?}"))
     }
 }

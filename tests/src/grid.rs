@@ -16,7 +16,7 @@ use quorate_tls::Kind;
 use quorate_tls::authority::{self, Request};
 use tempfile::TempDir;
 
-use crate::admin::{Admin, VERIFY_LIMIT};
+use crate::admin::{Admin, VERIFY_TIMEOUT};
 use crate::instance::Instance;
 use crate::ports::Ports;
 use crate::proxy::{Link, Network};
@@ -116,8 +116,8 @@ impl Grid {
     pub async fn start_with(options: Options) -> Grid {
         let (mut grid, places) = Grid::prepare(options.clone());
         let managers = options.manager_numbers();
-        let (founders, others) = places.split_at(managers.len());
-        for place in founders {
+        let (manager_ports, others) = places.split_at(managers.len());
+        for place in manager_ports {
             grid.launch(*place, &managers).await;
         }
         eventually("gridCreate", SETTLE, async || {
@@ -130,11 +130,11 @@ impl Grid {
         })
         .await;
         // A database lies on the instances that there are when it is made.
-        grid.all_joined().await;
+        grid.await_all_joined().await;
         // Founders are numbered in the order of `management_peers`, and the others in the order in which they join.
         for place in others {
             grid.launch(*place, &managers).await;
-            grid.all_joined().await;
+            grid.await_all_joined().await;
         }
         eventually("dbCreate", SETTLE, async || {
             let sets = options.replica_sets.to_string();
@@ -161,7 +161,7 @@ impl Grid {
         })
         .await;
         grid.settled().await;
-        grid.leaders_spread().await;
+        grid.await_leaders_spread().await;
         grid
     }
 
@@ -191,15 +191,15 @@ impl Grid {
             addresses: Vec::new(),
             lost: Vec::new(),
         };
-        grid.operator = grid.options.tls.then(|| grid.certify(Kind::Operator, "operator"));
-        let places = (0..grid.options.instances).map(|_| grid.take_place()).collect();
+        grid.operator = grid.options.tls.then(|| grid.issue_certificates(Kind::Operator, "operator"));
+        let places = (0..grid.options.instances).map(|_| grid.allocate_ports()).collect();
         (grid, places)
     }
 
     /// Starts one more instance with these `management_peers`, and gives its number. It has the management role if that is among them.
     pub async fn add(&mut self, managers: &[usize]) -> usize {
         self.options.program = None;
-        let place = self.take_place();
+        let place = self.allocate_ports();
         self.launch(place, managers).await;
         self.size()
     }
@@ -217,7 +217,7 @@ impl Grid {
     }
 
     /// Ports for SQL, for peers, and for the proxy of the next instance.
-    fn take_place(&mut self) -> [u16; 3] {
+    fn allocate_ports(&mut self) -> [u16; 3] {
         let place @ [_, peer, proxy] = [(); 3].map(|()| self.ports.take());
         self.addresses.push(format!("127.0.0.1:{}", if self.options.proxied { proxy } else { peer }));
         place
@@ -237,7 +237,7 @@ impl Grid {
             extra.insert("roles".to_owned(), vec!["management"].into());
         }
         if options.tls {
-            let certificates = self.certify(Kind::Instance, &format!("instance{number}"));
+            let certificates = self.issue_certificates(Kind::Instance, &format!("instance{number}"));
             extra.insert("certificates".to_owned(), certificates.display().to_string().into());
         }
         let config = InstanceConfig {
@@ -257,18 +257,18 @@ impl Grid {
         }
         let mut instance = Instance::new(number, sql_port, peer_port, own, &config.to_toml());
         instance.set_program(options.program.as_deref());
-        instance.notes_syncs = options.power_cuts;
+        instance.tracks_syncs = options.power_cuts;
         let armed = options.failpoints.iter().filter(|(of, _)| *of == number).map(|(_, failpoint)| failpoint.clone());
         self.network.set_pid(number, instance.start(&armed.collect::<Vec<_>>()));
         self.instances.push(instance);
-        self.operate_with(self.operator.clone());
+        self.set_operator_certificates(self.operator.clone());
     }
 
     /// Waits until the grid knows every instance that is not lost.
-    pub async fn all_joined(&self) {
+    pub async fn await_all_joined(&self) {
         eventually("all instances have joined", SETTLE, async || {
             let known = self.admin.display().await?.instances;
-            for address in self.living().map(|number| &self.addresses[number - 1]) {
+            for address in self.live_instances().map(|number| &self.addresses[number - 1]) {
                 ensure!(known.iter().any(|instance| instance.peer_address == *address), "not the one at {address}");
             }
             Ok(())
@@ -276,7 +276,7 @@ impl Grid {
         .await;
     }
 
-    fn living(&self) -> impl Iterator<Item = usize> {
+    fn live_instances(&self) -> impl Iterator<Item = usize> {
         (1..=self.size()).filter(|number| !self.lost.contains(number))
     }
 
@@ -291,7 +291,7 @@ impl Grid {
         }
         std::fs::write(&file, text).expect("the temporary directory can be written");
         self.addresses[number - 1] = format!("127.0.0.1:{peer}");
-        self.operate_with(self.operator.clone());
+        self.set_operator_certificates(self.operator.clone());
     }
 
     /// Kills an instance for good: nothing waits for it any more.
@@ -302,13 +302,13 @@ impl Grid {
 
     /// An operator who knows this instance alone.
     pub fn admin_at(&self, number: usize) -> Admin {
-        Admin::new([self.instances[number - 1].peer_port]).showing(self.operator.as_deref())
+        Admin::new([self.instances[number - 1].peer_port]).with_certificates(self.operator.as_deref())
     }
 
     /// Has the operator show these certificates from now on.
-    pub fn operate_with(&mut self, certificates: Option<PathBuf>) {
-        self.admin =
-            Admin::new(self.instances.iter().map(|instance| instance.peer_port)).showing(certificates.as_deref());
+    pub fn set_operator_certificates(&mut self, certificates: Option<PathBuf>) {
+        self.admin = Admin::new(self.instances.iter().map(|instance| instance.peer_port))
+            .with_certificates(certificates.as_deref());
         self.operator = certificates;
     }
 
@@ -318,7 +318,7 @@ impl Grid {
     }
 
     /// Makes certificates in `certificates/NAME`, in place of any that are there.
-    pub fn certify(&self, kind: Kind, name: &str) -> PathBuf {
+    pub fn issue_certificates(&self, kind: Kind, name: &str) -> PathBuf {
         let (signer, directory) = (self.folder().join("authority"), self.folder().join("certificates").join(name));
         if !signer.exists() {
             authority::create(&signer).expect("the temporary directory can be written");
@@ -425,7 +425,7 @@ impl Grid {
     }
 
     /// Cuts an instance off from all others, or reconnects it.
-    pub fn link_all(&self, number: usize, link: Link) {
+    pub fn set_all_links(&self, number: usize, link: Link) {
         self.network.set_between(number, (1..=self.size()).filter(|other| *other != number), link);
     }
 
@@ -447,7 +447,7 @@ impl Grid {
 
     /// Waits until everything works: the status says so, and every gateway answers SQL.
     pub async fn settled(&self) {
-        for number in self.living() {
+        for number in self.live_instances() {
             eventually(&format!("instance{number} answers SQL"), SETTLE, async || {
                 ensure!(self.session(number).number("SELECT 1").await? == 1, "it says something else than 1");
                 ensure!(self.instances[number - 1].start_is_recorded()?, "management has not recorded its start");
@@ -478,7 +478,7 @@ impl Grid {
     }
 
     /// Waits until no instance leads more sets than its share, and no set is about to be handed over to the leader that the grid prefers.
-    pub async fn leaders_spread(&self) {
+    pub async fn await_leaders_spread(&self) {
         eventually("leaders are spread", SETTLE, async || {
             let status = self.status().await?;
             let sets = status.replica_sets.len();
@@ -501,7 +501,7 @@ impl Grid {
     /// # Panics
     /// When any of them differ, or do not answer in time.
     pub async fn verify(&self) {
-        eventually("all replicas are identical", VERIFY_LIMIT, async || {
+        eventually("all replicas are identical", VERIFY_TIMEOUT, async || {
             let verified = self.admin.verify(DATABASE).await?;
             for set in &verified.replica_sets {
                 let hashes: Vec<&str> =
@@ -530,7 +530,7 @@ impl Grid {
     /// When anything of this fails.
     pub async fn finish(mut self) {
         self.network.heal();
-        let living: Vec<usize> = self.living().collect();
+        let living: Vec<usize> = self.live_instances().collect();
         for &number in &living {
             if !self.instance(number).is_running() {
                 self.restart(number);
@@ -540,10 +540,10 @@ impl Grid {
         self.verify().await;
         for instance in self.instances.iter_mut().filter(|instance| living.contains(&instance.number)) {
             // Without draining: the sessions of the test may still be there.
-            instance.abandon();
+            instance.close_stdin();
         }
         for instance in self.instances.iter_mut().filter(|instance| living.contains(&instance.number)) {
-            let status = instance.ended(Duration::from_secs(20)).await;
+            let status = instance.await_exit(Duration::from_secs(20)).await;
             assert!(status.success(), "{} was asked to stop and ended with {status}", instance.name());
         }
         for instance in &self.instances {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use quorate_torture::grid::disk::Disk;
 
 /// What is logged: the default, and what consensus does about logs and copies.
-const LOGS: &str = "info,openraft=off,quorate_raft=debug";
+const LOG_FILTER: &str = "info,openraft=off,quorate_raft=debug";
 
 /// A program of this build, beside the tests' own binary.
 ///
@@ -40,7 +40,7 @@ pub struct Instance {
     program: PathBuf,
     child: Option<Child>,
     /// From the next start on its fsyncs are noted, so that it can lose its power.
-    pub notes_syncs: bool,
+    pub tracks_syncs: bool,
 }
 
 impl Instance {
@@ -48,7 +48,7 @@ impl Instance {
     pub fn new(number: usize, sql_port: u16, peer_port: u16, folder: PathBuf, config: &str) -> Instance {
         std::fs::create_dir_all(&folder).expect("the temporary directory can be written");
         std::fs::write(folder.join("quorate.toml"), config).expect("the temporary directory can be written");
-        Instance { number, sql_port, peer_port, folder, program: program("quorate"), child: None, notes_syncs: false }
+        Instance { number, sql_port, peer_port, folder, program: program("quorate"), child: None, tracks_syncs: false }
     }
 
     /// `instance1` and so on.
@@ -66,8 +66,8 @@ impl Instance {
         let read = |name| -> anyhow::Result<serde_json::Value> {
             Ok(serde_json::from_slice(&std::fs::read(self.data().join(name))?)?)
         };
-        let (identity, orders) = (read("identity")?, read("orders")?);
-        let mut instances = orders["instances"].as_array().into_iter().flatten();
+        let (identity, desired_state) = (read("identity")?, read("orders")?);
+        let mut instances = desired_state["instances"].as_array().into_iter().flatten();
         let recorded = instances.find(|known| known["number"] == identity["grid"]["instance"]);
         Ok(recorded.is_some_and(|known| known["incarnation"] == identity["incarnation"]))
     }
@@ -123,8 +123,8 @@ impl Instance {
             File::options().create(true).append(true).open(self.log()).expect("the temporary directory can be written");
         // It ends with the test process, even if that is killed: its standard input closes then.
         command.arg("start").arg("--config").arg(self.folder.join("quorate.toml")).arg("--exit-with-parent");
-        command.env("QUORATE_LOG", LOGS);
-        if self.notes_syncs {
+        command.env("QUORATE_LOG", LOG_FILTER);
+        if self.tracks_syncs {
             Disk::of(&self.folder).attach(&mut command).expect("the temporary directory can be written");
         }
         command.stdin(Stdio::piped()).stdout(log.try_clone().expect("a file handle can be copied")).stderr(log);
@@ -168,14 +168,14 @@ impl Instance {
     /// With the process dead: cuts its files back to their last fsync, or to somewhere behind it.
     ///
     /// # Panics
-    /// Unless [`Instance::notes_syncs`].
+    /// Unless [`Instance::tracks_syncs`].
     pub fn lose_unsynced(&self) {
         let mut rng = rand::SeedableRng::from_os_rng();
         Disk::of(&self.folder).lose_unsynced(&mut rng).expect("its fsyncs were noted");
     }
 
     /// Closes its standard input, as the end of its parent would: it stops cleanly and at once.
-    pub fn abandon(&mut self) {
+    pub fn close_stdin(&mut self) {
         drop(self.child.as_mut().and_then(|child| child.stdin.take()));
     }
 
@@ -202,7 +202,7 @@ impl Instance {
     ///
     /// # Panics
     /// When it does not run.
-    pub fn processor_time(&self) -> Duration {
+    pub fn cpu_time(&self) -> Duration {
         let pid = self.child.as_ref().expect("only a started instance takes any").id();
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("a running process has statistics");
         let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
@@ -213,7 +213,7 @@ impl Instance {
     ///
     /// # Panics
     /// When it still runs after `limit`.
-    pub async fn ended(&mut self, limit: Duration) -> ExitStatus {
+    pub async fn await_exit(&mut self, limit: Duration) -> ExitStatus {
         let start = Instant::now();
         loop {
             if let Some(status) = self.exit_status() {

@@ -24,7 +24,7 @@ pub struct Postgres {
 }
 
 /// Where the newest server's programs are.
-fn programs() -> PathBuf {
+fn bin_directory() -> PathBuf {
     let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let newest = versions.filter_map(|entry| {
         let version: u32 = entry.file_name().to_str()?.parse().ok()?;
@@ -39,7 +39,7 @@ fn programs() -> PathBuf {
 
 /// A command of PostgreSQL's, which refuses to run as root: as `postgres` then.
 fn command(program: &str, folder: &Path) -> Command {
-    let mut command = Command::new(programs().join(program));
+    let mut command = Command::new(bin_directory().join(program));
     command.current_dir(folder).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     if let Some((user, group)) = account() {
         command.uid(user).gid(group);

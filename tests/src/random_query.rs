@@ -98,7 +98,7 @@ impl Scope {
     }
 
     /// What a subquery at this place sees around it.
-    fn around(&self) -> Scope {
+    fn outer_scope(&self) -> Scope {
         Scope { outer: self.outer.clone(), with: self.with.clone(), subqueries: true, ..Scope::default() }
     }
 }
@@ -141,17 +141,17 @@ impl Queries {
     }
 
     /// A query without ORDER BY that gives columns `c1`, `c2`, … of these kinds.
-    fn query(&mut self, kinds: &[Kind], around: &Scope) -> String {
+    fn query(&mut self, kinds: &[Kind], enclosing: &Scope) -> String {
         if self.fuel > 0 && self.chance(12) {
             self.fuel -= 1;
             let operator = self.pick(&["UNION", "UNION ALL", "INTERSECT", "EXCEPT", "EXCEPT ALL", "INTERSECT ALL"]);
-            return format!("({}) {operator} ({})", self.query(kinds, around), self.query(kinds, around));
+            return format!("({}) {operator} ({})", self.query(kinds, enclosing), self.query(kinds, enclosing));
         }
-        self.select(kinds, around)
+        self.select(kinds, enclosing)
     }
 
-    fn select(&mut self, kinds: &[Kind], around: &Scope) -> String {
-        let (from, scope) = self.from(around);
+    fn select(&mut self, kinds: &[Kind], enclosing: &Scope) -> String {
+        let (from, scope) = self.from(enclosing);
         let condition =
             if self.chance(60) { format!(" WHERE {}", self.value(Kind::Boolean, &scope, 3)) } else { String::new() };
         let (scope, grouping) = if self.chance(30) { self.group(&scope) } else { (scope, String::new()) };
@@ -172,8 +172,8 @@ impl Queries {
     }
 
     /// A FROM, and what is visible behind it.
-    fn from(&mut self, around: &Scope) -> (String, Scope) {
-        let (mut text, first) = self.source(around, &[]);
+    fn from(&mut self, enclosing: &Scope) -> (String, Scope) {
+        let (mut text, first) = self.source(enclosing, &[]);
         let mut here = first;
         for _ in 0..[0, 0, 0, 1, 1, 2][self.below(6)] {
             let (join, lateral) = match self.below(7) {
@@ -183,7 +183,7 @@ impl Queries {
                 5 => ("RIGHT JOIN", false),
                 _ => ("FULL JOIN", false),
             };
-            let (source, columns) = self.source(around, if lateral { &here } else { &[] });
+            let (source, columns) = self.source(enclosing, if lateral { &here } else { &[] });
             let condition = match join {
                 "CROSS JOIN" => String::new(),
                 // PostgreSQL wants conditions here that can be hashed or merged.
@@ -197,14 +197,14 @@ impl Queries {
             text = format!("{text} {join} {source}{condition}");
             here.extend(columns);
         }
-        let outer = [&here[..], &around.outer].concat();
+        let outer = [&here[..], &enclosing.outer].concat();
         // What is further out is referred to less often.
         let columns = if self.chance(50) { outer.clone() } else { here.clone() };
-        (text, Scope { columns, here, outer, with: around.with.clone(), subqueries: true })
+        (text, Scope { columns, here, outer, with: enclosing.with.clone(), subqueries: true })
     }
 
     /// One source with its columns. Subqueries that may be `LATERAL` see `left`.
-    fn source(&mut self, around: &Scope, left: &[Column]) -> (String, Vec<Column>) {
+    fn source(&mut self, enclosing: &Scope, left: &[Column]) -> (String, Vec<Column>) {
         let name = self.name();
         let visible = |columns: &[(String, Kind)]| {
             columns.iter().map(|(column, kind)| Column { text: format!("{name}.{column}"), kind: *kind }).collect()
@@ -213,7 +213,7 @@ impl Queries {
             self.fuel -= 1;
             let kinds = self.kinds(3);
             let lateral = !left.is_empty() && self.chance(40);
-            let mut seen = around.around();
+            let mut seen = enclosing.outer_scope();
             if lateral {
                 seen.outer.splice(0..0, left.iter().cloned());
             }
@@ -221,8 +221,8 @@ impl Queries {
             let columns: Vec<_> = (1..).zip(&kinds).map(|(n, kind)| (format!("c{n}"), *kind)).collect();
             return (format!("{}({query}) AS {name}", if lateral { "LATERAL " } else { "" }), visible(&columns));
         }
-        if !around.with.is_empty() && self.chance(50) {
-            let relation = around.with[self.below(around.with.len())].clone();
+        if !enclosing.with.is_empty() && self.chance(50) {
+            let relation = enclosing.with[self.below(enclosing.with.len())].clone();
             return (format!("{} AS {name}", relation.name), visible(&relation.columns));
         }
         let (table, columns) = TABLES[self.below(TABLES.len())];
@@ -246,8 +246,8 @@ impl Queries {
     }
 
     /// A query that may take its first rows only.
-    fn limited(&mut self, kinds: &[Kind], around: &Scope) -> String {
-        let query = self.query(kinds, around);
+    fn limited(&mut self, kinds: &[Kind], enclosing: &Scope) -> String {
+        let query = self.query(kinds, enclosing);
         // Equal numbers may look different, and which of them is first is open.
         if kinds.contains(&Kind::Numeric) || self.chance(70) {
             return query;
@@ -474,11 +474,11 @@ impl Queries {
             _ if !scope.subqueries => self.value(Kind::Boolean, scope, 0),
             14 => {
                 let kinds = self.kinds(2);
-                format!("{}EXISTS ({})", self.pick(&["", "NOT "]), self.limited(&kinds, &scope.around()))
+                format!("{}EXISTS ({})", self.pick(&["", "NOT "]), self.limited(&kinds, &scope.outer_scope()))
             }
             _ => {
                 let value = self.value(kind, scope, depth);
-                let among = self.limited(&[kind], &scope.around());
+                let among = self.limited(&[kind], &scope.outer_scope());
                 let operator = self.pick(&["IN", "IN", "NOT IN", "NOT IN", "= ANY", "< ANY", ">= ALL", "<> ALL"]);
                 format!("({value} {operator} ({among}))")
             }
@@ -487,12 +487,12 @@ impl Queries {
 
     /// A subquery that gives one row at most.
     fn scalar_subquery(&mut self, kind: Kind, scope: &Scope) -> String {
-        let around = scope.around();
+        let enclosing = scope.outer_scope();
         if kind != Kind::Numeric && self.chance(30) {
-            let query = self.query(&[kind], &around);
+            let query = self.query(&[kind], &enclosing);
             return format!("({query} ORDER BY 1 LIMIT 1)");
         }
-        let (from, inside) = self.from(&around);
+        let (from, inside) = self.from(&enclosing);
         let condition = self.value(Kind::Boolean, &inside, 2);
         let aggregate = loop {
             let aggregate = self.aggregate(&inside);
@@ -510,17 +510,17 @@ impl Iterator for Queries {
     fn next(&mut self) -> Option<String> {
         self.names = 0;
         self.fuel = 4 + self.below(30);
-        let mut around = Scope::default();
+        let mut enclosing = Scope::default();
         let mut with = Vec::new();
         for _ in 0..[0, 0, 0, 0, 1, 2][self.below(6)] {
             let kinds = self.kinds(3);
             let name = self.name();
-            with.push(format!("{name} AS ({})", self.limited(&kinds, &around)));
+            with.push(format!("{name} AS ({})", self.limited(&kinds, &enclosing)));
             let columns = (1..).zip(kinds).map(|(n, kind)| (format!("c{n}"), kind)).collect();
-            around.with.push(Relation { name, columns });
+            enclosing.with.push(Relation { name, columns });
         }
         let kinds = self.kinds(4);
-        let query = self.limited(&kinds, &around);
+        let query = self.limited(&kinds, &enclosing);
         Some(if with.is_empty() { query } else { format!("WITH {} {query}", with.join(", ")) })
     }
 }

@@ -8,19 +8,19 @@ use quorate_shell::wire::{Connection, Event, Target};
 use crate::grid::SETTLE;
 
 /// A session with `replication=database`. Errors of the server begin with their SQLSTATE.
-pub struct Replicator(Connection);
+pub struct ReplicationClient(Connection);
 
-impl Replicator {
+impl ReplicationClient {
     /// Connects as the superuser of an open grid.
-    pub async fn connect(port: u16, database: &str) -> anyhow::Result<Replicator> {
-        Replicator::open(&format!("postgres://quorate@127.0.0.1:{port}/{database}")).await
+    pub async fn connect(port: u16, database: &str) -> anyhow::Result<ReplicationClient> {
+        ReplicationClient::open(&format!("postgres://quorate@127.0.0.1:{port}/{database}")).await
     }
 
     /// Connects as the URL says.
-    pub async fn open(url: &str) -> anyhow::Result<Replicator> {
+    pub async fn open(url: &str) -> anyhow::Result<ReplicationClient> {
         let mut target: Target = url.parse()?;
         target.is_replication = true;
-        Ok(Replicator(Connection::open(&target, 0).await?.0))
+        Ok(ReplicationClient(Connection::open(&target, 0).await?.0))
     }
 
     /// `None` once the session is ready for a command.
@@ -34,10 +34,10 @@ impl Replicator {
     /// Runs a command or a statement, and returns the values of all its rows.
     pub async fn run(&mut self, command: &str) -> anyhow::Result<Vec<String>> {
         self.0.query(command).await?;
-        self.rest().await
+        self.remaining_values().await
     }
 
-    async fn rest(&mut self) -> anyhow::Result<Vec<String>> {
+    async fn remaining_values(&mut self) -> anyhow::Result<Vec<String>> {
         let mut values = Vec::new();
         while let Some(event) = self.event().await? {
             if let Event::Row(row) = event {
@@ -84,6 +84,6 @@ impl Replicator {
     /// Ends the stream, and waits until the session is ready.
     pub async fn stop(&mut self) -> anyhow::Result<()> {
         self.0.copy_end(None).await?;
-        self.rest().await.map(drop)
+        self.remaining_values().await.map(drop)
     }
 }

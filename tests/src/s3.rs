@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How a request is served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Service {
+pub enum Behavior {
     /// As it should be.
     Good,
     /// 503, and nothing is done.
@@ -37,8 +37,8 @@ pub enum Service {
 struct State {
     objects: BTreeMap<String, Bytes>,
     /// Taken in turn, round and round.
-    services: Vec<Service>,
-    served: Vec<Service>,
+    behaviors: Vec<Behavior>,
+    served: Vec<Behavior>,
 }
 
 /// See the module's text. It ends when it is dropped.
@@ -92,14 +92,14 @@ impl S3 {
     }
 
     /// Requests are served in these ways in turn from now on.
-    pub fn serve(&self, services: &[Service]) {
-        lock(&self.state).services = services.to_vec();
+    pub fn set_behaviors(&self, behaviors: &[Behavior]) {
+        lock(&self.state).behaviors = behaviors.to_vec();
     }
 
     /// Whether some request was served in this way.
     #[must_use]
-    pub fn has_served(&self, service: Service) -> bool {
-        lock(&self.state).served.contains(&service)
+    pub fn has_served(&self, behavior: Behavior) -> bool {
+        lock(&self.state).served.contains(&behavior)
     }
 
     /// All objects, by key.
@@ -117,17 +117,17 @@ impl S3 {
 /// One request a connection.
 async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) -> anyhow::Result<()> {
     let (method, url, body, from) = request(&mut stream).await?;
-    let (service, (mut status, mut body)) = {
+    let (behavior, (mut status, mut body)) = {
         let mut state = lock(&state);
-        let turn = state.served.len().checked_rem(state.services.len());
-        let service = turn.map_or(Service::Good, |turn| state.services[turn]);
-        state.served.push(service);
-        let answer = match service {
-            Service::Failing => error(503, "SlowDown"),
-            Service::Denying => error(403, "AccessDenied"),
-            _ => answer(&mut state.objects, &method, &url, body),
+        let turn = state.served.len().checked_rem(state.behaviors.len());
+        let behavior = turn.map_or(Behavior::Good, |turn| state.behaviors[turn]);
+        state.served.push(behavior);
+        let answer = match behavior {
+            Behavior::Failing => error(503, "SlowDown"),
+            Behavior::Denying => error(403, "AccessDenied"),
+            _ => respond(&mut state.objects, &method, &url, body),
         };
-        (service, answer)
+        (behavior, answer)
     };
     // What was cut off is asked for again.
     let range = from.filter(|from| status == 200 && *from < body.len()).map(|from| {
@@ -144,9 +144,9 @@ async fn serve(mut stream: TcpStream, state: Arc<Mutex<State>>) -> anyhow::Resul
         body.clear();
     }
     let whole = [head.as_bytes(), &body].concat();
-    match service {
-        Service::Slow => drop(stream.read(&mut [0]).await),
-        Service::CutOff => stream.write_all(&whole[..whole.len() - body.len().div_ceil(2).max(1)]).await?,
+    match behavior {
+        Behavior::Slow => drop(stream.read(&mut [0]).await),
+        Behavior::CutOff => stream.write_all(&whole[..whole.len() - body.len().div_ceil(2).max(1)]).await?,
         _ => stream.write_all(&whole).await?,
     }
     Ok(())
@@ -178,7 +178,7 @@ fn error(status: u16, code: &str) -> (u16, Bytes) {
     (status, format!("<Error><Code>{code}</Code></Error>").into())
 }
 
-fn answer(objects: &mut BTreeMap<String, Bytes>, method: &str, url: &Url, body: Bytes) -> (u16, Bytes) {
+fn respond(objects: &mut BTreeMap<String, Bytes>, method: &str, url: &Url, body: Bytes) -> (u16, Bytes) {
     let Some(key) = url.path()[1..].strip_prefix(BUCKET) else { return error(404, "NoSuchBucket") };
     let option = |name| url.query_pairs().find(|(other, _)| other == name).unwrap_or_default().1.into_owned();
     match (method, key.trim_start_matches('/')) {

@@ -16,7 +16,7 @@ use tokio_postgres::{Client, Config, NoTls};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The same without a next one.
-const CONNECT_TIMEOUT_ALONE: Duration = Duration::from_secs(10);
+const SINGLE_GATEWAY_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why an attempt did not end with an answer.
 #[derive(Debug)]
@@ -135,7 +135,7 @@ impl Session {
     /// Tries the gateways in turn, once each.
     async fn connect(&self) -> Result<Connection, Failure> {
         let mut reasons = Vec::new();
-        let limit = if self.gateways.ports.len() == 1 { CONNECT_TIMEOUT_ALONE } else { CONNECT_TIMEOUT };
+        let limit = if self.gateways.ports.len() == 1 { SINGLE_GATEWAY_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
         for port in &self.gateways.ports {
             let mut config = Config::new();
             config.host("127.0.0.1").port(*port).user("quorate").password(PASSWORD).dbname(&self.gateways.database);
@@ -215,7 +215,7 @@ impl Session {
 
 /// Repeats an attempt as long as it is refused in a way that asks for it: 40001, or no gateway to be had. Gives the first other
 /// outcome, or the last one when `limit` has passed.
-pub async fn retried<T, A, F>(limit: Duration, mut attempt: A) -> Result<T, Failure>
+pub async fn with_retries<T, A, F>(limit: Duration, mut attempt: A) -> Result<T, Failure>
 where
     A: FnMut() -> F,
     F: Future<Output = Result<T, Failure>>,

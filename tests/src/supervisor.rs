@@ -10,7 +10,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use anyhow::{Context as _, ensure};
 use quorate_proto::supervisor::{Change, Supervised};
 
-use crate::admin::{Admin, Ended};
+use crate::admin::{Admin, CommandOutput};
 use crate::grid::{Grid, SETTLE};
 use crate::instance::program;
 use crate::wait::eventually;
@@ -25,7 +25,7 @@ pub struct Supervisor {
     /// `HOST.INSTANCE`.
     pub instance: String,
     /// Configurations that it is given besides, from its next start on.
-    pub further_files: Vec<PathBuf>,
+    pub extra_configs: Vec<PathBuf>,
     /// That of the instance.
     folder: PathBuf,
     admin: Admin,
@@ -51,7 +51,7 @@ impl Supervisor {
             address,
             http,
             instance,
-            further_files: Vec::new(),
+            extra_configs: Vec::new(),
             folder,
             admin: grid.admin().clone(),
             child: None,
@@ -63,7 +63,7 @@ impl Supervisor {
 
     /// What [`Supervisor::start`] runs.
     pub fn command(&self) -> Command {
-        let deaf = |then: &str| {
+        let without_dns = |then: &str| {
             let mut shell = Command::new("unshare");
             // Whoever opens a pipe without a writer waits for ever.
             let script = format!("{{ [ -p hosts ] || mkfifo hosts; }} && mount --bind hosts /etc/hosts && {then}");
@@ -71,8 +71,8 @@ impl Supervisor {
             shell
         };
         let mut command = Command::new(program("quorate"));
-        if deaf("true").output().is_ok_and(|tried| tried.status.success()) {
-            command = deaf("exec \"$0\" \"$@\"");
+        if without_dns("true").output().is_ok_and(|tried| tried.status.success()) {
+            command = without_dns("exec \"$0\" \"$@\"");
             command.arg(program("quorate"));
         }
         command
@@ -80,7 +80,7 @@ impl Supervisor {
             .arg(self.folder.join("quorate.toml"))
             .arg("--state")
             .arg(self.folder.join("supervisor"));
-        command.args(&self.further_files).stdin(Stdio::null());
+        command.args(&self.extra_configs).stdin(Stdio::null());
         command
     }
 
@@ -116,7 +116,7 @@ impl Supervisor {
     }
 
     /// `instanceExec` for its instance, without asking the grid.
-    pub async fn exec(&self, line: &str) -> Ended {
+    pub async fn exec(&self, line: &str) -> CommandOutput {
         let line = format!("instanceExec -supervisor {} -only {} {line}", self.address, self.instance);
         self.admin.run(&line.split(' ').collect::<Vec<_>>()).await
     }
@@ -128,7 +128,7 @@ impl Supervisor {
     }
 
     /// Waits until the last change of its instance is as wanted.
-    pub async fn until_it(&self, what: &str, is: impl Fn(&Supervised, &Change) -> bool) -> Supervised {
+    pub async fn until_change(&self, what: &str, is: impl Fn(&Supervised, &Change) -> bool) -> Supervised {
         eventually(&format!("{} is {what}", self.instance), SETTLE, async || {
             let status = self.status().await?;
             ensure!(is(&status, status.changes.last().context("it has not looked yet")?), "{status:?}");
@@ -139,12 +139,12 @@ impl Supervisor {
 
     /// Waits for a state.
     pub async fn until(&self, state: &str) -> Supervised {
-        self.until_it(state, |_, now| now.state == state).await
+        self.until_change(state, |_, now| now.state == state).await
     }
 
     /// Waits until the instance serves in another process than `old`.
     pub async fn until_restarted(&self, old: &Supervised) -> Supervised {
-        self.until_it("restarted", |status, now| status.process_id != old.process_id && now.state == "opened").await
+        self.until_change("restarted", |status, now| status.process_id != old.process_id && now.state == "opened").await
     }
 }
 

@@ -37,12 +37,12 @@ const STALL_MIN: Duration = Duration::from_millis(200);
 
 /// What the machine itself holds up: limits on how long the grid may take are prolonged by it, so that they can be strict.
 pub struct Stalls {
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<StallState>>,
     /// Its end stops the watch.
     _watched: mpsc::Sender<()>,
 }
 
-struct Seen {
+struct StallState {
     ended: Duration,
     begun: Instant,
 }
@@ -51,14 +51,14 @@ impl Stalls {
     /// Begins to watch how long a thread takes that only waits a moment and writes a byte to the disk, again and again, until this is dropped.
     pub fn watch() -> Stalls {
         let (watched, ended) = mpsc::channel();
-        let seen = Arc::new(Mutex::new(Seen { ended: Duration::ZERO, begun: Instant::now() }));
+        let seen = Arc::new(Mutex::new(StallState { ended: Duration::ZERO, begun: Instant::now() }));
         let sees = seen.clone();
         std::thread::spawn(move || {
             let mut file = tempfile::tempfile().expect("a temporary file");
             while ended.recv_timeout(PAUSE / 2) == Err(mpsc::RecvTimeoutError::Timeout) {
                 file.write_all(b"x").and_then(|()| file.sync_data()).expect("the disk takes a byte");
                 let mut seen = sees.lock().expect("nobody panics with it");
-                *seen = Seen { ended: seen.total(), begun: Instant::now() };
+                *seen = StallState { ended: seen.total(), begun: Instant::now() };
             }
         });
         Stalls { seen, _watched: watched }
@@ -70,7 +70,7 @@ impl Stalls {
     }
 }
 
-impl Seen {
+impl StallState {
     fn total(&self) -> Duration {
         let current = self.begun.elapsed();
         self.ended + if current < STALL_MIN { Duration::ZERO } else { current }
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_probe_is_repeated_until_it_succeeds() {
+    async fn a_probe_is_retried_until_it_succeeds() {
         let mut probes = 0;
         let got = eventually("three probes", Duration::from_secs(5), || {
             probes += 1;
@@ -95,7 +95,7 @@ mod tests {
 
     #[tokio::test]
     #[should_panic(expected = "for: the impossible; last: still not")]
-    async fn a_missed_deadline_says_what_was_awaited_and_found() {
+    async fn a_missed_deadline_reports_the_condition_and_the_last_error() {
         eventually("the impossible", Duration::from_millis(120), || async {
             anyhow::bail!("still not") as anyhow::Result<()>
         })

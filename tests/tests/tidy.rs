@@ -215,43 +215,43 @@ fn rust_files() -> Vec<(PathBuf, String)> {
     files
 }
 
-fn refuse(offences: Vec<String>, rule: &str) {
-    assert!(offences.is_empty(), "{rule}:\n  {}", offences.join("\n  "));
+fn assert_no_violations(violations: Vec<String>, rule: &str) {
+    assert!(violations.is_empty(), "{rule}:\n  {}", violations.join("\n  "));
 }
 
 #[test]
-fn crates_depend_on_each_other_only_as_drawn() {
+fn crate_dependencies_match_the_allowed_edges() {
     let metadata = metadata();
-    let mut offences = Vec::new();
+    let mut violations = Vec::new();
     for package in metadata["packages"].as_array().unwrap() {
         let name = package["name"].as_str().unwrap();
         if !name.starts_with("quorate-") || !package["source"].is_null() {
             continue;
         }
         let Some((_, allowed, reason)) = EDGES.iter().find(|(of, ..)| *of == name) else {
-            offences.push(format!("{name} is not in the drawing: say in EDGES what it may depend on, and why"));
+            violations.push(format!("{name} is not in the drawing: say in EDGES what it may depend on, and why"));
             continue;
         };
         for dependency in package["dependencies"].as_array().unwrap() {
             let on = dependency["name"].as_str().unwrap();
             let is_allowed = allowed.contains(&on) || on == "quorate-async-trait";
             if on == "async-trait" && dependency["kind"] != "dev" {
-                offences.push(format!("{name} → {on}: use quorate-async-trait, which compiles much faster"));
+                violations.push(format!("{name} → {on}: use quorate-async-trait, which compiles much faster"));
             } else if on.starts_with("quorate-") && dependency["kind"] != "dev" && !is_allowed {
-                offences.push(format!("{name} → {on}: {reason}"));
+                violations.push(format!("{name} → {on}: {reason}"));
             }
         }
     }
-    refuse(offences, "a dependency that is not in the drawing makes a crate know what it must not");
+    assert_no_violations(violations, "a dependency that is not in the drawing makes a crate know what it must not");
 }
 
 #[test]
-fn crates_stay_free_of_what_they_must_never_hear_of() {
+fn crates_do_not_reach_forbidden_libraries() {
     let metadata = metadata();
     let nodes = metadata["resolve"]["nodes"].as_array().unwrap();
     // "path+file:///…/sql#quorate-sql@0.1.0" or "registry+…#tonic@0.14.2"
     let name = |id: &str| id.rsplit(['#', '/']).next().unwrap().split('@').next().unwrap().to_owned();
-    let mut offences = Vec::new();
+    let mut violations = Vec::new();
     for (of, forbidden, reason) in FORBIDDEN {
         let start = nodes
             .iter()
@@ -270,13 +270,13 @@ fn crates_stay_free_of_what_they_must_never_hear_of() {
         }
         let reached: Vec<String> =
             seen.into_iter().map(name).filter(|found| forbidden.contains(&found.as_str())).collect();
-        offences.extend(reached.iter().map(|found| format!("{of} reaches {found}: {reason}")));
+        violations.extend(reached.iter().map(|found| format!("{of} reaches {found}: {reason}")));
     }
-    refuse(offences, "a library that a crate must never hear of");
+    assert_no_violations(violations, "a library that a crate must never hear of");
 }
 
 #[test]
-fn our_dialect_answers_everything_that_postgresqls_does() {
+fn our_dialect_forwards_every_method_of_the_postgresql_dialect() {
     let metadata = metadata();
     let mut packages = metadata["packages"].as_array().unwrap().iter();
     let ours = packages.clone().find(|package| package["name"] == "quorate-sql-parse").unwrap();
@@ -290,7 +290,7 @@ fn our_dialect_answers_everything_that_postgresqls_does() {
     let methods = plain.lines().filter_map(|line| line.strip_prefix("    fn ")?.split('(').next());
     assert!(methods.clone().count() > 50, "the library's source is read wrongly");
     let missing = methods.filter(|method| !words.contains(method)).map(str::to_owned).collect();
-    refuse(
+    assert_no_violations(
         missing,
         "a method that our dialect neither forwards nor overrides takes a default that is not PostgreSQL's",
     );
@@ -313,7 +313,7 @@ fn modules_named(text: &str, depth: usize) -> Vec<&str> {
 #[test]
 fn modules_use_only_the_layers_below_them() {
     let files = rust_files();
-    let (mut offences, mut uses) = (Vec::new(), 0);
+    let (mut violations, mut uses) = (Vec::new(), 0);
     for folder in ["sql/types", "sql/catalog", "sql/functions", "sql/plan", "sql", "node/data", "node/supervisor"] {
         let sources = root().join(folder).join("src");
         let declared = std::fs::read_to_string(sources.join("lib.rs")).unwrap();
@@ -325,13 +325,16 @@ fn modules_use_only_the_layers_below_them() {
             for used in modules_named(text, path.iter().count()).into_iter().filter(|used| *used != module) {
                 uses += 1;
                 if used.is_empty() || layer(used) >= layer(module) {
-                    offences.push(format!("{folder}/src/{} uses `{used}`", path.display()));
+                    violations.push(format!("{folder}/src/{} uses `{used}`", path.display()));
                 }
             }
         }
     }
     assert!(uses > 100, "the sources are read wrongly: {uses} uses");
-    refuse(offences, "modules in a cycle can only be understood together: move what both need down (see lib.rs)");
+    assert_no_violations(
+        violations,
+        "modules in a cycle can only be understood together: move what both need down (see lib.rs)",
+    );
 }
 
 #[test]
@@ -340,32 +343,32 @@ fn server_code_reaches_sockets_and_threads_through_the_platform() {
     let folders = folders.into_iter().chain(["node/management/src", "node/txn/src", "sql/src", "sql/gateway/src"]);
     let folders = Vec::from_iter(folders.map(|folder| root().join(folder)));
     let calls = ["task::spawn_blocking", "block_in_place(", "TcpStream", "TcpListener", "thread::spawn", "tokio::fs"];
-    let mut offences = Vec::new();
+    let mut violations = Vec::new();
     for (path, text) in rust_files() {
         let is_test = path.iter().any(|part| part == "tests" || part == "tests.rs");
         if folders.iter().any(|folder| path.starts_with(folder)) && !is_test {
             let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
             let found = calls.iter().filter(|call| code.contains(**call));
-            offences.extend(found.map(|call| format!("{}: {call}", path.display())));
+            violations.extend(found.map(|call| format!("{}: {call}", path.display())));
         }
     }
-    refuse(offences, "the simulation runs on one thread and has no real sockets: use quorate_platform");
+    assert_no_violations(violations, "the simulation runs on one thread and has no real sockets: use quorate_platform");
 }
 
 #[test]
-fn every_file_says_first_what_it_is_for() {
+fn every_file_starts_with_a_module_comment() {
     let silent = rust_files()
         .into_iter()
         .filter(|(_, text)| !text.starts_with("//!"))
         .map(|(path, _)| path.display().to_string());
-    refuse(
+    assert_no_violations(
         silent.collect(),
         "a file opens with `//!`: a reader must learn what it is for, and what it relies on, before its first line of code",
     );
 }
 
 #[test]
-fn nothing_unfinished_is_left_behind() {
+fn no_markers_of_unfinished_work_remain() {
     // Put together, so that this file does not find itself.
     let marks = [
         (format!("FIX{}", "ME"), "mend it, or write the known limit into the module's text"),
@@ -374,17 +377,17 @@ fn nothing_unfinished_is_left_behind() {
         (format!("unimplemented{}(", "!"), "an unfinished path panics in a user's face: refuse it with an error"),
         (format!("#[ign{}]", "ore"), "say why plain `cargo test` cannot run it; `make` runs it regardless"),
     ];
-    let mut offences = Vec::new();
+    let mut violations = Vec::new();
     for (path, text) in rust_files() {
         for (number, line) in text.lines().enumerate() {
             for (mark, reason) in &marks {
                 if line.contains(mark.as_str()) {
-                    offences.push(format!("{}:{}: {mark}: {reason}", path.display(), number + 1));
+                    violations.push(format!("{}:{}: {mark}: {reason}", path.display(), number + 1));
                 }
             }
         }
     }
-    refuse(offences, "marks of unfinished work");
+    assert_no_violations(violations, "marks of unfinished work");
 }
 
 /// Tests whose names begin with ids of features, such as `t01_t02_…`, with those ids.
@@ -428,20 +431,20 @@ fn the_list_of_features_and_the_tests_agree() {
     }
     assert!(rows.len() > 50, "the list is read wrongly: {} rows", rows.len());
     let tests = tests_of_features();
-    let mut offences = Vec::new();
+    let mut violations = Vec::new();
     for (test, ids) in &tests {
         for id in ids {
             if !rows.get(id).is_some_and(|named| named.iter().any(|name| test.ends_with(name.as_str()))) {
-                offences.push(format!("{test} shows {id}, and docs/reference/features.md does not name it there"));
+                violations.push(format!("{test} shows {id}, and docs/reference/features.md does not name it there"));
             }
         }
     }
     for (id, named) in &rows {
         for name in named {
             if !tests.iter().any(|(test, ids)| ids.contains(id) && test.ends_with(name.as_str())) {
-                offences.push(format!("docs/reference/features.md names {name} for {id}, and there is no such test"));
+                violations.push(format!("docs/reference/features.md names {name} for {id}, and there is no such test"));
             }
         }
     }
-    refuse(offences, "what is promised to operators is shown by a test that carries its id");
+    assert_no_violations(violations, "what is promised to operators is shown by a test that carries its id");
 }

@@ -51,8 +51,8 @@ pub(crate) fn find(
     named: &[String],
     belongs: impl Fn(&str, &str) -> bool,
 ) -> Result<Vec<(String, PathBuf, Format)>, Error> {
-    let invalid = |why: String| Err(Error::Invalid(why).about(from));
-    let about = |error: std::io::Error| Error::from(error).about(from);
+    let invalid = |why: String| Err(Error::Invalid(why).for_file(from));
+    let about = |error: std::io::Error| Error::from(error).for_file(from);
     if !fs::metadata(from).map_err(about)?.is_dir() {
         return match (table_of(from), named) {
             (None, _) => invalid("the file name must end with .csv or .parquet".to_owned()),
@@ -85,36 +85,35 @@ pub(crate) fn find(
 }
 
 /// Files that are being written, under names that no import takes. They go when this is dropped.
-pub(crate) struct Drafts {
+pub(crate) struct TempFiles {
     directory: PathBuf,
     paths: Vec<PathBuf>,
-    drafts: Vec<PathBuf>,
+    temp_paths: Vec<PathBuf>,
     last: Option<File>,
 }
 
-impl Drafts {
+impl TempFiles {
     /// Makes the directory, and refuses names that are taken there.
-    pub(crate) fn new(directory: &Path, names: impl Iterator<Item = String>) -> Result<Drafts, Error> {
+    pub(crate) fn new(directory: &Path, names: impl Iterator<Item = String>) -> Result<TempFiles, Error> {
         let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
-        created.map_err(|error| Error::from(error).about(directory))?;
+        created.map_err(|error| Error::from(error).for_file(directory))?;
         let paths = Vec::from_iter(names.map(|name| directory.join(name)));
         if let Some(taken) = paths.iter().find(|path| path.symlink_metadata().is_ok()) {
-            return Err(
-                Error::Invalid("the file already exists; remove it, or choose another directory".into()).about(taken)
-            );
+            return Err(Error::Invalid("the file already exists; remove it, or choose another directory".into())
+                .for_file(taken));
         }
-        Ok(Drafts { directory: directory.to_owned(), paths, drafts: Vec::new(), last: None })
+        Ok(TempFiles { directory: directory.to_owned(), paths, temp_paths: Vec::new(), last: None })
     }
 
     /// The next one, and what it will be called.
     pub(crate) fn create(&mut self, number: usize) -> Result<(PathBuf, File), Error> {
         let path = self.paths[number].clone();
-        let draft = path.with_added_extension(format!("{}.part", std::process::id()));
-        let about = |error: std::io::Error| Error::from(error).about(&path);
+        let temp_path = path.with_added_extension(format!("{}.part", std::process::id()));
+        let about = |error: std::io::Error| Error::from(error).for_file(&path);
         // One is open at a time, however many tables there are.
         self.sync_last()?;
-        let file = File::options().write(true).create_new(true).mode(0o600).open(&draft).map_err(about)?;
-        self.drafts.push(draft);
+        let file = File::options().write(true).create_new(true).mode(0o600).open(&temp_path).map_err(about)?;
+        self.temp_paths.push(temp_path);
         self.last = Some(file.try_clone().map_err(about)?);
         Ok((path, file))
     }
@@ -122,8 +121,8 @@ impl Drafts {
     /// Gives all their names, durably.
     pub(crate) fn finish(mut self) -> Result<(), Error> {
         self.sync_last()?;
-        for (draft, path) in self.drafts.iter().zip(&self.paths) {
-            fs::rename(draft, path).map_err(|error| Error::from(error).about(path))?;
+        for (temp_path, path) in self.temp_paths.iter().zip(&self.paths) {
+            fs::rename(temp_path, path).map_err(|error| Error::from(error).for_file(path))?;
         }
         Ok(File::open(&self.directory)?.sync_all()?)
     }
@@ -133,9 +132,9 @@ impl Drafts {
     }
 }
 
-impl Drop for Drafts {
+impl Drop for TempFiles {
     fn drop(&mut self) {
-        self.drafts.iter().for_each(|draft| drop(fs::remove_file(draft)));
+        self.temp_paths.iter().for_each(|temp_path| drop(fs::remove_file(temp_path)));
     }
 }
 
@@ -146,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_name_of_a_table_is_that_of_a_file_in_the_directory_and_is_read_back() {
+    fn any_table_name_round_trips_through_a_safe_file_name() {
         let mut rng = StdRng::seed_from_u64(1);
         for _ in 0..2000 {
             let letters = (0..rng.random_range(1..8)).map(|_| "./\\%2F\n\"aä ".chars().choose(&mut rng).unwrap());

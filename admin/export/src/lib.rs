@@ -50,11 +50,11 @@ pub enum Error {
     #[error(transparent)]
     Parquet(#[from] ::parquet::errors::ParquetError),
     /// The database has refused, or the connection broke.
-    #[error("{}", said(.0))]
+    #[error("{}", format_db_error(.0))]
     Database(#[from] tokio_postgres::Error),
 }
 
-fn said(error: &tokio_postgres::Error) -> String {
+fn format_db_error(error: &tokio_postgres::Error) -> String {
     let Some(refusal) = error.as_db_error() else {
         return std::error::Error::source(error).map_or(error.to_string(), |cause| format!("{error}: {cause}"));
     };
@@ -82,7 +82,7 @@ impl Error {
         }
     }
 
-    fn about(self, path: &Path) -> Error {
+    fn for_file(self, path: &Path) -> Error {
         Error::File { path: path.to_owned(), why: Box::new(self) }
     }
 }
@@ -117,19 +117,19 @@ pub async fn export(
     client.batch_execute(&format!("{SETTINGS}; BEGIN AS OF SYSTEM TIME {epoch}")).await?;
     let tables = tables::leaves(tables::read(client).await?, named)?;
     let names = tables.iter().map(|table| files::name(&table.name, format));
-    let (mut drafts, mut done) = (files::Drafts::new(directory, names)?, Vec::new());
+    let (mut temp_files, mut done) = (files::TempFiles::new(directory, names)?, Vec::new());
     for (number, table) in tables.iter().enumerate() {
-        let (path, file) = drafts.create(number)?;
+        let (path, file) = temp_files.create(number)?;
         let rows = match format {
             Format::Csv => csv::write(client, table, file, false).await,
             Format::SpreadsheetCsv => csv::write(client, table, file, true).await,
             Format::Parquet => parquet::write(client, table, file).await,
         };
-        let rows = rows.map_err(|error| error.about(&path))?;
+        let rows = rows.map_err(|error| error.for_file(&path))?;
         done.push(Transferred { table: table.name.clone(), path, rows, notes: Vec::new() });
     }
     client.batch_execute("COMMIT").await?;
-    drafts.finish().map(|()| (epoch, done))
+    temp_files.finish().map(|()| (epoch, done))
 }
 
 /// Turns off triggers and foreign keys for the session's later imports.
@@ -184,7 +184,7 @@ async fn import_once(
                 Format::Csv | Format::SpreadsheetCsv => import_csv(client, table, path, options).await,
                 Format::Parquet => import_parquet(client, table, path).await.map(|rows| (rows, Vec::new())),
             };
-            let (rows, notes) = imported.map_err(|error| error.about(path))?;
+            let (rows, notes) = imported.map_err(|error| error.for_file(path))?;
             done.push(Transferred { table: table.name.clone(), path: path.clone(), rows, notes });
         }
     }
@@ -197,7 +197,7 @@ async fn import_once(
 }
 
 /// Gives data for COPY to a function, a piece at a time, until that says `false`.
-type Reading = Box<dyn FnOnce(&dyn Fn(Bytes) -> bool) -> Result<(), Error> + Send>;
+type CopyProducer = Box<dyn FnOnce(&dyn Fn(Bytes) -> bool) -> Result<(), Error> + Send>;
 
 /// Returns the number of rows, and notes for the user.
 async fn import_csv(
@@ -228,15 +228,15 @@ fn with_file_line(error: &Error, input: &csv::Input) -> Option<Error> {
 }
 
 async fn import_parquet(client: &Client, table: &Table, path: &Path) -> Result<u64, Error> {
-    let (columns, reading) = parquet::read(path, table)?;
-    copy_in(client, table, &columns, reading).await
+    let (columns, producer) = parquet::read(path, table)?;
+    copy_in(client, table, &columns, producer).await
 }
 
-async fn copy_in(client: &Client, table: &Table, columns: &[String], reading: Reading) -> Result<u64, Error> {
+async fn copy_in(client: &Client, table: &Table, columns: &[String], producer: CopyProducer) -> Result<u64, Error> {
     let columns = columns.iter().map(|name| quoted(table.column(name).map_or(name, |column| &column.name)));
     let copy = format!("COPY {} ({}) FROM STDIN", table.sql_name, Vec::from_iter(columns).join(", "));
     let (mut sink, (sender, mut pieces)) = (Box::pin(client.copy_in(&copy).await?), mpsc::channel(2));
-    let reader = tokio::task::spawn_blocking(move || reading(&|piece| sender.blocking_send(piece).is_ok()));
+    let reader = tokio::task::spawn_blocking(move || producer(&|piece| sender.blocking_send(piece).is_ok()));
     while let Some(piece) = pieces.recv().await {
         sink.send(piece).await?;
     }

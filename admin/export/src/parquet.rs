@@ -11,4 +11,4 @@ pub(crate) use writing::write;
 
 /// From 1970, where Parquet counts from, to 2000, where PostgreSQL does.
 const DAYS_TO_2000: i32 = 10_957;
-const MICROS_A_DAY: i64 = 86_400_000_000;
+const MICROS_PER_DAY: i64 = 86_400_000_000;

@@ -3,7 +3,7 @@
 //! There is no list of supported features here, so the result is right for every version of the target.
 
 mod bodies;
-mod stand_in;
+mod stub_table;
 mod suspects;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use std::fmt;
 
 use quorate_shell::wire::Report;
 
-use self::stand_in::StandIn;
+use self::stub_table::StubTable;
 use crate::locale::Locale;
 use crate::plan::{LARGE_OBJECTS, Phase, Plan, Step, view_of_rule};
 use crate::session::{Session, identifier};
@@ -41,22 +41,22 @@ pub(crate) struct Findings {
     /// For each entry that failed, the refusal that caused it.
     causes: BTreeMap<u32, usize>,
     /// The entries that exist only thanks to a stand-in.
-    substitutes: BTreeMap<u32, Substitute>,
+    stubbed: BTreeMap<u32, StubbedObject>,
 }
 
 /// A table's stand-in, or an object that is built on one.
 #[derive(Clone)]
-struct Substitute {
+struct StubbedObject {
     /// The refusal that would make it fail.
     cause: usize,
     retyped: Vec<String>,
     lacks_options: bool,
 }
 
-impl Substitute {
+impl StubbedObject {
     /// Whether a statement may have failed only because the stand-in differs from the real table.
     fn may_explain(&self, sql: &str, report: &Report) -> bool {
-        stand_in::mentions(sql, &self.retyped)
+        stub_table::mentions(sql, &self.retyped)
             || (self.lacks_options && matches!(report.code(), "42809" | "42P17" | "42703" | "42804"))
     }
 }
@@ -107,18 +107,18 @@ impl Findings {
 
     /// Records a statement that succeeded, perhaps only because of a stand-in.
     fn accept(&mut self, step: &Step) {
-        if let Some(substitute) = step.dependencies.iter().find_map(|id| self.substitutes.get(id)).cloned() {
-            self.refusals[substitute.cause].dependents.push(step.label.clone());
-            self.substitutes.extend(step.creates.map(|id| (id, substitute)));
+        if let Some(stubbed_object) = step.dependencies.iter().find_map(|id| self.stubbed.get(id)).cloned() {
+            self.refusals[stubbed_object.cause].dependents.push(step.label.clone());
+            self.stubbed.extend(step.creates.map(|id| (id, stubbed_object)));
         }
     }
 
     /// Records the stand-in for the table of `step`, which has failed with `report`.
-    fn substitute(&mut self, step: &Step, report: &Report, stand_in: StandIn) {
+    fn record_stub(&mut self, step: &Step, report: &Report, stub: StubTable) {
         let Some((id, cause)) = step.creates.and_then(|id| self.causes.remove_entry(&id)) else { return };
         let has_failed_dependency = step.dependencies.iter().any(|id| self.causes.contains_key(id));
         let mut own = (self.refusals[cause].label == step.label).then_some(cause);
-        for part in &stand_in.refused {
+        for part in &stub.refused {
             let is_undefined = matches!(part.report.code(), "42704" | "42883" | "42P01" | "3F000");
             if has_failed_dependency && is_undefined {
                 continue;
@@ -135,15 +135,16 @@ impl Findings {
                 None => own = Some(self.refuse(step.label.clone(), reason, remedy(step, &part.report))),
             }
         }
-        let StandIn { retyped, lacks_options, .. } = stand_in;
-        self.substitutes.insert(id, Substitute { cause: own.unwrap_or(cause), retyped, lacks_options });
+        let StubTable { retyped, lacks_options, .. } = stub;
+        self.stubbed.insert(id, StubbedObject { cause: own.unwrap_or(cause), retyped, lacks_options });
     }
 
     fn add(&mut self, step: &Step, report: &Report) {
         let message = report.field(b'M').unwrap_or_default();
         let role = message.strip_prefix("role \"").and_then(|rest| rest.strip_suffix("\" does not exist"));
-        let mut substitutes = step.dependencies.iter().filter_map(|id| self.substitutes.get(id));
-        let inherited = substitutes.find(|substitute| substitute.may_explain(&step.sql, report)).map(|it| it.cause);
+        let mut substitutes = step.dependencies.iter().filter_map(|id| self.stubbed.get(id));
+        let inherited =
+            substitutes.find(|stubbed_object| stubbed_object.may_explain(&step.sql, report)).map(|it| it.cause);
         let cause = step.dependencies.iter().find_map(|id| self.causes.get(id).copied()).or(inherited).or_else(|| {
             let role = role?;
             let label = format!("ROLE {role}");
@@ -186,7 +187,7 @@ impl fmt::Display for Findings {
 }
 
 /// The target's objection to a statement. A failure of the grid is an error, not a finding.
-fn objection(result: Result<(), Error>) -> Result<Option<Report>, Error> {
+fn statement_error(result: Result<(), Error>) -> Result<Option<Report>, Error> {
     match result {
         Err(Error::Statement { report, .. }) if !matches!(report.code().get(..2), Some("08" | "40" | "57" | "58")) => {
             Ok(Some(report))
@@ -196,7 +197,7 @@ fn objection(result: Result<(), Error>) -> Result<Option<Report>, Error> {
 }
 
 async fn attempt(session: &mut Session, sql: &str) -> Result<Option<Report>, Error> {
-    objection(session.define(sql, false).await)
+    statement_error(session.run_ddl(sql, false).await)
 }
 
 /// Runs steps, and adds the labels of the refused ones to `refused`.
@@ -219,9 +220,9 @@ async fn try_steps(
         }
         if step.kind == "TABLE"
             && step.creates.is_some()
-            && let Some(stand_in) = stand_in::create(session, &step.sql).await?
+            && let Some(stub) = stub_table::create(session, &step.sql).await?
         {
-            findings.substitute(step, &report, stand_in);
+            findings.record_stub(step, &report, stub);
         }
     }
     Ok(())

@@ -30,7 +30,7 @@ use crate::load::Load;
 use crate::session::{Session, identifier};
 use crate::source;
 use crate::staging::{self, Staging};
-use crate::{Args, Checked, EXIT_REFUSED, Error, dump, interruptible, say};
+use crate::{Args, CheckedSource, EXIT_REFUSED, Error, dump, interruptible, print_line};
 
 /// The servers and names of one migration.
 struct Migration<'a> {
@@ -69,15 +69,15 @@ pub(crate) async fn run(args: &Args, from: &Target, staging: &mut Staging) -> Re
     let outcome = run_command(args, from, staging).await;
     match publisher::remaining_slots(from).await {
         Ok(slots) => slots.iter().for_each(|slot| warn_of_slot(slot)),
-        Err(_) => {
-            say("The source could not be asked for replication slots. One of this migration may still retain WAL.")
-        }
+        Err(_) => print_line(
+            "The source could not be asked for replication slots. One of this migration may still retain WAL.",
+        ),
     }
     outcome
 }
 
 fn warn_of_slot(slot: &str) {
-    say(&format!(
+    print_line(&format!(
         "The replication slot {slot} retains WAL on the source, whose disk fills unless another run follows it. Go on \
          with --follow or --cutover, or give up with --abort. Without the grid, run in the source: \
          SELECT pg_drop_replication_slot('{slot}'); DROP PUBLICATION {slot}"
@@ -115,7 +115,7 @@ async fn run_command(args: &Args, from: &Target, staging: &mut Staging) -> Resul
         Ok(guard) => guard,
         // A closed database refuses its owner too. Only its administrator can tell that no cutover is running.
         Err(error) => {
-            let reopening = state::reopening(&mut target).await?;
+            let reopening = state::reopen_sql(&mut target).await?;
             return Err(if reopening.is_empty() { error } else { cutover::still_closed(&error, &reopening) });
         }
     };
@@ -138,7 +138,7 @@ async fn run_command(args: &Args, from: &Target, staging: &mut Staging) -> Resul
         }
     } else {
         guard.close().await;
-        say("Applying the source's changes. To finish, run this command with --cutover instead of --follow.");
+        print_line("Applying the source's changes. To finish, run this command with --cutover instead of --follow.");
         follow(applier).await?;
     }
     Ok(0)
@@ -147,7 +147,7 @@ async fn run_command(args: &Args, from: &Target, staging: &mut Staging) -> Resul
 async fn follow(mut applier: Applier<'_>) -> Result<(), Error> {
     match interruptible(applier.run(Stop::Never)).await {
         Err(Error::TakenOver) => {
-            say("Another run has taken over, or the copy was renamed or dropped.");
+            print_line("Another run has taken over, or the copy was renamed or dropped.");
             Ok(())
         }
         outcome => outcome,
@@ -166,7 +166,7 @@ async fn copy(args: &Args, from: &Target, staging: &mut Staging) -> Result<bool,
         && staging.databases().await.is_ok_and(|all| !all.contains(&staging.following_name()))
         && guard.remove().await.is_ok()
     {
-        say("The replication slot and the publication are removed from the source.");
+        print_line("The replication slot and the publication are removed from the source.");
     }
     guard.close().await;
     copied.map(|()| true)
@@ -176,14 +176,14 @@ async fn copy_at_slot(
     args: &Args,
     from: &Target,
     staging: &mut Staging,
-    Checked { source, plan, entries, warnings }: Checked,
+    CheckedSource { source, plan, entries, warnings }: CheckedSource,
     slot: &str,
 ) -> Result<(), Error> {
     let tables = source.tables.iter().filter(|table| plan.creates(&table.oid));
     let tables = Vec::from_iter(tables.map(|table| table.name.clone()));
     // A slot waits for all open writers, which may be waiting for this session's locks.
     source.session.close().await;
-    say(&format!(
+    print_line(&format!(
         "Creating the publication and the replication slot {slot} in the source. The slot waits for open transactions, \
          and retains WAL until --cutover or --abort."
     ));
@@ -203,18 +203,18 @@ async fn copy_at_slot(
     target.close().await;
     staging.publish(&staging.following_name()).await?;
     crate::remind_of_warnings(warnings);
-    say(&format!("The copy is complete. Tables: {table_count}. Rows: {rows}. All counts and checksums match."));
+    print_line(&format!("The copy is complete. Tables: {table_count}. Rows: {rows}. All counts and checksums match."));
     Ok(())
 }
 
 async fn abort(mut publisher: Publisher, staging: &Staging) -> Result<u8, Error> {
-    say(&format!("Removing the replication slot and the publication {} from the source", publisher.slot));
+    print_line(&format!("Removing the replication slot and the publication {} from the source", publisher.slot));
     publisher.remove().await?;
     staging
         .administer(&format!("DROP DATABASE IF EXISTS {} WITH (FORCE)", identifier(&staging.following_name())))
         .await?;
     staging.drop_leftovers().await?;
     publisher.close().await;
-    say("The migration is aborted.");
+    print_line("The migration is aborted.");
     Ok(0)
 }

@@ -159,7 +159,7 @@ impl From<quorate_replication::Malformed> for Error {
 }
 
 impl Error {
-    fn about(self, object: &str) -> Error {
+    fn for_object(self, object: &str) -> Error {
         Error::Object { object: object.to_owned(), cause: Box::new(self) }
     }
 
@@ -176,12 +176,12 @@ fn describe(report: &Report) -> String {
 }
 
 /// Prints a line of progress or of the report. A closed standard output does not stop a migration.
-fn say(text: &str) {
+fn print_line(text: &str) {
     let _ = writeln!(std::io::stdout(), "{}", printable::text(text));
 }
 
 /// A number with its noun, in the singular or the plural.
-fn counted(count: u64, noun: &str) -> String {
+fn pluralize(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
@@ -197,10 +197,10 @@ pub async fn run(args: Args) -> u8 {
                 interruptible(migrate(&args, &from, &mut staging)).await
             };
             if args.keep_incomplete && staging.is_resumable() {
-                say(&format!("Kept {}. Run the command again to resume.", staging.name()));
+                print_line(&format!("Kept {}. Run the command again to resume.", staging.name()));
             } else if let Err(error) = staging.discard().await {
                 let name = staging.name();
-                say(&format!("{name} could not be dropped ({error}). The next run without --check drops it."));
+                print_line(&format!("{name} could not be dropped ({error}). The next run without --check drops it."));
             }
             outcome
         }
@@ -244,7 +244,7 @@ fn endpoints(args: &Args) -> Result<(Target, Target), Error> {
 }
 
 /// A source, and the steps that the target accepts.
-struct Checked {
+struct CheckedSource {
     source: Source,
     plan: Plan,
     /// The source's schema, from which the plan was made.
@@ -263,41 +263,41 @@ async fn open_source(args: &Args, from: &Target, snapshot: Option<&str>) -> Resu
 }
 
 /// Reads the schema and tries it in the target. `None` if something is refused.
-async fn read_and_check(args: &Args, from: &Target, staging: &mut Staging) -> Result<Option<Checked>, Error> {
+async fn read_and_check(args: &Args, from: &Target, staging: &mut Staging) -> Result<Option<CheckedSource>, Error> {
     staging.prepare(args.check).await?;
     let mut source = open_source(args, from, None).await?;
-    say(&format!("Reading the schema of {} at {}", from.database, source.session.server()));
+    print_line(&format!("Reading the schema of {} at {}", from.database, source.session.server()));
     let entries = dump::read(args, from, &source).await?;
     let mut plan = Plan::new(entries.clone(), &source, staging.name(), &args.skip)?;
     for label in &plan.skipped {
-        say(&format!("Skipped: {label}"));
+        print_line(&format!("Skipped: {label}"));
     }
 
-    say(&format!("Checking {} in a scratch database", counted(plan.steps.len() as u64, "statement")));
+    print_line(&format!("Checking {} in a scratch database", pluralize(plan.steps.len() as u64, "statement")));
     let mut findings = check::run(args, &mut plan, &mut source, staging).await?;
     if args.follow {
         follow::check(&plan, &mut source, &mut findings).await?;
     }
     staging.discard().await?;
     for step in plan.steps.iter().filter(|step| step.kind == SETTING && step.phase == Phase::BeforeRows) {
-        say(&format!("Included: {}", step.label));
+        print_line(&format!("Included: {}", step.label));
     }
-    say(&findings.to_string());
+    print_line(&findings.to_string());
     if findings.has_refusals() {
-        say("Nothing was copied.");
+        print_line("Nothing was copied.");
         return Ok(None);
     }
-    Ok(Some(Checked { source, plan, entries, warnings: findings.warnings.len() }))
+    Ok(Some(CheckedSource { source, plan, entries, warnings: findings.warnings.len() }))
 }
 
 fn remind_of_warnings(count: usize) {
     if count > 0 {
-        say(&format!("Read the {} above before you use the database.", counted(count as u64, "warning")));
+        print_line(&format!("Read the {} above before you use the database.", pluralize(count as u64, "warning")));
     }
 }
 
 async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8, Error> {
-    let Some(Checked { source, plan, warnings, .. }) = read_and_check(args, from, staging).await? else {
+    let Some(CheckedSource { source, plan, warnings, .. }) = read_and_check(args, from, staging).await? else {
         return Ok(EXIT_REFUSED);
     };
     if args.check {
@@ -308,7 +308,9 @@ async fn migrate(args: &Args, from: &Target, staging: &mut Staging) -> Result<u8
     let name = staging.target().database.clone();
     staging.publish(&name).await?;
     remind_of_warnings(warnings);
-    say(&format!("Database {name} is ready. Tables: {table_count}. Rows: {total}. All counts and checksums match."));
+    print_line(&format!(
+        "Database {name} is ready. Tables: {table_count}. Rows: {total}. All counts and checksums match."
+    ));
     Ok(0)
 }
 
@@ -320,7 +322,7 @@ async fn fill(load: &Load<'_>, mut source: Source, staging: &mut Staging) -> Res
         let (mut target, resumed) = if let Some((target, progress)) = leftover.take() {
             (target, Some(progress))
         } else {
-            say("Creating the schema");
+            print_line("Creating the schema");
             let (mut target, _) = staging.create(&source.wanted_locale()).await?;
             load.apply(Phase::BeforeRows, &mut target, false).await?;
             staging.record(&mut target, fingerprint, Progress::Loading).await?;
@@ -329,14 +331,14 @@ async fn fill(load: &Load<'_>, mut source: Source, staging: &mut Staging) -> Res
         if let Some(counts) = load.copy_tables(&mut source, staging, &mut target, resumed).await? {
             break (target, resumed, counts);
         }
-        say("The source has changed since the earlier run, so the copy starts over");
+        print_line("The source has changed since the earlier run, so the copy starts over");
         target.close().await;
         staging.discard().await?;
     };
     load.set_sequences(&source, &mut target).await?;
     // This releases the source's locks and snapshot.
     source.session.close().await;
-    say("Creating indexes, constraints and triggers, and refreshing materialized views");
+    print_line("Creating indexes, constraints and triggers, and refreshing materialized views");
     load.build_indexes(staging, &mut target, resumed.is_some()).await?;
     staging.record(&mut target, fingerprint, Progress::Finishing).await?;
     load.apply(Phase::AfterRows, &mut target, resumed == Some(Progress::Finishing)).await?;

@@ -15,7 +15,7 @@ use crate::rows::{self, Outcome};
 use crate::session::Session;
 use crate::source::{Source, Table, set_sequences};
 use crate::staging::{Progress, Staging};
-use crate::{Error, say};
+use crate::{Error, print_line};
 
 pub(crate) struct Load<'a> {
     pub(crate) plan: &'a Plan,
@@ -53,7 +53,7 @@ impl<'a> Tables<'a> {
             self.started.set(self.started.get() + 1);
             let label = format!("[{}/{}] {}", self.started.get(), self.count, table.name);
             let outcome = rows::copy_and_verify(table, source, target, &label, self.resumed).await;
-            match outcome.map_err(|error| error.about(&format!("table {}", table.name)))? {
+            match outcome.map_err(|error| error.for_object(&format!("table {}", table.name)))? {
                 Outcome::Equal { rows } => self.rows.set(self.rows.get() + rows),
                 Outcome::SourceChanged => self.has_changed.set(true),
             }
@@ -69,7 +69,7 @@ async fn open_helpers<T>(count: usize, open: impl AsyncFn() -> Result<T, Error>)
         match open().await {
             Ok(helper) => helpers.push(helper),
             Err(error) => {
-                say(&format!("Continuing with --jobs {}: {error}", helpers.len() + 1));
+                print_line(&format!("Continuing with --jobs {}: {error}", helpers.len() + 1));
                 break;
             }
         }
@@ -81,16 +81,16 @@ async fn run_step(step: &Step, target: &mut Session, is_resumed: bool) -> Result
     if matches!(step.kind.as_str(), "INDEX" | "CONSTRAINT" | "FK CONSTRAINT" | "MATERIALIZED VIEW DATA")
         && step.phase != Phase::BeforeRows
     {
-        say(&format!("  {}", step.label));
+        print_line(&format!("  {}", step.label));
     }
-    target.define(&step.sql, is_resumed).await
+    target.run_ddl(&step.sql, is_resumed).await
 }
 
 impl Load<'_> {
     /// Runs the steps of a phase in order. In a resumed run their objects may exist.
     pub(crate) async fn apply(&self, phase: Phase, target: &mut Session, is_resumed: bool) -> Result<(), Error> {
         for step in self.plan.steps.iter().filter(|step| step.phase == phase) {
-            run_step(step, target, is_resumed).await.map_err(|error| error.about(&step.label))?;
+            run_step(step, target, is_resumed).await.map_err(|error| error.for_object(&step.label))?;
         }
         Ok(())
     }
@@ -157,7 +157,7 @@ impl Load<'_> {
                         Ok(()) => drop(steps.pop_front()),
                         // The other builds may have taken the memory or the temporary space.
                         Err(error) if !is_alone && matches!(error.code(), Some("53100" | "53200")) => break,
-                        Err(error) => return Err(error.about(&step.label)),
+                        Err(error) => return Err(error.for_object(&step.label)),
                     }
                 }
                 postponed.borrow_mut().extend(steps);
@@ -169,7 +169,7 @@ impl Load<'_> {
             helper.close().await;
         }
         for step in postponed.into_inner() {
-            run_step(step, target, is_resumed).await.map_err(|error| error.about(&step.label))?;
+            run_step(step, target, is_resumed).await.map_err(|error| error.for_object(&step.label))?;
         }
         Ok(())
     }

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_collation_is_given_up_last_and_every_substitute_gets_a_warning() {
+    fn the_collation_falls_back_last_and_every_fallback_warns() {
         let own = Locale {
             ctype: Some("tr_TR.utf8".to_owned()),
             collation: Some(Collation::Icu("tr".to_owned())),

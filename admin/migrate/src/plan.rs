@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn skipping_takes_dependents_along_but_no_table_or_policy() {
+    fn skipping_cascades_to_dependents_except_tables_and_policies() {
         let plan = |skip: &str| {
             let entries = vec![
                 entry(1, "FUNCTION", &[], &["CREATE"]),

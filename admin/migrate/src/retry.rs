@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use crate::session::Session;
-use crate::{Error, say};
+use crate::{Error, print_line};
 
 /// The total pause after which a statement is given up.
-const PAUSES_MAX: Duration = Duration::from_secs(60);
+const TOTAL_PAUSE_MAX: Duration = Duration::from_secs(60);
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 const BUILD_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -27,7 +27,8 @@ pub(crate) struct Backoff {
 impl Backoff {
     /// Pauses after an error that may pass, and returns any other. The caller deals with an unknown outcome.
     pub(crate) async fn pause(&mut self, error: Error) -> Result<(), Error> {
-        if self.paused >= PAUSES_MAX || !matches!(error.code(), Some("40001" | "40P01" | OUTCOME_UNKNOWN | UNAVAILABLE))
+        if self.paused >= TOTAL_PAUSE_MAX
+            || !matches!(error.code(), Some("40001" | "40P01" | OUTCOME_UNKNOWN | UNAVAILABLE))
         {
             return Err(error);
         }
@@ -35,7 +36,7 @@ impl Backoff {
             && report.code() != self.shown
         {
             report.code().clone_into(&mut self.shown);
-            say(&format!("  Retrying: {}", report.field(b'M').unwrap_or_default()));
+            print_line(&format!("  Retrying: {}", report.field(b'M').unwrap_or_default()));
         }
         let pause = self.paused.clamp(FIRST_PAUSE, PAUSE_MAX);
         tokio::time::sleep(pause).await;
@@ -81,7 +82,7 @@ impl Session {
     ///
     /// A dump names every object, and nobody else uses the database. So an object that exists after an attempt with an
     /// unknown outcome is the result of that attempt. `may_exist` says that an earlier run may have made one.
-    pub(crate) async fn define(&mut self, sql: &str, mut may_exist: bool) -> Result<(), Error> {
+    pub(crate) async fn run_ddl(&mut self, sql: &str, mut may_exist: bool) -> Result<(), Error> {
         let mut backoff = Backoff::default();
         loop {
             match self.query(sql).await {
@@ -124,7 +125,7 @@ impl Session {
         self.await_builds().await?;
         let started = Instant::now();
         while self.value_with_retries(unfinished).await? != "0" {
-            if started.elapsed() >= PAUSES_MAX {
+            if started.elapsed() >= TOTAL_PAUSE_MAX {
                 return Ok(false);
             }
             tokio::time::sleep(BUILD_POLL_INTERVAL).await;
@@ -142,7 +143,7 @@ impl Session {
                 return Ok(());
             }
             if reported.is_none_or(|at| at.elapsed() >= PROGRESS_INTERVAL) {
-                say(&format!("  Waiting for the index build. Rows done: {rows}"));
+                print_line(&format!("  Waiting for the index build. Rows done: {rows}"));
                 reported = Some(Instant::now());
             }
             tokio::time::sleep(BUILD_POLL_INTERVAL).await;

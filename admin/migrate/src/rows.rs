@@ -13,7 +13,7 @@ use crate::retry::{Backoff, OUTCOME_UNKNOWN};
 use crate::session::Session;
 use crate::source::Table;
 use crate::staging::Progress;
-use crate::{Error, counted, say};
+use crate::{Error, pluralize, print_line};
 
 /// Each batch is a transaction, so a conflict or failover repeats only one.
 const BATCH_BYTES: usize = 4 << 20;
@@ -91,7 +91,7 @@ fn with_refused_row(error: Error, table: &Table, batch: &[u8]) -> Error {
         key_of(table, batch.split(|byte| *byte == b'\n').nth(line.checked_sub(1)?)?)
     };
     match key() {
-        Some(key) => error.about(&format!("row {key}")),
+        Some(key) => error.for_object(&format!("row {key}")),
         None => error,
     }
 }
@@ -141,10 +141,10 @@ impl Reporter<'_> {
     fn report(&mut self, done: u64, action: &str) {
         if self.reported.elapsed() >= PROGRESS_INTERVAL {
             let rows = match u64::try_from(self.estimated_rows) {
-                Ok(total @ 1..) => format!("{done} of about {}", counted(total, "row")),
-                _ => counted(done, "row"),
+                Ok(total @ 1..) => format!("{done} of about {}", pluralize(total, "row")),
+                _ => pluralize(done, "row"),
             };
-            say(&format!("{}: {rows} {action}", self.label));
+            print_line(&format!("{}: {rows} {action}", self.label));
             self.reported = Instant::now();
         }
     }
@@ -222,11 +222,11 @@ pub(crate) async fn copy_and_verify(
         if has_more {
             read_digest(source, u64::MAX, reporter).await?;
         }
-        say(&format!("{label}: the rows of the earlier run differ from the source"));
+        print_line(&format!("{label}: the rows of the earlier run differ from the source"));
         if is_finishing {
             return Ok(Outcome::SourceChanged);
         }
-        target.define(&format!("TRUNCATE ONLY {}", table.name), false).await?;
+        target.run_ddl(&format!("TRUNCATE ONLY {}", table.name), false).await?;
         return Box::pin(copy_and_verify(table, source, target, label, None)).await;
     }
     let kept = found.rows();
@@ -241,7 +241,11 @@ pub(crate) async fn copy_and_verify(
         return Err(Error::Invalid(format!("the copy differs: {difference}")));
     }
     let kept = if kept > 0 { format!(" ({kept} from the earlier run)") } else { String::new() };
-    say(&format!("{label}: {}{kept}, checksum {:016x} matches", counted(found.rows(), "row"), found.checksum() >> 64));
+    print_line(&format!(
+        "{label}: {}{kept}, checksum {:016x} matches",
+        pluralize(found.rows(), "row"),
+        found.checksum() >> 64
+    ));
     Ok(Outcome::Equal { rows: found.rows() })
 }
 
@@ -265,7 +269,7 @@ mod tests {
 
     #[test]
     fn one_row_is_singular() {
-        assert_eq!([0, 1, 2].map(|rows| counted(rows, "row")), ["0 rows", "1 row", "2 rows"]);
+        assert_eq!([0, 1, 2].map(|rows| pluralize(rows, "row")), ["0 rows", "1 row", "2 rows"]);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::settings::Settings;
 pub(crate) const SIDE: &str = "source";
 const OLDEST_VERSION: u32 = 10;
 /// The sequences that are read or set in one round trip.
-const SEQUENCES_AT_ONCE: usize = 100;
+const SEQUENCES_PER_BATCH: usize = 100;
 
 /// The relations that pg_dump includes, as `c`, with their qualified names.
 pub(crate) const RELATIONS: &str = "(SELECT c.oid, c.relkind, c.reltuples, c.relpages, c.reltoastrelid,
@@ -97,14 +97,14 @@ pub(crate) struct Sequence {
 
 /// Gives sequences of the target the positions of these.
 pub(crate) async fn set_sequences(sequences: &[&Sequence], target: &mut Session) -> Result<(), Error> {
-    for chunk in sequences.chunks(SEQUENCES_AT_ONCE) {
+    for chunk in sequences.chunks(SEQUENCES_PER_BATCH) {
         let set = |it: &&Sequence| {
             format!("SELECT pg_catalog.setval({}, {}, {});", literal(&it.name), it.last_value, it.is_called)
         };
         target
             .value_with_retries(&String::from_iter(chunk.iter().map(set)))
             .await
-            .map_err(|error| error.about("sequences"))?;
+            .map_err(|error| error.for_object("sequences"))?;
     }
     Ok(())
 }
@@ -256,7 +256,7 @@ pub(crate) async fn read_tsvector_columns(session: &mut Session) -> Result<Vec<[
 pub(crate) async fn read_sequences(session: &mut Session) -> Result<Vec<Sequence>, Error> {
     let mut sequences = Vec::new();
     let listed = session.rows::<2>(&format!("SELECT oid, name FROM {RELATIONS} WHERE relkind = 'S'")).await?;
-    for chunk in listed.chunks(SEQUENCES_AT_ONCE) {
+    for chunk in listed.chunks(SEQUENCES_PER_BATCH) {
         let queries = chunk.iter().map(|[_, name]| format!("SELECT last_value, is_called FROM {name};"));
         for ([oid, name], [last_value, is_called]) in chunk.iter().zip(session.rows(&String::from_iter(queries)).await?)
         {

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::locale::Locale;
 use crate::retry::{Backoff, OUTCOME_UNKNOWN};
 use crate::session::{Session, identifier};
-use crate::{Error, say};
+use crate::{Error, print_line};
 
 pub(crate) const SIDE: &str = "target";
 /// Leaves space for the rest of a temporary name within an identifier.
@@ -152,7 +152,7 @@ impl Staging {
             if !is_check {
                 return Err(Error::Invalid(why));
             }
-            say(&format!("Warning: {why}"));
+            print_line(&format!("Warning: {why}"));
         }
         Ok(())
     }
@@ -181,12 +181,12 @@ impl Staging {
             if resumed.is_none() {
                 resumed = self.inspect(fingerprint).await?;
                 if resumed.is_some() {
-                    say(&format!("Resuming {leftover}, which an earlier run left behind"));
+                    print_line(&format!("Resuming {leftover}, which an earlier run left behind"));
                     continue;
                 }
                 self.discard().await?;
             }
-            say(&format!("Dropped {leftover}, which an earlier run left behind"));
+            print_line(&format!("Dropped {leftover}, which an earlier run left behind"));
         }
         Ok(resumed)
     }
@@ -212,7 +212,7 @@ impl Staging {
         fingerprint: u128,
         progress: Progress,
     ) -> Result<(), Error> {
-        session.define(&format!("CREATE SCHEMA IF NOT EXISTS {}", progress.marker(fingerprint)), false).await?;
+        session.run_ddl(&format!("CREATE SCHEMA IF NOT EXISTS {}", progress.marker(fingerprint)), false).await?;
         self.is_resumable = true;
         Ok(())
     }
@@ -220,7 +220,7 @@ impl Staging {
     pub(crate) async fn erase_progress(&mut self, session: &mut Session, fingerprint: u128) -> Result<(), Error> {
         let markers = [Progress::Loading, Progress::Finishing].map(|progress| progress.marker(fingerprint));
         self.is_resumable = false;
-        session.define(&format!("DROP SCHEMA IF EXISTS {}", markers.join(", ")), false).await
+        session.run_ddl(&format!("DROP SCHEMA IF EXISTS {}", markers.join(", ")), false).await
     }
 
     /// Creates or renames the database in a task that goes on after Ctrl-C, as the server does.

@@ -35,4 +35,4 @@ pub const DEFAULT_SQL_PORT: u16 = 7500;
 pub const DEFAULT_PEER_PORT: u16 = DEFAULT_SQL_PORT + 10;
 
 /// The most bytes that clients of this version take as one answer. What a gRPC client takes by default is less than a long list of sessions.
-pub const ANSWER_BYTES_MAX: u32 = 64 << 20;
+pub const RESPONSE_BYTES_MAX: u32 = 64 << 20;

@@ -75,7 +75,7 @@ Results
 ";
 
 /// The command that a line of one plain word stands for.
-pub fn by_word(line: &str) -> Option<&'static str> {
+pub fn from_bare_word(line: &str) -> Option<&'static str> {
     match line.trim().trim_end_matches(';').to_ascii_lowercase().as_str() {
         "help" => Some("?"),
         "exit" | "quit" => Some("q"),
@@ -212,9 +212,9 @@ mod tests {
 
     #[test]
     fn plain_words_stand_for_commands() {
-        assert_eq!(by_word(" EXIT; ").map(Command::parse), Some(Ok(Command::Quit)));
-        assert_eq!(by_word("help").map(Command::parse), Some(Ok(Command::Help)));
-        assert_eq!(by_word("help me"), None);
+        assert_eq!(from_bare_word(" EXIT; ").map(Command::parse), Some(Ok(Command::Quit)));
+        assert_eq!(from_bare_word("help").map(Command::parse), Some(Ok(Command::Help)));
+        assert_eq!(from_bare_word("help me"), None);
     }
 
     #[test]

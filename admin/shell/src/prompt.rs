@@ -17,7 +17,7 @@ use crate::{Args, EXIT_CONNECTION, EXIT_FATAL, EXIT_OK, EXIT_SCRIPT};
 /// Depth of `\i` inside `\i`.
 const INCLUDE_DEPTH: usize = 16;
 /// COPY data is read from and sent in pieces of about this many bytes.
-const COPY_PIECE: usize = 64 * 1024;
+const COPY_CHUNK_BYTES: usize = 64 * 1024;
 
 /// How long the server may take for a request to cancel.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,7 +55,7 @@ struct Shell {
     interrupts: Option<Signal>,
     results: Box<dyn Write + Send>,
     /// Why the results are no longer written.
-    unwritten: Option<std::io::Error>,
+    output_error: Option<std::io::Error>,
     messages: Box<dyn Write + Send>,
 }
 
@@ -69,14 +69,14 @@ pub async fn run(
     let target: Target = match args.url.parse() {
         Ok(target) => target,
         Err(error) => {
-            say(&mut messages, &format!("quorate sql: {error}"));
+            write_message(&mut messages, &format!("quorate sql: {error}"));
             return EXIT_FATAL;
         }
     };
     let (connection, server) = match Connection::open(&target, 0).await {
         Ok(opened) => opened,
         Err(error) => {
-            say(&mut messages, &format!("quorate sql: cannot connect\n{error}"));
+            write_message(&mut messages, &format!("quorate sql: cannot connect\n{error}"));
             return EXIT_FATAL;
         }
     };
@@ -94,21 +94,21 @@ pub async fn run(
         last_error: None,
         interrupts: None,
         results,
-        unwritten: None,
+        output_error: None,
         messages,
     };
     let ended = shell.run(&args, input).await;
     if let Some(connection) = shell.connection.take() {
         connection.close().await;
     }
-    if shell.unwritten.is_none() {
-        shell.unwritten = shell.results.flush().err();
+    if shell.output_error.is_none() {
+        shell.output_error = shell.results.flush().err();
     }
-    match (&shell.unwritten, ended) {
+    match (&shell.output_error, ended) {
         (Some(error), _) => {
             // A reader that went away (`| head`) wants no more, and no complaints.
             if error.kind() != std::io::ErrorKind::BrokenPipe {
-                say(&mut shell.messages, &format!("quorate sql: the results could not be written: {error}"));
+                write_message(&mut shell.messages, &format!("quorate sql: the results could not be written: {error}"));
             }
             EXIT_FATAL
         }
@@ -119,7 +119,7 @@ pub async fn run(
 }
 
 /// Writes a line of a message. Nobody is left to tell when that fails.
-fn say(out: &mut (dyn Write + Send), text: &str) {
+fn write_message(out: &mut (dyn Write + Send), text: &str) {
     let _ = writeln!(out, "{}", text.trim_end());
     let _ = out.flush();
 }
@@ -142,7 +142,7 @@ impl Shell {
             let mut source = match Source::file(path).await {
                 Ok(source) => source,
                 Err(error) => {
-                    say(&mut self.messages, &format!("{}: {error}", path.display()));
+                    write_message(&mut self.messages, &format!("{}: {error}", path.display()));
                     return Err(Stop::Exit(EXIT_FATAL));
                 }
             };
@@ -158,7 +158,7 @@ impl Shell {
         let mut source = match Source::terminal() {
             Ok(source) => source,
             Err(error) => {
-                say(&mut self.messages, &format!("quorate sql: the terminal cannot be used: {error}"));
+                write_message(&mut self.messages, &format!("quorate sql: the terminal cannot be used: {error}"));
                 return Err(Stop::Exit(EXIT_FATAL));
             }
         };
@@ -168,7 +168,7 @@ impl Shell {
             let text = format!(
                 "quorate sql {}, {}\nType \\? for help, \\q to leave.\n",
                 env!("CARGO_PKG_VERSION"),
-                self.whereabouts()
+                self.connection_info()
             );
             self.print(&text);
         }
@@ -187,11 +187,11 @@ impl Shell {
     async fn lines(&mut self, source: &mut Source, depth: usize) -> Result<(), Stop> {
         let mut splitter = Splitter::default();
         loop {
-            let prompt = self.prompt(splitter.mark());
+            let prompt = self.prompt(splitter.prompt_char());
             let line = match source.next(&prompt).await {
                 Ok(line) => line,
                 Err(error) => {
-                    say(&mut self.messages, &format!("quorate sql: reading failed: {error}"));
+                    write_message(&mut self.messages, &format!("quorate sql: reading failed: {error}"));
                     return Err(Stop::Exit(EXIT_FATAL));
                 }
             };
@@ -211,13 +211,13 @@ impl Shell {
                 }
             };
             if source.is_interactive() {
-                self.interrupted_before();
+                self.take_interrupt();
                 self.interrupted = false;
             }
             // What people type who know no backslash commands; in a script it would be a mistake to point out.
             if source.is_interactive()
                 && splitter.pending().is_empty()
-                && let Some(command) = command::by_word(&text)
+                && let Some(command) = command::from_bare_word(&text)
             {
                 Box::pin(self.command(command, &mut splitter, source, depth)).await?;
                 continue;
@@ -225,11 +225,11 @@ impl Shell {
             for piece in splitter.push(&text) {
                 match piece {
                     Piece::Statement(statement) => {
-                        source.remember(&statement);
+                        source.add_history(&statement);
                         self.statement(&statement, source).await?;
                     }
                     Piece::Command(command) => {
-                        source.remember(&format!("\\{command}"));
+                        source.add_history(&format!("\\{command}"));
                         // Boxed, since a script may include another.
                         Box::pin(self.command(&command, &mut splitter, source, depth)).await?;
                     }
@@ -247,7 +247,7 @@ impl Shell {
         format!("{}{mark}{state}> ", self.target.database)
     }
 
-    fn whereabouts(&self) -> String {
+    fn connection_info(&self) -> String {
         match &self.connection {
             None => "not connected".to_string(),
             Some(connection) => format!(
@@ -263,14 +263,14 @@ impl Shell {
     /// Writes results. The first failure ends the shell after the statement.
     fn print(&mut self, text: &str) {
         self.write(text.as_bytes());
-        if self.unwritten.is_none() {
-            self.unwritten = self.results.flush().err();
+        if self.output_error.is_none() {
+            self.output_error = self.results.flush().err();
         }
     }
 
     fn write(&mut self, bytes: &[u8]) {
-        if self.unwritten.is_none() {
-            self.unwritten = self.results.write_all(bytes).err();
+        if self.output_error.is_none() {
+            self.output_error = self.results.write_all(bytes).err();
         }
     }
 
@@ -284,7 +284,7 @@ impl Shell {
         let command = match Command::parse(text) {
             Ok(command) => command,
             Err(message) => {
-                say(&mut self.messages, &message);
+                write_message(&mut self.messages, &message);
                 return self.after_error();
             }
         };
@@ -295,40 +295,40 @@ impl Shell {
             Command::Timing(value) => {
                 self.timing = value.unwrap_or(!self.timing);
                 let text = format!("Timing is {}.\n", on(self.timing));
-                self.inform(&text);
+                self.print_unless_quiet(&text);
             }
             Command::Expanded(value) => {
                 self.layout.expanded = value.unwrap_or(!self.layout.expanded);
                 let text = format!("Expanded display is {}.\n", on(self.layout.expanded));
-                self.inform(&text);
+                self.print_unless_quiet(&text);
             }
             Command::TuplesOnly(value) => {
                 self.layout.tuples_only = value.unwrap_or(!self.layout.tuples_only);
                 let text = format!("Tuples only is {}.\n", on(self.layout.tuples_only));
-                self.inform(&text);
+                self.print_unless_quiet(&text);
             }
             Command::Aligned => {
                 self.layout.unaligned = !self.layout.unaligned;
                 let text =
                     format!("Output format is {}.\n", if self.layout.unaligned { "unaligned" } else { "aligned" });
-                self.inform(&text);
+                self.print_unless_quiet(&text);
             }
             Command::Null(text) => {
                 let message = format!("Null display is \"{text}\".\n");
                 self.layout.null = text;
-                self.inform(&message);
+                self.print_unless_quiet(&message);
             }
             Command::Tables => self.statement(command::TABLES, source).await?,
             Command::Databases => self.statement(command::DATABASES, source).await?,
             Command::Table(schema, table) => self.describe(schema.as_deref(), &table).await?,
             Command::ConnectionInfo => {
-                let text = format!("You are {}.\n", self.whereabouts());
+                let text = format!("You are {}.\n", self.connection_info());
                 self.print(&text);
             }
             Command::Connect(database) => self.connect_to(database).await?,
             Command::Include(path) => {
                 if depth == INCLUDE_DEPTH {
-                    say(&mut self.messages, &format!("{path}: scripts are nested too deeply"));
+                    write_message(&mut self.messages, &format!("{path}: scripts are nested too deeply"));
                     return Err(Stop::Exit(EXIT_FATAL));
                 }
                 // Standard input, or what is being read already: nobody else may read ahead there.
@@ -341,7 +341,7 @@ impl Shell {
                         return self.script_ended(ended, source.is_interactive());
                     }
                     Err(error) => {
-                        say(&mut self.messages, &format!("{path}: {error}"));
+                        write_message(&mut self.messages, &format!("{path}: {error}"));
                         return self.after_error();
                     }
                 }
@@ -373,7 +373,7 @@ impl Shell {
         Ok(())
     }
 
-    fn inform(&mut self, text: &str) {
+    fn print_unless_quiet(&mut self, text: &str) {
         if !self.quiet {
             self.print(text);
         }
@@ -390,21 +390,21 @@ impl Shell {
 
     /// Runs a text on the server and prints what comes. Failures of the connection are dealt with here.
     async fn statement(&mut self, text: &str, source: &mut Source) -> Result<(), Stop> {
-        if !self.connected().await? {
+        if !self.ensure_connected().await? {
             return self.after_error();
         }
         let started = Instant::now();
         // A Ctrl-C from before this statement does not concern it, but the script that it is in.
-        self.interrupted |= self.interrupted_before();
+        self.interrupted |= self.take_interrupt();
         if self.interrupted && !source.is_interactive() {
             return Err(Stop::Quit);
         }
         let outcome = match self.exchange(text, source).await {
             Ok(outcome) => outcome,
-            Err(failure) => return self.lost(failure).await,
+            Err(failure) => return self.on_connection_lost(failure).await,
         };
         self.print_time(started);
-        if self.unwritten.is_some() {
+        if self.output_error.is_some() {
             return Err(Stop::Exit(EXIT_FATAL));
         }
         if self.interrupted && !source.is_interactive() {
@@ -418,20 +418,20 @@ impl Shell {
 
     /// Makes sure of a connection before a statement is sent. False when the statement must not run: there is no connection, or the
     /// one that was lost had a transaction open, to which the statement belonged.
-    async fn connected(&mut self) -> Result<bool, Stop> {
+    async fn ensure_connected(&mut self) -> Result<bool, Stop> {
         let Some(connection) = &mut self.connection else {
             self.reconnect().await?;
             return Ok(self.connection.is_some());
         };
         let Err(failure) = connection.check() else { return Ok(true) };
         let in_block = connection.state != TransactionState::Idle;
-        say(&mut self.messages, &format!("The connection to {} was lost: {failure}", connection.server));
+        write_message(&mut self.messages, &format!("The connection to {} was lost: {failure}", connection.server));
         self.connection = None;
         if !self.interactive {
             return Err(Stop::Exit(EXIT_CONNECTION));
         }
         if in_block {
-            say(&mut self.messages, "The open transaction is rolled back; the statement was not run.");
+            write_message(&mut self.messages, "The open transaction is rolled back; the statement was not run.");
         }
         self.server = (self.server + 1) % self.target.servers.len();
         self.reconnect().await?;
@@ -446,7 +446,7 @@ impl Shell {
     }
 
     /// Whether Ctrl-C came since this was last looked at.
-    fn interrupted_before(&mut self) -> bool {
+    fn take_interrupt(&mut self) -> bool {
         let next = || self.interrupts.as_mut().and_then(|interrupts| interrupts.recv().now_or_never().flatten());
         std::iter::from_fn(next).count() > 0
     }
@@ -471,26 +471,26 @@ impl Shell {
                         self.print(&text);
                         let changes = ["INSERT", "UPDATE", "DELETE"].iter().any(|command| tag.starts_with(command));
                         if changes && !self.layout.tuples_only {
-                            self.inform(&format!("{tag}\n"));
+                            self.print_unless_quiet(&format!("{tag}\n"));
                         }
                     }
                     // Nothing but the data belongs into a file that it goes to.
                     None if std::mem::take(&mut copied_out) || self.layout.tuples_only => {}
-                    None => self.inform(&format!("{tag}\n")),
+                    None => self.print_unless_quiet(&format!("{tag}\n")),
                 },
                 Event::Empty => {}
                 Event::Error(report) => {
                     result = None;
                     outcome = Outcome::Failed;
-                    say(&mut self.messages, &report.render(text));
+                    write_message(&mut self.messages, &report.render(text));
                     self.last_error = Some((report, text.to_string()));
                 }
-                Event::Notice(report) => say(&mut self.messages, &report.render(text)),
+                Event::Notice(report) => write_message(&mut self.messages, &report.render(text)),
                 Event::CopyIn => self.copy_in(source).await?,
                 Event::CopyOut => copied_out = true,
                 Event::CopyData(data) => {
                     self.write(&data);
-                    if self.unwritten.is_some() {
+                    if self.output_error.is_some() {
                         return Ok(Outcome::Failed);
                     }
                 }
@@ -518,12 +518,12 @@ impl Shell {
                 event = connection.next() => return event,
                 Some(()) = interrupts.recv() => {
                     self.interrupted = true;
-                    let said = match tokio::time::timeout(CANCEL_TIMEOUT, token.cancel()).await {
+                    let message = match tokio::time::timeout(CANCEL_TIMEOUT, token.cancel()).await {
                         Ok(Ok(())) => "Cancel request sent".to_owned(),
                         Ok(Err(error)) => format!("The cancel request could not be sent: {error}"),
                         Err(_) => "The server did not accept the cancel request in time".to_owned(),
                     };
-                    say(&mut self.messages, &said);
+                    write_message(&mut self.messages, &message);
                 }
             }
         }
@@ -534,7 +534,7 @@ impl Shell {
         if source.is_interactive() {
             self.print("Enter data to be copied followed by a newline.\nEnd with a backslash and a period on a line by itself.\n");
         }
-        let mut piece = Vec::with_capacity(COPY_PIECE + 1024);
+        let mut piece = Vec::with_capacity(COPY_CHUNK_BYTES + 1024);
         loop {
             let line = match source.next(">> ").await {
                 Ok(line) => line,
@@ -546,7 +546,7 @@ impl Shell {
                 Line::Interrupted => return self.connection()?.copy_end(Some("canceled by user")).await,
                 Line::End => break,
             }
-            if piece.len() >= COPY_PIECE {
+            if piece.len() >= COPY_CHUNK_BYTES {
                 self.connection()?.copy_data(&piece).await?;
                 piece.clear();
             }
@@ -560,25 +560,25 @@ impl Shell {
 
     /// `\d NAME`.
     async fn describe(&mut self, schema: Option<&str>, table: &str) -> Result<(), Stop> {
-        if !self.connected().await? {
+        if !self.ensure_connected().await? {
             return self.after_error();
         }
         let tables = match self.collect(&command::table_query(schema, table)).await {
             Ok(Some(rows)) => rows,
             Ok(None) => return self.after_error(),
-            Err(failure) => return self.lost(failure).await,
+            Err(failure) => return self.on_connection_lost(failure).await,
         };
         let value = |row: &Row, at: usize| row.get(at).cloned().flatten();
         let Some((found, key, distribution)) =
             tables.first().and_then(|row| Some((value(row, 0)?, value(row, 1), value(row, 2))))
         else {
-            say(&mut self.messages, &format!("Did not find any table named \"{table}\"."));
+            write_message(&mut self.messages, &format!("Did not find any table named \"{table}\"."));
             return self.after_error();
         };
         let rows = match self.collect(&command::columns_query(&found, table)).await {
             Ok(Some(rows)) => rows,
             Ok(None) => return self.after_error(),
-            Err(failure) => return self.lost(failure).await,
+            Err(failure) => return self.on_connection_lost(failure).await,
         };
         let lines: Vec<Row> = rows
             .iter()
@@ -614,7 +614,7 @@ impl Shell {
                     }
                 }
                 Event::Error(report) => {
-                    say(&mut self.messages, &report.render(query));
+                    write_message(&mut self.messages, &report.render(query));
                     self.last_error = Some((report, query.to_string()));
                     rows = None;
                 }
@@ -637,28 +637,28 @@ impl Shell {
                 }
                 self.target = target;
                 self.server = server;
-                let text = format!("You are now {}.\n", self.whereabouts());
-                self.inform(&text);
+                let text = format!("You are now {}.\n", self.connection_info());
+                self.print_unless_quiet(&text);
                 Ok(())
             }
             Err(error) => {
-                say(&mut self.messages, &format!("cannot connect\n{error}"));
+                write_message(&mut self.messages, &format!("cannot connect\n{error}"));
                 self.after_error()
             }
         }
     }
 
     /// The connection broke while a statement ran.
-    async fn lost(&mut self, failure: Failure) -> Result<(), Stop> {
+    async fn on_connection_lost(&mut self, failure: Failure) -> Result<(), Stop> {
         let connection = self.connection.take();
         let place = connection.as_ref().map(|connection| connection.server.to_string()).unwrap_or_default();
-        say(&mut self.messages, &format!("The connection to {place} was lost: {failure}"));
+        write_message(&mut self.messages, &format!("The connection to {place} was lost: {failure}"));
         match connection.map(|connection| connection.state) {
-            Some(TransactionState::InBlock | TransactionState::Failed) => say(
+            Some(TransactionState::InBlock | TransactionState::Failed) => write_message(
                 &mut self.messages,
                 "The open transaction is rolled back, unless this statement was its COMMIT: then its outcome is unknown.",
             ),
-            _ => say(&mut self.messages, "The outcome of the statement is unknown; it was not repeated."),
+            _ => write_message(&mut self.messages, "The outcome of the statement is unknown; it was not repeated."),
         }
         if !self.interactive {
             return Err(Stop::Exit(EXIT_CONNECTION));
@@ -671,17 +671,20 @@ impl Shell {
     async fn reconnect(&mut self) -> Result<(), Stop> {
         match Connection::open(&self.target, self.server).await {
             Ok((connection, server)) => {
-                say(&mut self.messages, &format!("Now connected to {}.", connection.server));
+                write_message(&mut self.messages, &format!("Now connected to {}.", connection.server));
                 self.connection = Some(connection);
                 self.server = server;
                 Ok(())
             }
             Err(error) if self.interactive => {
-                say(&mut self.messages, &format!("No server can be reached; the next statement tries again.\n{error}"));
+                write_message(
+                    &mut self.messages,
+                    &format!("No server can be reached; the next statement tries again.\n{error}"),
+                );
                 Ok(())
             }
             Err(error) => {
-                say(&mut self.messages, &format!("No server can be reached.\n{error}"));
+                write_message(&mut self.messages, &format!("No server can be reached.\n{error}"));
                 Err(Stop::Exit(EXIT_CONNECTION))
             }
         }

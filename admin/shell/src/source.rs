@@ -134,7 +134,7 @@ impl Source {
     }
 
     /// Remembers a statement or command. Losing the history is not worth a message.
-    pub fn remember(&mut self, entry: &str) {
+    pub fn add_history(&mut self, entry: &str) {
         if let Source::Terminal(terminal) = self
             && let Terminal { editor: Some(editor), history, .. } = terminal.as_mut()
             && let Ok(true) = editor.add_history_entry(entry)
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_pasted_at_once_is_given_line_by_line() {
+    fn pasted_text_is_returned_line_by_line() {
         let lines = |text| Vec::from(split_pasted(text));
         assert_eq!(lines("1\tone\n2\ttwo\n\\.\n"), ["1\tone\n", "2\ttwo\n", "\\.\n"]);
         assert_eq!(lines("1\tone\n\\."), ["1\tone\n", "\\.\n"]);

@@ -57,7 +57,7 @@ impl Splitter {
                 State::Plain => match c {
                     '\'' => {
                         let escapes = match self.constant {
-                            Some((end, escapes)) if goes_on(&self.text[end..]) => escapes,
+                            Some((end, escapes)) if continues_literal(&self.text[end..]) => escapes,
                             _ => matches!(last_word(&self.text), "e" | "E"),
                         };
                         self.state = State::Quote { escapes };
@@ -192,7 +192,7 @@ impl Splitter {
     }
 
     /// The prompt's mark: `=` at the start of a statement, `-` in one, else what is open.
-    pub fn mark(&self) -> char {
+    pub fn prompt_char(&self) -> char {
         match &self.state {
             State::Quote { .. } => '\'',
             State::Identifier => '"',
@@ -206,7 +206,7 @@ impl Splitter {
 }
 
 /// Whether a quote behind `between`, which follows a constant, goes on with it: nothing but blanks and comments to the end of a line, and a line end.
-fn goes_on(between: &str) -> bool {
+fn continues_literal(between: &str) -> bool {
     let is_blank = |line: &str| {
         let rest = line.trim_start_matches([' ', '\t', '\x0c']);
         rest.is_empty() || rest.starts_with("--")
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn constants_go_on_in_the_next_line() {
+    fn string_literals_continue_on_the_next_line() {
         for lines in [
             &["SELECT E'a'", "'it\\'s; b';"][..],
             &["SELECT E'a' -- it's", "", "  -- one", "\t'it\\'s \\n; b'", "'\\';';"][..],
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_says_what_is_open() {
+    fn the_prompt_char_shows_the_open_construct() {
         for (line, mark) in [
             ("", '='),
             ("-- nothing", '='),
@@ -326,7 +326,7 @@ mod tests {
             ("select (", '('),
             ("/* text", '*'),
         ] {
-            assert_eq!(split(&[line]).1.mark(), mark, "{line}");
+            assert_eq!(split(&[line]).1.prompt_char(), mark, "{line}");
         }
     }
 

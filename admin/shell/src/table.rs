@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_stand_right_and_text_left() {
+    fn numbers_align_right_and_text_left() {
         let text = render(
             &columns(&[("id", 23), ("name", 25), ("sum", 1700)]),
             &rows(&[&[Some("1"), Some("ä"), Some("10.5")], &[Some("100"), None, Some("2")]]),
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn expanded_shows_a_value_a_line() {
+    fn expanded_mode_shows_one_value_per_line() {
         let text = render(
             &columns(&[("id", 23), ("long_name", 25)]),
             &rows(&[&[Some("1"), Some("x")]]),
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_values_command_no_terminal() {
+    fn control_characters_in_names_and_values_are_escaped() {
         let columns = columns(&[("a\x1b[2J\nb", 25), ("ü\tc", 25)]);
         let rows = rows(&[&[Some("\x1b]0;mine\x07"), Some("\u{9b}H")]]);
         for expanded in [false, true] {

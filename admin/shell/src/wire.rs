@@ -294,7 +294,7 @@ impl Report {
     pub fn render(&self, statement: &str) -> String {
         let mut text = format!("{}:  {}\n", self.field(b'S').unwrap_or("ERROR"), self.field(b'M').unwrap_or(""));
         if let Some(position) = self.field(b'P').and_then(|position| position.parse().ok()) {
-            text.push_str(&place(statement, position));
+            text.push_str(&render_position(statement, position));
         }
         for (letter, label) in [(b'D', "DETAIL"), (b'H', "HINT"), (b'W', "CONTEXT")] {
             if let Some(value) = self.field(letter) {
@@ -332,7 +332,7 @@ impl Report {
 }
 
 /// The line of `statement` that holds the 1-based character `position`, and a caret under it. Long lines are cut around the place.
-fn place(statement: &str, position: usize) -> String {
+fn render_position(statement: &str, position: usize) -> String {
     const SHOWN: usize = 60;
     let Some(index) = position.checked_sub(1) else { return String::new() };
     let characters: Vec<char> = statement.chars().collect();
@@ -477,7 +477,7 @@ impl Connection {
                 Message::AuthenticationSasl(offer) => {
                     let binds = offer.mechanisms().any(|mechanism| Ok(mechanism == sasl::SCRAM_SHA_256_PLUS))?;
                     is_bound = binds && end_point.is_some();
-                    connection.prove(target, end_point.take(), binds).await?;
+                    connection.authenticate_scram(target, end_point.take(), binds).await?;
                 }
                 Message::BackendKeyData(key) => {
                     connection.process_id = key.process_id();
@@ -523,7 +523,12 @@ impl Connection {
     }
 
     /// SCRAM, bound to the channel if both can. It ends well only if the server has proved to know the verifier.
-    async fn prove(&mut self, target: &Target, end_point: Option<Vec<u8>>, binds: bool) -> Result<(), Failure> {
+    async fn authenticate_scram(
+        &mut self,
+        target: &Target,
+        end_point: Option<Vec<u8>>,
+        binds: bool,
+    ) -> Result<(), Failure> {
         let (mechanism, binding) = match end_point {
             Some(end_point) if binds => (sasl::SCRAM_SHA_256_PLUS, ChannelBinding::tls_server_end_point(end_point)),
             Some(_) => (sasl::SCRAM_SHA_256, ChannelBinding::unrequested()),
@@ -695,7 +700,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_command_no_terminal() {
+    fn control_characters_in_errors_are_escaped() {
         let fields = [(b'M', "no \x1b[2J"), (b'D', "one\n\ttwo\u{9b}H"), (b't', "\x07")];
         let report = Report { fields: fields.map(|(letter, text)| (letter, text.to_string())).into() };
         assert_eq!(report.render(""), "ERROR:  no \\x1B[2J\nDETAIL:  one\n        two\\x9BH\n");
@@ -703,18 +708,18 @@ mod tests {
     }
 
     #[test]
-    fn the_place_of_an_error_is_shown_in_its_line() {
-        assert_eq!(place("select 1,\n  bad x", 13), "LINE 2:   bad x\n          ^\n");
-        assert_eq!(place("select", 7), "LINE 1: select\n              ^\n");
-        assert_eq!(place("select", 9), "");
-        assert_eq!(place("", 0), "");
+    fn the_error_position_is_shown_in_its_line() {
+        assert_eq!(render_position("select 1,\n  bad x", 13), "LINE 2:   bad x\n          ^\n");
+        assert_eq!(render_position("select", 7), "LINE 1: select\n              ^\n");
+        assert_eq!(render_position("select", 9), "");
+        assert_eq!(render_position("", 0), "");
     }
 
     #[test]
     fn a_long_line_is_cut_around_the_error() {
         let statement = format!("select {} bad {}", "a,".repeat(80), "b,".repeat(80));
         let position = statement.find("bad").expect("it is there") + 1;
-        let text = place(&statement, position);
+        let text = render_position(&statement, position);
         let (line, caret) = text.split_once('\n').expect("two lines");
         assert!(line.starts_with("LINE 1: ...") && line.ends_with("..."), "{line}");
         let at = caret.find('^').expect("a caret");

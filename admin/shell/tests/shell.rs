@@ -4,7 +4,7 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_gateway::{Config, Databases, Farewell, Gateway};
+use quorate_gateway::{Config, Databases, Gateway, TerminationReason};
 use quorate_shell::source::Source;
 use quorate_shell::{Args, EXIT_CONNECTION, EXIT_FATAL, EXIT_OK, EXIT_SCRIPT, run_with};
 use quorate_sql::error::Error;
@@ -109,7 +109,7 @@ async fn commands_print_results_and_tags() {
 }
 
 #[tokio::test]
-async fn a_script_stops_at_its_first_error_and_shows_the_place() {
+async fn a_script_stops_at_its_first_error_and_shows_the_position() {
     let server = server().await;
     let text = "SELECT 1;\nSELECT 1,\n  nonsense;\nSELECT 2;\n";
     let (code, results, messages) = run_script(&server, text, false).await;
@@ -136,7 +136,7 @@ async fn scripts_carry_copy_data_and_commands() {
 }
 
 #[tokio::test]
-async fn what_is_copied_out_can_be_copied_in() {
+async fn copy_output_can_be_copied_back_in() {
     let server = server().await;
     let (code, ..) =
         run_script(&server, "CREATE TABLE t (v text PRIMARY KEY);\nINSERT INTO t VALUES ('a'), ('b');\n", false).await;
@@ -145,12 +145,12 @@ async fn what_is_copied_out_can_be_copied_in() {
     let (_, data, messages) = shell_with(copy("COPY t TO STDOUT"), "").await;
     assert_eq!((data.as_str(), messages.as_str()), ("a\nb\n", ""));
     run_script(&server, "DELETE FROM t;\n", false).await;
-    let (_, told, _) = shell_with(copy("COPY t FROM STDIN"), "a\nb\n").await;
-    assert_eq!(told, "COPY 2\n");
+    let (_, output, _) = shell_with(copy("COPY t FROM STDIN"), "a\nb\n").await;
+    assert_eq!(output, "COPY 2\n");
 }
 
 #[tokio::test]
-async fn commands_copy_what_comes_on_standard_input() {
+async fn commands_read_copy_data_from_standard_input() {
     let server = server().await;
     let commands = [
         "CREATE TABLE t (id int PRIMARY KEY, v text)",
@@ -166,9 +166,9 @@ async fn commands_copy_what_comes_on_standard_input() {
 }
 
 /// A disk without room, or a reader that went away.
-struct Full(std::io::ErrorKind);
+struct FailingWriter(std::io::ErrorKind);
 
-impl Write for Full {
+impl Write for FailingWriter {
     fn write(&mut self, _: &[u8]) -> std::io::Result<usize> {
         Err(self.0.into())
     }
@@ -182,16 +182,19 @@ impl Write for Full {
 async fn results_that_cannot_be_written_end_the_run() {
     let server = server().await;
     run_script(&server, "CREATE TABLE t (v text PRIMARY KEY);\nINSERT INTO t VALUES ('a');\n", false).await;
-    for (kind, complaint) in
+    for (kind, message) in
         [(std::io::ErrorKind::StorageFull, "could not be written"), (std::io::ErrorKind::BrokenPipe, "")]
     {
         for command in ["COPY t TO STDOUT", "SELECT 1"] {
             let commands = [command, "DELETE FROM t"].map(str::to_string).to_vec();
             let (args, messages) = (Args { commands, ..args(&server) }, Sink::default());
             let input = Source::Reader(Box::new(&b""[..]));
-            assert_eq!(run_with(args, input, Box::new(Full(kind)), Box::new(messages.clone())).await, EXIT_FATAL);
-            assert_eq!(messages.text().is_empty(), complaint.is_empty(), "{}", messages.text());
-            assert!(messages.text().contains(complaint), "{}", messages.text());
+            assert_eq!(
+                run_with(args, input, Box::new(FailingWriter(kind)), Box::new(messages.clone())).await,
+                EXIT_FATAL
+            );
+            assert_eq!(messages.text().is_empty(), message.is_empty(), "{}", messages.text());
+            assert!(messages.text().contains(message), "{}", messages.text());
         }
     }
     let (_, left, _) = shell(Args { commands: vec!["COPY t TO STDOUT".to_string()], ..args(&server) }).await;
@@ -289,7 +292,7 @@ async fn a_connection_lost_between_statements_is_noticed_before_the_next_is_sent
     let target: Target = args(&server).url.parse().expect("a URL");
     let (mut connection, _) = Connection::open(&target, 0).await.expect("connects");
     connection.check().expect("it is there");
-    assert_eq!(server.gateway.disconnect_all("demo", Farewell::Told).await, 1);
+    assert_eq!(server.gateway.disconnect_all("demo", TerminationReason::AdminShutdown).await, 1);
     let noticed = async {
         loop {
             match connection.check() {

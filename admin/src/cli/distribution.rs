@@ -58,7 +58,7 @@ pub struct DistributeArgs {
     pub bandwidth: Option<u32>,
     /// How to go about it.
     #[command(flatten)]
-    pub manner: Manner,
+    pub manner: ConfirmArgs,
 }
 
 fn slot_move(text: &str) -> Result<SlotMove, &'static str> {
@@ -69,7 +69,7 @@ fn slot_move(text: &str) -> Result<SlotMove, &'static str> {
 
 /// Whether a change of replica sets asks before it gives rows up, and how long it is waited for.
 #[derive(Clone, Copy, Debug, Args)]
-pub struct Manner {
+pub struct ConfirmArgs {
     /// Accept the loss of rows without asking. Confirms that the unreachable machines are permanently off.
     #[arg(long)]
     pub yes: bool,

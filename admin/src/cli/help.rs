@@ -244,7 +244,7 @@ mod tests {
                 let argv = normalise(&grammar, line.split(' ').map(OsString::from).collect());
                 let parsed = grammar.clone().try_get_matches_from(argv).and_then(|found| Cli::from_arg_matches(&found));
                 let cli = parsed.unwrap_or_else(|error| panic!("{line}: {error}"));
-                assert!(cli.watch.is_none() || cli.command.only_shows(), "{line}");
+                assert!(cli.watch.is_none() || cli.command.is_read_only(), "{line}");
             }
         }
     }

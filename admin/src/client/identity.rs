@@ -11,13 +11,13 @@ use quorate_proto::{Refused, admin as pb};
 use tonic::Code;
 
 use super::{Failure, Grid};
-use crate::plain;
+use crate::printable;
 
 /// The number of the refusal.
 const SEVERAL_GRIDS: u32 = 84;
 
 /// The longest that a silent host delays a command.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Grid {
     /// Asks all addresses for their grid.
@@ -29,7 +29,7 @@ impl Grid {
             return Ok(());
         }
         let asked = self.addresses.iter().map(|address| async move {
-            Some((tokio::time::timeout(ANSWER_MAX, self.identity_at(address)).await.ok()??, address.as_str()))
+            Some((tokio::time::timeout(RESPONSE_TIMEOUT, self.identity_at(address)).await.ok()??, address.as_str()))
         });
         let mut grids = BTreeMap::<_, Vec<_>>::new();
         for (grid, address) in join_all(asked).await.into_iter().flatten() {
@@ -40,7 +40,7 @@ impl Grid {
         }
         let mut text = "These addresses belong to different grids, so the command was not sent:".to_owned();
         text.extend(grids.iter().map(|((name, uuid), addresses)| {
-            format!("\n  {}: grid {} (GUID {})", addresses.join(","), plain::text(name), plain::text(uuid))
+            format!("\n  {}: grid {} (GUID {})", addresses.join(","), printable::text(name), printable::text(uuid))
         }));
         let hint = "Pass the addresses of one grid with --at. If an instance has created a second grid by mistake, \
              stop it before clients write more to it. gridDisplay shows when each grid was created";

@@ -3,16 +3,16 @@
 use quorate_proto::admin as pb;
 
 use super::distribution::slot_list;
-use super::{Session, VERIFY_LIMIT};
+use super::{Session, VERIFY_TIMEOUT};
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
-use crate::{Exit, plain};
+use crate::{Exit, printable};
 
 impl Session {
     pub(super) async fn db_advise(&self, database: &str, replica_sets: Option<u32>) -> Result<Exit, Failure> {
         let request = pb::DbAdviseRequest { database: database.to_owned(), replica_sets };
         let send = async |mut client: pb::AdminClient<_>| client.db_advise(request.clone()).await;
-        let reply = self.grid.call(Kind::Question, VERIFY_LIMIT, send).await?;
+        let reply = self.grid.call(Kind::ReadOnly, VERIFY_TIMEOUT, send).await?;
         self.print(&reply, || screen(&reply)).map(|()| Exit::Done)
     }
 }
@@ -39,7 +39,7 @@ fn slots(database: &str, advice: &pb::SlotAdvice) -> String {
          quorate-admin dbDistribute {} -slots {} -apply\n",
         percent(advice.busiest_set_now),
         percent(advice.busiest_set_after),
-        plain::text(database),
+        printable::text(database),
         slot_list(&advice.moves)
     )
 }

@@ -11,15 +11,15 @@ use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
 use crate::wait::{JobWatch, is_about_database};
 use crate::zone::Zone;
-use crate::{Exit, plain};
+use crate::{Exit, printable};
 
 /// The time limit of a request that lists a location, unless `-wait` allows more.
-const LIMIT: Duration = Duration::from_secs(600);
+const LIST_TIMEOUT: Duration = Duration::from_secs(600);
 /// The time limit of `dbBackupDelete`.
-const DELETE_LIMIT: Duration = Duration::from_secs(3600);
+const DELETE_TIMEOUT: Duration = Duration::from_secs(3600);
 
-pub(super) fn limit(transfer: &Transfer) -> Duration {
-    LIMIT.max(Duration::from_secs(transfer.wait.unwrap_or(0).min(u32::MAX.into())))
+pub(super) fn request_timeout(transfer: &Transfer) -> Duration {
+    LIST_TIMEOUT.max(Duration::from_secs(transfer.wait.unwrap_or(0).min(u32::MAX.into())))
 }
 
 impl Session {
@@ -39,17 +39,17 @@ impl Session {
         };
         let send = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
         let (kind, limit) = if request.action.is_empty() {
-            (Kind::Question, super::LIMIT)
+            (Kind::ReadOnly, super::REQUEST_TIMEOUT)
         } else {
-            (Kind::Change, limit(&args.transfer))
+            (Kind::Change, request_timeout(&args.transfer))
         };
         let mut reply = self.grid.call(kind, limit, send).await?;
         if reply.run != 0 {
-            return self.see_job_through(reply, &args.transfer).await;
+            return self.wait_and_report_job(reply, &args.transfer).await;
         }
         if !args.transfer.nowait && (args.cancel || args.transfer.wait.is_some()) {
             let is_awaited =
-                |job: &pb::BackupJob| if args.cancel { job.state == "cancelling" } else { is_under_way(job) };
+                |job: &pb::BackupJob| if args.cancel { job.state == "cancelling" } else { is_in_progress(job) };
             reply = self.await_jobs(reply, is_awaited, &args.transfer).await?;
         }
         self.print(&reply, || jobs(&reply, self.zone))?;
@@ -69,10 +69,12 @@ impl Session {
             list: args.list,
         };
         let send = async |mut client: pb::AdminClient<_>| client.db_restore(request.clone()).await;
-        let reply =
-            self.grid.call(if args.list { Kind::Question } else { Kind::Change }, limit(&args.transfer), send).await?;
+        let reply = self
+            .grid
+            .call(if args.list { Kind::ReadOnly } else { Kind::Change }, request_timeout(&args.transfer), send)
+            .await?;
         if args.list {
-            reply.notes.iter().for_each(|text| note(&plain::text(text)));
+            reply.notes.iter().for_each(|text| note(&printable::text(text)));
             self.print(&reply, || match (&args.database, &reply.databases[..]) {
                 (Some(_), []) => stored(&reply, self.zone),
                 (Some(_), [only]) => heading(only) + &stored(&reply, self.zone),
@@ -80,7 +82,7 @@ impl Session {
             })?;
             return Ok(Exit::Done);
         }
-        self.see_job_through(reply, &args.transfer).await
+        self.wait_and_report_job(reply, &args.transfer).await
     }
 
     pub(super) async fn db_backup_delete(&self, args: &DeleteArgs) -> Result<Exit, Failure> {
@@ -93,8 +95,8 @@ impl Session {
             key_file: args.key_file.clone(),
         };
         let send = async |mut client: pb::AdminClient<_>| client.db_backup_delete(request.clone()).await;
-        let reply = self.grid.call(Kind::Change, DELETE_LIMIT, send).await?;
-        reply.notes.iter().for_each(|text| note(&plain::text(text)));
+        let reply = self.grid.call(Kind::Change, DELETE_TIMEOUT, send).await?;
+        reply.notes.iter().for_each(|text| note(&printable::text(text)));
         self.print(&reply, || match (reply.stored.len(), args.dry_run) {
             (0, _) => "No backup matches; nothing was deleted\n".to_owned(),
             (_, true) => format!("{}These backups would be deleted. Nothing was changed\n", stored(&reply, self.zone)),
@@ -104,7 +106,7 @@ impl Session {
     }
 
     /// Waits for the end of the job that has begun, and says how it was.
-    async fn see_job_through(&self, began: pb::DbBackupReply, transfer: &Transfer) -> Result<Exit, Failure> {
+    async fn wait_and_report_job(&self, began: pb::DbBackupReply, transfer: &Transfer) -> Result<Exit, Failure> {
         let (ended, outcome) = self.follow_job(began, transfer).await?;
         let is_restored =
             ended.jobs.iter().any(|job| job.run == ended.run && job.work == "restore" && job.state == "done");
@@ -119,16 +121,16 @@ impl Session {
         began: pb::DbBackupReply,
         transfer: &Transfer,
     ) -> Result<(pb::DbBackupReply, String), Failure> {
-        let (name, run, already) = (plain::text(&began.database).into_owned(), began.run, began.already);
+        let (name, run, already) = (printable::text(&began.database).into_owned(), began.run, began.already);
         let (look, notes) = (format!("quorate-admin dbBackup {name}"), began.notes.clone());
         if already {
             note("This job is already running, and keeps its original options");
         }
-        notes.iter().for_each(|text| note(&plain::text(text)));
+        notes.iter().for_each(|text| note(&printable::text(text)));
         if transfer.nowait {
             return Ok((began, format!("The job continues in the background. Check its progress: {look}\n")));
         }
-        let ended = self.await_jobs(began, |job| job.run == run && is_under_way(job), transfer).await?;
+        let ended = self.await_jobs(began, |job| job.run == run && is_in_progress(job), transfer).await?;
         let ended = pb::DbBackupReply { run, already, notes, ..ended };
         let Some(job) = ended.jobs.iter().find(|job| job.run == run) else {
             return Err(refused("The job was replaced by another one", format!("Check that job: {look}")));
@@ -174,16 +176,16 @@ impl Session {
         let look = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
         let hint = format!(
             "The job continues in the background. Check its progress: quorate-admin dbBackup {}",
-            plain::text(&now.database)
+            printable::text(&now.database)
         );
         let watch = JobWatch { seconds: transfer.wait.unwrap_or(0), hint: &hint, is_fatal: is_about_database };
-        let ask = async |_: &_| self.grid.call(Kind::Question, super::LIMIT, look).await;
+        let ask = async |_: &_| self.grid.call(Kind::ReadOnly, super::REQUEST_TIMEOUT, look).await;
         watch.follow(now, note_progress, ask, |now| now.jobs.iter().find(|job| is_awaited(job)).map(progress)).await
     }
 }
 
 /// A continuous one has done what is waited for with its first backup.
-fn is_under_way(job: &pb::BackupJob) -> bool {
+fn is_in_progress(job: &pb::BackupJob) -> bool {
     let has_one = job.work == "continuous" && job.last_good.as_ref().is_some_and(|good| good.run == job.run);
     !has_one && !["done", "cancelled", "failed"].contains(&job.state.as_str())
 }
@@ -193,15 +195,15 @@ fn size(bytes: u64) -> String {
 }
 
 fn progress(job: &pb::BackupJob) -> String {
-    let mut said = job.state.clone();
+    let mut summary = job.state.clone();
     if job.epoch != 0 {
         let all = job.rows.map(|rows| format!(" of {rows}")).unwrap_or_default();
-        said += &format!(", epoch {}: {}{all} rows, {}", job.epoch, job.rows_done, size(job.bytes_done));
+        summary += &format!(", epoch {}: {}{all} rows, {}", job.epoch, job.rows_done, size(job.bytes_done));
     }
-    if job.bandwidth != 0 && is_under_way(job) {
-        said += &format!(", {} MiB/s at most", job.bandwidth);
+    if job.bandwidth != 0 && is_in_progress(job) {
+        summary += &format!(", {} MiB/s at most", job.bandwidth);
     }
-    if job.message.is_empty() { said } else { format!("{said}: {}", job.message) }
+    if job.message.is_empty() { summary } else { format!("{summary}: {}", job.message) }
 }
 
 fn jobs(reply: &pb::DbBackupReply, zone: Zone) -> String {
@@ -229,7 +231,7 @@ fn heading(pb::DatabaseBackups { database, id, folders, .. }: &pb::DatabaseBacku
     if folders.iter().any(|folder| folder != database) {
         line += &format!(", in folder {}", folders.join(" and "));
     }
-    format!("Database {}\n", plain::text(&line))
+    format!("Database {}\n", printable::text(&line))
 }
 
 fn stored_by_database(databases: &[pb::DatabaseBackups], zone: Zone) -> String {

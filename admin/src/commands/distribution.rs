@@ -8,18 +8,18 @@ use std::time::Duration;
 use quorate_proto::Refused;
 use quorate_proto::admin as pb;
 
-use super::{Session, VERIFY_LIMIT, note, note_progress, show};
-use crate::cli::{DistributeArgs, Manner};
+use super::{Session, VERIFY_TIMEOUT, note, note_progress, show};
+use crate::cli::{ConfirmArgs, DistributeArgs};
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
 use crate::wait::{JobWatch, is_about_database};
 use crate::zone::Zone;
-use crate::{Exit, plain};
+use crate::{Exit, printable};
 
 /// How long one request may take: rows are counted for some, and logs gone through.
-const LIMIT: Duration = Duration::from_secs(60);
+const DISTRIBUTE_TIMEOUT: Duration = Duration::from_secs(60);
 
-const LOST_SIGHT: &str = "Distribution failed, error message lost due to process failure";
+const OUTCOME_LOST: &str = "Distribution failed, error message lost due to process failure";
 
 pub(super) fn refused(text: impl Into<String>, hint: String) -> Failure {
     Failure::Refused(Refused { number: 0, text: text.into(), hint })
@@ -43,12 +43,12 @@ impl Session {
         let ask = async |confirmed| {
             let request = pb::DbDistributeRequest { confirmed, ..request.clone() };
             let send = async |mut client: pb::AdminClient<_>| client.db_distribute(request.clone()).await;
-            self.grid.call(if args.apply { Kind::Change } else { Kind::Question }, LIMIT, send).await
+            self.grid.call(if args.apply { Kind::Change } else { Kind::ReadOnly }, DISTRIBUTE_TIMEOUT, send).await
         };
         if args.dry_run {
             return self.dry_run(&ask(Vec::new()).await?);
         }
-        let reply = self.confirmed(ask, args.manner).await?;
+        let reply = self.send_with_confirmation(ask, args.manner).await?;
         if !args.slots.is_empty() && reply.goal == 0 && reply.messages.is_empty() && reply.slots.is_empty() {
             let hint = "Upgrade all instances, and then run: quorate-admin gridUpgrade -finalize".to_owned();
             return Err(refused("The active management instance is too old to move single slots", hint));
@@ -58,7 +58,7 @@ impl Session {
             return Ok(Exit::Done);
         }
         if args.apply || args.cancel || args.manner.wait.is_some() {
-            return self.see_through(reply, args.manner, args.cancel).await;
+            return self.wait_and_report(reply, args.manner, args.cancel).await;
         }
         self.print(&reply, || match args.reset || args.resync {
             true => lines(&reply.messages),
@@ -71,17 +71,17 @@ impl Session {
         &self,
         request: pb::DbReviveRequest,
         dry_run: bool,
-        manner: Manner,
+        manner: ConfirmArgs,
     ) -> Result<Exit, Failure> {
         let ask = async |confirmed| {
             let request = pb::DbReviveRequest { confirmed, ..request.clone() };
             let send = async |mut client: pb::AdminClient<_>| client.db_revive(request.clone()).await;
-            self.grid.call(Kind::Change, LIMIT, send).await
+            self.grid.call(Kind::Change, DISTRIBUTE_TIMEOUT, send).await
         };
         if dry_run {
             return self.dry_run(&ask(Vec::new()).await?);
         }
-        self.see_through(self.confirmed(ask, manner).await?, manner, false).await
+        self.wait_and_report(self.send_with_confirmation(ask, manner).await?, manner, false).await
     }
 
     fn dry_run(&self, reply: &pb::DbDistributeReply) -> Result<Exit, Failure> {
@@ -98,16 +98,16 @@ impl Session {
     }
 
     /// Asks, and if that would give rows up, again with the operator's consent.
-    async fn confirmed(
+    async fn send_with_confirmation(
         &self,
         ask: impl AsyncFn(Vec<u64>) -> Result<pb::DbDistributeReply, Failure>,
-        manner: Manner,
+        manner: ConfirmArgs,
     ) -> Result<pb::DbDistributeReply, Failure> {
         let reply = ask(Vec::new()).await?;
         let Some(lost) = &reply.loss else { return Ok(reply) };
-        let name = plain::text(&reply.database);
+        let name = printable::text(&reply.database);
         // Not with the answer: it has to be seen also by who reads that as JSON, or not at all.
-        loss(lost, self.zone).lines().for_each(|line| note(&plain::text(line)));
+        loss(lost, self.zone).lines().for_each(|line| note(&printable::text(line)));
         if !manner.yes {
             note(&format!("This cannot be undone. To continue, type the name of the database ({name}):"));
             let typed = std::io::stdin().lock().lines().next().and_then(Result::ok).unwrap_or_default();
@@ -127,8 +127,13 @@ impl Session {
     }
 
     /// Says what has begun, waits for its end, and says that.
-    async fn see_through(&self, began: pb::DbDistributeReply, manner: Manner, cancels: bool) -> Result<Exit, Failure> {
-        let name = plain::text(&began.database).into_owned();
+    async fn wait_and_report(
+        &self,
+        began: pb::DbDistributeReply,
+        manner: ConfirmArgs,
+        cancels: bool,
+    ) -> Result<Exit, Failure> {
+        let name = printable::text(&began.database).into_owned();
         if manner.nowait {
             let look = format!("Distribution started. Check its progress: quorate-admin dbDistribute {name} -list\n");
             self.print(&began, || lines(&began.messages) + if began.goal == 0 { "" } else { &look })?;
@@ -155,13 +160,13 @@ impl Session {
 
     async fn await_goal(&self, now: pb::DbDistributeReply, seconds: u64) -> Result<pb::DbDistributeReply, Failure> {
         let request = pb::DbDistributeRequest { database: now.database.clone(), ..Default::default() };
-        let name = plain::text(&request.database);
+        let name = printable::text(&request.database);
         let look = async |mut client: pb::AdminClient<_>| client.db_distribute(request.clone()).await;
         let hint = format!(
             "The distribution continues in the background. Check its progress: quorate-admin dbDistribute {name} -list"
         );
         let (goal, watch) = (now.goal, JobWatch { seconds, hint: &hint, is_fatal: is_about_database });
-        let ask = async |_: &_| self.grid.call(Kind::Question, super::LIMIT, look).await;
+        let ask = async |_: &_| self.grid.call(Kind::ReadOnly, super::REQUEST_TIMEOUT, look).await;
         let pending = |now: &pb::DbDistributeReply| (now.goal != 0 && now.version < goal).then(|| progress(now));
         watch.follow(now, note_progress, ask, pending).await.map_err(|failure| {
             if is_about_database(&failure) || matches!(failure, Failure::TimedOut { .. }) {
@@ -171,7 +176,7 @@ impl Session {
                 "The distribution continues when management is available again. Then run: quorate-admin \
                  dbDistribute {name} -resync"
             );
-            refused(LOST_SIGHT, hint)
+            refused(OUTCOME_LOST, hint)
         })
     }
 
@@ -179,14 +184,14 @@ impl Session {
         let request = pb::DbOrphansRequest { database: database.to_owned(), delete };
         let send = async |mut client: pb::AdminClient<_>| client.db_orphans(request.clone()).await;
         // Also a question where it deletes: done twice, it is the same.
-        let reply = self.grid.call(Kind::Question, VERIFY_LIMIT, send).await?;
+        let reply = self.grid.call(Kind::ReadOnly, VERIFY_TIMEOUT, send).await?;
         let printed = self.print(&reply, || orphans(&reply));
         if delete || reply.foreign_keys.is_empty() {
             return printed.map(|()| Exit::Done);
         }
         let hint = format!(
             "Insert the parents again, drop the constraints, or delete these rows: quorate-admin dbVerify {} -orphans -delete",
-            plain::text(database)
+            printable::text(database)
         );
         Err(refused("there are child rows without parents", hint))
     }

@@ -10,16 +10,16 @@ use tokio::task::JoinSet;
 use tokio_postgres::{Client, NoTls};
 
 use super::distribution::refused;
-use super::{LIMIT, Session};
+use super::{REQUEST_TIMEOUT, Session};
 use crate::cli::{ExportArgs, ImportArgs, Tables};
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
-use crate::{Exit, plain};
+use crate::{Exit, printable};
 
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn failed(error: &Error, hint: &str) -> Failure {
-    refused(plain::text(&error.to_string()), hint.to_owned())
+    refused(printable::text(&error.to_string()), hint.to_owned())
 }
 
 fn csv_options(args: &ImportArgs) -> CsvOptions {
@@ -55,7 +55,7 @@ impl Session {
             Ok(()) = tokio::signal::ctrl_c() => Err(Error::Invalid("Interrupted".to_owned())),
         };
         let (epoch, files) = exported.map_err(|error| failed(&error, "No file was written"))?;
-        self.transferred(&args.tables, &files, Some(epoch))
+        self.print_transferred(&args.tables, &files, Some(epoch))
     }
 
     pub(super) async fn db_import(&self, args: &ImportArgs) -> Result<Exit, Failure> {
@@ -75,10 +75,10 @@ impl Session {
                 _ => failed(&error, "No row was added"),
             },
         )?;
-        self.transferred(&args.tables, &files, None)
+        self.print_transferred(&args.tables, &files, None)
     }
 
-    fn transferred(&self, tables: &Tables, files: &[Transferred], epoch: Option<u64>) -> Result<Exit, Failure> {
+    fn print_transferred(&self, tables: &Tables, files: &[Transferred], epoch: Option<u64>) -> Result<Exit, Failure> {
         let path = |file: &Transferred| file.path.display().to_string();
         let listed = files
             .iter()
@@ -87,16 +87,16 @@ impl Session {
         self.print(&document, || {
             let row = |file: &Transferred| {
                 [file.table.clone(), file.rows.to_string(), path(file)]
-                    .map(|cell| plain::text(&cell).into_owned())
+                    .map(|cell| printable::text(&cell).into_owned())
                     .to_vec()
             };
             let listed =
                 table::render(&[text("Table"), number("Rows"), text("File")], &Vec::from_iter(files.iter().map(row)));
             let done =
                 epoch.map_or("has imported these files".to_owned(), |epoch| format!("is exported as of epoch {epoch}"));
-            let mut report = format!("Database {} {done}\n\n{listed}", plain::text(&tables.database));
+            let mut report = format!("Database {} {done}\n\n{listed}", printable::text(&tables.database));
             for (file, note) in files.iter().flat_map(|file| file.notes.iter().map(move |note| (file, note))) {
-                report += &format!("Note: {}\n", plain::text(&format!("{}: {note}", path(file))));
+                report += &format!("Note: {}\n", printable::text(&format!("{}: {note}", path(file))));
             }
             report
         })?;
@@ -104,14 +104,14 @@ impl Session {
     }
 
     /// A connection to a gateway: with TLS, to an instance of the same authority, if this program has certificates.
-    async fn reach(&self, address: &str) -> std::io::Result<Stream> {
+    async fn dial_gateway(&self, address: &str) -> std::io::Result<Stream> {
         let mut socket = tokio::net::TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
-        let Some(pass) = self.grid.pass() else { return Ok(socket.into()) };
+        let Some(auth) = self.grid.auth() else { return Ok(socket.into()) };
         if !postgres::ask_for_tls(&mut socket).await? {
             return Err(std::io::Error::other("this instance has no TLS"));
         }
-        pass.encrypt(socket.into(), Protocol::Sql).await
+        auth.encrypt(socket.into(), Protocol::Sql).await
     }
 
     /// A session, which lasts as long as what comes with it.
@@ -120,23 +120,26 @@ impl Session {
             Some(address) => vec![address.clone()],
             None => {
                 let send = async |mut client: pb::AdminClient<_>| client.grid_display(pb::GridDisplayRequest {}).await;
-                let instances = self.grid.call(Kind::Question, LIMIT, send).await?.instances.into_iter();
+                let instances = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?.instances.into_iter();
                 instances.filter(|instance| instance.up && instance.data).map(|instance| instance.sql_address).collect()
             }
         };
         let hint = "Specify a SQL address that is reachable from this machine: -gateway HOST:PORT";
         let mut failure = refused("No data instance is up", hint.to_owned());
         for address in addresses {
-            let mut config = crate::pass::session_of(&self.user);
+            let mut config = crate::auth::session_config(&self.user);
             config.dbname(&tables.database);
-            let stream =
-                match tokio::time::timeout(CONNECT_MAX, self.reach(&address)).await.map_err(Into::into).flatten() {
-                    Ok(stream) => stream,
-                    Err(error) => {
-                        failure = failed(&Error::Invalid(format!("{address}: {error}")), hint);
-                        continue;
-                    }
-                };
+            let stream = match tokio::time::timeout(CONNECT_TIMEOUT, self.dial_gateway(&address))
+                .await
+                .map_err(Into::into)
+                .flatten()
+            {
+                Ok(stream) => stream,
+                Err(error) => {
+                    failure = failed(&Error::Invalid(format!("{address}: {error}")), hint);
+                    continue;
+                }
+            };
             match config.connect_raw(stream, NoTls).await {
                 Ok((client, connection)) => {
                     let mut task = JoinSet::new();

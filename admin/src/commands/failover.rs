@@ -2,7 +2,7 @@
 
 use quorate_proto::{Refused, admin as pb};
 
-use super::{LIMIT, Session};
+use super::{REQUEST_TIMEOUT, Session};
 use crate::Exit;
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
@@ -10,9 +10,9 @@ use crate::wait::{Poll, Watch};
 use crate::zone::Zone;
 
 /// The number of the refusal of a configuration.
-const INCORRECT: u32 = 83;
+const INVALID_CONFIG: u32 = 83;
 
-fn silences(silent: &[pb::Silence]) -> String {
+fn render_unreachable(silent: &[pb::Silence]) -> String {
     silent.iter().map(|it| format!("  Warning: {}.{} did not answer: {}\n", it.host, it.instance, it.reason)).collect()
 }
 
@@ -49,14 +49,14 @@ fn log(reply: &pb::FailoverLogReply, zone: Zone) -> String {
     };
     let rows: Vec<_> = reply.failovers.iter().map(row).collect();
     verdict
-        + &silences(&reply.silent)
+        + &render_unreachable(&reply.silent)
         + &if rows.is_empty() { String::new() } else { format!("\n{}", table::render(&columns, &rows)) }
 }
 
 impl Session {
     pub(super) async fn failover_log(&self, last: u32) -> Result<Exit, Failure> {
         let send = async |mut client: pb::AdminClient<_>| client.failover_log(pb::FailoverLogRequest { last }).await;
-        let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
+        let reply = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
         self.print(&reply, || log(&reply, self.zone))?;
         Ok(Exit::Done)
     }
@@ -65,11 +65,11 @@ impl Session {
     pub(super) async fn db_switch(&self, request: pb::DbSwitchRequest, seconds: u64) -> Result<Exit, Failure> {
         let send = async |mut client: pb::AdminClient<_>| client.db_switch(request.clone()).await;
         // Said twice, it is the same.
-        let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
-        let question = pb::DbStatusRequest { database: Some(reply.database.clone()) };
-        let look = async |mut client: pb::AdminClient<_>| client.db_status(question.clone()).await;
+        let reply = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
+        let status_request = pb::DbStatusRequest { database: Some(reply.database.clone()) };
+        let look = async |mut client: pb::AdminClient<_>| client.db_status(status_request.clone()).await;
         let poll = async || {
-            let status = self.grid.call(Kind::Question, LIMIT, look).await?;
+            let status = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, look).await?;
             let sets = status.databases.iter().flat_map(|database| &database.replica_sets);
             let led: Vec<_> = sets.filter(|set| reply.elements.contains(&set.leader)).map(|set| set.number).collect();
             if led.len() == reply.elements.len() {
@@ -91,10 +91,10 @@ impl Session {
 
     pub(super) async fn config_check(&self) -> Result<Exit, Failure> {
         let send = async |mut client: pb::AdminClient<_>| client.config_check(pb::ConfigCheckRequest {}).await;
-        let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
+        let reply = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
         let rows: Vec<_> =
             reply.findings.iter().map(|it| vec![it.instance.clone(), it.key.clone(), it.text.clone()]).collect();
-        let mut warnings = silences(&reply.silent);
+        let mut warnings = render_unreachable(&reply.silent);
         warnings.extend(reply.warnings.iter().map(|warning| format!("  Warning: {warning}\n")));
         let verdict = if reply.warnings.is_empty() { "correct" } else { "valid but risky" };
         self.print(&reply, || match rows.len() {
@@ -108,7 +108,7 @@ impl Session {
             return Ok(if reply.silent.is_empty() { Exit::Done } else { Exit::Unreachable });
         }
         Err(Failure::Refused(Refused {
-            number: INCORRECT,
+            number: INVALID_CONFIG,
             text: "This configuration may prevent an instance from restarting, or the grid from failing over"
                 .to_owned(),
             hint: "Correct the files on their hosts and repeat the command. For all keys, see: quorate start --help"

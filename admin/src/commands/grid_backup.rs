@@ -2,14 +2,14 @@
 
 use quorate_proto::admin as pb;
 
-use super::backup::limit;
+use super::backup::request_timeout;
 use super::distribution::refused;
-use super::{LIMIT, Session, note, show};
+use super::{REQUEST_TIMEOUT, Session, note, show};
 use crate::cli::{GridBackupArgs, GridRestoreArgs, Transfer};
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
 use crate::wait::{self, Goal};
-use crate::{Exit, plain};
+use crate::{Exit, printable};
 
 /// The error number with which an older release answers a request without a database.
 const NO_DATABASE: u32 = 2;
@@ -48,7 +48,7 @@ impl Session {
             let request = pb::DbBackupRequest { database: database.name.clone(), ..options.clone() };
             let send = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
             let result = async {
-                let began = self.grid.call(Kind::Change, limit(&args.transfer), send).await?;
+                let began = self.grid.call(Kind::Change, request_timeout(&args.transfer), send).await?;
                 // The request has only changed the bandwidth of a running job.
                 if began.run == 0 {
                     return Err(refused("Another job is running for that location", String::new()));
@@ -77,7 +77,7 @@ impl Session {
 
     async fn existing_databases(&self) -> Result<Vec<pb::DatabaseStatus>, Failure> {
         let send = async |mut client: pb::AdminClient<_>| client.db_status(pb::DbStatusRequest::default()).await;
-        let mut databases = self.grid.call(Kind::Question, LIMIT, send).await?.databases;
+        let mut databases = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?.databases;
         databases.retain(|database| database.wanted != "destroyed");
         Ok(databases)
     }
@@ -90,7 +90,7 @@ impl Session {
     ) -> Result<Option<pb::DbBackupReply>, Failure> {
         let request = pb::DbBackupRequest { whole_grid: true, ..options.clone() };
         let send = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
-        match self.grid.call(Kind::Change, limit(transfer), send).await {
+        match self.grid.call(Kind::Change, request_timeout(transfer), send).await {
             Err(Failure::Refused(refusal)) if matches!(refusal.number, NO_DATABASE | NEEDS_LEVEL) => Ok(None),
             result => result.map(Some),
         }
@@ -116,7 +116,7 @@ impl Session {
         for database in self.existing_databases().await?.into_iter().filter(|_| !transfer.nowait) {
             let request = pb::DbBackupRequest { database: database.name, ..Default::default() };
             let send = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
-            let jobs = self.grid.call(Kind::Question, LIMIT, send).await?;
+            let jobs = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
             self.await_jobs(jobs, |job| job.state == "cancelling", transfer).await?;
         }
         self.print(&reply, || match reply.already {
@@ -136,7 +136,7 @@ impl Session {
             dry_run: args.dry_run,
         };
         let send = async |mut client: pb::AdminClient<_>| client.grid_restore(request.clone()).await;
-        let reply = self.grid.call(Kind::Change, limit(&args.transfer), send).await?;
+        let reply = self.grid.call(Kind::Change, request_timeout(&args.transfer), send).await?;
         self.show_unless_json(&self.restore_plan(&reply));
         let (mut failed, waits) = (Vec::new(), !args.dry_run && !args.transfer.nowait);
         for database in reply.databases.iter().filter(|_| waits) {
@@ -184,13 +184,13 @@ impl Session {
         let (database, seconds) = (|| restored.name.clone(), transfer.wait.unwrap_or(0));
         let request = pb::DbBackupRequest { database: database(), ..Default::default() };
         let send = async |mut client: pb::AdminClient<_>| client.db_backup(request.clone()).await;
-        let jobs = self.grid.call(Kind::Question, LIMIT, send).await?;
+        let jobs = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
         let run = jobs.jobs.iter().find(|job| job.work == "restore").map_or(0, |job| job.run);
         self.show_unless_json(&self.follow_job(pb::DbBackupReply { run, ..jobs }, transfer).await?.1);
 
         let request = pb::DbStatusRequest { database: Some(database()) };
         let send = async |mut client: pb::AdminClient<_>| client.db_status(request.clone()).await;
-        let status = self.grid.call(Kind::Question, LIMIT, send).await?;
+        let status = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
         // An earlier run of the command has got this far.
         if status.databases.iter().any(|status| status.wanted == "open") {
             return Ok(());
@@ -198,12 +198,12 @@ impl Session {
         if restored.durability == 0 {
             let request = pb::DbDurabilityRequest { database: database(), durability: 0 };
             let send = async |mut client: pb::AdminClient<_>| client.db_durability(request.clone()).await;
-            self.grid.call(Kind::Change, LIMIT, send).await?;
+            self.grid.call(Kind::Change, REQUEST_TIMEOUT, send).await?;
         }
         if restored.open {
             let request = pb::DbOpenRequest { database: database() };
             let send = async |mut client: pb::AdminClient<_>| client.db_open(request.clone()).await;
-            let opened = self.grid.call(Kind::Change, LIMIT, send).await?;
+            let opened = self.grid.call(Kind::Change, REQUEST_TIMEOUT, send).await?;
             wait::until_done(&self.grid, &opened, Goal::Open, seconds, super::note_progress).await?;
         } else {
             self.show_unless_json(&format!(
@@ -225,7 +225,7 @@ impl Session {
 /// Reports a refusal for one database and adds its name to `failed`. Other failures end the command.
 fn unless_refused<T>(name: &str, result: Result<T, Failure>, failed: &mut Vec<String>) -> Result<Option<T>, Failure> {
     let Err(Failure::Refused(refusal)) = result else { return result.map(Some) };
-    let name = plain::text(name).into_owned();
+    let name = printable::text(name).into_owned();
     note(&format!("Database {name}: {}", refusal.text));
     failed.push(name);
     Ok(None)

@@ -2,7 +2,7 @@
 
 use quorate_proto::admin as pb;
 
-use super::{LIMIT, Session, show};
+use super::{REQUEST_TIMEOUT, Session, show};
 use crate::Exit;
 use crate::cli::WaitArgs;
 use crate::client::{Failure, Kind};
@@ -15,10 +15,10 @@ impl Session {
         wait: WaitArgs,
     ) -> Result<Exit, Failure> {
         let send = async |mut client: pb::AdminClient<_>| client.instance_stop(request.clone()).await;
-        let reply = self.grid.call(Kind::Change, LIMIT, send).await?;
+        let reply = self.grid.call(Kind::Change, REQUEST_TIMEOUT, send).await?;
         let before = reply.instance.clone().unwrap_or_default();
         let name = format!("{}.{}", before.host, before.name);
-        self.began(&reply, wait, || {
+        self.print_started(&reply, wait, || {
             format!("Instance {name} {}\n", if before.up { "stop started" } else { "is already down" })
         })?;
         let Some(seconds) = wait.wait.filter(|_| before.up) else { return Ok(Exit::Done) };
@@ -28,7 +28,7 @@ impl Session {
         // Whoever supervises it may have started it again between two looks.
         let still_runs = |now: &pb::Instance| now.up && (now.number, now.since_ms) == (before.number, before.since_ms);
         let poll = async || {
-            match grid.call(Kind::Question, LIMIT, look).await {
+            match grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, look).await {
                 Ok(shown) if shown.instances.iter().any(still_runs) => {}
                 // It was the last one that knew the grid.
                 Ok(_) | Err(Failure::Unreachable { .. }) => return Ok(Poll::Done(())),

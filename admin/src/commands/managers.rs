@@ -3,7 +3,7 @@
 use quorate_proto::admin as pb;
 use tokio::time::Instant;
 
-use super::{LIMIT, Session, note};
+use super::{REQUEST_TIMEOUT, Session, note};
 use crate::Exit;
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
@@ -15,14 +15,14 @@ pub(super) enum Change {
     Switch,
     Start,
     Stop,
-    Era { force: bool },
+    NewGeneration { force: bool },
 }
 
 impl Session {
     pub(super) async fn mgmt_status(&self, examine: bool) -> Result<Exit, Failure> {
         let send = async |mut client: pb::AdminClient<_>| client.mgmt_status(pb::MgmtStatusRequest {}).await;
-        let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
-        self.print(&reply, || if examine { examination(&reply) } else { status(&reply, self.zone) })?;
+        let reply = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
+        self.print(&reply, || if examine { examine_screen(&reply) } else { status(&reply, self.zone) })?;
         Ok(if reply.managed { Exit::Done } else { Exit::Unreachable })
     }
 
@@ -32,11 +32,11 @@ impl Session {
             Change::Switch => client.mgmt_active_switch(request.clone()).await,
             Change::Start => client.mgmt_standby_start(request.clone()).await,
             Change::Stop => client.mgmt_standby_stop(request.clone()).await,
-            Change::Era { force } => client.mgmt_active_start(pb::MgmtActiveStartRequest { force }).await,
+            Change::NewGeneration { force } => client.mgmt_active_start(pb::MgmtActiveStartRequest { force }).await,
         };
         let grid = if named.is_some() { self.grid.clone() } else { self.grid.first() };
         let began = Instant::now();
-        let reply = grid.call(Kind::Change, LIMIT, send).await.map_err(|mut failure| {
+        let reply = grid.call(Kind::Change, REQUEST_TIMEOUT, send).await.map_err(|mut failure| {
             if let (None, Failure::Unreachable { advice: advice @ None, .. }) = (named, &mut failure) {
                 *advice = Some(
                     "This command applies to the instance at the first address of --at, so no other address was tried"
@@ -59,7 +59,7 @@ impl Session {
             Change::Start => "Standby management instance started\n".to_owned(),
             Change::Stop if reply.already => format!("{instance} is not a management instance\n"),
             Change::Stop => "Standby management instance stopped\n".to_owned(),
-            Change::Era { .. } => "This management instance is now the active\n".to_owned(),
+            Change::NewGeneration { .. } => "This management instance is now the active\n".to_owned(),
         })?;
         Ok(Exit::Done)
     }
@@ -74,7 +74,7 @@ fn status(reply: &pb::MgmtStatusReply, zone: Zone) -> String {
     )
 }
 
-fn examination(reply: &pb::MgmtStatusReply) -> String {
+fn examine_screen(reply: &pb::MgmtStatusReply) -> String {
     let mut screen = format!("{}\n\n{}", reply.headline.join("\n"), rows(&reply.managers, None));
     if !reply.commands.is_empty() {
         screen += &format!("\nRecommended commands:\n{}\n", reply.commands.join("\n"));

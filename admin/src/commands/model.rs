@@ -7,18 +7,18 @@ use quorate_proto::{DEFAULT_PEER_PORT, DEFAULT_SQL_PORT, Refused, admin as pb};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{LIMIT, Session, note};
+use super::{REQUEST_TIMEOUT, Session, note};
 use crate::cli::{ApplyArgs, InstallationArgs, ModelCommand, VersionArgs};
 use crate::client::{Failure, Kind};
 use crate::table::{self, Column, number, text};
-use crate::{Exit, plain, render};
+use crate::{Exit, printable, render};
 
 /// A file that is larger is no model.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// What is read here of a version.
 #[derive(Deserialize)]
-struct Blueprint {
+struct DeclaredTopology {
     hosts: BTreeMap<String, Host>,
 }
 
@@ -29,18 +29,18 @@ struct Host {
     data_space_group: Option<u32>,
     comment: String,
     installations: BTreeMap<String, String>,
-    instances: BTreeMap<String, Placed>,
+    instances: BTreeMap<String, DeclaredInstance>,
 }
 
 #[derive(Deserialize)]
-struct Placed {
+struct DeclaredInstance {
     data: bool,
     management: bool,
     location: String,
     installation: String,
 }
 
-impl Placed {
+impl DeclaredInstance {
     fn roles(&self) -> Vec<&'static str> {
         [(self.data, "data"), (self.management, "management")]
             .into_iter()
@@ -50,18 +50,18 @@ impl Placed {
 }
 
 /// A version as the grid has told it.
-struct Shown {
+struct FetchedModel {
     reply: pb::ModelShowReply,
     model: Value,
 }
 
-impl Shown {
-    fn blueprint(&self) -> Result<Blueprint, Failure> {
-        Blueprint::deserialize(&self.model).map_err(not_understood)
+impl FetchedModel {
+    fn topology(&self) -> Result<DeclaredTopology, Failure> {
+        DeclaredTopology::deserialize(&self.model).map_err(parse_failure)
     }
 
     fn json(&self) -> String {
-        plain::json(&format!("{:#}\n", self.model)).into_owned()
+        printable::json(&format!("{:#}\n", self.model)).into_owned()
     }
 
     fn exit(&self) -> Exit {
@@ -69,7 +69,7 @@ impl Shown {
     }
 }
 
-fn not_understood(error: serde_json::Error) -> Failure {
+fn parse_failure(error: serde_json::Error) -> Failure {
     Failure::Other(format!("cannot read the model, because the grid runs a different version: {error}"))
 }
 
@@ -153,7 +153,7 @@ impl Session {
             ModelCommand::InstanceList(version) => {
                 let columns = [text("Host"), text("Instance"), text("Type"), text("Install"), text("Location")];
                 let rows = |name: &str, host: &Host| {
-                    let row = |(own, it): (&String, &Placed)| {
+                    let row = |(own, it): (&String, &DeclaredInstance)| {
                         vec![
                             name.to_owned(),
                             own.clone(),
@@ -176,14 +176,14 @@ impl Session {
         self.model_change(request, how).await
     }
 
-    async fn version(&self, which: VersionArgs) -> Result<Shown, Failure> {
+    async fn version(&self, which: VersionArgs) -> Result<FetchedModel, Failure> {
         let request = pb::ModelShowRequest { version: which.version, current: which.current };
         let send = async |mut client: pb::AdminClient<_>| client.model_show(request).await;
-        let reply = self.grid.exactly().call(Kind::Question, LIMIT, send).await?;
+        let reply = self.grid.unescaped().call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
         if let Some(stale) = &reply.stale {
-            note(&plain::text(render::stale(stale, self.zone).trim_end()));
+            note(&printable::text(render::stale(stale, self.zone).trim_end()));
         }
-        Ok(Shown { model: serde_json::from_str(&reply.model).map_err(not_understood)?, reply })
+        Ok(FetchedModel { model: serde_json::from_str(&reply.model).map_err(parse_failure)?, reply })
     }
 
     async fn list(
@@ -193,8 +193,8 @@ impl Session {
         rows: impl Fn(&str, &Host) -> Vec<Vec<String>>,
     ) -> Result<Exit, Failure> {
         let shown = self.version(version).await?;
-        let mut rows: Vec<_> = shown.blueprint()?.hosts.iter().flat_map(|(name, host)| rows(name, host)).collect();
-        rows.iter_mut().flatten().for_each(|cell| *cell = plain::text(cell).into_owned());
+        let mut rows: Vec<_> = shown.topology()?.hosts.iter().flat_map(|(name, host)| rows(name, host)).collect();
+        rows.iter_mut().flatten().for_each(|cell| *cell = printable::text(cell).into_owned());
         self.print(&shown.model, || table::render(columns, &rows))?;
         Ok(shown.exit())
     }
@@ -202,7 +202,7 @@ impl Session {
     async fn model_list(&self) -> Result<Exit, Failure> {
         let shown = self.version(VersionArgs::default()).await?;
         let row = |it: &pb::ModelVersion| {
-            vec![it.number.to_string(), plain::text(&it.state).into_owned(), self.zone.event(it.since_ms)]
+            vec![it.number.to_string(), printable::text(&it.state).into_owned(), self.zone.event(it.since_ms)]
         };
         let rows: Vec<_> = shown.reply.versions.iter().map(row).collect();
         let columns = [number("Version"), text("State"), text("Applied")];
@@ -219,7 +219,7 @@ impl Session {
             return Err(Failure::Other("modelCompare takes two versions at most".to_owned()));
         };
         let (old, new) = (self.version(old).await?, self.version(new).await?);
-        let ([from, to], [was, is]) = ([&old, &new].map(|it| it.reply.version), [&old, &new].map(Shown::json));
+        let ([from, to], [was, is]) = ([&old, &new].map(|it| it.reply.version), [&old, &new].map(FetchedModel::json));
         let lines = similar::TextDiff::from_lines(&was, &is).unified_diff().to_string();
         self.print(&json!({ "from": from, "to": to, "differences": lines }), || match lines.is_empty() {
             true => format!("Model versions {from} and {to} are the same\n"),
@@ -246,12 +246,12 @@ impl Session {
 
     async fn export_configuration(&self, wanted: &str) -> Result<Exit, Failure> {
         let (shown, grid) = (self.version(VersionArgs::default()).await?, self.display().await?);
-        let blueprint = shown.blueprint()?;
+        let topology = shown.topology()?;
         let all =
-            blueprint.hosts.iter().flat_map(|(name, host)| host.instances.keys().map(move |own| (name, host, own)));
+            topology.hosts.iter().flat_map(|(name, host)| host.instances.keys().map(move |own| (name, host, own)));
         let found: Vec<_> = all.filter(|(name, _, own)| *name == wanted || format!("{name}.{own}") == wanted).collect();
         let [(name, host, own)] = found[..] else {
-            let text = format!("The model has {} instances called {}", found.len(), plain::text(wanted));
+            let text = format!("The model has {} instances called {}", found.len(), printable::text(wanted));
             return Err(Failure::Refused(Refused {
                 number: 0,
                 text,
@@ -277,7 +277,7 @@ fn configuration(grid: &pb::GridDisplayReply, (name, host): (&str, &Host), own: 
         host.instances.keys().filter(|other| other.as_str() < own && !beside().any(|known| known.name == **other));
     let place = (0..1000).filter(is_free).nth(before.count()).unwrap_or(0);
     let placed = &host.instances[own];
-    let address = |said: &str, port: u16| match if said.is_empty() { name } else { said } {
+    let address = |declared: &str, port: u16| match if declared.is_empty() { name } else { declared } {
         address if address.contains(':') => format!("[{address}]:{}", port + place),
         address => format!("{address}:{}", port + place),
     };
@@ -303,7 +303,7 @@ fn configuration(grid: &pb::GridDisplayReply, (name, host): (&str, &Host), own: 
     ];
     let lines: String =
         keys.iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| format!("{key} = {value}\n")).collect();
-    plain::json(&lines).into_owned()
+    printable::json(&lines).into_owned()
         + "# Other machines need certificates, made by quorate cert instance:\n#certificates = \"/etc/quorate/certificates\"\n"
         + &format!(
             "# For the console, and for quorate supervise:\n#http_listen = \"127.0.0.1:{}\"\n#supervisor_listen = \"ADDRESS:7530\"\n",

@@ -6,9 +6,9 @@ use quorate_proto::admin as pb;
 use rand::distr::{Alphanumeric, SampleString as _};
 use serde_json::json;
 
-use super::{LIMIT, Session};
+use super::{REQUEST_TIMEOUT, Session};
 use crate::client::{Failure, Kind};
-use crate::{Exit, plain};
+use crate::{Exit, printable};
 
 /// About 140 bits.
 const PASSWORD_LENGTH: usize = 24;
@@ -27,7 +27,7 @@ impl Session {
             client.grid_revoke(pb::GridRevokeRequest { key: key.to_owned() }).await
         };
         // Twice is as once.
-        let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
+        let reply = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
         self.print(&reply, || format!("Key {key} is revoked\n"))?;
         Ok(Exit::Done)
     }
@@ -39,7 +39,7 @@ impl Session {
         let request = pb::GridSecureRequest { superuser: superuser.to_owned(), verifier };
         let send = async |mut client: pb::AdminClient<_>| client.grid_secure(request.clone()).await;
         // Twice is as once.
-        let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
+        let reply = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
         let shown = given.is_none().then_some(drawn);
         self.print(&json!({ "superuser": superuser, "password": shown, "already": reply.already }), || {
             let state =
@@ -48,8 +48,8 @@ impl Session {
                 shown.as_ref().map_or("from the file".to_owned(), |shown| format!("{shown}\nIt is not shown again."));
             let open = "Warning: this command needed no certificate, so anyone who can reach the peer port can run it \
                  too; see peer_tls\n";
-            let open = if self.grid.pass().is_none() { open } else { "" };
-            format!("Sessions {state}.\nSuperuser {} has the password {password}\n{open}", plain::text(superuser))
+            let open = if self.grid.auth().is_none() { open } else { "" };
+            format!("Sessions {state}.\nSuperuser {} has the password {password}\n{open}", printable::text(superuser))
         })?;
         Ok(Exit::Done)
     }

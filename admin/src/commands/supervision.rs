@@ -11,26 +11,26 @@ use serde::Serialize;
 use tonic::transport::Channel;
 
 use super::Session;
+use crate::auth::ClientAuth;
 use crate::cli::ExecArgs;
 use crate::client::{Failure, needs_certificate};
-use crate::pass::Pass;
 use crate::zone::Zone;
-use crate::{Exit, plain};
+use crate::{Exit, printable};
 
 /// Instances at a time.
 const PARALLEL: u16 = 10;
 
 #[derive(Serialize)]
-struct Executed {
+struct InstanceResult {
     instance: String,
     #[serde(flatten)]
     reply: ExecReply,
 }
 
 #[derive(Serialize)]
-struct Overall {
+struct ExecReport {
     code: u32,
-    instances: Vec<Executed>,
+    instances: Vec<InstanceResult>,
 }
 
 fn is_named(instance: &KnownInstance, name: &str) -> bool {
@@ -41,13 +41,13 @@ fn refused(text: String, hint: &str) -> Failure {
     Failure::Refused(Refused { number: 0, text, hint: hint.to_owned() })
 }
 
-fn said(status: &tonic::Status) -> String {
+fn status_text(status: &tonic::Status) -> String {
     Refused::from_status(status).text
 }
 
 impl Session {
     pub(super) async fn instance_exec(&self, args: &ExecArgs) -> Result<Exit, Failure> {
-        if matches!(self.grid.pass(), Some(Pass::Password(..))) {
+        if matches!(self.grid.auth(), Some(ClientAuth::Password(..))) {
             return Err(refused(
                 "Supervisors do not accept passwords".to_owned(),
                 "Use an operator certificate: --certificates DIRECTORY",
@@ -57,7 +57,7 @@ impl Session {
         let names = || args.only.iter().chain(&args.exclude);
         if let Some(name) = names().find(|name| !known.iter().any(|(instance, _)| is_named(instance, name))) {
             return Err(refused(
-                format!("Instance {} does not exist", plain::text(name)),
+                format!("Instance {} does not exist", printable::text(name)),
                 "List the instances: quorate-admin gridDisplay",
             ));
         }
@@ -78,12 +78,12 @@ impl Session {
             };
             let reply = done.unwrap_or_else(|message| ExecReply { code: 1, message, status: None });
             has_failed.set(has_failed.get() || reply.code != 0);
-            Executed { instance: instance.name, reply }
+            InstanceResult { instance: instance.name, reply }
         };
         let parallel = args.parallel.unwrap_or(if is_rolling { 1 } else { PARALLEL });
         let instances = futures::stream::iter(chosen).map(execute).buffered(parallel.into()).collect().await;
-        let overall = Overall { code: has_failed.get().into(), instances };
-        self.print(&overall, || screen(&overall, self.zone))?;
+        let report = ExecReport { code: has_failed.get().into(), instances };
+        self.print(&report, || screen(&report, self.zone))?;
         Ok(if has_failed.get() { Exit::Refused } else { Exit::Done })
     }
 
@@ -107,11 +107,13 @@ impl Session {
         let asked = async {
             match self.supervisor(address).await?.instances(InstancesRequest {}).await {
                 Ok(reply) => Ok(reply),
-                Err(status) => Err(self.unwelcome(address).await.unwrap_or_else(|| said(&status))),
+                Err(status) => {
+                    Err(self.missing_certificate_hint(address).await.unwrap_or_else(|| status_text(&status)))
+                }
             }
         };
         let known = asked.await.map_err(|why| {
-            refused(plain::text(&why).into(), "Pass the supervisor_listen address of one of the hosts")
+            refused(printable::text(&why).into(), "Pass the supervisor_listen address of one of the hosts")
         })?;
         Ok(known.into_inner().instances.into_iter().map(|instance| (instance, true)).collect())
     }
@@ -122,8 +124,8 @@ impl Session {
     }
 
     /// Why a call has failed, if that is for want of a certificate.
-    async fn unwelcome(&self, address: &str) -> Option<String> {
-        (self.grid.pass().is_none() && needs_certificate(address).await)
+    async fn missing_certificate_hint(&self, address: &str) -> Option<String> {
+        (self.grid.auth().is_none() && needs_certificate(address).await)
             .then(|| format!("{address}: {NEEDS_CERTIFICATE}; give --certificates DIRECTORY"))
     }
 
@@ -137,27 +139,29 @@ impl Session {
         // The supervisor bounds the time, and is watched for signs of life.
         match self.supervisor(&instance.supervisor).await?.exec(request).await {
             Ok(reply) => Ok(reply.into_inner()),
-            Err(status) if !status.details().is_empty() => Err(said(&status)),
+            Err(status) if !status.details().is_empty() => Err(status_text(&status)),
             Err(status) => {
-                let broke =
-                    format!("the connection to its supervisor broke ({}); the command may be repeated", said(&status));
-                Err(self.unwelcome(&instance.supervisor).await.unwrap_or(broke))
+                let broke = format!(
+                    "the connection to its supervisor broke ({}); the command may be repeated",
+                    status_text(&status)
+                );
+                Err(self.missing_certificate_hint(&instance.supervisor).await.unwrap_or(broke))
             }
         }
     }
 }
 
-fn screen(overall: &Overall, zone: Zone) -> String {
-    let mut lines = vec![format!("Overall return code: {}", overall.code), "Commands executed on:".to_owned()];
-    lines.extend(overall.instances.iter().map(|done| format!("  {} rc {}", done.instance, done.reply.code)));
-    for Executed { instance, reply } in &overall.instances {
+fn screen(report: &ExecReport, zone: Zone) -> String {
+    let mut lines = vec![format!("Overall return code: {}", report.code), "Commands executed on:".to_owned()];
+    lines.extend(report.instances.iter().map(|done| format!("  {} rc {}", done.instance, done.reply.code)));
+    for InstanceResult { instance, reply } in &report.instances {
         lines.extend([format!("Return code from {instance}: {}", reply.code), format!("Output from {instance}:")]);
         match &reply.status {
             Some(supervised) if reply.message.is_empty() => lines.extend(status(supervised, zone)),
             _ => lines.push(reply.message.clone()),
         }
     }
-    lines.iter().map(|line| format!("{}\n", plain::text(line))).collect()
+    lines.iter().map(|line| format!("{}\n", printable::text(line))).collect()
 }
 
 fn status(supervised: &Supervised, zone: Zone) -> Vec<String> {

@@ -2,25 +2,25 @@
 
 use quorate_proto::admin as pb;
 
-use super::{LIMIT, Session, note, note_progress, show};
+use super::{REQUEST_TIMEOUT, Session, note, note_progress, show};
 use crate::cli::{ApplyArgs, WaitArgs};
 use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
 use crate::wait::JobWatch;
-use crate::{Exit, plain};
+use crate::{Exit, printable};
 
 impl Session {
     pub(super) async fn model_change(&self, what: pb::ModelChangeRequest, how: ApplyArgs) -> Result<Exit, Failure> {
         let request = pb::ModelChangeRequest { apply: how.apply, dry_run: how.dry_run, ..what };
         let send = async |mut client: pb::AdminClient<_>| client.model_change(request.clone()).await;
-        let reply = self.grid.call(Kind::Change, LIMIT, send).await?;
+        let reply = self.grid.call(Kind::Change, REQUEST_TIMEOUT, send).await?;
         let written: String = reply.written.iter().map(|line| format!("{line}\n")).collect();
         // Where it is waited for, the steps are shown when they are done.
         let has_steps = request == pb::ModelChangeRequest { apply: true, ..Default::default() };
         let steps = |are_done: bool| {
             if has_steps && are_done == how.wait.is_some() { steps(&reply, are_done) } else { String::new() }
         };
-        self.began(&reply, WaitArgs { wait: how.wait, nowait: false }, || match (how.dry_run, how.apply) {
+        self.print_started(&reply, WaitArgs { wait: how.wait, nowait: false }, || match (how.dry_run, how.apply) {
             (true, _) => format!("Nothing was changed\n{}", plan("Planned steps", &reply)),
             (false, true) => format!("{written}modelApply started\n{}{}", steps(false), plan("To be done", &reply)),
             (false, false) if reply.draft.is_empty() => format!("{written}The model has nothing to apply\n"),
@@ -32,8 +32,8 @@ impl Session {
     pub(super) async fn grid_balance(&self, request: pb::GridBalanceRequest, wait: WaitArgs) -> Result<Exit, Failure> {
         let send = async |mut client: pb::AdminClient<_>| client.grid_balance(request).await;
         // Also a question where it changes something: said twice, it is the same.
-        let reply = self.grid.call(Kind::Question, LIMIT, send).await?;
-        self.began(&reply, wait, || balance(&reply))?;
+        let reply = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
+        self.print_started(&reply, wait, || balance(&reply))?;
         self.follow(&reply, wait.wait, "gridBalance", |now| now.done).await
     }
 
@@ -51,30 +51,30 @@ impl Session {
             // The instance that the operator named may be the one that goes.
             let up = now.instances.iter().filter(|instance| instance.status == "up");
             let grid = self.grid.with(&up.map(|instance| instance.peer_address.clone()).collect::<Vec<_>>());
-            grid.call(Kind::Question, LIMIT, look).await
+            grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, look).await
         };
         let pending = |now: &pb::TopologyReply| (!is_complete(now)).then(|| now.state.clone());
         let watch = JobWatch { seconds, hint, is_fatal: |_| false };
         let now = watch.follow(began.clone(), note_progress, ask, pending).await?;
-        let undone = |wish: &&pb::InstanceLoad| match wish.status.as_str() {
-            "leaving" => now.instances.iter().any(|instance| instance.number == wish.number),
-            "expected" => now.instances.iter().all(|instance| instance.name != wish.name),
+        let undone = |instance_load: &&pb::InstanceLoad| match instance_load.status.as_str() {
+            "leaving" => now.instances.iter().any(|instance| instance.number == instance_load.number),
+            "expected" => now.instances.iter().all(|instance| instance.name != instance_load.name),
             _ => false,
         };
-        if let Some(wish) = began.instances.iter().find(undone) {
+        if let Some(instance_load) = began.instances.iter().find(undone) {
             return Err(Failure::Other(format!(
                 "The change of instance {} was cancelled by another command",
-                plain::text(&wish.name)
+                printable::text(&instance_load.name)
             )));
         }
         if now.k != began.k {
             return Err(Failure::Other(format!("Another command has changed k to {}", now.k)));
         }
         if !now.done {
-            note(&format!("  rebalancing will continue later: {}", plain::text(&now.state)));
+            note(&format!("  rebalancing will continue later: {}", printable::text(&now.state)));
         }
         if !self.json {
-            show(&self.style.dress(&format!("{command} complete\n")))?;
+            show(&self.style.apply(&format!("{command} complete\n")))?;
         }
         Ok(Exit::Done)
     }

@@ -6,14 +6,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::client::Failure;
-use crate::plain;
+use crate::printable;
 
 /// The pause between two polls.
 const INTERVAL: Duration = Duration::from_millis(150);
 /// A wait fails when its polls have been unanswered for this long.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const UNREACHABLE_MAX: Duration = Duration::from_secs(30);
 /// The shortest interval between two progress lines of a job, whose counters change all the time.
-const PACE: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of one poll.
 pub(crate) enum Poll<T> {
@@ -25,7 +25,7 @@ pub(crate) enum Poll<T> {
         state: String,
         /// The advice if the time limit ends the wait.
         hint: String,
-        /// Why the poll got no answer. The wait ends with this failure after [`SILENCE_MAX`].
+        /// Why the poll got no answer. The wait ends with this failure after [`REPORT_TIMEOUT`].
         unanswered: Option<Failure>,
     },
 }
@@ -35,13 +35,13 @@ pub(crate) struct Watch {
     /// The time limit; 0: none.
     seconds: u64,
     /// The shortest interval before a progress line.
-    pace: Duration,
+    progress_interval: Duration,
 }
 
 impl Watch {
     /// A wait that reports every change of the state.
     pub(crate) fn new(seconds: u64) -> Watch {
-        Watch { seconds, pace: Duration::ZERO }
+        Watch { seconds, progress_interval: Duration::ZERO }
     }
 
     /// Polls until the goal is reached, and passes changes of the state to `progress`.
@@ -53,15 +53,15 @@ impl Watch {
         mut progress: impl FnMut(&str),
         mut poll: impl AsyncFnMut() -> Result<Poll<T>, Failure>,
     ) -> Result<T, Failure> {
-        let (Watch { seconds, pace }, start) = (self, Instant::now());
+        let (Watch { seconds, progress_interval: pace }, start) = (self, Instant::now());
         let (mut answered, mut reported, mut reported_at) = (start, String::new(), start);
         loop {
             let (state, hint, unanswered) = match poll().await? {
                 Poll::Done(result) => return Ok(result),
-                Poll::Pending { state, hint, unanswered } => (plain::text(&state).into_owned(), hint, unanswered),
+                Poll::Pending { state, hint, unanswered } => (printable::text(&state).into_owned(), hint, unanswered),
             };
             match unanswered {
-                Some(failure) if answered.elapsed() > SILENCE_MAX => return Err(failure),
+                Some(failure) if answered.elapsed() > UNREACHABLE_MAX => return Err(failure),
                 Some(_) => {}
                 None => answered = Instant::now(),
             }
@@ -112,7 +112,7 @@ impl JobWatch<'_> {
             }
             Ok(pending(&reply).map_or_else(|| Poll::Done(reply.clone()), |state| waiting(state, None)))
         };
-        Watch { seconds: self.seconds, pace: PACE }.until(progress, poll).await
+        Watch { seconds: self.seconds, progress_interval: PROGRESS_INTERVAL }.until(progress, poll).await
     }
 }
 

@@ -6,8 +6,8 @@ use quorate_management::model::lifecycle::Status;
 use crate::support::{Grid, THEN, lock, start};
 
 #[test]
-fn nothing_works_before_the_grid_is_made() {
-    let grid = Grid::waiting();
+fn commands_are_refused_before_grid_create() {
+    let grid = Grid::uncreated();
     for line in ["dbStatus", "dbCreate database1", "dbLoad database1", "gridDisplay"] {
         let ended = grid.run(line);
         assert_eq!(ended.code, 1);
@@ -16,8 +16,8 @@ fn nothing_works_before_the_grid_is_made() {
 }
 
 #[test]
-fn grid_is_made_once() {
-    let grid = Grid::waiting();
+fn grid_create_takes_effect_once() {
+    let grid = Grid::uncreated();
     assert_eq!(grid.run("gridCreate grid1 -k 4").err.lines().next(), Some("Error 4: k must be 1, 2, 3 or 5, not 4"));
     let made = grid.run("GRIDCREATE grid1 -k 3");
     assert_eq!((made.code, made.err.as_str()), (0, ""));
@@ -43,8 +43,8 @@ Next: quorate-admin dbCreate NAME
 }
 
 #[test]
-fn more_copies_than_instances_are_told_before_the_first_database() {
-    let made = Grid::waiting().run("gridCreate grid1 -k 5");
+fn grid_create_advises_adding_instances_when_k_exceeds_them() {
+    let made = Grid::uncreated().run("gridCreate grid1 -k 5");
     assert_eq!(made.code, 0);
     let next = "Next: start 2 more instances with roles = [\"data\"] and \
                 management_peers = [\"10.0.0.1:7510\", \"10.0.0.2:7510\", \"10.0.0.3:7510\"], \
@@ -54,7 +54,7 @@ fn more_copies_than_instances_are_told_before_the_first_database() {
 
 #[test]
 fn refusals_have_numbers_and_advice() {
-    let grid = Grid::made();
+    let grid = Grid::created();
     let message = |line: &str| {
         let ended = grid.run(line);
         assert_eq!((ended.code, ended.out.as_str()), (1, ""), "{line}: {ended:?}");
@@ -83,8 +83,8 @@ fn refusals_have_numbers_and_advice() {
 }
 
 #[test]
-fn failed_creation_is_repeated_on_one_instance() {
-    let grid = Grid::made();
+fn a_failed_creation_is_retried_on_one_instance() {
+    let grid = Grid::created();
     assert_eq!(grid.run("dbCreate database1").code, 0);
     grid.group.report(3, 3, Status::CreateFailed, "create directory: permission denied");
     let out = grid.run("dbStatus database1 -element").out;
@@ -98,8 +98,8 @@ fn failed_creation_is_repeated_on_one_instance() {
 }
 
 #[test]
-fn waiting_ends_with_what_was_wanted() {
-    let grid = Grid::made();
+fn wait_ends_when_the_goal_is_reached() {
+    let grid = Grid::created();
     *lock(&grid.group.script) = vec![Status::Loaded, Status::Loading];
     let ended = grid.run("dbCreate database1 -wait 20");
     assert_eq!(ended.code, 0, "{ended:?}");
@@ -108,8 +108,8 @@ fn waiting_ends_with_what_was_wanted() {
 }
 
 #[test]
-fn waiting_goes_on_though_nobody_reads() {
-    let grid = Grid::made();
+fn wait_continues_after_stdout_is_closed() {
+    let grid = Grid::created();
     *lock(&grid.group.script) = vec![Status::Loaded, Status::Loading];
     let mut child = start(&format!("--at {} dbCreate database1 -wait 20", grid.at));
     drop((child.stdout.take(), child.stderr.take()));
@@ -118,8 +118,8 @@ fn waiting_goes_on_though_nobody_reads() {
 }
 
 #[test]
-fn waiting_ends_with_a_failure() {
-    let grid = Grid::made();
+fn wait_ends_when_a_step_fails() {
+    let grid = Grid::created();
     assert_eq!(grid.run("dbCreate database1").code, 0);
     grid.group.all_report(Status::Loaded);
     *lock(&grid.group.script) = vec![Status::OpenFailed, Status::Opening];
@@ -132,8 +132,8 @@ fn waiting_ends_with_a_failure() {
 }
 
 #[test]
-fn waiting_ends_at_once_with_a_failure_that_the_command_does_not_repeat() {
-    let grid = Grid::made();
+fn wait_fails_at_once_on_a_failure_that_the_command_does_not_retry() {
+    let grid = Grid::created();
     assert_eq!(grid.run("dbCreate database1").code, 0);
     grid.group.all_report(Status::Loaded);
     grid.group.report(3, 3, Status::LoadFailed, "permission denied");
@@ -147,21 +147,21 @@ fn waiting_ends_at_once_with_a_failure_that_the_command_does_not_repeat() {
 }
 
 #[test]
-fn a_database_is_open_once_every_instance_has_heard_of_it() {
-    let grid = Grid::made();
+fn a_database_is_open_once_every_instance_has_its_desired_state() {
+    let grid = Grid::created();
     assert_eq!(grid.run("dbCreate database1").code, 0);
     grid.group.all_report(Status::Loaded);
-    *lock(&grid.group.heard) = Some(lock(&grid.group.model).sequence);
+    *lock(&grid.group.received_sequence) = Some(lock(&grid.group.model).sequence);
     *lock(&grid.group.script) = vec![Status::Opened];
     assert_eq!(grid.run("dbOpen database1 -wait 1").code, 4, "one of them may still refuse clients");
-    *lock(&grid.group.heard) = None;
+    *lock(&grid.group.received_sequence) = None;
     *lock(&grid.group.script) = vec![Status::Loaded];
     assert_eq!(grid.run("dbClose database1 -wait 1").code, 0);
 }
 
 #[test]
-fn waiting_ends_with_its_time() {
-    let grid = Grid::made();
+fn wait_ends_at_its_timeout() {
+    let grid = Grid::created();
     let ended = grid.run("dbCreate database1 -wait 1");
     assert_eq!(ended.code, 4, "{ended:?}");
     assert!(ended.err.contains("Error : Timed out after 1 s: 0 of 3 elements loaded (3 uncreated)\n"), "{ended:?}");
@@ -216,9 +216,16 @@ fn a_disconnect_is_followed_until_every_instance_has_acted() {
     let waiting = "Timed out after 1 s: still waiting for host1.instance1, host2.instance1, host3.instance1\n";
     assert!(timed_out.err.contains(waiting), "{timed_out:?}");
     assert!(timed_out.err.contains("quorate-admin dbDisconnectStatus database1; "), "{timed_out:?}");
-    let wish = lock(&grid.group.model).databases[&1].disconnect.as_ref().expect("it was asked for").number;
+    let request_number = lock(&grid.group.model).databases[&1].disconnect.as_ref().expect("it was asked for").number;
     for (instance, sessions) in [(1, 2), (3, 0)] {
-        let command = Command::Disconnected { instance, incarnation: 1, database: 1, wish, sessions, at_ms: THEN };
+        let command = Command::Disconnected {
+            instance,
+            incarnation: 1,
+            database: 1,
+            request: request_number,
+            sessions,
+            at_ms: THEN,
+        };
         grid.group.apply(&command).expect("it is pending there");
     }
     assert_eq!(
@@ -235,7 +242,14 @@ host2 instance1 Disconnecting
 host3 instance1 Disconnected  2018-02-22 07:37:25     0
 "
     );
-    let command = Command::Disconnected { instance: 2, incarnation: 1, database: 1, wish, sessions: 1, at_ms: THEN };
+    let command = Command::Disconnected {
+        instance: 2,
+        incarnation: 1,
+        database: 1,
+        request: request_number,
+        sessions: 1,
+        at_ms: THEN,
+    };
     grid.group.apply(&command).expect("it is pending there");
     assert!(grid.run("dbDisconnectStatus database1").out.contains("\nComplete: immediate, since"));
 }
@@ -270,7 +284,7 @@ fn a_failure_is_a_json_document_unless_there_is_one_already() {
 }
 
 #[test]
-fn a_loss_that_is_seen_and_not_recorded_yet_counts_for_a_revival() {
+fn db_revive_counts_a_loss_that_is_observed_but_not_yet_recorded() {
     let grid = Grid::open();
     lock(&grid.group.model).level = 2;
     [2, 3].into_iter().for_each(|instance| grid.group.lose(instance));

@@ -124,9 +124,9 @@ fn session(number: u32) -> pb::Connection {
 }
 
 #[test]
-fn a_crowd_of_sessions_is_listed() {
+fn many_sessions_are_listed() {
     let grid = Grid::open();
-    *lock(&grid.group.crowd) = (1..=25_000).map(session).collect();
+    *lock(&grid.group.waiting_sessions) = (1..=25_000).map(session).collect();
     let listed = grid.run("dbStatus database1 -connections");
     assert_eq!((listed.code, listed.out.matches(" active ").count()), (0, 25_001), "{}", listed.err);
     let waiting = grid.run("xactList database1").out;
@@ -143,11 +143,11 @@ fn a_crowd_of_sessions_is_listed() {
 }
 
 #[test]
-fn what_users_wrote_commands_no_terminal() {
-    let grid = Grid::made();
+fn control_characters_from_users_are_escaped() {
+    let grid = Grid::created();
     assert_eq!(grid.run("dbCreate database1 -replica-sets 1").code, 0);
     let name = "\x1b[2J\r\nmine\u{9b}H";
-    *lock(&grid.group.crowd) = vec![pb::Connection { user: name.to_owned(), ..session(1) }];
+    *lock(&grid.group.waiting_sessions) = vec![pb::Connection { user: name.to_owned(), ..session(1) }];
     grid.group.report(2, 2, Status::CreateFailed, name);
     for line in ["dbStatus database1 -connections", "xactList database1", "gridEvents", "dbStatus database1 -element"] {
         let shown = grid.run(line).out;
@@ -163,8 +163,8 @@ fn what_users_wrote_commands_no_terminal() {
 }
 
 #[test]
-fn details_are_what_the_instances_say() {
-    let grid = Grid::made();
+fn details_show_the_instances_reports() {
+    let grid = Grid::created();
     assert_eq!(grid.run("dbCreate database1 -replica-sets 1").code, 0);
     grid.group.all_report(Status::Loaded);
     assert_eq!(
@@ -187,8 +187,8 @@ host2.instance1 did not answer: no answer within 2 s
 }
 
 #[test]
-fn load_readiness_tells_what_a_load_brings_back() {
-    let grid = Grid::made();
+fn load_readiness_shows_which_sets_a_load_recovers() {
+    let grid = Grid::created();
     assert_eq!(grid.run("dbCreate database1 -replica-sets 1").code, 0);
     grid.group.all_report(Status::Loaded);
     assert_eq!(grid.run("dbUnload database1").code, 0);
@@ -225,8 +225,8 @@ RS DS Elem Host  Instance  Up Status   Can load Message
 }
 
 #[test]
-fn events_tell_what_happened_and_why() {
-    let grid = Grid::made();
+fn events_show_changes_and_their_causes() {
+    let grid = Grid::created();
     assert_eq!(grid.run("dbCreate database1 -replica-sets 1").code, 0);
     grid.group.report(2, 2, Status::CreateFailed, "no space left on the disk");
     let shown = grid.run("gridEvents --last 3");
@@ -251,9 +251,9 @@ Date/Time of Event  Seq Event
 }
 
 #[test]
-fn a_rollback_is_waited_for_longer_than_a_client_that_reads_nothing() {
+fn xact_rollback_waits_for_a_session_that_is_slow_to_end() {
     let grid = Grid::open();
-    *lock(&grid.group.farewell) = std::time::Duration::from_millis(2200);
+    *lock(&grid.group.termination_delay) = std::time::Duration::from_millis(2200);
     let ended = grid.run("xactRollback database1 700");
     assert_eq!(ended.code, 0, "{ended:?}");
 }

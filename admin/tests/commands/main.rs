@@ -1,7 +1,7 @@
 //! The tool, run as an operator runs it.
 
 mod change;
+mod connect;
 mod inspect;
-mod reach;
 mod status;
 mod support;

@@ -116,7 +116,7 @@ fn json_is_one_document_whatever_is_asked_for() {
 
 #[test]
 fn creation_in_progress_is_counted() {
-    let grid = Grid::made();
+    let grid = Grid::created();
     let created = grid.run("dbCreate database1 -replica-sets 3");
     assert_eq!((created.code, created.out.as_str()), (0, "Database database1 creation started\n"));
     grid.group.report(1, 1, Status::Loading, "");
@@ -130,7 +130,7 @@ fn creation_in_progress_is_counted() {
 }
 
 #[test]
-fn a_dead_instance_shows_as_down_before_anything_is_agreed() {
+fn a_dead_instance_shows_as_down_before_management_records_it() {
     let grid = Grid::open();
     grid.group.lose(2);
     let out = grid.run("dbStatus database1 -element").out;
@@ -147,7 +147,7 @@ fn a_dead_instance_shows_as_down_before_anything_is_agreed() {
 }
 
 #[test]
-fn a_watched_status_ends_with_its_reader() {
+fn watch_ends_when_stdout_is_closed() {
     let grid = Grid::open();
     let mut watching = start(&format!("--at {} dbStatus database1 -watch=1", grid.at));
     let mut first = [0; 8];
@@ -160,7 +160,7 @@ fn a_watched_status_ends_with_its_reader() {
 #[test]
 fn without_a_majority_the_last_state_is_marked_stale() {
     let grid = Grid::open();
-    *lock(&grid.group.trouble) = Some(PortError::NoMajority("host2 and host3 do not answer".to_owned()));
+    *lock(&grid.group.injected_error) = Some(PortError::NoMajority("host2 and host3 do not answer".to_owned()));
     let ended = grid.run("dbStatus database1");
     assert_eq!(ended.code, 3);
     assert!(
@@ -180,7 +180,7 @@ fn without_a_majority_the_last_state_is_marked_stale() {
     );
     assert!(refused.err.contains("no majority of the management instances answers: host2 and host3"), "{refused:?}");
     // Nothing is said twice.
-    *lock(&grid.group.trouble) = Some(PortError::NoMajority(String::new()));
+    *lock(&grid.group.injected_error) = Some(PortError::NoMajority(String::new()));
     assert!(
         grid.run("dbList")
             .out
@@ -192,7 +192,7 @@ fn without_a_majority_the_last_state_is_marked_stale() {
 
 #[test]
 fn an_instance_without_a_grid_does_not_hide_the_grid_at_the_next_address() {
-    let (empty, grid) = (Grid::waiting(), Grid::open());
+    let (empty, grid) = (Grid::uncreated(), Grid::open());
     for command in ["dbStatus database1", "dbClose database1"] {
         let ended = crate::support::run(&format!("--at {},{} {command}", empty.at, grid.at));
         assert_eq!(ended.code, 0, "{ended:?}");
@@ -211,8 +211,8 @@ fn json_has_everything() {
 }
 
 #[test]
-fn t13_each_status_of_an_element_is_shown_by_its_word() {
-    let grid = Grid::made();
+fn t13_each_element_status_is_shown_by_its_name() {
+    let grid = Grid::created();
     // Database, element 1 of it, and its word in the table.
     let shown = |grid: &Grid, name: &str| {
         let out = grid.run(&format!("dbStatus {name} -element")).out;
@@ -234,19 +234,19 @@ fn t13_each_status_of_an_element_is_shown_by_its_word() {
         Status::Loaded,
     ] {
         grid.group.report(1, 1, status, "");
-        assert_eq!(shown(&grid, "db"), status.word());
+        assert_eq!(shown(&grid, "db"), status.as_str());
     }
     grid.group.all_report(Status::Loaded);
     assert_eq!(grid.run("dbOpen db").code, 0);
     for status in [Status::Opening, Status::OpenFailed, Status::Loaded, Status::Opening, Status::Opened] {
         grid.group.report(1, 1, status, "");
-        assert_eq!(shown(&grid, "db"), status.word());
+        assert_eq!(shown(&grid, "db"), status.as_str());
     }
     grid.group.all_report(Status::Opened);
     assert_eq!(grid.run("dbClose db").code, 0);
     for status in [Status::Closing, Status::CloseFailed, Status::Opened, Status::Closing, Status::Loaded] {
         grid.group.report(1, 1, status, "");
-        assert_eq!(shown(&grid, "db"), status.word());
+        assert_eq!(shown(&grid, "db"), status.as_str());
     }
     grid.group.all_report(Status::Loaded);
     let down = Command::InstanceDown { instance: 1, incarnation: 1, message: "gone".to_owned(), at_ms: THEN };
@@ -258,12 +258,12 @@ fn t13_each_status_of_an_element_is_shown_by_its_word() {
     assert_eq!(grid.run("dbUnload db").code, 0);
     for status in [Status::Unloading, Status::Unloaded] {
         grid.group.report(1, 1, status, "");
-        assert_eq!(shown(&grid, "db"), status.word());
+        assert_eq!(shown(&grid, "db"), status.as_str());
     }
     grid.group.all_report(Status::Unloaded);
     assert_eq!(grid.run("dbDestroy db").code, 0);
     for status in [Status::Destroying, Status::DestroyFailed, Status::Destroying, Status::Destroyed] {
         grid.group.report(1, 1, status, "");
-        assert_eq!(shown(&grid, "db"), status.word());
+        assert_eq!(shown(&grid, "db"), status.as_str());
     }
 }

@@ -12,7 +12,7 @@ use quorate_management::model::generation::Position;
 use quorate_management::model::lifecycle::Status;
 use quorate_management::model::{Database, InstanceSpec, Millis, Model};
 use quorate_management::service::messages::{InstanceRequest, InstanceResponse, SurvivingCopy, TransactionLocks};
-use quorate_management::service::survey::Survey;
+use quorate_management::service::peer_poll::PeerPoll;
 use quorate_management::service::{
     AdminService, BackupPort, BackupRun, Depth, LossScope, Port, PortError, SetContents, SetHashes,
 };
@@ -33,9 +33,9 @@ pub struct Group {
     pub model: Mutex<Model>,
     pub live: Mutex<LiveView>,
     /// What every instance has heard of; `None`: everything.
-    pub heard: Mutex<Option<u64>>,
+    pub received_sequence: Mutex<Option<u64>>,
     /// What every question and proposal meets instead of an answer.
-    pub trouble: Mutex<Option<PortError>>,
+    pub injected_error: Mutex<Option<PortError>>,
     /// Sessions of every database.
     pub sessions: Mutex<u32>,
     /// Hash of every element that differs from the others of its set.
@@ -44,9 +44,9 @@ pub struct Group {
     /// Statuses that the data instances report with the next question.
     pub script: Mutex<Vec<Status>>,
     /// How long a session takes to end.
-    pub farewell: Mutex<Duration>,
+    pub termination_delay: Mutex<Duration>,
     /// Sessions of instance 3, each in a transaction that waits for the one before it.
-    pub crowd: Mutex<Vec<pb::Connection>>,
+    pub waiting_sessions: Mutex<Vec<pb::Connection>>,
 }
 
 pub fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
@@ -74,7 +74,7 @@ impl Group {
                         status,
                         message: String::new(),
                         failed_at,
-                        recollection: None,
+                        recovery_state: None,
                     },
                 )
             })
@@ -89,7 +89,7 @@ impl Group {
     pub fn report(&self, instance: u32, element: u64, status: Status, message: &str) {
         let failed_at = status.is_failed().then(|| lock(&self.model).elements[&element].attempt);
         let elements =
-            vec![ElementReport { element, status, message: message.to_owned(), failed_at, recollection: None }];
+            vec![ElementReport { element, status, message: message.to_owned(), failed_at, recovery_state: None }];
         let command = Command::ReportElements { instance, incarnation: 1, elements, at_ms: THEN };
         assert_eq!(self.apply(&command), Ok(Reply::Reported { refused: Vec::new() }));
     }
@@ -100,13 +100,13 @@ impl Group {
         lock(&self.live).unreachable.insert(instance, lost);
     }
 
-    fn trouble(&self) -> Result<(), PortError> {
-        lock(&self.trouble).clone().map_or(Ok(()), Err)
+    fn check_injected_error(&self) -> Result<(), PortError> {
+        lock(&self.injected_error).clone().map_or(Ok(()), Err)
     }
 }
 
 /// What takes other processes is tested with them.
-fn alone() -> PortError {
+fn no_peers_error() -> PortError {
     PortError::Failed("there are no other processes".to_owned())
 }
 
@@ -120,8 +120,8 @@ impl Port for Group {
         endpoint.connect().await
     }
 
-    fn takes(&self, proof: &quorate_management::model::keys::Credential) -> bool {
-        unreachable!("the service is not behind its guard here: {proof:?}");
+    fn accepts_credential(&self, credential: &quorate_management::model::keys::Credential) -> bool {
+        unreachable!("the service is not behind its guard here: {credential:?}");
     }
 
     fn audit(&self, entry: &str) {
@@ -129,7 +129,7 @@ impl Port for Group {
     }
 
     async fn read(&self) -> Result<Arc<Model>, PortError> {
-        self.trouble()?;
+        self.check_injected_error()?;
         let next = lock(&self.script).pop();
         if let Some(status) = next {
             self.all_report(status);
@@ -138,7 +138,7 @@ impl Port for Group {
     }
 
     async fn propose(&self, command: Command) -> Result<Result<Reply, Refused>, PortError> {
-        self.trouble()?;
+        self.check_injected_error()?;
         Ok(self.apply(&command))
     }
 
@@ -146,7 +146,7 @@ impl Port for Group {
         Some(Arc::new(lock(&self.model).clone()))
     }
 
-    fn at_hand(&self) -> Result<Arc<Model>, PortError> {
+    fn local_model(&self) -> Result<Arc<Model>, PortError> {
         Ok(Arc::new(lock(&self.model).clone()))
     }
 
@@ -158,7 +158,7 @@ impl Port for Group {
         let mut live = lock(&self.live).clone();
         live.now_ms = NOW;
         live.active = Some(1);
-        live.heard_sequence = lock(&self.heard).unwrap_or(u64::MAX);
+        live.acknowledged_sequence = lock(&self.received_sequence).unwrap_or(u64::MAX);
         let model = lock(&self.model);
         for database in model.databases.values() {
             for set in &database.sets {
@@ -184,19 +184,19 @@ impl Port for Group {
     }
 
     async fn orphans(&self, _: &Database, _: bool) -> Result<Vec<pb::Orphans>, String> {
-        Err(alone().to_string())
+        Err(no_peers_error().to_string())
     }
 
-    async fn owners(&self, _: &Database, _: u32) -> Result<Vec<u32>, String> {
-        Err(alone().to_string())
+    async fn slot_owners(&self, _: &Database, _: u32) -> Result<Vec<u32>, String> {
+        Err(no_peers_error().to_string())
     }
 
-    async fn census(&self, _: &Database, _: u32) -> Result<Vec<pb::TableRows>, String> {
-        Err(alone().to_string())
+    async fn count_rows(&self, _: &Database, _: u32) -> Result<Vec<pb::TableRows>, String> {
+        Err(no_peers_error().to_string())
     }
 
     async fn contents(&self, _: &Database, _: &LossScope) -> Result<SetContents, String> {
-        Err(alone().to_string())
+        Err(no_peers_error().to_string())
     }
 
     fn progress(&self, _: &Database) -> Option<quorate_management::model::distribution::Progress> {
@@ -207,21 +207,21 @@ impl Port for Group {
         1
     }
 
-    async fn survey(&self) -> Result<Survey, PortError> {
-        Err(alone())
+    async fn poll_peers(&self) -> Result<PeerPoll, PortError> {
+        Err(no_peers_error())
     }
 
-    async fn hand_over(&self, _member: u64) -> Result<(), PortError> {
-        Err(alone())
+    async fn transfer_leadership(&self, _member: u64) -> Result<(), PortError> {
+        Err(no_peers_error())
     }
 
-    async fn begin_era(&self, _newest: Position) -> Result<(), PortError> {
-        Err(alone())
+    async fn begin_generation(&self, _newest: Position) -> Result<(), PortError> {
+        Err(no_peers_error())
     }
 
     /// Instance 1 has three sessions, 2 does not answer, 3 has none; each says the same of its elements as is recorded.
-    async fn ask_instance(&self, instance: u32, question: InstanceRequest) -> Result<InstanceResponse, String> {
-        match (instance, question) {
+    async fn query_instance(&self, instance: u32, request: InstanceRequest) -> Result<InstanceResponse, String> {
+        match (instance, request) {
             (2, _) => Err("no answer within 2 s".to_owned()),
             (1, InstanceRequest::Sessions { .. }) => {
                 let session = pb::Connection {
@@ -252,7 +252,7 @@ impl Port for Group {
                 Ok(InstanceResponse::Sessions(vec![session, working, waiting]))
             }
             // Set 1 is led by instance 1, and 2 by instance 3, where a transaction of instance 2 is prepared.
-            (1, InstanceRequest::Holdings { .. }) => {
+            (1, InstanceRequest::Locks { .. }) => {
                 let holding = |transaction, holds, waits_for| TransactionLocks {
                     replica_set: 1,
                     transaction,
@@ -261,9 +261,9 @@ impl Port for Group {
                     prepared_ms: None,
                     waits_for,
                 };
-                Ok(InstanceResponse::Holdings(vec![holding(700, true, Vec::new()), holding(701, false, vec![700])]))
+                Ok(InstanceResponse::Locks(vec![holding(700, true, Vec::new()), holding(701, false, vec![700])]))
             }
-            (_, InstanceRequest::Holdings { .. }) => {
+            (_, InstanceRequest::Locks { .. }) => {
                 let holding = |transaction, gateway, prepared_ms| TransactionLocks {
                     replica_set: 2,
                     transaction,
@@ -274,35 +274,37 @@ impl Port for Group {
                 };
                 // What was prepared just now has a session that has gone on, or began after the sessions were asked.
                 let holdings = [holding(700, 1, None), holding(900, 2, Some(1500)), holding(901, 2, Some(20))];
-                let crowd = lock(&self.crowd);
-                let waiting = crowd.iter().map(|session| TransactionLocks {
+                let waiting_sessions = lock(&self.waiting_sessions);
+                let waiting = waiting_sessions.iter().map(|session| TransactionLocks {
                     waits_for: vec![session.transaction_id - 1],
                     ..holding(session.transaction_id, 3, None)
                 });
-                Ok(InstanceResponse::Holdings(holdings.into_iter().chain(waiting).collect()))
+                Ok(InstanceResponse::Locks(holdings.into_iter().chain(waiting).collect()))
             }
-            (_, InstanceRequest::Sessions { .. }) => Ok(InstanceResponse::Sessions(lock(&self.crowd).clone())),
+            (_, InstanceRequest::Sessions { .. }) => {
+                Ok(InstanceResponse::Sessions(lock(&self.waiting_sessions).clone()))
+            }
             (_, InstanceRequest::EndTransaction { incarnation, process_id, transaction, .. }) => {
-                let farewell = *lock(&self.farewell);
-                tokio::time::sleep(farewell).await;
+                let delay = *lock(&self.termination_delay);
+                tokio::time::sleep(delay).await;
                 Ok(InstanceResponse::Ended((instance, incarnation, process_id, transaction) == (1, 4, 17, 5)))
             }
             (_, InstanceRequest::Stop { .. } | InstanceRequest::Failovers | InstanceRequest::Configuration) => {
-                Err(alone().to_string())
+                Err(no_peers_error().to_string())
             }
-            (_, InstanceRequest::Remains { .. }) => {
+            (_, InstanceRequest::SurvivingCopies { .. }) => {
                 let model = lock(&self.model);
                 let hosted = model.elements.values().filter(|element| element.instance == instance);
                 let remains =
                     hosted.map(|copy| SurvivingCopy { element: copy.number, last: (3, 121), ..Default::default() });
-                Ok(InstanceResponse::Remains(remains.collect()))
+                Ok(InstanceResponse::SurvivingCopies(remains.collect()))
             }
             (_, InstanceRequest::Elements { .. }) => {
                 let model = lock(&self.model);
                 let hosted = model.elements.values().filter(|element| element.instance == instance);
                 let details = hosted.map(|element| pb::ElementDetails {
                     number: element.number,
-                    reported: element.status.word().to_owned(),
+                    reported: element.status.as_str().to_owned(),
                     role: if element.number == 1 { "leader" } else { "follower" }.to_owned(),
                     term: 3,
                     applied: 120,
@@ -369,7 +371,7 @@ pub struct Grid {
 
 impl Grid {
     /// Without a grid yet.
-    pub fn waiting() -> Self {
+    pub fn uncreated() -> Self {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
         let group = Arc::new(Group::default());
@@ -378,15 +380,15 @@ impl Grid {
     }
 
     /// Three instances, k = 3.
-    pub fn made() -> Self {
-        let grid = Self::waiting();
+    pub fn created() -> Self {
+        let grid = Self::uncreated();
         assert_eq!(grid.run("gridCreate grid1 -k 3").code, 0);
         grid
     }
 
     /// With `database1`, three replica sets, open.
     pub fn open() -> Self {
-        let grid = Self::made();
+        let grid = Self::created();
         assert_eq!(grid.run("dbCreate database1 -replica-sets 3").code, 0);
         grid.group.all_report(Status::Loaded);
         assert_eq!(grid.run("dbOpen database1").code, 0);
@@ -439,30 +441,30 @@ pub fn run(line: &str) -> Ended {
 #[quorate_async_trait::async_trait]
 impl BackupPort for Group {
     async fn epochs(&self, _: &Database) -> Result<pb::DbEpochsReply, String> {
-        Err(alone().to_string())
+        Err(no_peers_error().to_string())
     }
 
     async fn probe(&self, _: &BackupLocation, _: bool) -> Result<(), String> {
-        Err(alone().to_string())
+        Err(no_peers_error().to_string())
     }
 
     async fn stored(&self, _: &BackupLocation, _: Depth) -> Result<Vec<BackupRun>, String> {
-        Err(alone().to_string())
+        Err(no_peers_error().to_string())
     }
 
     async fn origin(&self, _: &BackupLocation, _: &str) -> Result<quorate_management::model::backup::Origin, String> {
-        Err(alone().to_string())
+        Err(no_peers_error().to_string())
     }
 
     async fn description(
         &self,
         _: &BackupLocation,
     ) -> Result<Option<quorate_management::model::descriptor::GridDescriptor>, String> {
-        Err(alone().to_string())
+        Err(no_peers_error().to_string())
     }
 
     async fn folders(&self, _: &str) -> Result<Vec<String>, String> {
-        Err(alone().to_string())
+        Err(no_peers_error().to_string())
     }
 
     async fn delete(
@@ -472,7 +474,7 @@ impl BackupPort for Group {
         _: Option<Millis>,
         _: bool,
     ) -> Result<Vec<pb::StoredBackup>, String> {
-        Err(alone().to_string())
+        Err(no_peers_error().to_string())
     }
 
     fn job_progress(&self, _: u64) -> Option<quorate_management::model::backup::Progress> {

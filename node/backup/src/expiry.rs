@@ -18,7 +18,7 @@ const BATCH: usize = 1000;
 
 /// A retention policy. A chain is kept if either field needs it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Keep {
+pub struct Retention {
     /// Number of latest chains; at least one.
     pub chains: usize,
     /// The database can be restored to any time in this period before its latest backup.
@@ -53,7 +53,7 @@ fn chains(names: &[Name]) -> impl DoubleEndedIterator<Item = &[Name]> {
 
 impl Repository {
     /// Applies a retention policy to the backups up to `latest`, which the caller has written or checked.
-    pub(crate) async fn expire(&self, keep: Keep, mut losses: Losses, latest: &Manifest) -> Result<(), Error> {
+    pub(crate) async fn expire(&self, keep: Retention, mut losses: Losses, latest: &Manifest) -> Result<(), Error> {
         // `losses` may not know of a loss that precedes a later backup.
         let names = self.list_range(0..latest.sequence + 1).await?;
         let mut candidates = names.clone();

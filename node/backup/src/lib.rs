@@ -27,24 +27,24 @@ mod upload;
 use quorate_async_trait::async_trait;
 
 pub use error::Error;
-pub use expiry::{Keep, Losses};
+pub use expiry::{Losses, Retention};
 pub use manifest::{Epoch, Manifest, Name, Origin, Record};
 pub use repository::{Repository, uploaded_bytes};
 pub use restore::{Chain, Destination};
-pub use take::{Kind, Source, Taker, View};
-pub use upload::{Assignment, Replicas, Uploaded};
+pub use take::{BackupWriter, Kind, Source, View};
+pub use upload::{Assignment, Replicas, UploadResult};
 
 /// Whoever watches a backup or a restore, and may hold it back.
 #[async_trait]
-pub trait Overseer: Send + Sync {
+pub trait JobMonitor: Send + Sync {
     /// It begins with a backup, of which so many rows are `done` before; `rows` are all, if that is known.
     fn begin(&self, epoch: &Epoch, done: u64, rows: Option<u64>);
 
     /// So many rows, and bytes of the repository, were gone through since the last call. The work goes on when this returns.
-    async fn pace(&self, rows: u64, bytes: u64);
+    async fn throttle(&self, rows: u64, bytes: u64);
 
     /// Whether somebody reads backups of this repository, so that none may expire now.
-    fn is_read(&self) -> bool {
+    fn has_readers(&self) -> bool {
         false
     }
 

@@ -113,13 +113,13 @@ impl Location {
         Location { store, transfers, is_sorted: true, root: Path::default(), files: None, directory: None }
     }
 
-    /// The client for reading and writing objects. Its requests must be wrapped in [`Location::limit`].
+    /// The client for reading and writing objects. Its requests must be wrapped in [`Location::with_timeout`].
     pub(crate) fn transfers(&self) -> &dyn ObjectStore {
         &**self.transfers.as_ref().unwrap_or(&self.store)
     }
 
     /// Limits the time of a transfer of `bytes`.
-    pub(crate) async fn limit<T>(&self, bytes: u64, transfer: impl Future<Output = T>) -> Result<T, Error> {
+    pub(crate) async fn with_timeout<T>(&self, bytes: u64, transfer: impl Future<Output = T>) -> Result<T, Error> {
         if self.transfers.is_none() {
             return Ok(transfer.await);
         }
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_and_what_is_no_location_are_refused_without_being_repeated() {
+    fn secrets_and_invalid_locations_are_refused_without_being_echoed() {
         for text in ["backups", "ftp://host/a", "s3://key:hush@bucket/a", "s3://bucket/a?secret_access_key=hush"] {
             let Err(Error::Invalid(why)) = Location::parse(text) else { panic!("{text} is taken") };
             assert!(why.starts_with("a location") && !why.contains("hush"), "{why}");
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn every_provider_has_its_form() {
+    fn the_location_of_every_provider_is_parsed() {
         for (text, store) in
             [("s3://b/x/y?region=eu", "AmazonS3"), ("gs://b/x/y?", "Google"), ("az://b/x/y?account_name=a", "Azure")]
         {

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::check::ChainCheck;
-use crate::{Error, Keep, Losses, Manifest, Repository};
+use crate::{Error, Losses, Manifest, Repository, Retention};
 
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 const RETENTION_INTERVAL: Duration = Duration::from_secs(3600);
@@ -33,7 +33,7 @@ pub(crate) struct Maintenance {
 
 impl Maintenance {
     /// Starts the work that is due, unless a task is running.
-    pub(crate) fn start(&mut self, repository: &Repository, latest: &Manifest, retention: Option<(Keep, Losses)>) {
+    pub(crate) fn start(&mut self, repository: &Repository, latest: &Manifest, retention: Option<(Retention, Losses)>) {
         if self.task.is_some() {
             return;
         }

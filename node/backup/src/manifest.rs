@@ -43,7 +43,7 @@ pub struct Record {
 impl Record {
     /// Bytes of its key and value.
     #[must_use]
-    pub fn weight(&self) -> usize {
+    pub fn size(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
     }
 }
@@ -118,7 +118,7 @@ pub struct Manifest {
     /// Bytes of the full backup that it goes back to, if it is incremental.
     pub(crate) full_bytes: u64,
     /// Number and bytes of the incremental ones between that and this.
-    pub(crate) between: (u64, u64),
+    pub(crate) increments: (u64, u64),
 }
 
 impl Manifest {
@@ -132,7 +132,7 @@ impl Manifest {
     /// The sequence number of the full backup that it builds on, or its own. A chain is numbered without gaps.
     #[must_use]
     pub fn first_sequence(&self) -> u64 {
-        if self.parent.is_none() { self.sequence } else { self.sequence.saturating_sub(self.between.0 + 1) }
+        if self.parent.is_none() { self.sequence } else { self.sequence.saturating_sub(self.increments.0 + 1) }
     }
 
     /// Its own records: rows, entries of indexes, and deletions.

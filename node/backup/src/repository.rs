@@ -54,7 +54,7 @@ pub struct Repository {
 }
 
 /// Work for a processor or a disk, beside the threads that serve.
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
     quorate_platform::spawn_blocking(work).await?
 }
 
@@ -83,7 +83,7 @@ impl Repository {
     /// [`Error::Storage`] for a missing directory.
     pub async fn open(location: &str, database: &str, key_file: Option<&str>) -> Result<Repository, Error> {
         let (location, database, key_file) = (location.to_owned(), database.into(), key_file.map(str::to_owned));
-        aside(move || {
+        run_blocking(move || {
             let key = key_file.map(|path| Key::read(path.as_ref())).transpose()?;
             Ok(Repository { location: Arc::new(Location::parse(&location)?), database, key: key.map(Arc::new) })
         })
@@ -101,7 +101,7 @@ impl Repository {
     /// As for [`Repository::open`].
     pub async fn folders(location: &str) -> Result<Vec<String>, Error> {
         let location = location.to_owned();
-        let location = aside(move || Location::parse(&location)).await?;
+        let location = run_blocking(move || Location::parse(&location)).await?;
         let listed =
             with_retries(|| async { Ok(location.store.list_with_delimiter(Some(&location.root)).await?) }).await?;
         Ok(listed.common_prefixes.iter().filter_map(|folder| folder.filename().map(str::to_owned)).collect())
@@ -176,7 +176,7 @@ impl Repository {
     pub(crate) async fn chunk(&self, chunk: &Chunk) -> Result<Vec<Record>, Error> {
         let (name, hash) = (format!("{CHUNKS}/{}", chunk.name), chunk.hash);
         let content = self.get(&name).await?;
-        aside(move || {
+        run_blocking(move || {
             let records = postcard::from_bytes(&content).ok().filter(|_| xxh3_128(&content) == hash);
             records.ok_or(Error::Damaged(name))
         })
@@ -186,7 +186,8 @@ impl Repository {
     /// Writes a chunk under a [new name](chunk_name).
     pub(crate) async fn put_chunk(&self, name: String, records: Vec<Record>) -> Result<Chunk, Error> {
         let count = records.len() as u64;
-        let (hash, content) = aside(move || Ok(encode(&records)).map(|content| (xxh3_128(&content), content))).await?;
+        let (hash, content) =
+            run_blocking(move || Ok(encode(&records)).map(|content| (xxh3_128(&content), content))).await?;
         let bytes = self.put(&format!("{CHUNKS}/{name}"), content).await?;
         UPLOADED_BYTES.fetch_add(bytes, Ordering::Relaxed);
         Ok(Chunk { name, records: count, bytes, hash })
@@ -222,13 +223,13 @@ impl Repository {
         let paths = Vec::from_iter(names.iter().map(|name| Ok(self.path(&format!("{folder}/{name}")))));
         let mut deleted = self.location.store.delete_stream(futures::stream::iter(paths).boxed());
         while let Some(result) = deleted.next().await {
-            unless_missing(result.map(drop))?;
+            ignore_not_found(result.map(drop))?;
         }
         Ok(())
     }
 
     pub(crate) async fn delete(&self, name: &str) -> Result<(), Error> {
-        unless_missing(self.location.store.delete(&self.path(name)).await)
+        ignore_not_found(self.location.store.delete(&self.path(name)).await)
     }
 
     pub(crate) async fn read<T: DeserializeOwned>(&self, name: &str) -> Result<T, Error> {
@@ -237,38 +238,39 @@ impl Repository {
 
     async fn download(&self, name: &str) -> Result<bytes::Bytes, Error> {
         let location = &self.location;
-        let response = match location.limit(0, location.transfers().get(&self.path(name))).await? {
+        let response = match location.with_timeout(0, location.transfers().get(&self.path(name))).await? {
             Err(object_store::Error::NotFound { .. }) => return Err(Error::Missing(name.to_owned())),
             found => found?,
         };
-        Ok(location.limit(response.meta.size, response.bytes()).await??)
+        Ok(location.with_timeout(response.meta.size, response.bytes()).await??)
     }
 
     async fn get(&self, name: &str) -> Result<Vec<u8>, Error> {
         let object = with_retries(|| self.download(name)).await?;
         let (name, key) = (name.to_owned(), self.key.clone());
-        aside(move || seal::open(&name, &object, key.as_deref())).await
+        run_blocking(move || seal::open(&name, &object, key.as_deref())).await
     }
 
     /// Gives the size of the object.
     pub(crate) async fn put(&self, name: &str, content: Vec<u8>) -> Result<u64, Error> {
         let (path, name, key) = (self.path(name), name.to_owned(), self.key.clone());
-        let object = aside(move || seal::seal(&name, &content, key.as_deref())).await?;
+        let object = run_blocking(move || seal::seal(&name, &content, key.as_deref())).await?;
         let (bytes, location) = (object.len() as u64, self.location.clone());
-        aside(move || location.check()).await?;
-        self.location.limit(bytes, self.location.transfers().put(&path, object.into())).await??;
+        run_blocking(move || location.check()).await?;
+        self.location.with_timeout(bytes, self.location.transfers().put(&path, object.into())).await??;
         if let Some(files) = &self.location.files {
             // The library leaves files in the page cache. The folders up to the location's own may be new as well.
             let (file, depth) = (files.path_to_filesystem(&path)?, path.parts().count());
             let sync =
                 move || file.ancestors().take(depth + 1).try_for_each(|path| std::fs::File::open(path)?.sync_all());
-            aside(move || sync().map_err(|error| Error::Storage(format!("could not fsync {path}: {error}")))).await?;
+            run_blocking(move || sync().map_err(|error| Error::Storage(format!("could not fsync {path}: {error}"))))
+                .await?;
         }
         Ok(bytes)
     }
 }
 
-fn unless_missing(deleted: object_store::Result<()>) -> Result<(), Error> {
+fn ignore_not_found(deleted: object_store::Result<()>) -> Result<(), Error> {
     match deleted {
         Err(object_store::Error::NotFound { .. }) => Ok(()),
         other => Ok(other?),

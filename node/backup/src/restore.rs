@@ -9,7 +9,7 @@ use quorate_async_trait::async_trait;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::manifest::{Chunk, Manifest, Name, Record};
-use crate::{Error, Overseer, Repository};
+use crate::{Error, JobMonitor, Repository};
 
 /// Objects that are read at once.
 const READS_MAX: usize = 16;
@@ -92,15 +92,15 @@ impl Chain {
     ///
     /// # Errors
     /// Any that names an object.
-    pub async fn verify(&self, overseer: &dyn Overseer) -> Result<(), Error> {
-        self.restore(&Nowhere, overseer).await
+    pub async fn verify(&self, monitor: &dyn JobMonitor) -> Result<(), Error> {
+        self.restore(&NullDestination, monitor).await
     }
 
     /// Writes what the destination lacks.
     ///
     /// # Errors
     /// Any that names an object, and those of the destination. It may be called again then.
-    pub async fn restore(&self, destination: &dyn Destination, overseer: &dyn Overseer) -> Result<(), Error> {
+    pub async fn restore(&self, destination: &dyn Destination, monitor: &dyn JobMonitor) -> Result<(), Error> {
         let (newest, position) = (self.newest(), destination.position().await?);
         let catalog = self.repository.chunk(&newest.catalog).await?;
         destination.check_catalog(&catalog)?;
@@ -110,7 +110,7 @@ impl Chain {
         while let Some(done) = chunks.next_if(|chunk| number + chunk.records <= position) {
             number += done.records;
         }
-        overseer.begin(&newest.epoch, number, Some(self.manifests.iter().map(Manifest::records).sum()));
+        monitor.begin(&newest.epoch, number, Some(self.manifests.iter().map(Manifest::records).sum()));
         let is_known = |record: &Record| {
             let extent = newest.extents.get(newest.extents.partition_point(|extent| extent.end <= record.key));
             extent.is_some_and(|extent| extent.start <= record.key)
@@ -129,23 +129,23 @@ impl Chain {
             }
             let Some((chunk, read)) = reads.pop_front() else { break };
             let records = read.await??;
-            bytes += records.iter().map(Record::weight).sum::<usize>();
+            bytes += records.iter().map(Record::size).sum::<usize>();
             gathered.extend((number..).zip(records).filter(|(_, record)| is_known(record)));
             number += chunk.records;
             if bytes >= WRITE_BYTES || (reads.is_empty() && chunks.peek().is_none()) {
                 destination.write(std::mem::take(&mut gathered), number).await?;
                 bytes = 0;
             }
-            overseer.pace(chunk.records, chunk.bytes).await;
+            monitor.throttle(chunk.records, chunk.bytes).await;
         }
         destination.finish(catalog).await
     }
 }
 
-struct Nowhere;
+struct NullDestination;
 
 #[async_trait]
-impl Destination for Nowhere {
+impl Destination for NullDestination {
     async fn position(&self) -> Result<u64, Error> {
         Ok(0)
     }

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_sealed_comes_back_and_any_change_of_it_is_damage() {
+    fn a_sealed_object_round_trips_and_any_change_is_detected() {
         let (mut rng, key) = (rand::rngs::StdRng::seed_from_u64(21), Key(vec![7; 32]));
         for round in 0..200 {
             let key = (round % 2 == 0).then_some(&key);

@@ -21,16 +21,16 @@ use crate::check::ChainCheck;
 use crate::maintenance::Maintenance;
 use crate::manifest::{Chunk, Epoch, Manifest, Origin, Record};
 use crate::repository::{CHUNKS, PENDING, Repository, chunk_name, encode};
-use crate::upload::{Assignment, Gathered, Replicas, UPLOADS_MAX, Uploaded};
-use crate::{Error, Keep, Losses, Overseer};
+use crate::upload::{Assignment, ChunkBuilder, Replicas, UPLOADS_MAX, UploadResult};
+use crate::{Error, JobMonitor, Losses, Retention};
 
 /// Between two notes of how far a backup is, at least; and for each chunk that it has, since the note names them all.
-const NOTE_EVERY: (Duration, Duration) =
+const PROGRESS_INTERVAL: (Duration, Duration) =
     (Duration::from_secs(if cfg!(test) { 0 } else { 1 }), Duration::from_micros(if cfg!(test) { 0 } else { 500 }));
 /// Manifests that a continuous backup reads before it ships. It checks the rest of its chain in the background.
 const READS_BEFORE_SHIPPING: usize = if cfg!(test) { 4 } else { 256 };
 /// Time limit for deleting the chunks of a failed attempt.
-const CLEANUP_TIME: Duration = Duration::from_secs(5);
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// A chain ends with so many incremental backups.
 const CHAIN_MAX: u64 = 20_000;
 /// Or once they are larger than their full one, and than this.
@@ -87,7 +87,7 @@ pub enum Kind {
 
 /// A backup whose manifest is not written yet.
 #[derive(Serialize, Deserialize)]
-struct Pending {
+struct PendingBackup {
     manifest: Manifest,
     since: Option<Epoch>,
     /// Behind its chunks.
@@ -100,41 +100,41 @@ struct Attempt {
     /// Chunks that no stored progress record names, so that no later attempt would use them.
     unrecorded: Vec<String>,
     /// Whether the backup has a progress record.
-    is_noted: bool,
+    has_progress_record: bool,
     /// When this attempt last wrote that record, or began.
-    noted: Instant,
+    progress_saved_at: Instant,
 }
 
 /// Takes the backups of one wish. After an error it may be called again, and so may another for the same wish.
-pub struct Taker<'a> {
+pub struct BackupWriter<'a> {
     repository: &'a Repository,
     source: &'a dyn Source,
-    overseer: &'a dyn Overseer,
+    monitor: &'a dyn JobMonitor,
     replicas: Option<&'a dyn Replicas>,
     run: u64,
     kind: Kind,
-    keep: Option<Keep>,
+    keep: Option<Retention>,
     /// What it has written last, while nothing has failed since.
     last: Option<Manifest>,
     maintenance: Maintenance,
 }
 
-impl<'a> Taker<'a> {
+impl<'a> BackupWriter<'a> {
     /// `run` tells the wish from all others for this database. Without `keep` no backup expires.
     pub fn new(
         repository: &'a Repository,
         source: &'a dyn Source,
-        overseer: &'a dyn Overseer,
-        (run, kind, keep): (u64, Kind, Option<Keep>),
+        monitor: &'a dyn JobMonitor,
+        (run, kind, keep): (u64, Kind, Option<Retention>),
     ) -> Self {
         let maintenance = Maintenance::default();
-        Taker { repository, source, overseer, replicas: None, run, kind, keep, last: None, maintenance }
+        BackupWriter { repository, source, monitor, replicas: None, run, kind, keep, last: None, maintenance }
     }
 
     /// The same, with instances that upload their own rows.
     #[must_use]
     pub fn with_replicas(self, replicas: &'a dyn Replicas) -> Self {
-        Taker { replicas: Some(replicas), ..self }
+        BackupWriter { replicas: Some(replicas), ..self }
     }
 
     /// Takes a backup, and gives it. A continuous one gives the last again while nothing has changed.
@@ -165,13 +165,13 @@ impl<'a> Taker<'a> {
         self.maintenance.error.as_ref()
     }
 
-    fn retention(&self) -> Option<(Keep, Losses)> {
-        self.keep.filter(|_| !self.overseer.is_read()).map(|keep| (keep, self.overseer.losses()))
+    fn retention(&self) -> Option<(Retention, Losses)> {
+        self.keep.filter(|_| !self.monitor.has_readers()).map(|keep| (keep, self.monitor.losses()))
     }
 
     /// The backup after one that this taker has written.
     async fn next(&mut self, last: Manifest) -> Result<Manifest, Error> {
-        if self.maintenance.has_found_damage(&last).await || self.overseer.rejects_base(&last) {
+        if self.maintenance.has_found_damage(&last).await || self.monitor.rejects_base(&last) {
             return self.start(false).await;
         }
         let Some(epoch) = self.source.epoch_after(&last.epoch).await? else { return Ok(last) };
@@ -199,7 +199,7 @@ impl<'a> Taker<'a> {
         };
         let mut base = latest.filter(|latest| {
             let is_wanted = may_build && (self.kind != Kind::Full || latest.run == self.run);
-            is_wanted && latest.origin == self.source.origin() && !self.overseer.rejects_base(latest)
+            is_wanted && latest.origin == self.source.origin() && !self.monitor.rejects_base(latest)
         });
         let reads_max = if self.kind == Kind::Continuous { READS_BEFORE_SHIPPING } else { usize::MAX };
         if let Some(latest) = &base
@@ -222,11 +222,11 @@ impl<'a> Taker<'a> {
 
     /// Finishes this run's unfinished backup if that is possible, and otherwise discards it.
     async fn resume_pending(&self, sequence: u64, has_base: bool) -> Result<Option<Manifest>, Error> {
-        let pending = match self.repository.read::<Pending>(PENDING).await {
+        let pending = match self.repository.read::<PendingBackup>(PENDING).await {
             Err(Error::Missing(_)) => return Ok(None),
             read => readable(read)?,
         };
-        let is_own = |Pending { manifest, .. }: &Pending| {
+        let is_own = |PendingBackup { manifest, .. }: &PendingBackup| {
             (manifest.run, manifest.sequence, &manifest.origin) == (self.run, sequence, &self.source.origin())
                 && (has_base || manifest.parent.is_none())
         };
@@ -246,7 +246,7 @@ impl<'a> Taker<'a> {
         Ok(None)
     }
 
-    async fn resume(&self, pending: Pending) -> Result<Manifest, Error> {
+    async fn resume(&self, pending: PendingBackup) -> Result<Manifest, Error> {
         let view = self.source.view(&pending.manifest.epoch).await?;
         self.fill((pending, view, true)).await
     }
@@ -257,11 +257,11 @@ impl<'a> Taker<'a> {
         sequence: u64,
         base: Option<&Manifest>,
         epoch: Epoch,
-    ) -> Result<(Pending, Box<dyn View + 'a>, bool), Error> {
+    ) -> Result<(PendingBackup, Box<dyn View + 'a>, bool), Error> {
         let view = self.source.view(&epoch).await?;
         let behind = |base: &Manifest| match base.parent {
             None => (base.bytes(), (0, 0)),
-            Some(_) => (base.full_bytes, (base.between.0 + 1, base.between.1 + base.bytes())),
+            Some(_) => (base.full_bytes, (base.increments.0 + 1, base.increments.1 + base.bytes())),
         };
         let is_short =
             |(full, (count, bytes)): (u64, (u64, u64))| count < CHAIN_MAX && bytes <= full.max(CHAIN_BYTES_MIN);
@@ -291,17 +291,26 @@ impl<'a> Taker<'a> {
             catalog,
             chunks: Vec::new(),
             full_bytes,
-            between,
+            increments: between,
         };
-        Ok((Pending { manifest, since: base.map(|base| base.epoch.clone()), cursor: Some(Vec::new()) }, view, false))
+        Ok((
+            PendingBackup { manifest, since: base.map(|base| base.epoch.clone()), cursor: Some(Vec::new()) },
+            view,
+            false,
+        ))
     }
 
     /// Writes the rows that a backup lacks, and then its manifest. A failed attempt frees the space that it took.
     async fn fill(
         &self,
-        (mut pending, view, is_noted): (Pending, Box<dyn View + 'a>, bool),
+        (mut pending, view, is_noted): (PendingBackup, Box<dyn View + 'a>, bool),
     ) -> Result<Manifest, Error> {
-        let mut attempt = Attempt { uploads: VecDeque::new(), unrecorded: Vec::new(), is_noted, noted: Instant::now() };
+        let mut attempt = Attempt {
+            uploads: VecDeque::new(),
+            unrecorded: Vec::new(),
+            has_progress_record: is_noted,
+            progress_saved_at: Instant::now(),
+        };
         let Manifest { catalog, sequence, .. } = &pending.manifest;
         if !is_noted && catalog.name.starts_with(&format!("{sequence:010}-")) {
             attempt.unrecorded.push(catalog.name.clone());
@@ -319,27 +328,32 @@ impl<'a> Taker<'a> {
             }
             return Err(error);
         }
-        if attempt.is_noted {
+        if attempt.has_progress_record {
             // The location may forbid deleting. The next backup ignores the record.
             drop(self.repository.delete(PENDING).await);
         }
         Ok(pending.manifest)
     }
 
-    async fn write_chunks(&self, pending: &mut Pending, view: &dyn View, attempt: &mut Attempt) -> Result<(), Error> {
-        self.overseer.begin(&pending.manifest.epoch, pending.manifest.records(), None);
+    async fn write_chunks(
+        &self,
+        pending: &mut PendingBackup,
+        view: &dyn View,
+        attempt: &mut Attempt,
+    ) -> Result<(), Error> {
+        self.monitor.begin(&pending.manifest.epoch, pending.manifest.records(), None);
         if let Some(replicas) = self.replicas {
             // Most increments end within their first chunk, which has the rows of all replica sets.
-            self.upload_here(pending, view, attempt, 1).await?;
+            self.upload_locally(pending, view, attempt, 1).await?;
             self.delegate(replicas, pending, attempt).await?;
         }
-        self.upload_here(pending, view, attempt, usize::MAX).await
+        self.upload_locally(pending, view, attempt, usize::MAX).await
     }
 
     /// Reads and uploads up to `chunks_left` chunks.
-    async fn upload_here(
+    async fn upload_locally(
         &self,
-        pending: &mut Pending,
+        pending: &mut PendingBackup,
         view: &dyn View,
         attempt: &mut Attempt,
         mut chunks_left: usize,
@@ -347,14 +361,14 @@ impl<'a> Taker<'a> {
         let mut cursor = pending.cursor.clone();
         loop {
             while let Some(from) = cursor.take_if(|_| attempt.uploads.len() < UPLOADS_MAX && chunks_left > 0) {
-                let mut gathered = Gathered::new(from);
-                while gathered.read_page(view, pending.since.as_ref()).await? {
-                    self.overseer.pace(0, 0).await;
+                let mut builder = ChunkBuilder::new(from);
+                while builder.read_page(view, pending.since.as_ref()).await? {
+                    self.monitor.throttle(0, 0).await;
                 }
-                (cursor, chunks_left) = (gathered.cursor, chunks_left - 1);
-                if !gathered.records.is_empty() {
+                (cursor, chunks_left) = (builder.cursor, chunks_left - 1);
+                if !builder.records.is_empty() {
                     let (repository, name) = (self.repository.clone(), chunk_name(pending.manifest.sequence));
-                    let upload = tokio::spawn(async move { repository.put_chunk(name, gathered.records).await });
+                    let upload = tokio::spawn(async move { repository.put_chunk(name, builder.records).await });
                     attempt.uploads.push_back((AbortOnDropHandle::new(upload), cursor.clone()));
                 }
             }
@@ -370,10 +384,11 @@ impl<'a> Taker<'a> {
     async fn delegate(
         &self,
         replicas: &dyn Replicas,
-        pending: &mut Pending,
+        pending: &mut PendingBackup,
         attempt: &mut Attempt,
     ) -> Result<(), Error> {
-        let Some(mut shares) = pending.cursor.as_deref().map(|cursor| replicas.divide(cursor)).transpose()? else {
+        let Some(mut shares) = pending.cursor.as_deref().map(|cursor| replicas.split_cursor(cursor)).transpose()?
+        else {
             return Ok(());
         };
         let (sequence, epoch, since) =
@@ -384,12 +399,12 @@ impl<'a> Taker<'a> {
         };
         let mut assigned = FuturesUnordered::from_iter(shares.iter().map(|(instance, share)| assign(*instance, share)));
         while let Some(ended) = assigned.next().await {
-            let Some((instance, Uploaded { chunks, cursor })) = ended else { continue };
+            let Some((instance, UploadResult { chunks, cursor })) = ended else { continue };
             match cursor {
                 Some(cursor) => shares.insert(instance, cursor),
                 None => shares.remove(&instance),
             };
-            let behind = (!shares.is_empty()).then(|| replicas.unite(&shares)).transpose()?;
+            let behind = (!shares.is_empty()).then(|| replicas.merge_cursors(&shares)).transpose()?;
             self.record(chunks, behind, pending, attempt).await;
             assigned.extend(shares.get(&instance).map(|share| assign(instance, share)));
         }
@@ -397,7 +412,12 @@ impl<'a> Taker<'a> {
         Ok(())
     }
 
-    async fn assign(&self, replicas: &dyn Replicas, instance: u32, assignment: Assignment) -> Option<(u32, Uploaded)> {
+    async fn assign(
+        &self,
+        replicas: &dyn Replicas,
+        instance: u32,
+        assignment: Assignment,
+    ) -> Option<(u32, UploadResult)> {
         if let Some(uploaded) = replicas.upload(instance, &assignment).await
             && self.repository.has_chunks(&uploaded.chunks).await
         {
@@ -408,25 +428,31 @@ impl<'a> Taker<'a> {
     }
 
     /// Adds uploaded chunks to a backup, which goes on at `behind`.
-    async fn record(&self, chunks: Vec<Chunk>, behind: Option<Vec<u8>>, pending: &mut Pending, attempt: &mut Attempt) {
+    async fn record(
+        &self,
+        chunks: Vec<Chunk>,
+        behind: Option<Vec<u8>>,
+        pending: &mut PendingBackup,
+        attempt: &mut Attempt,
+    ) {
         let (rows, bytes) = chunks.iter().fold((0, 0), |(rows, bytes), it| (rows + it.records, bytes + it.bytes));
         attempt.unrecorded.extend(chunks.iter().map(|chunk| chunk.name.clone()));
         pending.manifest.chunks.extend(chunks);
         pending.cursor = behind;
         let chunks = u32::try_from(pending.manifest.chunks.len()).unwrap_or(u32::MAX);
-        if attempt.noted.elapsed() >= NOTE_EVERY.0 + NOTE_EVERY.1 * chunks {
+        if attempt.progress_saved_at.elapsed() >= PROGRESS_INTERVAL.0 + PROGRESS_INTERVAL.1 * chunks {
             // The record only saves work after a failure, and the location may forbid overwriting it.
             if self.repository.put(PENDING, encode(pending)).await.is_ok() {
                 attempt.unrecorded.clear();
             }
-            (attempt.is_noted, attempt.noted) = (true, Instant::now());
+            (attempt.has_progress_record, attempt.progress_saved_at) = (true, Instant::now());
         }
-        self.overseer.pace(rows, bytes).await;
+        self.monitor.throttle(rows, bytes).await;
     }
 
     /// Deletes chunks that no backup needs, as far as the location allows.
     async fn discard(&self, names: Vec<String>) {
-        drop(tokio::time::timeout(CLEANUP_TIME, self.repository.delete_all(CHUNKS, names)).await);
+        drop(tokio::time::timeout(CLEANUP_TIMEOUT, self.repository.delete_all(CHUNKS, names)).await);
     }
 
     /// Deletes the unrecorded chunks of a failed attempt, as far as the location allows.
@@ -437,7 +463,7 @@ impl<'a> Taker<'a> {
             }
             self.repository.delete_all(CHUNKS, unrecorded).await
         };
-        drop(tokio::time::timeout(CLEANUP_TIME, deletion).await);
+        drop(tokio::time::timeout(CLEANUP_TIMEOUT, deletion).await);
     }
 }
 

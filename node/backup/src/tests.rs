@@ -175,13 +175,13 @@ impl Destination for Restored<'_> {
     }
 }
 
-struct Nobody;
+struct NoopMonitor;
 
 #[async_trait]
-impl Overseer for Nobody {
+impl JobMonitor for NoopMonitor {
     fn begin(&self, _: &Epoch, _: u64, _: Option<u64>) {}
 
-    async fn pace(&self, _: u64, _: u64) {}
+    async fn throttle(&self, _: u64, _: u64) {}
 }
 
 async fn repository() -> (TempDir, Repository) {
@@ -192,9 +192,9 @@ async fn repository() -> (TempDir, Repository) {
 }
 
 /// By one process after the other, until one has got through.
-async fn take(repository: &Repository, database: &Database, wish: (u64, Kind, Option<Keep>)) -> Manifest {
+async fn take(repository: &Repository, database: &Database, request: (u64, Kind, Option<Retention>)) -> Manifest {
     loop {
-        match Taker::new(repository, database, &Nobody, wish).take().await {
+        match BackupWriter::new(repository, database, &NoopMonitor, request).take().await {
             Ok(taken) => return taken.clone(),
             Err(error) => assert!(error.is_transient(), "{error}"),
         }
@@ -202,11 +202,11 @@ async fn take(repository: &Repository, database: &Database, wish: (u64, Kind, Op
 }
 
 #[tokio::test]
-async fn every_backup_that_is_listed_restores_to_its_epoch_whatever_fails() {
+async fn every_listed_backup_restores_to_its_epoch_despite_failures() {
     let mut incremental = 0;
     for seed in 0..12 {
         let ((_folder, repository), database) = (repository().await, Database::new(seed, 2));
-        let keep = database.chance(50).then_some(Keep { chains: 2, ..Keep::default() });
+        let keep = database.chance(50).then_some(Retention { chains: 2, ..Retention::default() });
         for run in 0..8 {
             if database.chance(15) {
                 let now = &mut *database.now.lock();
@@ -216,9 +216,9 @@ async fn every_backup_that_is_listed_restores_to_its_epoch_whatever_fails() {
             database.write(if database.chance(50) { 200 } else { 3 });
             database.forget();
             if database.chance(30) {
-                let mut taker = Taker::new(&repository, &database, &Nobody, (run, Kind::Continuous, keep));
+                let mut writer = BackupWriter::new(&repository, &database, &NoopMonitor, (run, Kind::Continuous, keep));
                 for _ in 0..3 {
-                    drop(taker.take().await);
+                    drop(writer.take().await);
                 }
             } else {
                 take(
@@ -235,7 +235,7 @@ async fn every_backup_that_is_listed_restores_to_its_epoch_whatever_fails() {
         for name in names {
             let (chain, restored) =
                 (Chain::of(&repository, name).await.unwrap(), Restored(&database, Mutex::default()));
-            while let Err(error) = chain.restore(&restored, &Nobody).await {
+            while let Err(error) = chain.restore(&restored, &NoopMonitor).await {
                 assert!(error.is_transient(), "{error}");
             }
             let ((rows, _, table), then) = (restored.1.into_inner(), &database.epochs.lock()[name.epoch as usize]);
@@ -247,14 +247,14 @@ async fn every_backup_that_is_listed_restores_to_its_epoch_whatever_fails() {
 }
 
 #[tokio::test]
-async fn a_backup_that_was_cut_off_goes_on_at_its_epoch_and_one_that_is_done_is_not_repeated() {
-    struct Stops(AtomicU64, tokio::sync::Notify);
+async fn an_interrupted_backup_resumes_at_its_epoch_and_a_finished_one_is_not_repeated() {
+    struct StoppingMonitor(AtomicU64, tokio::sync::Notify);
 
     #[async_trait]
-    impl Overseer for Stops {
+    impl JobMonitor for StoppingMonitor {
         fn begin(&self, _: &Epoch, _: u64, _: Option<u64>) {}
 
-        async fn pace(&self, rows: u64, _: u64) {
+        async fn throttle(&self, rows: u64, _: u64) {
             if self.0.fetch_add(rows, Ordering::Relaxed) > 100 {
                 self.1.notify_one();
                 std::future::pending::<()>().await;
@@ -264,29 +264,29 @@ async fn a_backup_that_was_cut_off_goes_on_at_its_epoch_and_one_that_is_done_is_
 
     let ((_folder, repository), database) = (repository().await, Database::new(1, 0));
     database.write(2000);
-    let (stops, wish) = (Stops(AtomicU64::new(0), tokio::sync::Notify::new()), (1, Kind::Full, None));
-    let mut taker = Taker::new(&repository, &database, &stops, wish);
+    let (stops, request) = (StoppingMonitor(AtomicU64::new(0), tokio::sync::Notify::new()), (1, Kind::Full, None));
+    let mut writer = BackupWriter::new(&repository, &database, &stops, request);
     tokio::select! {
-        _ = taker.take() => panic!("it was to be held"),
+        _ = writer.take() => panic!("it was to be held"),
         () = stops.1.notified() => database.forget(),
     }
     database.pages.store(0, Ordering::Relaxed);
-    let taken = take(&repository, &database, wish).await;
+    let taken = take(&repository, &database, request).await;
     assert!(taken.epoch.number == 0 && database.pages.load(Ordering::Relaxed) <= 16, "{taken:?}");
     assert_eq!(taken.records(), database.epochs.lock()[0].rows.len() as u64);
-    assert_eq!(take(&repository, &database, wish).await, taken);
+    assert_eq!(take(&repository, &database, request).await, taken);
     assert!(database.held.lock().is_empty(), "a full backup leaves nothing held");
 }
 
 #[tokio::test]
-async fn whichever_object_is_damaged_or_missing_is_named() {
+async fn a_damaged_or_missing_object_is_named() {
     let ((folder, repository), database) = (repository().await, Database::new(2, 0));
     let mut name = None;
     for run in 0..2 {
         database.write(60);
         name = Some(take(&repository, &database, (run, Kind::Incremental, None)).await.name());
     }
-    let verify = async || Chain::of(&repository, name.unwrap()).await?.verify(&Nobody).await;
+    let verify = async || Chain::of(&repository, name.unwrap()).await?.verify(&NoopMonitor).await;
     for part in ["backups", "chunks"] {
         for file in std::fs::read_dir(folder.path().join("shop").join(part)).unwrap().collect::<Vec<_>>() {
             let (path, object) =
@@ -303,12 +303,12 @@ async fn whichever_object_is_damaged_or_missing_is_named() {
 }
 
 #[tokio::test]
-async fn nothing_is_built_on_backups_that_are_gone() {
+async fn no_backup_builds_on_a_deleted_one() {
     let ((folder, repository), database) = (repository().await, Database::new(3, 0));
-    let mut taker = Taker::new(&repository, &database, &Nobody, (1, Kind::Continuous, None));
+    let mut writer = BackupWriter::new(&repository, &database, &NoopMonitor, (1, Kind::Continuous, None));
     let mut next = async || {
         database.write(5);
-        taker.take().await.map(Manifest::name)
+        writer.take().await.map(Manifest::name)
     };
     assert_eq!([next().await, next().await].map(|name| name.unwrap().is_full), [true, false]);
     std::fs::remove_dir_all(&folder).unwrap();
@@ -320,18 +320,19 @@ async fn nothing_is_built_on_backups_that_are_gone() {
 }
 
 #[tokio::test]
-async fn a_key_is_not_forgotten_and_neither_what_is_foreign_nor_what_is_recent_expires() {
+async fn the_key_stays_required_and_foreign_or_recent_backups_do_not_expire() {
     let ((folder, plain), database) = (repository().await, Database::new(4, 0));
     let key = folder.path().join("key");
     std::fs::write(&key, [7; 32]).unwrap();
     let sealed = Repository::open(folder.path().to_str().unwrap(), "shop", key.to_str()).await.unwrap();
     take(&plain, &database, (1, Kind::Full, None)).await;
-    let long = Keep { chains: 1, time: std::time::Duration::MAX };
-    for (run, keep, left) in [(2, long, 2), (3, long, 3), (4, Keep::default(), 2)] {
+    let long = Retention { chains: 1, time: std::time::Duration::MAX };
+    for (run, keep, left) in [(2, long, 2), (3, long, 3), (4, Retention::default(), 2)] {
         take(&sealed, &database, (run, Kind::Full, Some(keep))).await;
         assert_eq!(sealed.list().await.unwrap().len(), left);
     }
-    assert_eq!(Chain::of(&plain, plain.list().await.unwrap()[0]).await.unwrap().verify(&Nobody).await, Ok(()));
-    let forgotten = Taker::new(&plain, &database, &Nobody, (5, Kind::Incremental, None)).take().await.map(drop);
+    assert_eq!(Chain::of(&plain, plain.list().await.unwrap()[0]).await.unwrap().verify(&NoopMonitor).await, Ok(()));
+    let forgotten =
+        BackupWriter::new(&plain, &database, &NoopMonitor, (5, Kind::Incremental, None)).take().await.map(drop);
     assert!(matches!(forgotten, Err(Error::Key(..))), "{forgotten:?}");
 }

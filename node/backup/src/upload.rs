@@ -30,29 +30,29 @@ pub trait Replicas: Send + Sync {
     ///
     /// # Errors
     /// As [`View::page`] for that cursor.
-    fn divide(&self, cursor: &[u8]) -> Result<BTreeMap<u32, Vec<u8>>, Error>;
+    fn split_cursor(&self, cursor: &[u8]) -> Result<BTreeMap<u32, Vec<u8>>, Error>;
 
     /// One cursor for all that follows these, of which there is at least one.
     ///
     /// # Errors
-    /// As [`Replicas::divide`].
-    fn unite(&self, cursors: &BTreeMap<u32, Vec<u8>>) -> Result<Vec<u8>, Error>;
+    /// As [`Replicas::split_cursor`].
+    fn merge_cursors(&self, cursors: &BTreeMap<u32, Vec<u8>>) -> Result<Vec<u8>, Error>;
 
     /// Has an instance [carry out](Assignment::carry_out) an assignment. `None` if it fails or takes too long.
-    async fn upload(&self, instance: u32, assignment: &Assignment) -> Option<Uploaded>;
+    async fn upload(&self, instance: u32, assignment: &Assignment) -> Option<UploadResult>;
 }
 
 /// The records of a chunk that is being filled.
-pub(crate) struct Gathered {
+pub(crate) struct ChunkBuilder {
     pub(crate) records: Vec<Record>,
     /// Behind the records; `None` at the end.
     pub(crate) cursor: Option<Vec<u8>>,
     bytes: usize,
 }
 
-impl Gathered {
-    pub(crate) fn new(cursor: Vec<u8>) -> Gathered {
-        Gathered { records: Vec::new(), cursor: Some(cursor), bytes: 0 }
+impl ChunkBuilder {
+    pub(crate) fn new(cursor: Vec<u8>) -> ChunkBuilder {
+        ChunkBuilder { records: Vec::new(), cursor: Some(cursor), bytes: 0 }
     }
 
     /// Adds a page. Returns whether there are more, and the chunk has room for them.
@@ -60,7 +60,7 @@ impl Gathered {
         let Some(cursor) = &self.cursor else { return Ok(false) };
         let page;
         (page, self.cursor) = view.page(since, cursor).await?;
-        self.bytes += page.iter().map(Record::weight).sum::<usize>();
+        self.bytes += page.iter().map(Record::size).sum::<usize>();
         self.records.extend(page);
         Ok(self.cursor.is_some() && self.bytes < CHUNK_BYTES)
     }
@@ -80,13 +80,13 @@ pub struct Assignment {
 
 /// The result of an [`Assignment`].
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Uploaded {
+pub struct UploadResult {
     pub(crate) chunks: Vec<Chunk>,
     /// Behind the chunks; `None` at the end.
     pub(crate) cursor: Option<Vec<u8>>,
 }
 
-impl Uploaded {
+impl UploadResult {
     /// Whether the instance has uploaded all of its rows.
     #[must_use]
     pub fn is_last(&self) -> bool {
@@ -110,15 +110,15 @@ impl Assignment {
     ///
     /// # Errors
     /// [`Error::Missing`] or [`Error::Key`] if `repository` is not the taker's; those of the repository and the view.
-    pub async fn carry_out(&self, repository: &Repository, view: &dyn View) -> Result<Uploaded, Error> {
+    pub async fn execute(&self, repository: &Repository, view: &dyn View) -> Result<UploadResult, Error> {
         repository.chunk(&self.probe).await?;
         let (mut cursor, mut uploads) = (Some(self.cursor.clone()), Vec::new());
         let until = Instant::now() + READ_TIME;
         for name in self.names.iter().cloned() {
-            let Some(mut gathered) = cursor.take_if(|_| Instant::now() < until).map(Gathered::new) else { break };
-            while gathered.read_page(view, self.since.as_ref()).await? && Instant::now() < until {}
-            let (records, repository) = (gathered.records, repository.clone());
-            cursor = gathered.cursor;
+            let Some(mut builder) = cursor.take_if(|_| Instant::now() < until).map(ChunkBuilder::new) else { break };
+            while builder.read_page(view, self.since.as_ref()).await? && Instant::now() < until {}
+            let (records, repository) = (builder.records, repository.clone());
+            cursor = builder.cursor;
             if !records.is_empty() {
                 let upload = tokio::spawn(async move { repository.put_chunk(name, records).await });
                 uploads.push(AbortOnDropHandle::new(upload));
@@ -127,6 +127,6 @@ impl Assignment {
         // All end before an error is reported, so that none appears after the taker has deleted them.
         let uploaded = futures::future::join_all(uploads).await;
         let chunks = uploaded.into_iter().map(|chunk| chunk?).collect::<Result<_, Error>>()?;
-        Ok(Uploaded { chunks, cursor })
+        Ok(UploadResult { chunks, cursor })
     }
 }

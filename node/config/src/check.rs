@@ -11,25 +11,25 @@ use futures::future::join_all;
 use super::{Address, Config, ConfigArgs, PeerTls};
 
 /// The DNS timeout.
-const LOOK_UP_MAX: Duration = Duration::from_secs(2);
+const DNS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The configuration of one instance, as far as it could be read.
-pub struct Checked {
+pub struct CheckedConfig {
     /// The file or instance name, for messages.
     pub label: String,
     /// `None` if there is none to read.
     pub config: Option<Config>,
     /// Invalid keys and their errors.
-    pub wrong: Vec<(String, String)>,
+    pub errors: Vec<(String, String)>,
 }
 
-impl Checked {
+impl CheckedConfig {
     /// Validates one configuration on its own.
     #[must_use]
-    pub fn new(label: String, keys: Result<toml::Table, String>) -> Checked {
+    pub fn new(label: String, keys: Result<toml::Table, String>) -> CheckedConfig {
         match keys.map(|keys| Config::read(&keys)) {
-            Ok((config, wrong)) => Checked { label, config: Some(config), wrong },
-            Err(why) => Checked { label, config: None, wrong: vec![("(the file)".to_owned(), why)] },
+            Ok((config, errors)) => CheckedConfig { label, config: Some(config), errors },
+            Err(why) => CheckedConfig { label, config: None, errors: vec![("(the file)".to_owned(), why)] },
         }
     }
 
@@ -39,9 +39,9 @@ impl Checked {
         let own = [
             ("sql_address", "sql_listen", Some(&config.sql_address)),
             ("peer_address", "peer_listen", Some(&config.peer_address)),
-            ("supervisor_address", "supervisor_listen", config.supervision.reached_at()),
+            ("supervisor_address", "supervisor_listen", config.supervision.advertised_address()),
         ];
-        let is_right = |key: &str| !self.wrong.iter().any(|(wrong, _)| wrong == key);
+        let is_right = |key: &str| !self.errors.iter().any(|(errors, _)| errors == key);
         own.into_iter()
             .filter(|(key, listen, _)| is_right(key) && is_right(listen))
             .filter_map(|(key, _, address)| Some((key, address?)))
@@ -50,21 +50,21 @@ impl Checked {
 }
 
 /// Adds conflicts between the configurations, and names that do not resolve on this machine.
-pub async fn together(all: &mut [Checked]) {
-    let mut found = Vec::from_iter(all.iter().map(|own| beside_others(own, all)));
+pub async fn cross_check(all: &mut [CheckedConfig]) {
+    let mut found = Vec::from_iter(all.iter().map(|own| conflicts(own, all)));
     for (own, found) in all.iter().zip(&mut found) {
         found.extend(join_all(own.advertised().into_iter().map(unresolved)).await.into_iter().flatten());
     }
     for (own, found) in all.iter_mut().zip(found) {
-        own.wrong.extend(found.into_iter().map(|(key, what)| (key.to_owned(), what)));
+        own.errors.extend(found.into_iter().map(|(key, what)| (key.to_owned(), what)));
     }
 }
 
 /// The warnings about configurations that are valid, but risky in a grid of this many instances.
 #[must_use]
-pub fn warnings(all: &[Checked], instances: usize) -> Vec<String> {
+pub fn warnings(all: &[CheckedConfig], instances: usize) -> Vec<String> {
     let alone = all.iter().filter(|own| instances > 1 && own.config.as_ref().is_some_and(Config::bootstraps_alone));
-    let warning = |own: &Checked| {
+    let warning = |own: &CheckedConfig| {
         format!(
             "{} could create a second grid alone, because it has bootstrap_k and its management_peers names only \
              itself. Add the other management instances, or remove the bootstrap_ keys",
@@ -75,14 +75,14 @@ pub fn warnings(all: &[Checked], instances: usize) -> Vec<String> {
 }
 
 async fn unresolved((key, address): (&'static str, &Address)) -> Option<(&'static str, String)> {
-    let found = tokio::time::timeout(LOOK_UP_MAX, tokio::net::lookup_host(address.to_string())).await;
+    let found = tokio::time::timeout(DNS_TIMEOUT, tokio::net::lookup_host(address.to_string())).await;
     let is_known = found.is_ok_and(|found| found.is_ok_and(|mut addresses| addresses.next().is_some()));
     (!is_known).then(|| {
         (key, format!("cannot resolve the name in {address}; use a name that all hosts can resolve, or an IP address"))
     })
 }
 
-fn beside_others(own: &Checked, all: &[Checked]) -> Vec<(&'static str, String)> {
+fn conflicts(own: &CheckedConfig, all: &[CheckedConfig]) -> Vec<(&'static str, String)> {
     let (Some(config), mut found) = (&own.config, Vec::new()) else { return Vec::new() };
     let others = || {
         all.iter().filter(|other| !std::ptr::eq(*other, own)).filter_map(|other| Some((other, other.config.as_ref()?)))
@@ -164,12 +164,15 @@ fn beside_others(own: &Checked, all: &[Checked]) -> Vec<(&'static str, String)> 
 pub async fn files(files: &[PathBuf]) -> anyhow::Result<String> {
     let read = |file: &PathBuf| {
         let keys = Config::keys(&ConfigArgs { config: Some(file.clone()), flags: Vec::new() });
-        Checked::new(file.display().to_string(), keys.map_err(|error| format!("{:#}", anyhow::Error::from(error))))
+        CheckedConfig::new(
+            file.display().to_string(),
+            keys.map_err(|error| format!("{:#}", anyhow::Error::from(error))),
+        )
     };
-    let mut all: Vec<Checked> = files.iter().map(read).collect();
-    together(&mut all).await;
+    let mut all: Vec<CheckedConfig> = files.iter().map(read).collect();
+    cross_check(&mut all).await;
     let lines =
-        all.iter().flat_map(|own| own.wrong.iter().map(|(key, what)| format!("\n  {}: {key}: {what}", own.label)));
+        all.iter().flat_map(|own| own.errors.iter().map(|(key, what)| format!("\n  {}: {key}: {what}", own.label)));
     let lines: String = lines.collect();
     anyhow::ensure!(
         lines.is_empty(),
@@ -188,15 +191,15 @@ mod tests {
 
     async fn findings(files: &[String]) -> Vec<String> {
         let read = |(n, text): (u32, &String)| {
-            Checked::new(format!("file{n}"), text.parse().map_err(|_| "no TOML".to_owned()))
+            CheckedConfig::new(format!("file{n}"), text.parse().map_err(|_| "no TOML".to_owned()))
         };
         let mut all: Vec<_> = (1..).zip(files).map(read).collect();
-        together(&mut all).await;
-        all.iter().flat_map(|own| own.wrong.iter().map(|(key, what)| format!("{} {key}: {what}", own.label))).collect()
+        cross_check(&mut all).await;
+        all.iter().flat_map(|own| own.errors.iter().map(|(key, what)| format!("{} {key}: {what}", own.label))).collect()
     }
 
     #[tokio::test]
-    async fn d11_eight_addresses_of_localhost_are_eight_lines() {
+    async fn d11_each_loopback_address_is_a_separate_finding() {
         let file = |n| format!("host = 'h{n}'\ndata = '/d'\nsql_listen = 'localhost:1'\npeer_listen = '127.0.0.1:2'");
         let found = findings(&[1, 2, 3, 4].map(file)).await;
         assert_eq!(found.len(), 8, "{found:#?}");
@@ -207,7 +210,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn s14_what_does_not_go_together_is_found_beside_what_is_wrong_by_itself() {
+    async fn s14_conflicts_between_files_are_reported_with_errors_in_single_files() {
         let file = |n, more| {
             format!(
                 "host = 'h{n}'\ndata = '/d'\ninsecure = true\nsql_listen = '10.0.0.{n}:1'\npeer_listen = '10.0.0.{n}:2'\n{more}"

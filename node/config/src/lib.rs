@@ -214,19 +214,19 @@ pub enum ConfigError {
     },
     /// Some keys are wrong.
     #[error("{0}")]
-    Wrong(Wrong),
+    InvalidKeys(InvalidKeys),
 }
 
 /// Everything that is wrong with a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wrong {
+pub struct InvalidKeys {
     /// The file, if there is one.
     pub file: Option<PathBuf>,
     /// Each key with its error, in the order of [`KEYS`]; unknown keys first.
     pub keys: Vec<(String, String)>,
 }
 
-impl fmt::Display for Wrong {
+impl fmt::Display for InvalidKeys {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.file {
             Some(file) => write!(formatter, "the configuration {} cannot be used:", file.display())?,
@@ -269,20 +269,20 @@ impl Config {
     /// The configuration that a table of keys describes; `file` is named in errors.
     ///
     /// # Errors
-    /// [`ConfigError::Wrong`] with all wrong keys.
+    /// [`ConfigError::InvalidKeys`] with all wrong keys.
     pub fn from_table(given: &toml::Table, file: Option<&Path>) -> Result<Self, ConfigError> {
         match Self::read(given) {
-            (config, wrong) if wrong.is_empty() => Ok(config),
-            (_, keys) => Err(ConfigError::Wrong(Wrong { file: file.map(Path::to_owned), keys })),
+            (config, errors) if errors.is_empty() => Ok(config),
+            (_, keys) => Err(ConfigError::InvalidKeys(InvalidKeys { file: file.map(Path::to_owned), keys })),
         }
     }
 
     /// Reads as much as possible, and returns the invalid keys too. Their fields hold placeholders.
     pub fn read(given: &toml::Table) -> (Self, Vec<(String, String)>) {
-        let mut wrong: Vec<(String, String)> = given
+        let mut errors: Vec<(String, String)> = given
             .keys()
             .filter(|name| !KEYS.iter().any(|key| key.name == name.as_str()))
-            .map(|name| (name.clone(), unknown(name)))
+            .map(|name| (name.clone(), unknown_key_message(name)))
             .collect();
         let mut draft = Draft::default();
         for key in KEYS {
@@ -296,20 +296,20 @@ impl Config {
                 (None, None) => continue,
             };
             if let Err(what) = (key.set)(&mut draft, Value::new(value)) {
-                wrong.push((key.name.to_owned(), what));
+                errors.push((key.name.to_owned(), what));
             }
         }
         // Rules across keys apply only if each key was readable.
-        let unread: Vec<String> = wrong.iter().map(|(name, _)| name.clone()).collect();
+        let unread: Vec<String> = errors.iter().map(|(name, _)| name.clone()).collect();
         let mut together = Vec::new();
         let config = draft.complete(&mut together);
         config.validate(&mut together);
         let hides = |unread: &str, name: &str| unread == name || DEPENDS.contains(&(name, unread));
         together.retain(|(name, _)| !unread.iter().any(|unread| hides(unread, name)));
-        wrong.extend(together.into_iter().map(|(name, what)| (name.to_owned(), what)));
+        errors.extend(together.into_iter().map(|(name, what)| (name.to_owned(), what)));
         let place = |name: &str| KEYS.iter().position(|key| key.name == name).map_or(0, |place| place + 1);
-        wrong.sort_by_key(|(name, _)| place(name));
-        (config, wrong)
+        errors.sort_by_key(|(name, _)| place(name));
+        (config, errors)
     }
 
     /// Whether it has a role.
@@ -325,15 +325,15 @@ impl Config {
     }
 
     /// Rules that concern several keys, or the size of one.
-    fn validate(&self, wrong: &mut Vec<(&'static str, String)>) {
+    fn validate(&self, errors: &mut Vec<(&'static str, String)>) {
         let mut rule = |key, holds: bool, what: String| {
             if !holds {
-                wrong.push((key, what));
+                errors.push((key, what));
             }
         };
         // Without TLS operators do not say who they are.
         let for_operators = self.peer_tls == PeerTls::Require || (self.without_tls && self.without_passwords);
-        let doors = [
+        let listeners = [
             ("sql_listen", &self.sql_listen, self.certificates.is_some() || self.without_tls),
             ("peer_listen", &self.peer_listen, for_operators),
         ];
@@ -352,7 +352,7 @@ impl Config {
             "it needs a port of its own".to_owned(),
         );
         for (key, address, may_be_open) in
-            doors.into_iter().chain(supervisor.map(|at| ("supervisor_listen", at, for_operators)))
+            listeners.into_iter().chain(supervisor.map(|at| ("supervisor_listen", at, for_operators)))
         {
             let remedy = if self.certificates.is_some() {
                 "set peer_tls = \"require\""
@@ -527,8 +527,8 @@ pub struct Draft {
 
 impl Draft {
     /// Fills in derived values, and records missing keys.
-    fn complete(self, wrong: &mut Vec<(&'static str, String)>) -> Config {
-        let mut missing = |key: &'static str, what: &str| wrong.push((key, format!("missing: {what}")));
+    fn complete(self, errors: &mut Vec<(&'static str, String)>) -> Config {
+        let mut missing = |key: &'static str, what: &str| errors.push((key, format!("missing: {what}")));
         let host = match (self.host, self.single_host) {
             (Some(host), _) => host,
             (None, true) => "localhost".to_owned(),
@@ -605,8 +605,8 @@ impl Draft {
     }
 }
 
-fn unknown(name: &str) -> String {
-    let closest = KEYS.iter().map(|key| (distance(name, key.name), key.name)).min();
+fn unknown_key_message(name: &str) -> String {
+    let closest = KEYS.iter().map(|key| (edit_distance(name, key.name), key.name)).min();
     match closest {
         Some((distance, closest)) if distance <= 1 + name.len() / 4 => format!("unknown key; did you mean {closest}?"),
         _ => "unknown key; quorate start --help lists all of them".to_owned(),
@@ -614,7 +614,7 @@ fn unknown(name: &str) -> String {
 }
 
 /// The edit distance of two words, ignoring case and dashes.
-fn distance(left: &str, right: &str) -> usize {
+fn edit_distance(left: &str, right: &str) -> usize {
     let letters = |text: &str| text.to_lowercase().replace('-', "_").chars().collect::<Vec<char>>();
     let (left, right) = (letters(left), letters(right));
     let mut row: Vec<usize> = (0..=right.len()).collect();

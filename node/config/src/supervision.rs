@@ -32,13 +32,13 @@ pub struct Supervision {
 impl Supervision {
     /// Where operators reach the supervisor.
     #[must_use]
-    pub fn reached_at(&self) -> Option<&Address> {
+    pub fn advertised_address(&self) -> Option<&Address> {
         self.listen.as_ref().map(|listen| self.address.as_ref().unwrap_or(listen))
     }
 
     /// The time limit of a graceful stop.
     #[must_use]
-    pub fn soft_stop(&self) -> Duration {
+    pub fn soft_stop_timeout(&self) -> Duration {
         self.stop_timeout * self.soft_stop_pct.min(100) / 100
     }
 
@@ -46,7 +46,8 @@ impl Supervision {
         let intervals = Duration::from_millis(100)..=Duration::from_secs(60);
         rule("probe_interval", intervals.contains(&self.probe_interval), "must be from 100ms to 60s".to_owned());
         rule("probe_timeout", self.probe_timeout > self.probe_interval, "must be more than probe_interval".to_owned());
-        let least = (self.probe_interval + self.probe_timeout + self.soft_stop()).saturating_mul(self.restart_count);
+        let least =
+            (self.probe_interval + self.probe_timeout + self.soft_stop_timeout()).saturating_mul(self.restart_count);
         rule(
             "restart_window",
             self.restart_window >= least,
@@ -64,7 +65,7 @@ impl Supervision {
         );
         rule(
             "supervisor_address",
-            !self.reached_at().is_some_and(Address::is_unspecified),
+            !self.advertised_address().is_some_and(Address::is_unspecified),
             "supervisor_listen is a wildcard address; set the address that operators should connect to".to_owned(),
         );
     }

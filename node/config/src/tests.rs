@@ -12,9 +12,11 @@ fn read(text: &str) -> Result<Config, ConfigError> {
     Config::from_table(&text.parse().expect("the test's text is TOML"), None)
 }
 
-fn complaints(text: &str) -> Vec<String> {
+fn errors(text: &str) -> Vec<String> {
     match read(text) {
-        Err(ConfigError::Wrong(wrong)) => wrong.keys.into_iter().map(|(key, what)| format!("{key}: {what}")).collect(),
+        Err(ConfigError::InvalidKeys(wrong)) => {
+            wrong.keys.into_iter().map(|(key, what)| format!("{key}: {what}")).collect()
+        }
         other => panic!("{other:?}"),
     }
 }
@@ -26,7 +28,7 @@ fn flags(line: &str) -> ConfigArgs {
 }
 
 #[test]
-fn little_is_needed() {
+fn a_minimal_configuration_is_valid() {
     let config = read(MINIMAL).expect("complete");
     assert_eq!(config.instance, "instance1");
     assert_eq!(config.roles, [Role::Data, Role::Management]);
@@ -41,7 +43,7 @@ fn little_is_needed() {
 #[test]
 fn a_large_transaction_memory_needs_a_configured_memory_limit() {
     let large = format!("{MINIMAL}transaction_memory = '257MiB'\n");
-    assert!(complaints(&large)[0].ends_with("set memory_limit to twice as much"));
+    assert!(errors(&large)[0].ends_with("set memory_limit to twice as much"));
     assert!(read(&format!("{large}memory_limit = '1GiB'")).is_ok());
 }
 
@@ -121,17 +123,22 @@ fn every_key_can_be_given() {
 #[test]
 fn s09_the_keys_of_supervision_have_their_defaults_and_ranges() {
     let rules = read(MINIMAL).expect("complete").supervision;
-    let times =
-        [rules.probe_interval, rules.probe_timeout, rules.restart_window, rules.stop_timeout, rules.soft_stop()];
+    let times = [
+        rules.probe_interval,
+        rules.probe_timeout,
+        rules.restart_window,
+        rules.stop_timeout,
+        rules.soft_stop_timeout(),
+    ];
     assert_eq!((times.map(|time| time.as_secs()), rules.restart_count), ([1, 5, 300, 60, 30], 5));
     let wrong = "supervisor_listen = '127.0.0.1:1'\nprobe_interval = '61s'\nsoft_stop_pct = 0";
-    let complaints = complaints(&format!("{MINIMAL}{wrong}"));
-    let keys: Vec<_> = complaints.iter().filter_map(|line| line.split(':').next()).collect();
+    let errors = errors(&format!("{MINIMAL}{wrong}"));
+    let keys: Vec<_> = errors.iter().filter_map(|line| line.split(':').next()).collect();
     assert_eq!(keys, ["http_listen", "probe_interval", "probe_timeout", "restart_window", "soft_stop_pct"]);
 }
 
 #[test]
-fn everything_that_is_wrong_is_said_at_once() {
+fn all_errors_are_reported_at_once() {
     let text = "
         durabilty = 1
         elephants = 3
@@ -143,7 +150,7 @@ fn everything_that_is_wrong_is_said_at_once() {
         election_min = '100ms'
     ";
     assert_eq!(
-        complaints(text),
+        errors(text),
         [
             "durabilty: unknown key; did you mean durability?",
             "elephants: unknown key; quorate start --help lists all of them",
@@ -161,15 +168,15 @@ fn everything_that_is_wrong_is_said_at_once() {
 }
 
 #[test]
-fn doors_stay_closed_unless_asked_for() {
+fn remote_access_is_closed_by_default() {
     let open = format!("{MINIMAL}sql_listen = '10.0.0.1:7500'\npeer_listen = 'host1:7510'\n");
-    let complaints = complaints(&open);
-    assert!(complaints.len() == 2 && complaints.iter().all(|what| what.contains("insecure = true")), "{complaints:?}");
+    let errors = errors(&open);
+    assert!(errors.len() == 2 && errors.iter().all(|what| what.contains("insecure = true")), "{errors:?}");
     assert!(read(&format!("{open}insecure = true\n")).is_ok());
     assert!(read(&format!("{open}certificates = 'certs'\n")).is_ok());
     for half in ["without_tls = true", "certificates = 'certs'\npeer_tls = 'prefer'"] {
-        let complaints = self::complaints(&format!("{open}{half}\n"));
-        assert!(complaints.len() == 1 && complaints[0].starts_with("peer_listen"), "{complaints:?}");
+        let errors = self::errors(&format!("{open}{half}\n"));
+        assert!(errors.len() == 1 && errors[0].starts_with("peer_listen"), "{errors:?}");
     }
 }
 
@@ -182,8 +189,8 @@ fn an_unlisted_instance_without_roles_joins_for_data() {
 #[test]
 fn bootstrap_keys_need_each_other() {
     let keys = |text: &str| {
-        let complaints = complaints(&format!("{MINIMAL}{text}"));
-        Vec::from_iter(complaints.iter().map(|line| line.split(':').next().unwrap().to_owned()))
+        let errors = errors(&format!("{MINIMAL}{text}"));
+        Vec::from_iter(errors.iter().map(|line| line.split(':').next().unwrap().to_owned()))
     };
     assert_eq!(keys("bootstrap_database = 'app'"), ["bootstrap_k"]);
     assert_eq!(keys("bootstrap_k = 4"), ["grid", "bootstrap_k"]);
@@ -197,40 +204,40 @@ fn bootstrap_keys_need_each_other() {
 fn management_peers_fit_the_roles() {
     let peers = |roles: &str, peers: &str| format!("{MINIMAL}roles = '{roles}'\nmanagement_peers = '{peers}'\n");
     assert_eq!(
-        complaints(&peers("data,management", "host2:7510")),
+        errors(&peers("data,management", "host2:7510")),
         [
             "management_peers: must include this instance's own peer_address 127.0.0.1:7510, because it has the management role"
         ]
     );
     assert_eq!(
-        complaints(&format!("{MINIMAL}roles = 'data'\n")),
+        errors(&format!("{MINIMAL}roles = 'data'\n")),
         ["management_peers: must list the management instances, and not this instance, which has no management role"]
     );
     assert!(read(&peers("data", "host2:7510")).is_ok());
     assert_eq!(
-        complaints(&peers("management", "127.0.0.1:7510,127.0.0.1:7511")),
+        errors(&peers("management", "127.0.0.1:7510,127.0.0.1:7511")),
         [
             "single_host: management_peers names several instances on this machine: set single_host = true if this is for testing"
         ]
     );
     assert_eq!(
-        complaints(&peers("management", "127.0.0.1:7510,127.0.0.1:7510")),
+        errors(&peers("management", "127.0.0.1:7510,127.0.0.1:7510")),
         ["management_peers: contains an address twice"]
     );
 }
 
 #[test]
-fn elections_leave_room_for_heartbeats() {
+fn election_timeouts_are_checked_against_related_keys() {
     let times = |min: &str, max: &str| format!("{MINIMAL}election_min = '{min}'\nelection_max = '{max}'\n");
     assert_eq!(
-        complaints(&times("200ms", "220ms")),
+        errors(&times("200ms", "220ms")),
         [
             "election_min: must be at least twice the heartbeat, or one late heartbeat triggers an election",
             "election_max: must be at least 50ms above election_min, or elections end in repeated split votes",
         ]
     );
     assert_eq!(
-        complaints(&times("300ms", "6s")),
+        errors(&times("300ms", "6s")),
         ["replica_set_timeout: must be at least election_max, or operations time out during an ordinary failover"]
     );
 }
@@ -262,7 +269,7 @@ fn errors_name_the_file() {
     let args = ConfigArgs { config: Some("/nowhere/quorate.toml".into()), flags: Vec::new() };
     let error = Config::load(&args).expect_err("there is no such file");
     assert!(error.to_string().starts_with("cannot read configuration /nowhere/quorate.toml"), "{error}");
-    let wrong = Wrong { file: Some("q.toml".into()), keys: vec![("data".to_owned(), "missing".to_owned())] };
+    let wrong = InvalidKeys { file: Some("q.toml".into()), keys: vec![("data".to_owned(), "missing".to_owned())] };
     assert_eq!(wrong.to_string(), "the configuration q.toml cannot be used:\n  data: missing");
 }
 

@@ -49,18 +49,18 @@ impl FromStr for Address {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("\"{text}\" is not HOST:PORT");
-        let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
+        let errors = || format!("\"{text}\" is not HOST:PORT");
+        let (host, port) = text.rsplit_once(':').ok_or_else(errors)?;
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let host = match bare {
-            Some(bare) => bare.parse::<std::net::Ipv6Addr>().map(|_| bare).map_err(|_| wrong())?,
-            None if host.is_empty() || host.contains(|letter: char| ":[]/ ".contains(letter)) => return Err(wrong()),
+            Some(bare) => bare.parse::<std::net::Ipv6Addr>().map(|_| bare).map_err(|_| errors())?,
+            None if host.is_empty() || host.contains(|letter: char| ":[]/ ".contains(letter)) => return Err(errors()),
             None => host,
         };
         match port.parse() {
             Ok(0) => Err(format!("\"{text}\" has port 0; a fixed port is required")),
             Ok(port) => Ok(Self::new(host, port)),
-            Err(_) => Err(wrong()),
+            Err(_) => Err(errors()),
         }
     }
 }

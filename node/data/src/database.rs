@@ -4,12 +4,12 @@
 //! [`state`] defines it. [`epochs`], [`gateways`], [`outcomes`], [`sequence_bounds`] and [`storage_ids`] add methods
 //! to it.
 
+pub(crate) mod blocked_tables;
 pub(crate) mod durability;
 pub(crate) mod epochs;
 pub(crate) mod errors;
 pub(crate) mod gateways;
-pub(crate) mod held_tables;
-pub(crate) mod optimism;
+pub(crate) mod optimistic_policy;
 mod outcomes;
 pub(crate) mod roles;
 pub(crate) mod sequence_bounds;

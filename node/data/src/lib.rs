@@ -4,7 +4,7 @@
 //!
 //! | Layer | Responsibility |
 //! |---|---|
-//! | [`gateway`] | Opens a database; background tasks, backups, restores and slot moves |
+//! | [`tasks`] | Opens a database; background tasks, backups, restores and slot moves |
 //! | [`sql`] | The database as the SQL engine sees it, now or at an epoch |
 //! | [`transaction`] | A session's transaction: catalog validation, isolation, reads and writes by slot |
 //! | [`database`] | State that a database's sessions share: catalog cache, coordinator, epochs, roles |
@@ -23,18 +23,18 @@ mod transaction;
 
 mod sql;
 
-mod gateway;
+mod tasks;
 
 pub use database::gateways::SERVICE as GATEWAY_SERVICE;
 pub use database::roles::{Propose, RoleCache};
 pub use database::state::SharedState;
-pub use gateway::backup::{BackupSource, RestoreDestination};
-pub use gateway::statistics::totals as sampling_totals;
 pub use replica_set::context::{ElementContext, ElementPaths};
-pub use replica_set::elements::{Elements, SetsOf};
+pub use replica_set::elements::{Elements, RouterLookup};
 pub use replica_set::router::remote_scan::{SERVICE as SCAN_SERVICE, ScanReceiver};
 pub use replica_set::router::{Receiver, Router, SERVICE as LEADER_SERVICE};
 pub use sql::builtin::{BuiltinDatabase, list as builtin_databases};
 pub use sql::database::Database;
 pub use store::disk::{Disk, SpaceLevel};
 pub use store::element::{Element, OpenError, TransactionSettings};
+pub use tasks::backup::{BackupSource, RestoreDestination};
+pub use tasks::statistics::totals as sampling_totals;

@@ -7,6 +7,6 @@ mod followers;
 mod leadership;
 mod maintenance;
 mod membership;
-mod revival;
 pub(crate) mod router;
 mod run_to_completion;
+mod survivor_bootstrap;

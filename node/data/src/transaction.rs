@@ -35,23 +35,23 @@ use quorate_sql::parse::TableLock;
 use quorate_sql::storage::changes::{ChangeLog, append_ddl};
 use quorate_sql::storage::system_rows::SystemRow;
 use quorate_sql::storage::{
-    DetachedView, Durability, ExcludedReaders, Extents, IfLocked, Isolation, LockStrength, Placement, RangeRows,
-    RangeScan, ReadCounters, ReadExtent, ReadMode, Scan, ScanCursor, ScanPage, StatementOptions, StoredRow, TableUse,
-    Transaction, WriteMark,
+    DetachedReadView, Durability, ExcludedReaders, Extents, IfLocked, Isolation, LockStrength, Placement, RangeRows,
+    RangeScan, ReadCounters, ReadMode, ReadOnlyScope, Scan, ScanCursor, ScanPage, StatementOptions, StoredRow,
+    TableAccess, Transaction, WriteMark,
 };
-use quorate_txn::coordinator::{self, LockLimit, RetryCause, TxnError};
+use quorate_txn::coordinator::{self, LockWaitLimit, RetryCause, TxnError};
 use quorate_txn::protocol::{Epoch, SetId, Span};
 
-use crate::database::errors::{moved, session_error};
+use crate::database::errors::{map_changed_error, session_error};
 use crate::database::state::{Access, DatabaseState};
 use crate::store::catalog::{CatalogSnapshot, VersionRow, transaction_key};
 use bulk_writes::BulkWrites;
 use ddl::DdlState;
 use id_set::IdSet;
-use isolation::{WeakIsolation, changed_catalog};
+use isolation::{WeakIsolation, catalog_changed_error};
 use lock_log::LockMark;
-use optimistic::{Optimistic, Shortcut};
-use routing::Partial;
+use optimistic::{FastPath, Optimistic};
+use routing::PartialResults;
 use snapshot_scope::StatementScope;
 use table_locks::TableLockState;
 
@@ -60,12 +60,12 @@ pub struct SessionTransaction {
     database: Arc<DatabaseState>,
     access: Access,
     txn: coordinator::Transaction,
-    known: Arc<CatalogSnapshot>,
+    catalog_snapshot: Arc<CatalogSnapshot>,
     /// A row that changes with the map has been compared, or is pending.
     compares_map: bool,
     /// The running statement uses a table.
     statement_has_table: bool,
-    partial: Partial,
+    partial: PartialResults,
     /// The key ranges that its own DDL created while some set held rows that scans must skip.
     own_extents: Extents,
     /// The catalog with this transaction's own DDL.
@@ -87,13 +87,13 @@ pub struct SessionTransaction {
     found_down: Option<SetId>,
     /// Sets that the transaction locked or wrote in; the last is where rows without a key go.
     wrote_to: Vec<SetId>,
-    recorded: bool,
+    has_outcome_record: bool,
     /// Which kind of first read takes a global read snapshot.
-    cut: CutAt,
+    global_snapshot_at: GlobalSnapshotAt,
     scope: StatementScope,
     /// This transaction is the retry of one that had a conflict.
-    repeats: bool,
-    /// See [`coordinator::Options::queues`].
+    is_retry: bool,
+    /// See [`coordinator::Options::detects_deadlocks`].
     queues: bool,
     /// All leaders know the four row lock modes.
     has_lock_modes: bool,
@@ -104,11 +104,11 @@ pub struct SessionTransaction {
     /// The running statement is the whole transaction, and is not a retry.
     is_first_attempt: bool,
     /// How its first read by key may bypass the leader.
-    shortcut: Option<Shortcut>,
+    fast_path: Option<FastPath>,
     optimistic: Option<Optimistic>,
     lock_timeout: Option<Duration>,
     /// A statement has begun.
-    has_level: bool,
+    has_begun_statement: bool,
     /// `None` at SERIALIZABLE.
     weak: Option<Box<WeakIsolation>>,
     read_mark: Option<WriteMark>,
@@ -128,7 +128,7 @@ struct Savepoint {
 
 /// Which kind of first read takes a global read snapshot (a cut).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CutAt {
+enum GlobalSnapshotAt {
     /// None: the transaction may write, or already has its snapshot.
     None,
     /// A scan of several sets. Reads by key are validated instead, which is cheaper and rarely fails.
@@ -142,22 +142,22 @@ impl SessionTransaction {
         database: Arc<DatabaseState>,
         access: Access,
         mut txn: coordinator::Transaction,
-        repeats: bool,
+        is_retry: bool,
         queues: bool,
     ) -> Self {
         let age = txn.age();
-        let known = database.known();
-        let has_lock_modes = txn.has_tenures();
+        let known = database.catalog_snapshot();
+        let has_lock_modes = txn.has_lock_sessions();
         let has_table_locks =
             queues && access == Access::Open && database.feature_level() >= Feature::TableLocks.level();
         Self {
             database,
             access,
             txn,
-            known,
+            catalog_snapshot: known,
             compares_map: false,
             statement_has_table: false,
-            partial: Partial::default(),
+            partial: PartialResults::default(),
             own_extents: Extents::default(),
             altered: None,
             savepoints: Vec::new(),
@@ -169,19 +169,19 @@ impl SessionTransaction {
             read_from: None,
             found_down: None,
             wrote_to: Vec::new(),
-            recorded: false,
-            cut: CutAt::None,
+            has_outcome_record: false,
+            global_snapshot_at: GlobalSnapshotAt::None,
             scope: StatementScope::default(),
-            repeats,
+            is_retry,
             queues,
             has_lock_modes,
             strict_locks: false,
             locked_parents: Vec::new(),
             is_first_attempt: false,
-            shortcut: None,
+            fast_path: None,
             optimistic: None,
             lock_timeout: None,
-            has_level: false,
+            has_begun_statement: false,
             weak: None,
             read_mark: None,
             scans: scan::OpenScans::default(),
@@ -191,10 +191,10 @@ impl SessionTransaction {
         }
     }
 
-    /// A transaction that reads at an epoch, whose catalog is `known`.
+    /// A transaction that reads at an epoch, whose catalog is `catalog_snapshot`.
     pub(crate) fn at_epoch(database: Arc<DatabaseState>, epoch: &Epoch, known: Arc<CatalogSnapshot>) -> Self {
         let txn = database.coordinator.begin_at(epoch);
-        Self { known, ..Self::new(database, Access::Open, txn, false, false) }
+        Self { catalog_snapshot: known, ..Self::new(database, Access::Open, txn, false, false) }
     }
 
     /// No table was used yet, and nothing read.
@@ -208,7 +208,7 @@ impl SessionTransaction {
 
     /// The catalog including the transaction's own changes.
     fn own_catalog(&self) -> Arc<Catalog> {
-        self.altered.as_ref().unwrap_or(&self.known.catalog).clone()
+        self.altered.as_ref().unwrap_or(&self.catalog_snapshot.catalog).clone()
     }
 
     fn fail(&self) -> impl Fn(TxnError) -> Error {
@@ -225,21 +225,21 @@ impl SessionTransaction {
     }
 
     /// Called before a read: takes a global read snapshot if this kind of read needs one.
-    async fn take_cut(&mut self, scan: bool) -> Result<(), Error> {
-        let wanted = match self.cut {
-            CutAt::None => return Ok(()),
-            CutAt::Scan => scan,
-            CutAt::Any => true,
+    async fn take_global_snapshot(&mut self, scan: bool) -> Result<(), Error> {
+        let wanted = match self.global_snapshot_at {
+            GlobalSnapshotAt::None => return Ok(()),
+            GlobalSnapshotAt::Scan => scan,
+            GlobalSnapshotAt::Any => true,
         };
-        self.cut = CutAt::None;
-        if wanted && self.known.map.members.len() > 1 && self.wrote_to.is_empty() {
+        self.global_snapshot_at = GlobalSnapshotAt::None;
+        if wanted && self.catalog_snapshot.map.members.len() > 1 && self.wrote_to.is_empty() {
             Box::pin(self.take_read_snapshot(false, scan)).await?;
         }
         Ok(())
     }
 
     /// Records that the transaction locks or writes in a set.
-    fn writes_in(&mut self, set: SetId) {
+    fn note_write_in(&mut self, set: SetId) {
         if self.wrote_to.last() != Some(&set) {
             self.wrote_to.retain(|known| *known != set);
             self.wrote_to.push(set);
@@ -247,7 +247,7 @@ impl SessionTransaction {
     }
 
     /// Writes the record that `txid_status` reads.
-    async fn record(&mut self) -> Result<(), Error> {
+    async fn write_outcome_record(&mut self) -> Result<(), Error> {
         let (key, slot) = transaction_key(self.txn.id());
         self.put_in_slot(slot, key, Some(Bytes::from_static(&[1])), false).await.map(drop)
     }
@@ -259,11 +259,11 @@ impl Transaction for SessionTransaction {
         self.begin_view(options);
         self.read_mark = None;
         self.statement_has_table = false;
-        self.scope = StatementScope::new(options.alone || self.is_read_committed());
-        if options.alone && options.repeated {
-            self.database.optimism.note_conflict();
+        self.scope = StatementScope::new(options.single_statement || self.is_read_committed());
+        if options.single_statement && options.is_retry {
+            self.database.optimistic_policy.note_conflict();
         }
-        (self.is_first_attempt, self.shortcut) = (options.alone && !options.repeated, None);
+        (self.is_first_attempt, self.fast_path) = (options.single_statement && !options.is_retry, None);
         self.strict_locks = options.strict_locks;
         self.tables.begin_statement(options);
         self.set_lock_timeout(options.lock_timeout);
@@ -271,11 +271,11 @@ impl Transaction for SessionTransaction {
 
     fn set_lock_timeout(&mut self, timeout: Option<Duration>) {
         self.lock_timeout = timeout;
-        let otherwise = if self.weak.is_some() { LockLimit::Unbounded } else { LockLimit::Usual };
-        self.txn.set_lock_limit(timeout.map_or(otherwise, LockLimit::Given));
+        let otherwise = if self.weak.is_some() { LockWaitLimit::Unbounded } else { LockWaitLimit::Configured };
+        self.txn.set_lock_wait_limit(timeout.map_or(otherwise, LockWaitLimit::Fixed));
     }
 
-    fn renew_view(&mut self) -> Option<DetachedView> {
+    fn renew_read_view(&mut self) -> Option<DetachedReadView> {
         self.begin_nested_view()
     }
 
@@ -287,40 +287,40 @@ impl Transaction for SessionTransaction {
         self.restart().await
     }
 
-    async fn detach_view(&mut self) -> Result<Option<DetachedView>, Error> {
+    async fn detach_read_view(&mut self) -> Result<Option<DetachedReadView>, Error> {
         self.detach().await
     }
 
-    fn swap_view(&mut self, view: &mut dyn Any) {
+    fn swap_read_view(&mut self, view: &mut dyn Any) {
         let weak = self.weak.as_mut().expect("only such transactions detach views");
         std::mem::swap(&mut weak.read_view, view.downcast_mut().expect("it was detached here"));
     }
 
-    fn only_reads(&mut self, extent: ReadExtent) {
+    fn declare_read_only(&mut self, extent: ReadOnlyScope) {
         if let Some(weak) = &mut self.weak {
-            if extent == ReadExtent::Statement && !self.repeats && weak.isolation == Isolation::RepeatableRead {
-                weak.read_view.cut = CutAt::Scan;
+            if extent == ReadOnlyScope::Statement && !self.is_retry && weak.isolation == Isolation::RepeatableRead {
+                weak.read_view.global_snapshot_at = GlobalSnapshotAt::Scan;
             }
         } else if self.txn.snapshot().is_none() {
             // A READ ONLY block must see one snapshot however long it runs, and a retried statement must not conflict
             // again.
-            let any = extent == ReadExtent::Block || self.repeats;
-            self.cut = if any { CutAt::Any } else { CutAt::Scan };
-            self.shortcut = (self.is_first_attempt && !any).then_some(Shortcut::Lease);
+            let any = extent == ReadOnlyScope::Block || self.is_retry;
+            self.global_snapshot_at = if any { GlobalSnapshotAt::Any } else { GlobalSnapshotAt::Scan };
+            self.fast_path = (self.is_first_attempt && !any).then_some(FastPath::Lease);
         }
     }
 
-    fn only_planned_tables(&mut self) {
+    fn declare_planned_tables_only(&mut self) {
         self.scope.is_complete = true;
     }
 
-    fn only_changes(&mut self) {
-        self.shortcut = self.may_be_optimistic().then_some(Shortcut::Optimism);
+    fn declare_plain_change(&mut self) {
+        self.fast_path = self.may_be_optimistic().then_some(FastPath::Optimistic);
         self.weak.iter_mut().for_each(|weak| weak.is_plain_change = true);
     }
 
     fn is_optimistic(&mut self) -> bool {
-        self.try_optimism()
+        self.try_begin_optimistic()
     }
 
     fn may_skip_locks(&self) -> bool {
@@ -332,13 +332,13 @@ impl Transaction for SessionTransaction {
         self.tables.end_planning();
     }
 
-    fn left_out(&mut self) -> Vec<u32> {
-        if self.partial.left_out.is_empty() {
+    fn take_skipped_sets(&mut self) -> Vec<u32> {
+        if self.partial.omitted_sets.is_empty() {
             return Vec::new();
         }
         // The slots of an evicted set have no set number.
-        let numbers = self.partial.left_out.drain(..).map(|set| self.database.router.number_of(set).unwrap_or(0));
-        numbers.collect::<BTreeSet<_>>().into_iter().filter(|number| self.partial.told.insert(*number)).collect()
+        let numbers = self.partial.omitted_sets.drain(..).map(|set| self.database.router.number_of(set).unwrap_or(0));
+        numbers.collect::<BTreeSet<_>>().into_iter().filter(|number| self.partial.reported.insert(*number)).collect()
     }
 
     async fn catalog(&mut self) -> Result<Arc<Catalog>, Error> {
@@ -347,12 +347,12 @@ impl Transaction for SessionTransaction {
         }
         // A transaction that has touched nothing yet may use the newest catalog; later only that of its snapshot.
         if self.is_untouched() {
-            self.known = self.database.starting_point().await;
+            self.catalog_snapshot = self.database.catalog_for_new_transaction().await;
         }
-        if self.needs_first_cut() {
-            Box::pin(self.take_first_cut()).await?;
+        if self.needs_first_snapshot() {
+            Box::pin(self.take_first_snapshot()).await?;
         }
-        Ok(self.known.catalog.clone())
+        Ok(self.catalog_snapshot.catalog.clone())
     }
 
     async fn catalog_is_newest(&mut self) -> Result<bool, Error> {
@@ -367,11 +367,11 @@ impl Transaction for SessionTransaction {
             return Ok(true);
         }
         let newest = self.database.refresh_catalog(self.reading_set()).await?;
-        Ok(newest.version == self.known.version)
+        Ok(newest.version == self.catalog_snapshot.version)
     }
 
     async fn catalog_is_current(&mut self) -> Result<bool, Error> {
-        if (self.altered.is_some() && !self.ddl.merges) || self.txn.is_past() {
+        if (self.altered.is_some() && !self.ddl.merges) || self.txn.is_historical() {
             return Ok(true);
         }
         match &self.weak {
@@ -381,28 +381,30 @@ impl Transaction for SessionTransaction {
             Some(_) => return self.renew_catalog().await,
             None => {}
         }
-        self.take_cut(false).await?;
-        let before = self.known.version;
+        self.take_global_snapshot(false).await?;
+        let before = self.catalog_snapshot.version;
         // Not after a global read snapshot, which is valid only for its map (rule 17, global read snapshots).
         let (is_untouched, reading) = (self.is_untouched(), self.reading_set());
-        let (set, _) = self.get_anywhere(reading, &[VersionRow::key()]).await?;
+        let (set, _) = self.get_from_any_set(reading, &[VersionRow::key()]).await?;
         let known = self.database.read_catalog(&mut self.txn, set).await?;
         if known.version == before {
             return Ok(true);
         }
         // A set that has left still has the catalog from that time.
-        if known.map.routing != self.known.map.routing && !(is_untouched && known.map.complete().any(|is| is == set)) {
-            return Err(moved());
+        if known.map.routing_version != self.catalog_snapshot.map.routing_version
+            && !(is_untouched && known.map.complete_sets().any(|is| is == set))
+        {
+            return Err(map_changed_error());
         }
         if self
             .compared
             .iter()
             .chain(self.pending.iter())
-            .any(|table| known.rows.get(table) != self.known.rows.get(table))
+            .any(|table| known.rows.get(table) != self.catalog_snapshot.rows.get(table))
         {
-            return Err(changed_catalog());
+            return Err(catalog_changed_error());
         }
-        if self.rebase_onto(known) { Ok(false) } else { Err(changed_catalog()) }
+        if self.rebase_onto(known) { Ok(false) } else { Err(catalog_changed_error()) }
     }
 
     async fn lock_catalog(&mut self, objects: &[u32]) -> Result<(), Error> {
@@ -420,18 +422,18 @@ impl Transaction for SessionTransaction {
     }
 
     fn uses_table(&mut self, table: &Table) {
-        self.partial.told.clear();
+        self.partial.reported.clear();
         self.statement_has_table = true;
-        self.scope.add(table, &self.known);
+        self.scope.add(table, &self.catalog_snapshot);
         if let Some(weak) = &mut self.weak {
             return weak.read_view.uses(table.id);
         }
         self.compares_map |= self.altered.is_none();
-        self.uses(table.id);
+        self.rely_on_catalog_row(table.id);
     }
 
     fn uses_sequence(&mut self, sequence: &Sequence) {
-        self.uses(sequence.id);
+        self.rely_on_catalog_row(sequence.id);
         self.check_with_statement(sequence.id);
     }
 
@@ -444,18 +446,18 @@ impl Transaction for SessionTransaction {
             // A view's rows stand for the map as well, so one of them must be a table's.
             Some(weak) if self.statement_has_table => weak.read_view.uses(id),
             _ => {
-                self.uses(id);
+                self.rely_on_catalog_row(id);
                 self.check_with_statement(id);
             }
         }
     }
 
-    fn expects(&mut self, key: Bytes, value: Option<Bytes>) {
+    fn expect_row(&mut self, key: Bytes, value: Option<Bytes>) {
         assert!(!self.pending.is_empty(), "a row is compared along with those of the catalog");
         self.expected.push((key, value));
     }
 
-    async fn hold_writers(&mut self, table: &Table) -> Result<(), Error> {
+    async fn block_writers(&mut self, table: &Table) -> Result<(), Error> {
         self.stop_writers(table.id).await
     }
 
@@ -467,11 +469,11 @@ impl Transaction for SessionTransaction {
         self.tables.holder.iter_mut().for_each(|holder| holder.release_unplanned());
     }
 
-    fn meets_ddl(&self) -> bool {
-        self.altered.is_some() || self.database.held.any() || self.database.table_locks.has_blocks()
+    fn involves_ddl(&self) -> bool {
+        self.altered.is_some() || self.database.blocked_tables.any() || self.database.table_locks.has_ddl_locks()
     }
 
-    fn try_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> bool {
+    fn try_acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> bool {
         self.try_use_tables(tables, how)
     }
 
@@ -491,19 +493,19 @@ impl Transaction for SessionTransaction {
         self.tables.excluded_readers = readers;
     }
 
-    async fn outlast_users(&mut self, table: &Table) -> Result<(), Error> {
+    async fn wait_for_lockers(&mut self, table: &Table) -> Result<(), Error> {
         self.await_users(table.id).await
     }
 
-    async fn await_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> Result<bool, Error> {
+    async fn acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> Result<bool, Error> {
         self.use_tables(tables, how).await
     }
 
-    async fn confirm_tables(&mut self) -> Result<(), Error> {
+    async fn validate_tables(&mut self) -> Result<(), Error> {
         // So that a duplicate among its rows is this statement's error.
         self.txn.await_staging().await.map_err(self.fail())?;
         // A writing transaction compares once, at the end, which saves a message per statement.
-        if self.wrote_to.is_empty() { self.compare_pending().await } else { self.check_unseen_rows().await }
+        if self.wrote_to.is_empty() { self.compare_pending().await } else { self.check_uncompared_rows().await }
     }
 
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
@@ -514,7 +516,7 @@ impl Transaction for SessionTransaction {
         if keys.first().is_some_and(|(_, key)| SystemRow::is_gate(key)) {
             self.tables.log.keys.extend(keys.iter().map(|(_, key)| key.clone()));
         }
-        if mode == ReadMode::Claim || matches!(mode, ReadMode::Lock(how) if !how.is_shared()) {
+        if mode == ReadMode::UniqueCheck || matches!(mode, ReadMode::Lock(how) if !how.is_shared()) {
             self.will_write(keys).await?;
         }
         self.get_keys(keys, mode).await
@@ -536,7 +538,7 @@ impl Transaction for SessionTransaction {
         self.lock_scanned_keys(keys, strength).await
     }
 
-    async fn hold_parents(
+    async fn lock_parents(
         &mut self,
         rows: &[(Placement, Bytes)],
         entries: &[(Placement, Bytes)],
@@ -550,7 +552,7 @@ impl Transaction for SessionTransaction {
         self.guard(entries).await
     }
 
-    async fn await_removals(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
+    async fn wait_for_deletes(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
         self.txn.read_as_of(None);
         self.probe_keys(keys).await
     }
@@ -558,12 +560,12 @@ impl Transaction for SessionTransaction {
     async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
         self.relies_on_map().await?;
         if !wait {
-            self.txn.set_lock_limit(LockLimit::Given(Duration::ZERO));
+            self.txn.set_lock_wait_limit(LockWaitLimit::Fixed(Duration::ZERO));
         }
         for set in self.sets(placement).await? {
             self.tables.log.ranges.push((set, Span::range(range.start.clone(), range.end.clone())));
             self.txn.lock_range_explicitly(set, range.start.clone(), range.end.clone()).await.map_err(self.fail())?;
-            self.writes_in(set);
+            self.note_write_in(set);
         }
         Ok(())
     }
@@ -580,15 +582,15 @@ impl Transaction for SessionTransaction {
             return Ok(ScanPage::default());
         }
         if in_view {
-            self.take_view_cut(is_long).await?;
+            self.take_view_snapshot(is_long).await?;
         } else {
-            self.take_cut(is_long).await?;
+            self.take_global_snapshot(is_long).await?;
             self.catch_up(&sets).await?;
         }
         if sets.len() > 1 && (scan.ordered || scan.reverse) {
             return self.scan_merged(&sets, scan, from).await;
         }
-        self.scan_in_turn(&sets, scan, from).await
+        self.scan_sequentially(&sets, scan, from).await
     }
 
     async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
@@ -610,7 +612,9 @@ impl Transaction for SessionTransaction {
         self.bulk_writes.note(&key);
         match placement {
             Placement::Duplicate => self.put_everywhere(key, value, insert).await,
-            Placement::Slot(slot) => self.put_in_slot(slot, key, value, insert).await.map(|set| self.writes_in(set)),
+            Placement::Slot(slot) => {
+                self.put_in_slot(slot, key, value, insert).await.map(|set| self.note_write_in(set))
+            }
             Placement::AllSlots => Err(Error::internal("a row is written to one slot or to every set")),
         }
     }
@@ -619,8 +623,8 @@ impl Transaction for SessionTransaction {
         &mut self.changes
     }
 
-    fn awaits_repair(&self) -> bool {
-        !self.known.map.closed.is_empty()
+    fn needs_repair(&self) -> bool {
+        !self.catalog_snapshot.map.closed.is_empty()
     }
 
     fn can_backfill(&self, table: &Table) -> bool {
@@ -637,20 +641,20 @@ impl Transaction for SessionTransaction {
 
     async fn txid_current(&mut self) -> Result<i64, Error> {
         // At a historical snapshot nothing can be committed, so there is no outcome to record.
-        if !self.recorded && !self.txn.is_past() {
+        if !self.has_outcome_record && !self.txn.is_historical() {
             self.relies_on_map().await?;
-            if let Err(error) = Box::pin(self.database.note_losses(&self.known)).await {
+            if let Err(error) = Box::pin(self.database.note_losses(&self.catalog_snapshot)).await {
                 tracing::debug!(database = self.database.name, %error, "cannot record the loss of a replica set yet; \
                      will retry");
             }
-            self.record().await?;
-            self.recorded = true;
+            self.write_outcome_record().await?;
+            self.has_outcome_record = true;
         }
         i64::try_from(self.txn.id().0).map_err(|_| Error::internal("a transaction id has 63 bits"))
     }
 
     fn savepoint(&mut self, number: u64) {
-        let altered = self.altered.clone().map(|altered| (self.known.catalog.clone(), altered));
+        let altered = self.altered.clone().map(|altered| (self.catalog_snapshot.catalog.clone(), altered));
         self.savepoints.push(Savepoint { number, altered, locks: self.mark_locks() });
         self.txn.savepoint(number);
         self.changes.savepoint(number);
@@ -668,13 +672,13 @@ impl Transaction for SessionTransaction {
         self.savepoints.truncate(self.savepoints.partition_point(|made| made.number <= savepoint));
         // Compared catalog rows stay compared: they were read, and are validated at commit.
         self.altered = match self.savepoints.last().and_then(|made| made.altered.clone()) {
-            Some((base, altered)) if !Arc::ptr_eq(&base, &self.known.catalog) => {
-                Some(Arc::new(altered.rebased(&base, &self.known.catalog).ok_or_else(changed_catalog)?))
-            }
+            Some((base, altered)) if !Arc::ptr_eq(&base, &self.catalog_snapshot.catalog) => Some(Arc::new(
+                altered.rebased(&base, &self.catalog_snapshot.catalog).ok_or_else(catalog_changed_error)?,
+            )),
             saved => saved.map(|(_, altered)| altered),
         };
         // The client has the id, and may ask for its status.
-        if self.recorded { self.record().await } else { Ok(()) }
+        if self.has_outcome_record { self.write_outcome_record().await } else { Ok(()) }
     }
 
     async fn release_row_locks(&mut self) -> Result<bool, Error> {
@@ -720,7 +724,7 @@ impl Transaction for SessionTransaction {
     async fn validate(&mut self) -> Result<(), Error> {
         if self.weak.is_some() {
             // An error must not come from a row whose lock the statement should have waited for.
-            Box::pin(self.end_optimism()).await?;
+            Box::pin(self.end_optimistic()).await?;
             Box::pin(self.validate_view()).await?;
         }
         self.compare_pending().await?;
@@ -733,16 +737,16 @@ impl Transaction for SessionTransaction {
 
     async fn commit(mut self: Box<Self>) -> Result<(), Error> {
         let is_refused = |durability| durability == Durability::ReadOnly && self.access == Access::Open;
-        if self.has_written() && is_refused(self.database.durability.of_commits()) {
-            return Err(Durability::refusal("COMMIT"));
+        if self.has_written() && is_refused(self.database.durability.commit_durability()) {
+            return Err(Durability::read_only_error("COMMIT"));
         }
         self.end_last_statement();
         if self.altered.is_none() && !self.changes.is_empty() {
-            Box::pin(self.write_record()).await?;
+            Box::pin(self.write_change_record()).await?;
         }
         self.compare_for_commit().await?;
         if self.optimistic.is_some() && self.txn.has_written() && self.txn.involves_several_sets() {
-            Box::pin(self.end_optimism()).await?;
+            Box::pin(self.end_optimistic()).await?;
         }
         let has_compatible_ddl = match self.altered.clone() {
             Some(altered) => Box::pin(self.prepare_ddl(altered)).await?,
@@ -752,11 +756,11 @@ impl Transaction for SessionTransaction {
         let fail = |error| session_error(error, &catalog, &self.database.router);
         // Only a transaction with a record can be looked up. For others, a participant that never saw them would report
         // "aborted".
-        let recorded = if self.recorded { Some(self.txn.id().0) } else { None };
-        if self.weak.is_some() && !self.recorded && self.altered.is_none() {
+        let recorded = if self.has_outcome_record { Some(self.txn.id().0) } else { None };
+        if self.weak.is_some() && !self.has_outcome_record && self.altered.is_none() {
             self.txn.allow_new_id();
         }
-        let committed = self.txn.commit().await.inspect_err(|error| self.database.held.note(error));
+        let committed = self.txn.commit().await.inspect_err(|error| self.database.blocked_tables.note(error));
         if let Ok(Some(at)) = committed {
             self.database.durability.note_commit(at);
         }
@@ -768,11 +772,11 @@ impl Transaction for SessionTransaction {
         })?;
         if self.altered.is_some() {
             // The gateway's next statement then sees this DDL without a retry. A failure here does not fail the commit.
-            let set = self.known.sets[0].0;
+            let set = self.catalog_snapshot.sets[0].0;
             if let Err(error) = Box::pin(self.database.refresh_catalog(set)).await {
                 tracing::debug!(database = self.database.name, %error, "cannot refresh the catalog yet; will retry");
             }
-            let version = self.known.version.version + 1;
+            let version = self.catalog_snapshot.version.version + 1;
             if has_compatible_ddl {
                 Box::pin(self.database.announce_catalog_reliably(version)).await;
             } else if self.queues {
@@ -780,12 +784,12 @@ impl Transaction for SessionTransaction {
             }
         }
         self.tables.release().await;
-        self.bulk_writes.request_samples(&self.database.board.estimates);
+        self.bulk_writes.request_samples(&self.database.session_registry.table_statistics);
         Ok(())
     }
 
     async fn rollback(self: Box<Self>) {
-        self.txn.end().await;
+        self.txn.roll_back_and_wait().await;
         self.tables.release().await;
     }
 

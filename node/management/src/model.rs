@@ -5,8 +5,8 @@
 
 pub mod backup;
 pub mod backup_identity;
-pub mod blueprint;
 pub(crate) mod database;
+pub mod declared_topology;
 pub mod descriptor;
 pub mod disconnect;
 pub mod distribution;
@@ -35,4 +35,4 @@ pub use ids::{
 pub use instance::{Instance, InstanceSpec, Location};
 pub use options::Isolation;
 pub use queries::databases::Outcome;
-pub use state::{EVENTS_MAX, Event, Grid, Model, Next};
+pub use state::{EVENTS_MAX, Event, Grid, Model, NextNumbers};

@@ -7,7 +7,7 @@ use crate::model::lifecycle::Status;
 use crate::model::{ElementNumber, Instance, InstanceNumber, InstanceSpec, Model};
 
 /// 2018-02-22 15:37:25 UTC: the time of everything that has no time of its own.
-pub const THEN: i64 = 1_519_313_845_000;
+pub const FIXED_TIME: i64 = 1_519_313_845_000;
 
 /// `hostN.instance1`, data and management.
 pub fn spec(number: u32) -> InstanceSpec {
@@ -33,15 +33,15 @@ pub fn instance(number: InstanceNumber, group: u32) -> Instance {
         incarnation: 1,
         start: None,
         up: true,
-        since_ms: THEN,
+        since_ms: FIXED_TIME,
         message: String::new(),
-        is_short_of_room: false,
+        is_low_on_disk: false,
         supervisor: None,
     }
 }
 
 /// Numbers below a bound, the same for the same seed.
-pub fn dice(mut seed: u64) -> impl FnMut(usize) -> usize {
+pub fn seeded_rng(mut seed: u64) -> impl FnMut(usize) -> usize {
     move |bound| {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (seed >> 33) as usize % bound
@@ -60,10 +60,10 @@ pub fn grid(instances: u32, k: u32) -> Model {
     let uuid = Uuid::from_u128(7);
     accept(
         &mut model,
-        Command::CreateGrid { uuid, name: "grid1".to_owned(), k, instances: specs, level: 1, at_ms: THEN },
+        Command::CreateGrid { uuid, name: "grid1".to_owned(), k, instances: specs, level: 1, at_ms: FIXED_TIME },
     );
     for instance in 1..=instances {
-        accept(&mut model, Command::InstanceUp { instance, incarnation: 1, start: None, at_ms: THEN });
+        accept(&mut model, Command::InstanceUp { instance, incarnation: 1, start: None, at_ms: FIXED_TIME });
     }
     model
 }
@@ -87,11 +87,11 @@ pub fn try_report(
             element: *element,
             status: *status,
             message: (*message).to_owned(),
-            recollection: None,
+            recovery_state: None,
             failed_at: status.is_failed().then(|| model.elements[element].attempt),
         })
         .collect();
-    let command = Command::ReportElements { instance, incarnation, elements, at_ms: THEN };
+    let command = Command::ReportElements { instance, incarnation, elements, at_ms: FIXED_TIME };
     match accept(model, command) {
         Reply::Reported { refused } => refused,
         reply => panic!("a report is answered by what was refused, not by {reply:?}"),
@@ -118,7 +118,7 @@ pub fn loaded(instances: u32, k: u32, sets: Option<u32>) -> Model {
             replica_sets: sets,
             isolation: None,
             auto_placement: false,
-            at_ms: THEN,
+            at_ms: FIXED_TIME,
         },
     );
     all_report(&mut model, Status::Loaded);
@@ -128,7 +128,7 @@ pub fn loaded(instances: u32, k: u32, sets: Option<u32>) -> Model {
 /// Three instances, k = 3, three sets on all, open.
 pub fn a1_open() -> Model {
     let mut model = loaded(3, 3, Some(3));
-    accept(&mut model, Command::OpenDatabase { name: "demo".to_owned(), at_ms: THEN });
+    accept(&mut model, Command::OpenDatabase { name: "demo".to_owned(), at_ms: FIXED_TIME });
     all_report(&mut model, Status::Opened);
     model
 }
@@ -137,10 +137,10 @@ pub fn a1_open() -> Model {
 pub fn instance_down(model: &mut Model, instance: InstanceNumber) {
     let incarnation = model.instances[&instance].incarnation;
     let message = "connection refused".to_owned();
-    accept(model, Command::InstanceDown { instance, incarnation, message, at_ms: THEN });
+    accept(model, Command::InstanceDown { instance, incarnation, message, at_ms: FIXED_TIME });
 }
 
 /// An element is given up.
 pub fn replace(model: &mut Model, element: ElementNumber) {
-    accept(model, Command::ReplaceElement { element, message: "files are missing".to_owned(), at_ms: THEN });
+    accept(model, Command::ReplaceElement { element, message: "files are missing".to_owned(), at_ms: FIXED_TIME });
 }

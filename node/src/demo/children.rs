@@ -13,7 +13,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use quorate_files::about;
+use quorate_files::file_context;
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -26,7 +26,7 @@ const RESTARTS_MAX: usize = 5;
 /// See [`RESTARTS_MAX`].
 const RESTART_WINDOW: Duration = Duration::from_secs(300);
 /// How long an instance may take to stop cleanly before it is ended by force.
-const STOP_LIMIT: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Bytes of a log's end that an error shows.
 const LOG_TAIL_BYTES: u64 = 1500;
 
@@ -73,12 +73,12 @@ impl fmt::Display for Event {
 /// All instances of the demo.
 #[derive(Debug)]
 pub struct Children {
-    supervised: Vec<Supervised>,
+    supervised: Vec<SupervisedChild>,
     stop: watch::Sender<bool>,
 }
 
 #[derive(Debug)]
-struct Supervised {
+struct SupervisedChild {
     number: u16,
     pid: watch::Receiver<Option<u32>>,
     task: JoinHandle<()>,
@@ -98,7 +98,7 @@ impl Children {
             let number = instance.number;
             let task =
                 tokio::spawn(supervise(program.clone(), instance, child, pid_sender, stopped.clone(), events.clone()));
-            supervised.push(Supervised { number, pid, task });
+            supervised.push(SupervisedChild { number, pid, task });
         }
         Ok((Children { supervised, stop }, received))
     }
@@ -119,7 +119,8 @@ impl Children {
 }
 
 fn spawn(program: &Path, instance: &Instance) -> anyhow::Result<Child> {
-    let log = File::options().create(true).append(true).open(&instance.log).map_err(about("open", &instance.log))?;
+    let log =
+        File::options().create(true).append(true).open(&instance.log).map_err(file_context("open", &instance.log))?;
     Command::new(program)
         .arg("start")
         .arg("--config")
@@ -157,7 +158,7 @@ async fn supervise(
             // Also when the sender is gone: then nobody is left to run for.
             () = async { drop(stop.wait_for(|stop| *stop).await) } => None,
         };
-        let Some(ended) = ended else { return end(child, lifeline).await };
+        let Some(ended) = ended else { return stop_child(child, lifeline).await };
         pid.send_replace(None);
         let ended = match ended {
             Ok(ended) => ended,
@@ -186,9 +187,9 @@ async fn supervise(
 }
 
 /// Asks a child to stop, and ends it by force when it does not.
-async fn end(mut child: Child, lifeline: Option<ChildStdin>) {
+async fn stop_child(mut child: Child, lifeline: Option<ChildStdin>) {
     drop(lifeline);
-    if tokio::time::timeout(STOP_LIMIT, child.wait()).await.is_err() {
+    if tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
         // It can only fail when the child has ended, which is what is wanted.
         let _ = child.kill().await;
     }

@@ -17,7 +17,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use quorate_files::{CreatedDirectories, about, close_to_others, may_exist};
+use quorate_files::{CreatedDirectories, file_context, make_private, may_exist};
 use quorate_proto::{DEFAULT_PEER_PORT, DEFAULT_SQL_PORT};
 use serde::{Deserialize, Serialize};
 
@@ -77,7 +77,7 @@ struct Record {
 /// The arguments make no grid, or not the one that the directory holds.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct WrongFlags(String);
+pub struct UsageError(String);
 
 /// A directory that belongs to this process as long as this value lives.
 #[derive(Debug)]
@@ -99,9 +99,9 @@ impl Layout {
             Some(folder) => std::path::absolute(folder).with_context(|| format!("resolve {}", folder.display()))?,
             None => default_folder()?,
         };
-        let asked = Record::asked(args).map_err(|error| WrongFlags(error.to_string()))?;
+        let asked = Record::from_args(args).map_err(|error| UsageError(error.to_string()))?;
         let made = CreatedDirectories::directory(&folder)?;
-        refuse_strangers(&folder)?;
+        check_no_foreign_files(&folder)?;
         let lock = lock(&folder)?;
         let layout = Self::record(args, asked, folder.clone(), lock).inspect_err(|_| {
             if !may_exist(&folder.join("demo.toml")) {
@@ -110,7 +110,7 @@ impl Layout {
                 made.remove();
             }
         })?;
-        close_to_others(&folder);
+        make_private(&folder);
         for instance in layout.instances() {
             layout.prepare(&instance)?;
         }
@@ -121,7 +121,7 @@ impl Layout {
     /// somebody else's.
     fn record(args: &DemoArgs, asked: Record, folder: PathBuf, lock: File) -> anyhow::Result<Layout> {
         let record = match Record::read(&folder)? {
-            Some(found) => found.adopt(args, &folder).map_err(|error| WrongFlags(error.to_string()))?,
+            Some(found) => found.adopt(args, &folder).map_err(|error| UsageError(error.to_string()))?,
             None => asked,
         };
         let console = |number: u16| {
@@ -261,13 +261,13 @@ impl Layout {
                 .chain(self.memory_limit.as_deref().map(|limit| ("memory_limit".to_owned(), limit.into())))
                 .collect(),
         };
-        std::fs::write(&instance.config, config.to_toml()).map_err(about("write", &instance.config))
+        std::fs::write(&instance.config, config.to_toml()).map_err(file_context("write", &instance.config))
     }
 }
 
 impl Record {
     /// What the arguments ask for, with the defaults.
-    fn asked(args: &DemoArgs) -> anyhow::Result<Record> {
+    fn from_args(args: &DemoArgs) -> anyhow::Result<Record> {
         let instances = args.instances.unwrap_or(3);
         ensure!(instances != 0, "--instances 0: a grid needs at least one instance");
         ensure!(
@@ -326,7 +326,7 @@ impl Record {
         let text = match std::fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(about("read", &path)(error)),
+            Err(error) => return Err(file_context("read", &path)(error)),
         };
         let record: Record = toml::from_str(&text).with_context(|| format!("cannot parse {}", path.display()))?;
         ensure!(
@@ -347,7 +347,7 @@ impl Record {
             file.sync_all()?;
             std::fs::rename(&draft, &path)
         };
-        write().map_err(about("write", &path))
+        write().map_err(file_context("write", &path))
     }
 }
 
@@ -358,10 +358,10 @@ fn default_folder() -> anyhow::Result<PathBuf> {
 }
 
 /// Fails, with nothing written, if a directory is in use for something else.
-fn refuse_strangers(folder: &Path) -> anyhow::Result<()> {
+fn check_no_foreign_files(folder: &Path) -> anyhow::Result<()> {
     let mut names = Vec::new();
-    for entry in std::fs::read_dir(folder).map_err(about("list", folder))? {
-        names.push(entry.map_err(about("list", folder))?.file_name());
+    for entry in std::fs::read_dir(folder).map_err(file_context("list", folder))? {
+        names.push(entry.map_err(file_context("list", folder))?.file_name());
     }
     ensure!(
         names.iter().any(|name| name == "demo.toml")
@@ -374,7 +374,8 @@ fn refuse_strangers(folder: &Path) -> anyhow::Result<()> {
 
 fn lock(folder: &Path) -> anyhow::Result<File> {
     let path = folder.join("demo.lock");
-    let file = File::options().create(true).truncate(false).write(true).open(&path).map_err(about("open", &path))?;
+    let file =
+        File::options().create(true).truncate(false).write(true).open(&path).map_err(file_context("open", &path))?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => {
@@ -410,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_instances_that_make_no_grid_are_refused_with_the_reason() {
+    fn invalid_instance_counts_are_refused_with_the_reason() {
         let folder = tempfile::tempdir().unwrap();
         assert!(refused(&DemoArgs { instances: Some(2), ..args(folder.path()) }).contains("not a majority"));
         assert!(refused(&DemoArgs { instances: Some(4), ..args(folder.path()) }).contains("data space groups"));
@@ -428,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn a_made_demo_comes_back_without_flags_and_refuses_others() {
+    fn an_existing_demo_restarts_without_flags_and_refuses_different_ones() {
         let folder = tempfile::tempdir().unwrap();
         let first = args(folder.path());
         Layout::open(&first).unwrap().set_complete().unwrap();
@@ -448,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_with_other_things_is_left_alone() {
+    fn a_directory_with_foreign_files_is_left_unchanged() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("thesis.txt"), "years of work").unwrap();
         assert!(refused(&args(folder.path())).contains("files that are not a demo"));
@@ -470,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_cannot_be_read_is_not_missing() {
+    fn an_unreadable_record_is_not_treated_as_missing() {
         let folder = tempfile::tempdir().unwrap();
         drop(Layout::open(&args(folder.path())).unwrap());
         let path = folder.path().join("demo.toml");

@@ -18,29 +18,29 @@ use super::DATABASE;
 use super::layout::Layout;
 
 /// How long everything may take. Bringing a large database back takes the longest: each instance replays its log.
-const LIMIT: Duration = Duration::from_secs(180);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(180);
 /// Between two looks at something that is under way.
-const PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long one request may take.
-const REQUEST_LIMIT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The tables of a new demo.
 const SAMPLE: &str = include_str!("sample.sql");
 
 /// Makes what is missing, and returns when every gateway answers SQL.
 pub async fn bring_up(layout: &mut Layout) -> anyhow::Result<()> {
-    let until = Instant::now() + LIMIT;
+    let until = Instant::now() + SETUP_TIMEOUT;
     let mut admin = Admin::connect(layout)?;
     if !layout.is_complete() {
         create_grid(&mut admin, layout, until).await.context("create the grid")?;
     }
     open_database(&mut admin, layout, until).await.with_context(|| format!("open the database {DATABASE}"))?;
     if !layout.is_complete() {
-        retried(until, || load_sample(layout)).await.context("load the sample tables")?;
+        with_retries(until, || load_sample(layout)).await.context("load the sample tables")?;
         layout.set_complete()?;
     }
     for instance in layout.instances() {
-        retried(until, || answers(instance.sql_port)).await.with_context(|| format!("ask {}", instance.name))?;
+        with_retries(until, || ping(instance.sql_port)).await.with_context(|| format!("ask {}", instance.name))?;
     }
     Ok(())
 }
@@ -60,7 +60,7 @@ impl Admin {
     fn connect(layout: &Layout) -> anyhow::Result<Admin> {
         let client = |address: String| {
             let endpoint = Endpoint::from_shared(format!("http://{address}")).context("form an address")?;
-            Ok(AdminClient::new(endpoint.timeout(REQUEST_LIMIT).connect_lazy()))
+            Ok(AdminClient::new(endpoint.timeout(REQUEST_TIMEOUT).connect_lazy()))
         };
         let clients =
             layout.instances().iter().map(|instance| client(instance.peer_address())).collect::<anyhow::Result<_>>()?;
@@ -68,7 +68,7 @@ impl Admin {
     }
 
     /// Asks until there is an answer other than "nobody decided", each time another instance.
-    async fn ask<T>(
+    async fn call<T>(
         &mut self,
         until: Instant,
         mut request: impl AsyncFnMut(&mut AdminClient<Channel>) -> Result<T, Status>,
@@ -84,9 +84,9 @@ impl Admin {
                     ) && Instant::now() < until =>
                 {
                     self.clients.rotate_left(1);
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
-                answer => return answer,
+                response => return response,
             }
         }
     }
@@ -99,11 +99,11 @@ async fn create_grid(admin: &mut Admin, layout: &Layout, until: Instant) -> anyh
             if Instant::now() >= until {
                 return Err(error).with_context(|| format!("reach {} at {}", instance.name, instance.peer_address()));
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
     let request = GridCreateRequest { name: DATABASE.to_owned(), k: layout.k() };
-    let created = admin.ask(until, async |client| client.grid_create(request.clone()).await).await;
+    let created = admin.call(until, async |client| client.grid_create(request.clone()).await).await;
     match created {
         // Already there: an earlier attempt made it; only its answer, or the rest of the setup, was lost.
         Err(status) if status.code() != Code::AlreadyExists => return Err(refused(&status)),
@@ -111,13 +111,13 @@ async fn create_grid(admin: &mut Admin, layout: &Layout, until: Instant) -> anyh
     }
     // Instances without management join by themselves once there is a grid.
     loop {
-        let shown = admin.ask(until, async |client| client.grid_display(GridDisplayRequest {}).await).await;
+        let shown = admin.call(until, async |client| client.grid_display(GridDisplayRequest {}).await).await;
         let members = shown.map_err(|status| refused(&status))?.into_inner().instances.len();
         if members == layout.instances().len() {
             return Ok(());
         }
         ensure!(Instant::now() < until, "only {members} of {} instances have joined", layout.instances().len());
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -128,7 +128,7 @@ async fn open_database(admin: &mut Admin, layout: &Layout, until: Instant) -> an
             replica_sets: Some(layout.replica_sets()),
             ..DbCreateRequest::default()
         };
-        let created = admin.ask(until, async |client| client.db_create(request.clone()).await).await;
+        let created = admin.call(until, async |client| client.db_create(request.clone()).await).await;
         if let Err(status) = created
             && status.code() != Code::AlreadyExists
         {
@@ -143,20 +143,20 @@ async fn open_database(admin: &mut Admin, layout: &Layout, until: Instant) -> an
         }
         if found.wanted == "loaded" && found.load.starts_with("loaded") && !opened {
             let request = DbOpenRequest { database: DATABASE.to_owned() };
-            let asked = admin.ask(until, async |client| client.db_open(request.clone()).await).await;
+            let asked = admin.call(until, async |client| client.db_open(request.clone()).await).await;
             // A refusal here is a race with a change of state; the next look at the status decides.
             opened = asked.is_ok();
         }
         if Instant::now() >= until {
             bail!("it is {}, {}, {}; {}", found.create, found.load, found.open, found.verdict);
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 async fn status(admin: &mut Admin, until: Instant) -> anyhow::Result<Option<DatabaseStatus>> {
     let request = DbStatusRequest { database: Some(DATABASE.to_owned()) };
-    let asked = admin.ask(until, async |client| client.db_status(request.clone()).await).await;
+    let asked = admin.call(until, async |client| client.db_status(request.clone()).await).await;
     match asked {
         Ok(reply) => Ok(reply.into_inner().databases.into_iter().next()),
         Err(status) if status.code() == Code::NotFound => Ok(None),
@@ -173,7 +173,7 @@ async fn load_sample(layout: &Layout) -> Result<(), tokio_postgres::Error> {
     }
 }
 
-async fn answers(sql_port: u16) -> Result<(), tokio_postgres::Error> {
+async fn ping(sql_port: u16) -> Result<(), tokio_postgres::Error> {
     let client = connect(&format!("postgres://127.0.0.1:{sql_port}/{DATABASE}")).await?;
     client.batch_execute("SELECT 1").await
 }
@@ -189,7 +189,7 @@ async fn connect(url: &str) -> Result<tokio_postgres::Client, tokio_postgres::Er
 }
 
 /// Repeats what a grid that is still electing its leaders may refuse; a statement that is wrong stays wrong and is not repeated.
-async fn retried<F>(until: Instant, mut attempt: impl FnMut() -> F) -> anyhow::Result<()>
+async fn with_retries<F>(until: Instant, mut attempt: impl FnMut() -> F) -> anyhow::Result<()>
 where
     F: Future<Output = Result<(), tokio_postgres::Error>>,
 {
@@ -207,6 +207,6 @@ where
                 None => error.into(),
             });
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -11,7 +11,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_async_trait::async_trait;
 use quorate_backup::{
-    Chain, Epoch, Error, Keep, Kind, Losses, Manifest, Name, Origin, Overseer, Repository, Source as _, Taker,
+    BackupWriter, Chain, Epoch, Error, JobMonitor, Kind, Losses, Manifest, Name, Origin, Repository, Retention,
+    Source as _,
 };
 use quorate_data::{BackupSource, Database, RestoreDestination};
 use quorate_levels::Feature;
@@ -24,17 +25,17 @@ use quorate_management::{Command, DatabaseNumber, Millis, Model, Target};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::databases::KnownDatabases;
-use super::distributor::Meter;
+use super::databases::DatabaseRegistry;
+use super::distributor::Throttle;
 use super::panics;
-use super::uploads::Leaders;
+use super::uploads::LeaderUploads;
 use crate::management::group::{ManagementGroup, now_ms};
-use crate::management::seat::Seat;
+use crate::management::membership::ManagementMembership;
 
 /// Between two looks at the model; and the first pause after a failure.
-const LOOK: Duration = quorate_raft::CALM;
+const POLL_INTERVAL: Duration = quorate_raft::IDLE_TICK;
 /// The longest pause after a failure.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// Between the beginnings of two continuous backups, at least.
 const SHIP_EVERY: Duration = Duration::from_secs(1);
 /// Between two reports of those to the model, each of which all instances write to their disks.
@@ -46,13 +47,13 @@ const WARN_AFTER: Duration = Duration::from_secs(10);
 #[derive(Default)]
 pub(crate) struct Backups {
     /// By run, and whether it is to be given up.
-    at_work: Mutex<BTreeMap<(u64, bool), Task>>,
+    tasks: Mutex<BTreeMap<(u64, bool), RunningJob>>,
 }
 
-type Task = (Arc<Errand>, AbortOnDropHandle<()>);
+type RunningJob = (Arc<JobTask>, AbortOnDropHandle<()>);
 
 /// The work for one job.
-struct Errand {
+struct JobTask {
     manager: Arc<ManagementGroup>,
     database: Arc<Database>,
     number: DatabaseNumber,
@@ -60,7 +61,7 @@ struct Errand {
     origin: Origin,
     job: Job,
     progress: Mutex<Progress>,
-    meter: Mutex<Meter>,
+    throttle: Mutex<Throttle>,
     failure: Mutex<Option<Failure>>,
 }
 
@@ -111,35 +112,35 @@ pub(super) fn locale_of(origin: &Origin) -> Result<Locale, String> {
 impl Backups {
     /// How far a job is, if it is worked on here.
     pub(crate) fn progress(&self, run: u64) -> Option<Progress> {
-        self.at_work.lock().get(&(run, false)).map(|(errand, _)| errand.progress.lock().clone())
+        self.tasks.lock().get(&(run, false)).map(|(job_task, _)| job_task.progress.lock().clone())
     }
 
     /// Runs until it is dropped.
-    pub(crate) async fn run(self: Arc<Self>, seat: Arc<Seat>, databases: Arc<KnownDatabases>) {
+    pub(crate) async fn run(self: Arc<Self>, management: Arc<ManagementMembership>, databases: Arc<DatabaseRegistry>) {
         // The tasks end with this, whoever else asks for their progress.
-        let this = scopeguard::guard(self, |this| this.at_work.lock().clear());
+        let this = scopeguard::guard(self, |this| this.tasks.lock().clear());
         loop {
-            quorate_raft::beat(LOOK).await;
-            this.follow(seat.member().filter(|member| member.group().term().is_some()), &databases);
+            quorate_raft::aligned_tick(POLL_INTERVAL).await;
+            this.reconcile(management.member().filter(|member| member.group().term().is_some()), &databases);
         }
     }
 
     /// Has a task at work for each open job, and no others.
-    fn follow(&self, manager: Option<Arc<ManagementGroup>>, databases: &KnownDatabases) {
-        let mut at_work = self.at_work.lock();
-        let mut before = std::mem::take(&mut *at_work);
+    fn reconcile(&self, manager: Option<Arc<ManagementGroup>>, databases: &DatabaseRegistry) {
+        let mut tasks = self.tasks.lock();
+        let mut before = std::mem::take(&mut *tasks);
         let Some(manager) = manager else { return };
         let model = manager.last_known();
         for recorded in model.databases.values().filter(|recorded| recorded.target != Target::Destroyed) {
             for job in recorded.backups.jobs.iter().filter(|job| job.is_open()) {
-                let gives_up = matches!(job.state, State::Cancelling | State::Forgetting);
+                let is_cancelling = matches!(job.state, State::Cancelling | State::Forgetting);
                 let database = databases.find(&recorded.name).filter(|database| database.number() == recorded.number);
-                let Some(database) = database.filter(|_| gives_up || recorded.target >= Target::Loaded) else {
+                let Some(database) = database.filter(|_| is_cancelling || recorded.target >= Target::Loaded) else {
                     continue;
                 };
-                let task = before.remove(&(job.run, gives_up)).unwrap_or_else(|| {
-                    let so_far = before.get(&(job.run, false)).map(|(errand, _)| errand.progress.lock().clone());
-                    let errand = Arc::new(Errand {
+                let task = before.remove(&(job.run, is_cancelling)).unwrap_or_else(|| {
+                    let so_far = before.get(&(job.run, false)).map(|(job_task, _)| job_task.progress.lock().clone());
+                    let job_task = Arc::new(JobTask {
                         manager: manager.clone(),
                         database,
                         number: recorded.number,
@@ -147,39 +148,39 @@ impl Backups {
                         origin: origin_of(&model, recorded),
                         job: job.clone(),
                         progress: Mutex::new(so_far.unwrap_or_default()),
-                        meter: Mutex::default(),
+                        throttle: Mutex::default(),
                         failure: Mutex::default(),
                     });
-                    let work = errand.clone().run(gives_up);
-                    (errand, AbortOnDropHandle::new(tokio::spawn(work)))
+                    let work = job_task.clone().run(is_cancelling);
+                    (job_task, AbortOnDropHandle::new(tokio::spawn(work)))
                 });
-                at_work.insert((job.run, gives_up), task);
+                tasks.insert((job.run, is_cancelling), task);
             }
         }
     }
 }
 
-impl Errand {
-    async fn run(self: Arc<Self>, gives_up: bool) {
-        let result = match gives_up {
+impl JobTask {
+    async fn run(self: Arc<Self>, is_cancelling: bool) {
+        let result = match is_cancelling {
             true => Err(String::new()),
             false => tokio::select! {
-                result = self.persist() => result,
+                result = self.run_with_retries() => result,
                 never = self.report_failures() => match never {},
             },
         };
-        let (database, location) = (&self.name, &self.job.wish.place.location);
+        let (database, location) = (&self.name, &self.job.request.location.location);
         match &result {
             Ok(good) => {
                 tracing::info!(
                     database,
                     ?location,
-                    work = self.job.wish.work.word(),
+                    work = self.job.request.kind.as_str(),
                     good.epoch,
                     "backup or restore finished"
                 )
             }
-            Err(why) if !gives_up => tracing::warn!(database, ?location, ?why, "backup or restore failed"),
+            Err(why) if !is_cancelling => tracing::warn!(database, ?location, ?why, "backup or restore failed"),
             Err(_) => {}
         }
         let last_good = self.progress.lock().last_good.clone();
@@ -187,7 +188,7 @@ impl Errand {
             self.report(Change::Reached(good)).await;
         }
         if result.is_err()
-            && self.job.wish.work.writes()
+            && self.job.request.kind.writes()
             && let Err(error) = catch_panic(self.source().hold(&[])).await
         {
             tracing::info!(database, %error, "could not release the epoch of a backup; it is kept until it expires");
@@ -195,7 +196,7 @@ impl Errand {
         // Until the model has no such job open any more, which ends this task.
         loop {
             self.report(Change::Ended { run: self.job.run, result: result.clone() }).await;
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -214,9 +215,9 @@ impl Errand {
     async fn report_failures(&self) -> Infallible {
         let mut reported: Option<Instant> = None;
         loop {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let model = self.manager.last_known();
-            let Some(job) = self.recorded(&model).filter(|_| model.level >= Feature::GridBackups.level()) else {
+            let Some(job) = self.recorded_job(&model).filter(|_| model.level >= Feature::GridBackups.level()) else {
                 continue;
             };
             let failure =
@@ -236,10 +237,10 @@ impl Errand {
         *failure = Some(Failure { since, why, rows: rows.max(most) });
     }
 
-    async fn persist(&self) -> Result<CompletedBackup, String> {
-        let mut pause = LOOK;
+    async fn run_with_retries(&self) -> Result<CompletedBackup, String> {
+        let mut pause = POLL_INTERVAL;
         loop {
-            self.pace(0, 0).await;
+            self.throttle(0, 0).await;
             let why = match catch_panic(self.attempt()).await {
                 Err(error) if error.is_transient() => error.to_string(),
                 ended => return ended.map_err(|error| error.to_string()),
@@ -249,54 +250,54 @@ impl Errand {
             // It may be so for days.
             if std::mem::replace(&mut self.progress.lock().waiting, why.clone()).is_empty() {
                 tracing::info!(database = self.name, ?why, "backup or restore is waiting and will be retried");
-                pause = LOOK;
+                pause = POLL_INTERVAL;
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            pause = (pause * 2).min(BACKOFF_MAX);
         }
     }
 
     async fn attempt(&self) -> Result<CompletedBackup, Error> {
         quorate_txn::failpoint::hit("job.backup");
-        let (wish, source) = (&self.job.wish, self.source());
-        let repository = open(&wish.place).await?;
-        let kind = match &wish.work {
+        let (request, source) = (&self.job.request, self.source());
+        let repository = open(&request.location).await?;
+        let kind = match &request.kind {
             JobKind::Full => Kind::Full,
             JobKind::Incremental => Kind::Incremental,
             JobKind::Continuous => Kind::Continuous,
             JobKind::Verify(backup) | JobKind::Restore(backup) => {
                 let chain = Chain::of(&repository, name_of(backup)?).await?;
-                match wish.work {
+                match request.kind {
                     JobKind::Verify(_) => chain.verify(self).await?,
                     _ => chain.restore(&RestoreDestination::new(&self.database, &chain), self).await?,
                 }
-                return Ok(self.good(chain.newest()));
+                return Ok(self.completed_backup(chain.newest()));
             }
         };
-        let keep = (wish.keep.is_some() || wish.keep_seconds.is_some()).then(|| Keep {
-            chains: wish.keep.unwrap_or(1) as usize,
-            time: Duration::from_secs(wish.keep_seconds.unwrap_or(0)),
+        let keep = (request.keep.is_some() || request.keep_seconds.is_some()).then(|| Retention {
+            chains: request.keep.unwrap_or(1) as usize,
+            time: Duration::from_secs(request.keep_seconds.unwrap_or(0)),
         });
-        let leaders = Leaders {
+        let leaders = LeaderUploads {
             database: &self.database,
             name: &self.name,
-            place: &wish.place,
+            location: &request.location,
             repository: &repository,
             failures: Mutex::default(),
         };
-        let mut taker = Taker::new(&repository, &source, self, (self.job.run, kind, keep));
+        let mut writer = BackupWriter::new(&repository, &source, self, (self.job.run, kind, keep));
         if self.manager.last_known().level >= Feature::ReplicaUploads.level() {
-            taker = taker.with_replicas(&leaders);
+            writer = writer.with_replicas(&leaders);
         }
         let (mut reported, mut described): (Option<Instant>, _) = (None, None);
         loop {
             let (began, began_ms) = (Instant::now(), now_ms());
-            let mut good = self.good(taker.take().await?);
+            let mut good = self.completed_backup(writer.take().await?);
             self.save_description(&repository, &mut described).await?;
             if kind != Kind::Continuous {
                 return Ok(good);
             }
-            match taker.maintenance_error() {
+            match writer.maintenance_error() {
                 // No amount of shipping ends this failure.
                 Some(error) => self.note_failure(format!("could not check or delete old backups: {error}"), u64::MAX),
                 None => *self.failure.lock() = None,
@@ -313,17 +314,17 @@ impl Errand {
                 reported = Some(Instant::now());
             }
             tokio::time::sleep_until(began + SHIP_EVERY).await;
-            self.pace(0, 0).await;
+            self.throttle(0, 0).await;
         }
     }
 
     /// Stores the grid's roles and settings beside the backups, unless the `last` description has them.
     async fn save_description(&self, repository: &Repository, last: &mut Option<GridDescriptor>) -> Result<(), Error> {
-        let (model, wish) = (self.manager.last_known(), &self.job.wish);
+        let (model, request) = (self.manager.last_known(), &self.job.request);
         if last.as_ref().is_some_and(|last| last.sequence == model.sequence) {
             return Ok(());
         }
-        let has_passwords = wish.with_passwords || wish.place.key_file.is_some();
+        let has_passwords = request.with_passwords || request.location.key_file.is_some();
         let Some(description) = GridDescriptor::of(&model, self.number, has_passwords, now_ms()) else { return Ok(()) };
         if last.as_ref().is_none_or(|last| last.grid != description.grid) {
             repository.put_description(&description.grid.uuid.to_string(), description.encode()).await?;
@@ -333,17 +334,17 @@ impl Errand {
     }
 
     fn source(&self) -> BackupSource<'_> {
-        let wish = &self.job.wish;
-        let hold = xxhash_rust::xxh3::xxh3_64(wish.place.location.as_bytes());
+        let request = &self.job.request;
+        let hold = xxhash_rust::xxh3::xxh3_64(request.location.location.as_bytes());
         BackupSource {
             database: &self.database,
             origin: self.origin.clone(),
             hold,
-            is_continuous: wish.work == JobKind::Continuous,
+            is_continuous: request.kind == JobKind::Continuous,
         }
     }
 
-    fn good(&self, backup: &Manifest) -> CompletedBackup {
+    fn completed_backup(&self, backup: &Manifest) -> CompletedBackup {
         let (Name { epoch, time_ms, is_full, .. }, run) = (backup.name(), self.job.run);
         let current_ms = Millis::try_from(time_ms).unwrap_or(Millis::MAX);
         CompletedBackup { run, epoch, current_ms, is_full, rows: backup.records(), bytes: backup.bytes() }
@@ -351,32 +352,33 @@ impl Errand {
 
     /// Whether operators have paused the job, and the bytes a second that they allow it.
     fn limits(&self, model: &Model) -> (bool, u64) {
-        self.recorded(model).map_or((false, 0), |job| (job.state == State::Paused, job.wish.bandwidth))
+        self.recorded_job(model).map_or((false, 0), |job| (job.state == State::Paused, job.request.bandwidth))
     }
 
-    fn recorded<'m>(&self, model: &'m Model) -> Option<&'m Job> {
+    fn recorded_job<'m>(&self, model: &'m Model) -> Option<&'m Job> {
         model.databases.get(&self.number)?.backups.jobs.iter().find(|job| job.run == self.job.run)
     }
 }
 
 #[async_trait]
-impl Overseer for Errand {
+impl JobMonitor for JobTask {
     fn begin(&self, epoch: &Epoch, done: u64, rows: Option<u64>) {
         let progress = &mut *self.progress.lock();
         (progress.epoch, progress.rows_done, progress.rows) = (epoch.number, done, rows);
     }
 
-    fn is_read(&self) -> bool {
-        let (model, own) = (self.manager.last_known(), &self.job.wish.place);
+    fn has_readers(&self) -> bool {
+        let (model, own) = (self.manager.last_known(), &self.job.request.location);
         let jobs = model.databases.values().flat_map(|database| &database.backups.jobs);
-        let mut readers = jobs.filter(|job| job.is_open() && !job.wish.work.writes()).map(|job| &job.wish.place);
+        let mut readers =
+            jobs.filter(|job| job.is_open() && !job.request.kind.writes()).map(|job| &job.request.location);
         readers.any(|place| place.is_same_folder(own))
     }
 
     fn rejects_base(&self, base: &Manifest) -> bool {
         let (model, chain) = (self.manager.last_known(), base.first_sequence()..=base.name().sequence);
         let is_damaged = model.databases.get(&self.number).is_some_and(|database| {
-            let mut unverified = database.backups.unverified(&self.job.wish.place);
+            let mut unverified = database.backups.unverified(&self.job.request.location);
             unverified.any(|backup| name_of(backup).is_ok_and(|name| chain.contains(&name.sequence)))
         });
         is_damaged || (self.job.begins_full && base.run != self.job.run)
@@ -389,7 +391,7 @@ impl Overseer for Errand {
         Losses { sets: database.distribution.lost_sets(), times_ms: times.collect() }
     }
 
-    async fn pace(&self, rows: u64, bytes: u64) {
+    async fn throttle(&self, rows: u64, bytes: u64) {
         if rows > 0 {
             let progress = &mut *self.progress.lock();
             (progress.rows_done, progress.bytes_done) = (progress.rows_done + rows, progress.bytes_done + bytes);
@@ -397,12 +399,12 @@ impl Overseer for Errand {
             self.failure.lock().take_if(|failure| progress.rows_done > failure.rows);
         }
         let (_, bandwidth) = self.limits(&self.manager.last_known());
-        let paid_until = self.meter.lock().charge(bytes, bandwidth);
+        let paid_until = self.throttle.lock().charge(bytes, bandwidth);
         if paid_until > Instant::now() {
             tokio::time::sleep_until(paid_until).await;
         }
         while self.limits(&self.manager.last_known()).0 {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

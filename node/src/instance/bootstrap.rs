@@ -15,12 +15,12 @@ use quorate_management::commands::databases::{self, Definition};
 use quorate_management::commands::roles;
 use quorate_management::model::Isolation;
 use quorate_management::model::roles::Secret;
-use quorate_management::planning::bootstrap::{self, Step, Wanted};
+use quorate_management::planning::bootstrap::{self, RequestedSteps, Step};
 use quorate_management::service::Port as _;
 use quorate_management::{Command, Model, Refused};
 use quorate_txn::failpoint;
 
-use super::directory::Membership;
+use super::directory::GridMembership;
 use super::port::OperatorPort;
 use crate::config::Config;
 use crate::management::group::now_ms;
@@ -29,7 +29,7 @@ const AFTER_STEP: &str = "bootstrap.after_step";
 const VERIFIER_PREFIX: &str = "SCRAM-SHA-256$";
 
 /// How long a running grid gets to connect to an instance that has lost its data and its mark.
-const LISTEN_FIRST: Duration = Duration::from_secs(1);
+const EXISTING_GRID_WAIT: Duration = Duration::from_secs(1);
 
 /// If this environment variable is set, the grid is created only by `gridCreate`. The Helm chart sets it, because its
 /// pods keep nothing outside their volumes. It is no key, so that the chart also runs images that do not know it.
@@ -42,14 +42,14 @@ pub(super) struct Bootstrap {
     verifier: Option<Result<String, String>>,
 }
 
-fn wanted(config: &Config, membership: &Membership) -> Wanted {
+fn requested_steps(config: &Config, membership: &GridMembership) -> RequestedSteps {
     let database = config.bootstrap.database.is_some() && !membership.replaces_lost_grid;
-    Wanted { password: config.bootstrap.password_file.is_some(), database }
+    RequestedSteps { password: config.bootstrap.password_file.is_some(), database }
 }
 
 /// Whether this configuration asks for a step that the grid has not completed.
-pub(super) fn is_unfinished(config: &Config, membership: &Membership, model: &Model) -> bool {
-    config.bootstrap.k.is_some() && bootstrap::next(model, wanted(config, membership)).is_some()
+pub(super) fn is_unfinished(config: &Config, membership: &GridMembership, model: &Model) -> bool {
+    config.bootstrap.k.is_some() && bootstrap::next(model, requested_steps(config, membership)).is_some()
 }
 
 /// Whether only `gridCreate` creates the grid, although `bootstrap_k` is set.
@@ -59,7 +59,7 @@ pub(super) fn awaits_grid_create() -> bool {
 
 /// The verifier for the first line of a file, which may be one already.
 pub(crate) fn read_verifier(path: &Path) -> anyhow::Result<String> {
-    let text = std::fs::read_to_string(path).map_err(quorate_files::about("read", path))?;
+    let text = std::fs::read_to_string(path).map_err(quorate_files::file_context("read", path))?;
     let line = text.trim_start_matches('\u{feff}').lines().next().filter(|line| !line.is_empty());
     let line = line.with_context(|| format!("the first line of {} must contain the password", path.display()))?;
     let Some(rest) = line.strip_prefix(VERIFIER_PREFIX) else { return Ok(quorate_password::verifier(line)) };
@@ -82,7 +82,7 @@ impl Bootstrap {
     /// Returns when the bootstrap has finished. Until then it logs each new obstacle, and retries.
     pub(super) async fn run(self, port: Arc<OperatorPort>) {
         if !port.is_member() {
-            tokio::time::sleep(LISTEN_FIRST).await;
+            tokio::time::sleep(EXISTING_GRID_WAIT).await;
         }
         let mut logged = String::new();
         loop {
@@ -90,12 +90,12 @@ impl Bootstrap {
             let done = match running {
                 None => self.create_grid(&port).await,
                 Some(running) => {
-                    let orders = running.seat.orders();
-                    let model = orders.as_ref().and_then(|orders| orders.model.as_ref());
+                    let desired_state = running.management.desired_state();
+                    let model = desired_state.as_ref().and_then(|desired_state| desired_state.model.as_ref());
                     if model.is_some_and(|model| !is_unfinished(&self.config, &running.membership, model)) {
                         return;
                     }
-                    let is_active = running.seat.member().is_some_and(|member| member.group().term().is_some());
+                    let is_active = running.management.member().is_some_and(|member| member.group().term().is_some());
                     if is_active { self.take_step(&port, &running.membership).await } else { Ok(()) }
                 }
             };
@@ -105,7 +105,7 @@ impl Bootstrap {
                 tracing::info!(obstacle, "the bootstrap of the grid is waiting");
                 logged = obstacle;
             }
-            quorate_raft::beat(quorate_raft::CALM).await;
+            quorate_raft::aligned_tick(quorate_raft::IDLE_TICK).await;
         }
     }
 
@@ -116,17 +116,18 @@ impl Bootstrap {
             && !port.is_member()
             && !awaits_grid_create()
         {
-            let founders = port.founding.gather(&port.peers, name).await.map_err(anyhow::Error::msg)?;
+            let initial_instances =
+                port.bootstrap_service.check_peers(&port.peers, name).await.map_err(anyhow::Error::msg)?;
             anyhow::ensure!(
-                founders.former_members.is_empty(),
+                initial_instances.former_members.is_empty(),
                 "grid {name} is not created again, because these instances have belonged to it: {}. {}",
-                founders.former_members.join(", "),
+                initial_instances.former_members.join(", "),
                 Refused::EmptyDirectory.hint()
             );
             anyhow::ensure!(
-                founders.mark_errors.is_empty(),
+                initial_instances.mark_errors.is_empty(),
                 "grid {name} is not created: {}",
-                founders.mark_errors.join("; ")
+                initial_instances.mark_errors.join("; ")
             );
             if let Some(caller) = port.peers.early_caller() {
                 anyhow::bail!(
@@ -137,19 +138,22 @@ impl Bootstrap {
                     Refused::EmptyDirectory.hint()
                 );
             }
-            port.create_grid_of(founders, name.clone(), k).await?;
+            port.create_grid_of(initial_instances, name.clone(), k).await?;
             tracing::info!(grid = name, "grid created");
             failpoint::hit(AFTER_STEP);
         }
         Ok(())
     }
 
-    async fn take_step(&self, port: &OperatorPort, membership: &Membership) -> anyhow::Result<()> {
+    async fn take_step(&self, port: &OperatorPort, membership: &GridMembership) -> anyhow::Result<()> {
         let (keys, at_ms) = (&self.config.bootstrap, now_ms());
         // Not the last known model: a new manager may not have applied an operator's password yet.
         let model = port.read().await?;
-        let command = match (bootstrap::next(&model, wanted(&self.config, membership)), &self.verifier, &keys.database)
-        {
+        let command = match (
+            bootstrap::next(&model, requested_steps(&self.config, membership)),
+            &self.verifier,
+            &keys.database,
+        ) {
             _ if model.grid.is_none() => return Ok(()),
             (Some(Step::Secure), Some(verifier), _) => {
                 let verifier = Secret(verifier.clone().map_err(anyhow::Error::msg)?);

@@ -13,10 +13,10 @@ use quorate_management::model::options::{Creation, RequestId};
 use quorate_management::{Command, DatabaseNumber, Model};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::databases::KnownDatabases;
+use super::databases::DatabaseRegistry;
 use super::panics;
 use crate::management::group::{ManagementGroup, now_ms};
-use crate::management::seat::Seat;
+use crate::management::membership::ManagementMembership;
 
 /// How long the replica sets of a new database may take to get their majorities.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
@@ -24,11 +24,11 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(25);
 
 /// Runs until it is dropped.
-pub(super) async fn run(seat: Arc<Seat>, databases: Arc<KnownDatabases>) {
+pub(super) async fn run(management: Arc<ManagementMembership>, databases: Arc<DatabaseRegistry>) {
     let mut tasks: BTreeMap<RequestId, AbortOnDropHandle<()>> = BTreeMap::new();
     loop {
-        quorate_raft::beat(quorate_raft::CALM).await;
-        let Some(manager) = seat.member().filter(|member| member.group().term().is_some()) else {
+        quorate_raft::aligned_tick(quorate_raft::IDLE_TICK).await;
+        let Some(manager) = management.member().filter(|member| member.group().term().is_some()) else {
             tasks.clear();
             continue;
         };
@@ -53,7 +53,7 @@ pub(super) async fn run(seat: Arc<Seat>, databases: Arc<KnownDatabases>) {
 
 struct Task {
     manager: Arc<ManagementGroup>,
-    databases: Arc<KnownDatabases>,
+    databases: Arc<DatabaseRegistry>,
     request: RequestId,
     number: DatabaseNumber,
     name: String,
@@ -65,7 +65,7 @@ impl Task {
         let request = self.request;
         let result = tokio::select! {
             result = panics::catch(self.fill()) => result.unwrap_or_else(|panic| Err(panic.0)),
-            reason = self.until_hopeless() => Err(reason),
+            reason = self.wait_for_failure() => Err(reason),
         };
         let outcome = match result {
             Ok(()) => Change::Complete { request },
@@ -86,7 +86,7 @@ impl Task {
             self.manager.propose(Command::Databases { change: change.clone(), at_ms: now_ms() }).await
         {
             tracing::debug!(database = self.name, %error, "cannot record a database's creation yet; will retry");
-            tokio::time::sleep(quorate_raft::CALM).await;
+            tokio::time::sleep(quorate_raft::IDLE_TICK).await;
         }
     }
 
@@ -100,7 +100,7 @@ impl Task {
         model.is_ready_to_fill(database)
     }
 
-    async fn until_hopeless(&self) -> String {
+    async fn wait_for_failure(&self) -> String {
         loop {
             if let Err(reason) = self.is_ready(&self.manager.last_known()) {
                 return reason;
@@ -109,7 +109,7 @@ impl Task {
         }
     }
 
-    async fn loaded(&self) -> Arc<Database> {
+    async fn wait_until_loaded(&self) -> Arc<Database> {
         loop {
             if self.is_ready(&self.manager.last_known()) == Ok(true)
                 && let Some(database) = self.databases.by_number(self.number)
@@ -121,7 +121,7 @@ impl Task {
     }
 
     async fn fill(&self) -> Result<(), String> {
-        let database = tokio::time::timeout(LOAD_TIMEOUT, self.loaded())
+        let database = tokio::time::timeout(LOAD_TIMEOUT, self.wait_until_loaded())
             .await
             .map_err(|_| "a replica set has no majority, because too many instances are down or slow")?;
         if let Some(template) = self.creation.template {

@@ -20,16 +20,16 @@ use quorate_sql::storage::databases::{DatabaseChange, DatabaseSessions, Database
 use quorate_sql::storage::{self, Database};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::databases::KnownDatabases;
-use super::inquiry;
-use super::roles::{Answer, Ask, SessionChanges};
+use super::databases::DatabaseRegistry;
+use super::instance_query;
+use super::roles::{Request, Response, SessionChanges};
 
 /// Between two looks at this instance's desired state.
 const POLL: Duration = Duration::from_millis(20);
 /// Between two requests to an instance that did not answer.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long one instance may take to list its sessions, or one database to tell its owner.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long an instance that is recorded as up may take to learn of a change.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a creation is awaited while no management instance is active.
@@ -38,7 +38,7 @@ const MANAGER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The databases of the grid for the sessions of this instance.
 pub(super) struct DatabaseChanges {
     pub changes: SessionChanges,
-    pub known: Weak<KnownDatabases>,
+    pub registry: Weak<DatabaseRegistry>,
 }
 
 fn unknown_outcome(name: &str) -> Error {
@@ -92,28 +92,31 @@ fn definition(
 }
 
 impl DatabaseChanges {
-    fn orders(&self) -> Option<Arc<DesiredState>> {
-        self.changes.seat.upgrade()?.orders()
+    fn desired_state(&self) -> Option<Arc<DesiredState>> {
+        self.changes.management.upgrade()?.desired_state()
     }
 
     /// Numbers and names of the instances that are not recorded as down.
     fn running_instances(&self) -> BTreeMap<InstanceNumber, String> {
-        let (orders, own) = (self.orders(), self.changes.peers.identity().instance);
-        let instances = orders.iter().flat_map(|orders| &orders.model).flat_map(|model| model.instances.values());
+        let (desired_state, own) = (self.desired_state(), self.changes.peers.identity().instance);
+        let instances = desired_state
+            .iter()
+            .flat_map(|desired_state| &desired_state.model)
+            .flat_map(|model| model.instances.values());
         let running = instances.filter(|instance| instance.up || instance.number == own);
         running.map(|instance| (instance.number, instance.full_name())).collect()
     }
 
     /// Has the active manager apply a change, and gives a sequence of the model that includes it. All changes are
     /// idempotent, so one whose outcome is unknown is sent again.
-    async fn decide(&self, name: &str, change: Change) -> Result<u64, Error> {
+    async fn propose(&self, name: &str, change: Change) -> Result<u64, Error> {
         let (deadline, mut may_be_applied) = (Instant::now() + 2 * ACTIVE_TIMEOUT, false);
         loop {
-            match self.changes.ask_active(Ask::DecideDatabase(change.clone())).await {
-                Answer::Done(sequence) => return Ok(sequence),
-                Answer::Refused(refused) => return Err(refusal(&refused)),
-                Answer::Unknown => may_be_applied = true,
-                Answer::NotNow => {}
+            match self.changes.send_to_active(Request::ChangeDatabase(change.clone())).await {
+                Response::Done(sequence) => return Ok(sequence),
+                Response::Refused(refused) => return Err(refusal(&refused)),
+                Response::Unknown => may_be_applied = true,
+                Response::Unavailable => {}
             }
             if Instant::now() >= deadline {
                 break;
@@ -126,11 +129,13 @@ impl DatabaseChanges {
     }
 
     /// Waits until each instance has the desired state of this sequence, or is recorded as down.
-    async fn announce(&self, sequence: u64) {
+    async fn wait_for_propagation(&self, sequence: u64) {
         let tell = async |instance| {
             while self.running_instances().contains_key(&instance) {
-                let answer = timeout(2 * ANSWER_TIMEOUT, self.changes.ask(instance, Ask::HearOrders(sequence))).await;
-                if matches!(answer, Ok(Answer::Done(_))) {
+                let response =
+                    timeout(2 * RESPONSE_TIMEOUT, self.changes.send(instance, Request::AwaitDesiredState(sequence)))
+                        .await;
+                if matches!(response, Ok(Response::Done(_))) {
                     break;
                 }
                 sleep(RETRY_PAUSE).await;
@@ -144,14 +149,14 @@ impl DatabaseChanges {
     async fn outcome(&self, request: recorded::RequestId, sequence: u64) -> Option<(u64, Option<String>)> {
         let mut managed_at = Instant::now();
         while managed_at.elapsed() < MANAGER_TIMEOUT {
-            if let Some(model) = self.orders()?.model.as_ref().filter(|model| model.sequence >= sequence) {
+            if let Some(model) = self.desired_state()?.model.as_ref().filter(|model| model.sequence >= sequence) {
                 match model.creation_outcome(request) {
                     Outcome::Pending => {}
                     Outcome::Created => return Some((model.sequence, None)),
                     Outcome::Failed(reason) => return Some((model.sequence, Some(reason.to_owned()))),
                 }
             }
-            if self.changes.seat.upgrade()?.active().is_some() {
+            if self.changes.management.upgrade()?.active().is_some() {
                 managed_at = Instant::now();
             }
             sleep(POLL).await;
@@ -161,12 +166,12 @@ impl DatabaseChanges {
 
     async fn sessions_at(&self, instance: InstanceNumber, name: &str) -> Option<Vec<(i32, String)>> {
         if instance == self.changes.peers.identity().instance {
-            let local = self.known.upgrade()?.connections(name);
+            let local = self.registry.upgrade()?.connections(name);
             return Some(local.into_iter().map(|session| (session.process_id, session.user)).collect());
         }
-        let question = InstanceRequest::Sessions { database: name.to_owned() };
-        let answer = timeout(ANSWER_TIMEOUT, inquiry::ask(&self.changes.peers, instance, &question)).await;
-        let Ok(Ok(questions::InstanceResponse::Sessions(remote))) = answer else { return None };
+        let request = InstanceRequest::Sessions { database: name.to_owned() };
+        let response = timeout(RESPONSE_TIMEOUT, instance_query::query(&self.changes.peers, instance, &request)).await;
+        let Ok(Ok(questions::InstanceResponse::Sessions(remote))) = response else { return None };
         Some(remote.into_iter().map(|session| (session.process_id, session.user)).collect())
     }
 }
@@ -174,28 +179,28 @@ impl DatabaseChanges {
 #[async_trait]
 impl Databases for DatabaseChanges {
     fn list(&self) -> Vec<DatabaseInfo> {
-        self.known.upgrade().map(|known| known.list()).unwrap_or_default()
+        self.registry.upgrade().map(|known| known.list()).unwrap_or_default()
     }
 
     async fn owners(&self) -> BTreeMap<u32, String> {
-        let known = self.known.upgrade();
+        let known = self.registry.upgrade();
         let owner = async |info: DatabaseInfo| {
-            Some((info.oid, known.as_ref()?.by_number(info.oid)?.owner(ANSWER_TIMEOUT).await?))
+            Some((info.oid, known.as_ref()?.by_number(info.oid)?.owner(RESPONSE_TIMEOUT).await?))
         };
         join_all(self.list().into_iter().map(owner)).await.into_iter().flatten().collect()
     }
 
     fn open(&self, name: &str) -> Result<Arc<dyn Database>, Error> {
         let stopping = || Error::new(SqlState::CANNOT_CONNECT_NOW, "the instance is shutting down");
-        quorate_gateway::Databases::open(&*self.known.upgrade().ok_or_else(stopping)?, name)
+        quorate_gateway::Databases::open(&*self.registry.upgrade().ok_or_else(stopping)?, name)
     }
 
     async fn sessions(&self, name: &str) -> DatabaseSessions {
         let instances = self.running_instances();
-        let answers = join_all(instances.keys().map(|instance| self.sessions_at(*instance, name))).await;
+        let responses = join_all(instances.keys().map(|instance| self.sessions_at(*instance, name))).await;
         let mut found = DatabaseSessions::default();
-        for (instance, answer) in instances.into_values().zip(answers) {
-            match answer {
+        for (instance, response) in instances.into_values().zip(responses) {
+            match response {
                 Some(sessions) => found.sessions.extend(sessions),
                 None => found.unreachable = Some(instance),
             }
@@ -206,19 +211,19 @@ impl Databases for DatabaseChanges {
     async fn create(&self, new: NewDatabase, by: &str, interrupt: BoxFuture<'_, Error>) -> Result<(), Error> {
         let (request, name) = (rand::random(), new.info.name.clone());
         let create = Change::Create { request, definition: definition(new), by: by.to_owned() };
-        let sequence = self.decide(&name, create).await?;
+        let sequence = self.propose(&name, create).await?;
         let (outcome, interrupted) = tokio::select! {
             outcome = self.outcome(request, sequence) => (outcome, None),
             error = interrupt => {
                 // The creation may have been completed just before, and then the statement succeeds.
                 let abort = Change::Abort { request, reason: "the statement was canceled".to_owned() };
-                let sequence = self.decide(&name, abort).await.map_err(|_| unknown_outcome(&name))?;
+                let sequence = self.propose(&name, abort).await.map_err(|_| unknown_outcome(&name))?;
                 (self.outcome(request, sequence).await, Some(error))
             }
         };
         let (sequence, failure) = outcome.ok_or_else(|| unknown_outcome(&name))?;
         let Some(reason) = failure else {
-            self.announce(sequence).await;
+            self.wait_for_propagation(sequence).await;
             return Ok(());
         };
         Err(interrupted.unwrap_or_else(|| {
@@ -246,7 +251,7 @@ impl Databases for DatabaseChanges {
                 by,
             },
         };
-        self.announce(self.decide(&info.name, change).await?).await;
+        self.wait_for_propagation(self.propose(&info.name, change).await?).await;
         Ok(())
     }
 }

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use parking_lot::{Mutex, RwLock};
 use quorate_data::{BuiltinDatabase, Database, Elements, RoleCache, Router, SharedState, builtin_databases};
-use quorate_gateway::{ConnectionInfo, Databases, Farewell, Gateway};
+use quorate_gateway::{ConnectionInfo, Databases, Gateway, TerminationReason};
 use quorate_levels::FeatureLevel;
 use quorate_management::model::durability::Attempt;
 use quorate_management::planning::desired_state::{DatabaseDirectory, DesiredState};
@@ -23,11 +23,11 @@ use quorate_sql::storage;
 use quorate_txn::clock::Clock;
 use quorate_txn::coordinator::Config;
 use quorate_txn::protocol::GatewayId;
-use quorate_txn::traits::Sets;
+use quorate_txn::traits::SetRouter;
 use tokio::sync::watch;
 
 /// What databases of one gateway process need.
-pub struct Surroundings {
+pub struct Dependencies {
     /// This process.
     pub gateway: GatewayId,
     /// The way to others.
@@ -44,7 +44,7 @@ pub struct Surroundings {
 
 /// The databases, by name.
 #[derive(Default)]
-pub struct KnownDatabases {
+pub struct DatabaseRegistry {
     state: RwLock<State>,
     gateway: OnceLock<Weak<Gateway>>,
     /// The newest wish to disconnect sessions of each database, and how many were ended once none is left that it concerns.
@@ -52,7 +52,7 @@ pub struct KnownDatabases {
 }
 
 struct Disconnect {
-    wish: u64,
+    request: u64,
     ended: Option<u32>,
 }
 
@@ -60,38 +60,38 @@ struct Disconnect {
 struct State {
     /// The instance belonged to a grid when it started.
     member: bool,
-    surroundings: Option<Surroundings>,
+    dependencies: Option<Dependencies>,
     routers: HashMap<u32, Arc<Router>>,
-    by_name: HashMap<String, Known>,
+    by_name: HashMap<String, DatabaseEntry>,
     /// The databases that sessions can see, built-in ones included, by name.
     listed: Vec<DatabaseInfo>,
     /// The grid's feature level, for sessions of built-in databases.
     level: watch::Sender<FeatureLevel>,
     shared: SharedState,
     /// Whether orders have come since the process began: before that, nothing is known of any database.
-    informed: bool,
+    has_desired_state: bool,
     /// The instance ends: there are no databases any more.
     closed: bool,
     /// No replica set of any open database can be reached.
     is_cut_off: bool,
 }
 
-struct Known {
+struct DatabaseEntry {
     number: u32,
     open: bool,
     loaded: bool,
     database: Arc<Database>,
 }
 
-impl KnownDatabases {
+impl DatabaseRegistry {
     /// None yet. `member`: whether the instance belongs to a grid, which it is about to join again.
     pub fn new(member: bool) -> Self {
         Self { state: RwLock::new(State { member, ..State::default() }), ..Self::default() }
     }
 
     /// The instance is in a grid now.
-    pub fn join(&self, surroundings: Surroundings) {
-        self.state.write().surroundings = Some(surroundings);
+    pub fn join(&self, dependencies: Dependencies) {
+        self.state.write().dependencies = Some(dependencies);
     }
 
     /// Sets the gateway whose sessions use the databases, and their scratch space. Called once.
@@ -120,29 +120,29 @@ impl KnownDatabases {
         if gateway.connections().iter().any(|connection| connection.database == database) {
             let database = database.to_owned();
             tokio::spawn(async move {
-                let ended = gateway.disconnect_all(&database, Farewell::Told).await;
+                let ended = gateway.disconnect_all(&database, TerminationReason::AdminShutdown).await;
                 tracing::info!(database, sessions = ended, "sessions ended, since the database is unloaded");
             });
         }
     }
 
     /// Acts on a wish to disconnect sessions, once. Must be called within a tokio runtime.
-    fn take_wish(&self, database: &str, number: DatabaseNumber, (wish, mode): (u64, DisconnectMode)) {
+    fn apply_disconnect(&self, database: &str, number: DatabaseNumber, (request, mode): (u64, DisconnectMode)) {
         let mut disconnects = self.disconnects.lock();
-        if disconnects.get(&number).is_some_and(|known| known.wish >= wish) {
+        if disconnects.get(&number).is_some_and(|known| known.request >= request) {
             return;
         }
-        disconnects.insert(number, Disconnect { wish, ended: None });
+        disconnects.insert(number, Disconnect { request, ended: None });
         let Some(gateway) = self.gateway() else { return };
         let (disconnects, database) = (self.disconnects.clone(), database.to_owned());
         tokio::spawn(async move {
             let ended = match mode {
                 DisconnectMode::Transactional => gateway.disconnect_after_transactions(&database).await,
-                DisconnectMode::Immediate => gateway.disconnect_all(&database, Farewell::Told).await,
-                DisconnectMode::Abort => gateway.disconnect_all(&database, Farewell::Cut).await,
+                DisconnectMode::Immediate => gateway.disconnect_all(&database, TerminationReason::AdminShutdown).await,
+                DisconnectMode::Abort => gateway.disconnect_all(&database, TerminationReason::ConnectionCut).await,
             };
-            tracing::info!(database, sessions = ended, mode = mode.word(), "sessions disconnected by an operator");
-            if let Some(known) = disconnects.lock().get_mut(&number).filter(|known| known.wish == wish) {
+            tracing::info!(database, sessions = ended, mode = mode.as_str(), "sessions disconnected by an operator");
+            if let Some(known) = disconnects.lock().get_mut(&number).filter(|known| known.request == request) {
                 known.ended = Some(u32::try_from(ended).unwrap_or(u32::MAX));
             }
         });
@@ -151,19 +151,22 @@ impl KnownDatabases {
     /// Wishes to disconnect that were fulfilled here: database, number of the wish, sessions ended.
     pub fn disconnected(&self) -> Vec<(DatabaseNumber, u64, u32)> {
         let disconnects = self.disconnects.lock();
-        disconnects.iter().filter_map(|(number, known)| known.ended.map(|ended| (*number, known.wish, ended))).collect()
+        disconnects
+            .iter()
+            .filter_map(|(number, known)| known.ended.map(|ended| (*number, known.request, ended)))
+            .collect()
     }
 
     /// What came of the last epoch that was tried here, for each database that is not at durability 1.
-    pub fn attempts(&self) -> Vec<(DatabaseNumber, Attempt)> {
+    pub fn epoch_attempts(&self) -> Vec<(DatabaseNumber, Attempt)> {
         let state = self.state.read();
-        state.by_name.values().filter_map(|known| Some((known.number, known.database.last_attempt()?))).collect()
+        state.by_name.values().filter_map(|known| Some((known.number, known.database.last_epoch_attempt()?))).collect()
     }
 
     /// The replication slots that this instance maintains, with the number and name of their database.
     pub fn slots(&self) -> Vec<(DatabaseNumber, String, Vec<SlotReport>)> {
         let state = self.state.read();
-        let all = state.by_name.iter().map(|(name, known)| (known.number, name, known.database.slots()));
+        let all = state.by_name.iter().map(|(name, known)| (known.number, name, known.database.replication_slots()));
         all.filter(|(.., slots)| !slots.is_empty()).map(|(number, name, slots)| (number, name.clone(), slots)).collect()
     }
 
@@ -188,11 +191,11 @@ impl KnownDatabases {
 
     /// Which start of the instance this is; 0 before it is in a grid.
     pub fn incarnation(&self) -> u32 {
-        self.state.read().surroundings.as_ref().map_or(0, |surroundings| surroundings.gateway.incarnation())
+        self.state.read().dependencies.as_ref().map_or(0, |dependencies| dependencies.gateway.incarnation())
     }
 
     /// The way to a database's sets, made when an element asks for it first.
-    pub fn sets(self: &Arc<Self>, database: u32) -> Arc<dyn Sets> {
+    pub fn sets(self: &Arc<Self>, database: u32) -> Arc<dyn SetRouter> {
         self.state.write().router(database)
     }
 
@@ -202,13 +205,13 @@ impl KnownDatabases {
     }
 
     /// Takes over which databases there are, unless they are shut down. Must be called within a tokio runtime.
-    pub fn take_orders(&self, orders: &DesiredState) {
+    pub fn apply_desired_state(&self, desired_state: &DesiredState) {
         let mut state = self.state.write();
         if state.closed {
             return;
         }
-        state.informed = true;
-        if let Some(model) = &orders.model {
+        state.has_desired_state = true;
+        if let Some(model) = &desired_state.model {
             if model.roles.seed.is_some() && state.shared.roles.get().seed.is_none() {
                 // They were believed. One that slips past this can run no statement.
                 self.gateway().iter().for_each(|gateway| gateway.end_all());
@@ -216,54 +219,63 @@ impl KnownDatabases {
             state.shared.roles.take(&model.roles);
         }
         // The name may be another database's by now.
-        let stays = |name: &str, number| orders.databases.iter().any(|is| is.name == name && is.number == number);
+        let stays =
+            |name: &str, number| desired_state.databases.iter().any(|is| is.name == name && is.number == number);
         let mut gone = Vec::new();
         for (name, known) in Vec::from_iter(state.by_name.extract_if(|name, known| !stays(name, known.number))) {
             gone.push(name);
             // A renamed database keeps its coordinator, which must never give out a transaction id twice.
-            if let Some(renamed) = orders.databases.iter().find(|directory| directory.number == known.number) {
+            if let Some(renamed) = desired_state.databases.iter().find(|directory| directory.number == known.number) {
                 state.by_name.insert(renamed.name.clone(), known);
             }
         }
         state.routers.retain(|number, router| {
-            Arc::strong_count(router) > 1 || orders.databases.iter().any(|directory| directory.number == *number)
+            Arc::strong_count(router) > 1 || desired_state.databases.iter().any(|directory| directory.number == *number)
         });
-        let instances = || orders.instances.iter().map(|instance| instance.number).collect();
-        for directory in &orders.databases {
+        let instances = || desired_state.instances.iter().map(|instance| instance.number).collect();
+        for directory in &desired_state.databases {
             let router = state.router(directory.number);
             router.set_directory(directory);
-            router.set_departed(orders.model.iter().flat_map(|model| model.topology.departed.keys().copied()));
+            router.set_departed(desired_state.model.iter().flat_map(|model| model.topology.departed.keys().copied()));
             if let Some(known) = state.by_name.get_mut(&directory.name).filter(|known| known.number == directory.number)
             {
                 (known.open, known.loaded) = (directory.open, directory.loaded);
-                known.database.set_directory(directory, orders.level);
+                known.database.set_directory(directory, desired_state.level);
                 known.database.set_gateways(instances());
                 continue;
             }
-            let surroundings = state.surroundings.as_ref().expect("orders come to members of a grid only");
+            let dependencies = state.dependencies.as_ref().expect("orders come to members of a grid only");
             let (clock, config, all) = (
-                surroundings.clock.clone(),
-                (surroundings.config.clone(), surroundings.epoch_interval),
+                dependencies.clock.clone(),
+                (dependencies.config.clone(), dependencies.epoch_interval),
                 state.shared.clone(),
             );
-            let database =
-                Arc::new(Database::new(directory, surroundings.gateway, orders.level, router, all, clock, config));
+            let database = Arc::new(Database::new(
+                directory,
+                dependencies.gateway,
+                desired_state.level,
+                router,
+                all,
+                clock,
+                config,
+            ));
             database.set_gateways(instances());
             let (open, loaded) = (directory.open, directory.loaded);
-            let known = Known { number: directory.number, open, loaded, database };
+            let known = DatabaseEntry { number: directory.number, open, loaded, database };
             state.by_name.insert(directory.name.clone(), known);
         }
-        state.listed = listing(orders);
-        *state.shared.all.write() = state.listed.iter().map(|info| (info.oid, info.name.clone())).collect();
-        state.level.send_replace(orders.level);
+        state.listed = listing(desired_state);
+        *state.shared.all_databases.write() = state.listed.iter().map(|info| (info.oid, info.name.clone())).collect();
+        state.level.send_replace(desired_state.level);
         drop(state);
-        self.disconnects.lock().retain(|number, _| orders.databases.iter().any(|known| known.number == *number));
-        for directory in &orders.databases {
-            if let Some(wish) = directory.disconnect {
-                self.take_wish(&directory.name, directory.number, wish);
+        self.disconnects.lock().retain(|number, _| desired_state.databases.iter().any(|known| known.number == *number));
+        for directory in &desired_state.databases {
+            if let Some(request) = directory.disconnect {
+                self.apply_disconnect(&directory.name, directory.number, request);
             }
         }
-        let unloaded = orders.databases.iter().filter(|directory| !directory.loaded).map(|directory| &directory.name);
+        let unloaded =
+            desired_state.databases.iter().filter(|directory| !directory.loaded).map(|directory| &directory.name);
         unloaded.chain(&gone).for_each(|name| self.disconnect(name));
     }
 
@@ -273,9 +285,14 @@ impl KnownDatabases {
     }
 
     /// Keeps [`Self::is_cut_off`] up to date. Never returns.
-    pub async fn watch_reach(self: Arc<Self>) {
+    pub async fn watch_reachability(self: Arc<Self>) {
         loop {
-            quorate_raft::beat(if self.is_cut_off() { quorate_raft::CALM / 6 } else { 2 * quorate_raft::CALM }).await;
+            quorate_raft::aligned_tick(if self.is_cut_off() {
+                quorate_raft::IDLE_TICK / 6
+            } else {
+                2 * quorate_raft::IDLE_TICK
+            })
+            .await;
             let routers: Vec<Arc<Router>> = {
                 let state = self.state.read();
                 state
@@ -286,9 +303,9 @@ impl KnownDatabases {
                     .cloned()
                     .collect()
             };
-            let mut answers: FuturesUnordered<_> = routers.iter().map(|router| router.reaches_any_set()).collect();
+            let mut responses: FuturesUnordered<_> = routers.iter().map(|router| router.reaches_any_set()).collect();
             let mut is_cut_off = !routers.is_empty();
-            while is_cut_off && let Some(is_reached) = answers.next().await {
+            while is_cut_off && let Some(is_reached) = responses.next().await {
                 is_cut_off = !is_reached;
             }
             if is_cut_off != self.is_cut_off() {
@@ -302,7 +319,7 @@ impl KnownDatabases {
     }
 
     /// The grid's roles.
-    pub fn known_roles(&self) -> Arc<RoleCache> {
+    pub fn role_cache(&self) -> Arc<RoleCache> {
         self.state.read().shared.roles.clone()
     }
 
@@ -340,7 +357,7 @@ impl KnownDatabases {
     }
 }
 
-fn listing(orders: &DesiredState) -> Vec<DatabaseInfo> {
+fn listing(desired_state: &DesiredState) -> Vec<DatabaseInfo> {
     let describe = |DatabaseDirectory { number, name, options, .. }: &DatabaseDirectory| {
         let (locale, default) = (options.locale.clone(), Locale::default());
         DatabaseInfo {
@@ -357,7 +374,7 @@ fn listing(orders: &DesiredState) -> Vec<DatabaseInfo> {
             ..DatabaseInfo::new(*number, name)
         }
     };
-    let mut all: Vec<DatabaseInfo> = orders
+    let mut all: Vec<DatabaseInfo> = desired_state
         .databases
         .iter()
         .filter(|directory| !directory.is_hidden)
@@ -375,12 +392,12 @@ impl State {
     fn admit(&self) -> Result<(), Error> {
         let (message, hint) = if self.closed {
             ("the instance is shutting down", "Connect to another instance.")
-        } else if self.surroundings.is_none() && !self.member {
+        } else if self.dependencies.is_none() && !self.member {
             (
                 "this instance does not belong to a grid yet",
                 "A new grid needs quorate-admin gridCreate. If this instance had data, see quorate-admin dbStatus.",
             )
-        } else if !self.informed {
+        } else if !self.has_desired_state {
             (
                 "this instance is starting and does not know its databases yet",
                 "Try again in a moment, or connect to another instance.",
@@ -392,16 +409,16 @@ impl State {
     }
 
     fn router(&mut self, database: u32) -> Arc<Router> {
-        let surroundings = self.surroundings.as_ref().expect("databases exist in a grid only");
-        let (peers, elements) = (surroundings.peers.clone(), surroundings.elements.clone());
+        let dependencies = self.dependencies.as_ref().expect("databases exist in a grid only");
+        let (peers, elements) = (dependencies.peers.clone(), dependencies.elements.clone());
         self.routers.entry(database).or_insert_with(|| Arc::new(Router::new(database, peers, &elements))).clone()
     }
 }
 
 /// Receives the questions of other gateways' sessions.
-pub struct SessionQuestions(pub Weak<KnownDatabases>);
+pub struct SessionRequestReceiver(pub Weak<DatabaseRegistry>);
 
-impl Service for SessionQuestions {
+impl Service for SessionRequestReceiver {
     fn call(&self, _from: Identity, mut message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let database = self
             .0
@@ -410,12 +427,12 @@ impl Service for SessionQuestions {
             .and_then(|(databases, number)| databases.by_number(number));
         Box::pin(async move {
             let database = database.ok_or("the database is not known here")?;
-            database.answer_session(&message).await.ok_or_else(|| "there is no answer".to_owned())
+            database.handle_session_request(&message).await.ok_or_else(|| "there is no answer".to_owned())
         })
     }
 }
 
-impl Databases for KnownDatabases {
+impl Databases for DatabaseRegistry {
     fn roles(&self) -> Result<Arc<quorate_sql::catalog::Roles>, Error> {
         let state = self.state.read();
         state.admit().map(|()| state.shared.roles.get())
@@ -432,7 +449,7 @@ impl Databases for KnownDatabases {
     }
 
     fn gateway_number(&self) -> u32 {
-        self.state.read().surroundings.as_ref().map_or(0, |surroundings| surroundings.gateway.instance())
+        self.state.read().dependencies.as_ref().map_or(0, |dependencies| dependencies.gateway.instance())
     }
 
     fn open(&self, name: &str) -> Result<Arc<dyn storage::Database>, Error> {
@@ -466,9 +483,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_connects_too_early_is_told_what_is_missing() {
+    fn a_connection_before_startup_completes_gets_the_reason() {
         let said = |member| {
-            let refused = KnownDatabases::new(member).open("demo").err().expect("nothing can be opened yet");
+            let refused = DatabaseRegistry::new(member).open("demo").err().expect("nothing can be opened yet");
             assert_eq!(refused.code, SqlState::CANNOT_CONNECT_NOW);
             refused.message.clone()
         };

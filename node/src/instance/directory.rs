@@ -2,7 +2,7 @@
 //!
 //! `LOCK` is held by the running process, so that two never share a directory. `identity` (JSON) says who the instance is; it is replaced
 //! atomically and flushed before anything relies on it. `log/` is the shared Raft log, `management/` the state of the management group,
-//! `elements/N/` the store of element N, `orders` what management wanted last.
+//! `elements/N/` the store of element N, `desired_state` what management wanted last.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -16,11 +16,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use quorate_data::ElementPaths;
-use quorate_files::{CreatedDirectories, about, close_to_others, may_exist, replace_file};
+use quorate_files::{CreatedDirectories, file_context, make_private, may_exist, replace_file};
 use quorate_levels::{FIRST_LEVEL, FeatureLevel, NEWEST_LEVEL};
 use quorate_management::InstanceSpec;
 use quorate_management::model::generation::{Generation, Position};
-use quorate_raft::peers::draw_start;
+use quorate_raft::peers::random_start_number;
 use quorate_supervisor::presence;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -39,7 +39,7 @@ const RECREATED: [&str; 7] =
     ["elements", "management", "scratch", "orders", "orders.new", "failovers", "failovers.new"];
 
 /// The way forward for a directory that has lost its log or its identity.
-const IF_LOST: &str = "If the files were moved or their disk is not mounted, put them back. If they are lost, replace \
+const LOST_FILES_HINT: &str = "If the files were moved or their disk is not mounted, put them back. If they are lost, replace \
     this instance, and empty the directory only after that command has succeeded, which shows that other instances \
     have its rows: quorate-admin instanceReplace HOST.INSTANCE -apply";
 
@@ -53,13 +53,14 @@ pub struct Identity {
     /// How often the instance was started; the number of its current start.
     pub incarnation: u32,
     /// Its place in a grid, once it has one.
-    pub grid: Option<Membership>,
+    pub grid: Option<GridMembership>,
     /// What it told its grid of itself when it became a part of it.
     #[serde(default)]
     pub spec: Option<InstanceSpec>,
     /// The log was made: if it is not there, it is lost, and with it votes and entries that others count on.
     #[serde(default)]
-    pub logs: bool,
+    #[serde(rename = "logs")]
+    pub has_log: bool,
     /// The random numbers of the last starts, by incarnation: a copy of the directory has others from where it was made.
     #[serde(default)]
     pub starts: BTreeMap<u32, u64>,
@@ -74,24 +75,26 @@ pub struct Identity {
     pub moved: bool,
     /// Whose votes and entries of management are here, once that is no longer as the grid was founded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub seat: Option<SeatRecord>,
+    #[serde(rename = "seat")]
+    pub management: Option<MembershipRecord>,
 }
 
-/// The member of a management group that an instance holds. Not left to the file `orders`, which may be lost: a member that was removed with its votes
+/// The member of a management group that an instance holds. Not left to the file `desired_state`, which may be lost: a member that was removed with its votes
 /// must never run again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SeatRecord {
+pub struct MembershipRecord {
     /// The orders that made it so; older ones change nothing.
     pub since: Position,
     /// The group.
-    pub era: Generation,
+    #[serde(rename = "era")]
+    pub generation: Generation,
     /// Its id there; `None`: whatever is left of that group is to be removed.
     pub member: Option<u64>,
 }
 
 impl Identity {
     /// The grid works at this feature level now, if it was not higher already.
-    pub fn reach_level(&mut self, level: FeatureLevel) {
+    pub fn raise_level(&mut self, level: FeatureLevel) {
         self.format = self.format.max(level);
     }
 
@@ -103,7 +106,7 @@ impl Identity {
 
 /// An instance's place in its grid.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Membership {
+pub struct GridMembership {
     /// The grid.
     pub uuid: Uuid,
     /// Its name.
@@ -113,11 +116,12 @@ pub struct Membership {
     /// Number of this instance.
     pub instance: u32,
     /// The instances with which the grid was founded, numbered from 1 in this order; those with the management role found its group.
-    pub founders: Vec<InstanceSpec>,
+    #[serde(rename = "founders")]
+    pub initial_instances: Vec<InstanceSpec>,
     /// The feature level with which the grid began.
     #[serde(default = "first_level")]
     pub level: FeatureLevel,
-    /// The managers when this instance joined, with their addresses, as far as `founders` does not tell.
+    /// The managers when this instance joined, with their addresses, as far as `initial_instances` does not tell.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub later_managers: Vec<(u32, String)>,
     /// Its founders had belonged to an earlier grid of this name. It gets no `bootstrap_database`, which would block
@@ -126,18 +130,18 @@ pub struct Membership {
     pub replaces_lost_grid: bool,
 }
 
-impl Membership {
+impl GridMembership {
     /// Who may manage, with addresses, for an instance that has no orders.
     pub fn contacts(&self) -> impl Iterator<Item = (u32, &str)> {
         let unchanged =
-            self.first_managers().filter(|(first, _)| self.later_managers.iter().all(|(later, _)| later != first));
+            self.initial_managers().filter(|(first, _)| self.later_managers.iter().all(|(later, _)| later != first));
         self.later_managers.iter().map(|(number, address)| (*number, address.as_str())).chain(unchanged)
     }
 
     /// Those who founded the first management group, with addresses.
-    pub fn first_managers(&self) -> impl Iterator<Item = (u32, &str)> {
-        let managers = (1..).zip(&self.founders).filter(|(_, founder)| founder.management);
-        managers.map(|(number, founder)| (number, founder.peer_address.as_str()))
+    pub fn initial_managers(&self) -> impl Iterator<Item = (u32, &str)> {
+        let managers = (1..).zip(&self.initial_instances).filter(|(_, initial)| initial.management);
+        managers.map(|(number, initial)| (number, initial.peer_address.as_str()))
     }
 }
 
@@ -150,11 +154,11 @@ fn first_level() -> FeatureLevel {
 pub struct DataDirectory {
     path: PathBuf,
     /// What was made for it by this process.
-    made: CreatedDirectories,
+    created: CreatedDirectories,
     /// There was no identity when it was opened.
     is_new: bool,
     /// Others may know this directory by its identity: nothing of it is removed any more.
-    is_known: AtomicBool,
+    is_registered: AtomicBool,
     /// The identity file as this process last wrote it. Locked while the file is changed.
     written: Mutex<Option<Vec<u8>>>,
     _lock: File,
@@ -166,13 +170,13 @@ impl DataDirectory {
         let entries = match std::fs::read_dir(path) {
             Ok(entries) => entries,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            Err(error) => return Err(about("read the data directory", path)(error)),
+            Err(error) => return Err(file_context("read the data directory", path)(error)),
         };
         let mut others = Vec::new();
         for entry in entries {
-            let name = entry.map_err(about("read the data directory", path))?.file_name();
+            let name = entry.map_err(file_context("read the data directory", path))?.file_name();
             // A log without an identity is half a data directory, and opening it says so.
-            if name == "identity" || name == "log" && is_there(&path.join("log").join(LOG_CURRENT))? {
+            if name == "identity" || name == "log" && exists(&path.join("log").join(LOG_CURRENT))? {
                 return Ok(());
             }
             // What a start that was cut off leaves, and what a file system of its own has.
@@ -185,7 +189,7 @@ impl DataDirectory {
         // `log` alone may be anybody's.
         if others.iter().any(is_recreated) && others.iter().all(|name| is_recreated(name) || name == "log") {
             anyhow::bail!(
-                "{} is what remains of a data directory: its identity file and its log are missing. {IF_LOST}",
+                "{} is what remains of a data directory: its identity file and its log are missing. {LOST_FILES_HINT}",
                 path.display()
             );
         }
@@ -206,26 +210,26 @@ impl DataDirectory {
         let lock_path = path.join("LOCK");
         let had_lock = may_exist(&lock_path);
         let opened = File::options().create(true).truncate(false).write(true).open(&lock_path);
-        let lock = opened.map_err(about("open", &lock_path)).inspect_err(|_| made.remove())?;
+        let lock = opened.map_err(file_context("open", &lock_path)).inspect_err(|_| made.remove())?;
         if let Err(error) = lock.try_lock() {
             anyhow::bail!(
                 "{} is in use by another process ({error}); two instances cannot share a data directory",
                 path.display()
             );
         }
-        // Whoever had it may have removed it in the end (see `forget`), and others lock a new one.
+        // Whoever had it may have removed it in the end (see `remove_if_new`), and others lock a new one.
         let number = |metadata: std::io::Result<std::fs::Metadata>| metadata.map(|metadata| metadata.ino());
         anyhow::ensure!(
             matches!((number(lock.metadata()), number(std::fs::metadata(&lock_path))), (Ok(held), Ok(there)) if held == there),
             "another process has just removed {}; start again",
             lock_path.display()
         );
-        close_to_others(path);
+        make_private(path);
         let mut directory = Self {
             path: path.to_owned(),
-            made,
+            created: made,
             is_new: false,
-            is_known: AtomicBool::new(false),
+            is_registered: AtomicBool::new(false),
             written: Mutex::default(),
             _lock: lock,
         };
@@ -236,7 +240,7 @@ impl DataDirectory {
         })?;
         directory.is_new = identity.incarnation == 0;
         identity.incarnation += 1;
-        identity.starts.insert(identity.incarnation, draw_start());
+        identity.starts.insert(identity.incarnation, random_start_number());
         while identity.starts.len() > STARTS_KEPT {
             identity.starts.pop_first();
         }
@@ -245,14 +249,14 @@ impl DataDirectory {
     }
 
     /// Somebody else may have taken the instance into a grid under this identity: another one would not be let in as the same instance.
-    pub fn keep(&self) {
-        self.is_known.store(true, Ordering::Relaxed);
+    pub fn mark_registered(&self) {
+        self.is_registered.store(true, Ordering::Relaxed);
     }
 
     /// Removes what this start has made in a directory that was new to it, and the directory if it was: the start was refused. What belongs to a grid
     /// stays.
-    pub fn forget(&self) {
-        let is_own = self.is_new && !self.is_known.load(Ordering::Relaxed);
+    pub fn remove_if_new(&self) {
+        let is_own = self.is_new && !self.is_registered.load(Ordering::Relaxed);
         if !is_own || !self.read_identity().is_ok_and(|identity| identity.grid.is_none()) {
             return;
         }
@@ -262,7 +266,7 @@ impl DataDirectory {
         for file in presence::FILES.into_iter().chain([AUDIT, "identity.new", "identity", "LOCK"]) {
             drop(std::fs::remove_file(self.path.join(file)));
         }
-        self.made.remove();
+        self.created.remove();
     }
 
     fn read_identity(&self) -> anyhow::Result<Identity> {
@@ -279,17 +283,17 @@ impl DataDirectory {
                     identity.format
                 );
                 anyhow::ensure!(
-                    !identity.logs || is_there(&self.log().join(LOG_CURRENT))?,
+                    !identity.has_log || exists(&self.log().join(LOG_CURRENT))?,
                     "{} is missing or empty. The instance cannot start without its log, which holds votes and commits \
-                     that the other instances rely on. {IF_LOST}",
+                     that the other instances rely on. {LOST_FILES_HINT}",
                     self.log().display()
                 );
                 Ok(identity)
             }
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 anyhow::ensure!(
-                    !is_there(&self.log())?,
-                    "{} has a log but no identity file. {IF_LOST}",
+                    !exists(&self.log())?,
+                    "{} has a log but no identity file. {LOST_FILES_HINT}",
                     self.path.display()
                 );
                 Ok(Identity {
@@ -298,15 +302,15 @@ impl DataDirectory {
                     incarnation: 0,
                     grid: None,
                     spec: None,
-                    logs: false,
+                    has_log: false,
                     starts: BTreeMap::new(),
                     log_lengths: BTreeMap::new(),
                     superseded: false,
                     moved: false,
-                    seat: None,
+                    management: None,
                 })
             }
-            Err(error) => Err(about("read", &path)(error)),
+            Err(error) => Err(file_context("read", &path)(error)),
         }
     }
 
@@ -340,7 +344,7 @@ impl DataDirectory {
     /// meanwhile count as a healthy copy.
     pub(super) async fn watch_identity(self: Arc<Self>) {
         loop {
-            quorate_raft::beat(quorate_raft::CALM).await;
+            quorate_raft::aligned_tick(quorate_raft::IDLE_TICK).await;
             // A change in progress checks the file itself, and may wait for the disk.
             if let Some(written) = self.written.try_lock()
                 && let Err(error) = self.check_identity(written.as_deref())
@@ -361,8 +365,10 @@ impl DataDirectory {
     }
 
     /// Bytes that copies of elements may take here, if that can be told.
-    pub fn room(&self) -> Option<u64> {
-        quorate_files::disk_space(&self.path).ok().map(|space| space.available.saturating_sub(quorate_raft::FREE_LEAST))
+    pub fn disk_space(&self) -> Option<u64> {
+        quorate_files::disk_space(&self.path)
+            .ok()
+            .map(|space| space.available.saturating_sub(quorate_raft::FREE_SPACE_MIN))
     }
 
     /// The shared Raft log.
@@ -387,7 +393,7 @@ impl DataDirectory {
             let mut file = File::options().create(true).append(true).open(&path)?;
             std::io::Write::write_all(&mut file, format!("{entry}\n").as_bytes())
         };
-        append().map_err(about("write", &path))
+        append().map_err(file_context("write", &path))
     }
 
     /// The changes of leaders that were seen here.
@@ -396,7 +402,7 @@ impl DataDirectory {
     }
 
     /// The newest orders of management.
-    pub fn orders(&self) -> PathBuf {
+    pub fn desired_state(&self) -> PathBuf {
         self.path.join("orders")
     }
 }
@@ -412,8 +418,8 @@ impl ElementPaths for DataDirectory {
 }
 
 /// Whether a file is there; what keeps that from being told is an error.
-fn is_there(path: &Path) -> anyhow::Result<bool> {
-    path.try_exists().map_err(about("look for", path))
+fn exists(path: &Path) -> anyhow::Result<bool> {
+    path.try_exists().map_err(file_context("look for", path))
 }
 
 #[cfg(test)]
@@ -462,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_data_directory_is_left_as_it_is() {
+    fn a_path_that_is_not_a_data_directory_is_left_unchanged() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let refused = |path: &Path| DataDirectory::check(path).expect_err("it is something else");
         let file = folder.path().join("letter");
@@ -486,23 +492,23 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_start_leaves_nothing_that_was_not_there() {
+    fn a_refused_start_removes_the_files_that_it_created() {
         let folder = tempfile::tempdir().expect("a temporary directory");
-        let start = |path: &Path, grid: Option<Membership>| {
+        let start = |path: &Path, grid: Option<GridMembership>| {
             let (directory, identity) = DataDirectory::open(path).expect("opened");
             directory.write_identity(&Identity { grid, ..identity }).expect("written");
             std::fs::create_dir_all(directory.spill()).expect("made");
-            directory.forget();
+            directory.remove_if_new();
         };
         start(&folder.path().join("a/b"), None);
         start(folder.path(), None);
         assert_eq!(std::fs::read_dir(folder.path()).expect("it was there before").count(), 0);
-        let grid = Membership {
+        let grid = GridMembership {
             uuid: Uuid::nil(),
             name: "shop".to_owned(),
             k: 1,
             instance: 1,
-            founders: Vec::new(),
+            initial_instances: Vec::new(),
             level: 1,
             later_managers: Vec::new(),
             replaces_lost_grid: false,
@@ -512,8 +518,8 @@ mod tests {
         {
             let (directory, identity) = DataDirectory::open(&told).expect("opened");
             directory.write_identity(&identity).expect("written");
-            directory.keep();
-            directory.forget();
+            directory.mark_registered();
+            directory.remove_if_new();
         }
         assert!(told.join("identity").exists(), "a grid may know it");
         start(folder.path(), None);
@@ -521,10 +527,10 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_looked_at_is_not_missing() {
+    fn an_inaccessible_file_is_not_treated_as_missing() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let (directory, identity) = DataDirectory::open(folder.path()).expect("a new directory opens");
-        directory.write_identity(&Identity { logs: true, ..identity }).expect("written");
+        directory.write_identity(&Identity { has_log: true, ..identity }).expect("written");
         drop(directory);
         // Root may read everything; a link to itself nobody can follow.
         let refused = |name: &str| {
@@ -560,8 +566,8 @@ mod tests {
         let (directory, identity) = DataDirectory::open(folder.path()).expect("a new directory opens");
         directory.write_identity(&identity).expect("written");
         let older = std::fs::read(&path).expect("read");
-        directory.change_identity(|identity| identity.reach_level(2)).expect("changed");
-        let refusal = || directory.change_identity(|identity| identity.reach_level(3)).expect_err("lost").to_string();
+        directory.change_identity(|identity| identity.raise_level(2)).expect("changed");
+        let refusal = || directory.change_identity(|identity| identity.raise_level(3)).expect_err("lost").to_string();
         std::fs::write(&path, older).expect("written");
         assert!(refusal().contains("was replaced"), "{}", refusal());
         std::fs::remove_file(&path).expect("removed");
@@ -577,12 +583,12 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_was_made_and_is_gone_is_not_made_anew() {
+    fn a_lost_log_is_not_recreated() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let (directory, identity) = DataDirectory::open(folder.path()).expect("a new directory opens");
         std::fs::create_dir(directory.log()).expect("made");
         std::fs::write(directory.log().join(LOG_CURRENT), "").expect("written");
-        directory.write_identity(&Identity { logs: true, ..identity }).expect("written");
+        directory.write_identity(&Identity { has_log: true, ..identity }).expect("written");
         drop(directory);
         drop(DataDirectory::open(folder.path()).expect("it is whole"));
         let refused = || DataDirectory::open(folder.path()).expect_err("its votes are lost").to_string();

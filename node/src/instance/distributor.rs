@@ -14,66 +14,66 @@ use quorate_management::commands::distribution::Change;
 use quorate_management::model::distribution::Progress;
 use quorate_management::model::lifecycle::Target;
 use quorate_management::model::{self, DatabaseNumber};
-use quorate_management::planning::planner::{self, Next};
+use quorate_management::planning::planner::{self, NextStep};
 use quorate_management::{Command, Model};
-use quorate_txn::distribution::{Goal, Overseer, Phase};
-use quorate_txn::traits::Sets as _;
+use quorate_txn::distribution::{Goal, MoveObserver, Phase};
+use quorate_txn::traits::SetRouter as _;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::databases::KnownDatabases;
+use super::databases::DatabaseRegistry;
 use super::panics;
 use crate::management::group::{ManagementGroup, now_ms};
-use crate::management::seat::Seat;
+use crate::management::membership::ManagementMembership;
 
 /// Between two looks at the model, and two attempts at a goal.
-const LOOK: Duration = quorate_raft::CALM;
+const POLL_INTERVAL: Duration = quorate_raft::IDLE_TICK;
 
 /// Before the next attempt after a panic, each of which is logged.
-const AFTER_PANIC: Duration = Duration::from_secs(30);
+const PANIC_BACKOFF: Duration = Duration::from_secs(30);
 
 /// Outcomes are released so many times within their retention.
-const RELEASES: u32 = 10;
+const RELEASES_PER_RETENTION: u32 = 10;
 
 /// See the module's text.
 #[derive(Default)]
 pub(crate) struct Distributor {
-    at_work: Mutex<BTreeMap<DatabaseNumber, Work>>,
+    tasks: Mutex<BTreeMap<DatabaseNumber, RunningGoal>>,
 }
 
 /// An errand and the task that runs it.
-type Work = (Arc<Errand>, AbortOnDropHandle<()>);
+type RunningGoal = (Arc<GoalTask>, AbortOnDropHandle<()>);
 
 /// The work for one goal.
-struct Errand {
+struct GoalTask {
     manager: Arc<ManagementGroup>,
     database: Arc<Database>,
     number: DatabaseNumber,
     version: u64,
-    tally: Mutex<Tally>,
+    goal_progress: Mutex<GoalProgress>,
 }
 
 #[derive(Default)]
-struct Tally {
+struct GoalProgress {
     progress: Progress,
     /// While rows are copied: since when, without the time in which that was paused.
     copying_since: Option<Instant>,
-    meter: Meter,
+    throttle: Throttle,
 }
 
 /// Keeps work within a bandwidth.
 #[derive(Default)]
-pub(super) struct Meter {
-    paid_until: Option<Instant>,
+pub(super) struct Throttle {
+    next_allowed: Option<Instant>,
 }
 
-impl Meter {
+impl Throttle {
     /// When all that was charged so far is within so many bytes a second; 0 is no limit.
     pub(super) fn charge(&mut self, bytes: u64, bandwidth: u64) -> Instant {
         let now = Instant::now();
         let cost =
             if bandwidth == 0 { Duration::ZERO } else { Duration::from_secs_f64(bytes as f64 / bandwidth as f64) };
-        *self.paid_until.insert((self.paid_until.unwrap_or(now) + cost).max(now))
+        *self.next_allowed.insert((self.next_allowed.unwrap_or(now) + cost).max(now))
     }
 }
 
@@ -81,28 +81,36 @@ impl Distributor {
     /// How far the goal of a database is, if it is worked on here.
     pub(crate) fn progress(&self, database: &model::Database) -> Option<Progress> {
         let version = database.distribution.goal.as_ref()?.version;
-        let at_work = self.at_work.lock();
-        let (errand, _) = at_work.get(&database.number).filter(|(errand, _)| errand.version == version)?;
-        Some(errand.tally.lock().progress.clone())
+        let tasks = self.tasks.lock();
+        let (goal_task, _) = tasks.get(&database.number).filter(|(goal_task, _)| goal_task.version == version)?;
+        Some(goal_task.goal_progress.lock().progress.clone())
     }
 
     /// Runs until it is dropped.
-    pub(crate) async fn run(self: Arc<Self>, seat: Arc<Seat>, databases: Arc<KnownDatabases>, retention: Duration) {
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        management: Arc<ManagementMembership>,
+        databases: Arc<DatabaseRegistry>,
+        retention: Duration,
+    ) {
         // The tasks end with this, whoever else holds the distributor.
-        let this = scopeguard::guard(self, |this| this.at_work.lock().clear());
-        let active = || seat.member().filter(|member| member.group().term().is_some());
+        let this = scopeguard::guard(self, |this| this.tasks.lock().clear());
+        let active = || management.member().filter(|member| member.group().term().is_some());
         let distributing = async {
             loop {
-                quorate_raft::beat(LOOK).await;
-                this.follow(active(), &databases);
+                quorate_raft::aligned_tick(POLL_INTERVAL).await;
+                this.reconcile(active(), &databases);
             }
         };
         let releasing = async {
-            for round in (1..=RELEASES).cycle() {
-                tokio::time::sleep(retention / RELEASES).await;
+            for round in (1..=RELEASES_PER_RETENTION).cycle() {
+                tokio::time::sleep(retention / RELEASES_PER_RETENTION).await;
                 if let Some(model) = active().map(|manager| manager.last_known()) {
                     // The panic hook logs a panic, and the next round retries.
-                    drop(panics::catch(release_outcomes(&model, &databases, retention, round == RELEASES)).await);
+                    drop(
+                        panics::catch(release_outcomes(&model, &databases, retention, round == RELEASES_PER_RETENTION))
+                            .await,
+                    );
                 }
             }
         };
@@ -110,41 +118,49 @@ impl Distributor {
     }
 
     /// Has a task at work for each goal, and no others.
-    fn follow(&self, manager: Option<Arc<ManagementGroup>>, databases: &KnownDatabases) {
-        let mut at_work = self.at_work.lock();
-        let mut before = std::mem::take(&mut *at_work);
+    fn reconcile(&self, manager: Option<Arc<ManagementGroup>>, databases: &DatabaseRegistry) {
+        let mut tasks = self.tasks.lock();
+        let mut before = std::mem::take(&mut *tasks);
         let Some(manager) = manager else { return };
         for (recorded, database) in loaded(&manager.last_known(), databases) {
             let Some(goal) = &recorded.distribution.goal else { continue };
             let (number, version) = (recorded.number, goal.version);
-            let work = before.remove(&number).filter(|(errand, _)| errand.version == version).unwrap_or_else(|| {
-                let errand =
-                    Arc::new(Errand { manager: manager.clone(), database, number, version, tally: Mutex::default() });
-                let counts = |set: &u32| recorded.distribution.is_recovering() || recorded.map.slots.contains(set);
-                let mut from: Vec<_> = recorded.sets.iter().map(|set| set.id).filter(counts).collect();
-                from.sort_by_key(|set| recorded.distribution.survivors.get(set));
-                let work = errand
-                    .clone()
-                    .retry_after_panics(recorded.name.clone(), Goal { version, slots: goal.slots.clone(), from });
-                (errand, AbortOnDropHandle::new(tokio::spawn(work)))
-            });
-            at_work.insert(number, work);
+            let work =
+                before.remove(&number).filter(|(goal_task, _)| goal_task.version == version).unwrap_or_else(|| {
+                    let goal_task = Arc::new(GoalTask {
+                        manager: manager.clone(),
+                        database,
+                        number,
+                        version,
+                        goal_progress: Mutex::default(),
+                    });
+                    let counts = |set: &u32| recorded.distribution.is_recovering() || recorded.map.slots.contains(set);
+                    let mut from: Vec<_> = recorded.sets.iter().map(|set| set.id).filter(counts).collect();
+                    from.sort_by_key(|set| recorded.distribution.survivors.get(set));
+                    let work = goal_task
+                        .clone()
+                        .retry_after_panics(recorded.name.clone(), Goal { version, slots: goal.slots.clone(), from });
+                    (goal_task, AbortOnDropHandle::new(tokio::spawn(work)))
+                });
+            tasks.insert(number, work);
         }
     }
 }
 
 /// The databases that are to be in memory, once this instance's orders know of all their losses.
-fn loaded<'m>(model: &'m Model, databases: &KnownDatabases) -> Vec<(&'m model::Database, Arc<Database>)> {
+fn loaded<'m>(model: &'m Model, databases: &DatabaseRegistry) -> Vec<(&'m model::Database, Arc<Database>)> {
     let wanted = model.databases.values().filter(|recorded| matches!(recorded.target, Target::Loaded | Target::Open));
     let known = wanted.filter_map(|recorded| Some((recorded, databases.find(&recorded.name)?)));
     known
-        .filter(|(recorded, known)| known.router().successions().len() == recorded.distribution.successions.len())
+        .filter(|(recorded, known)| {
+            known.router().set_replacements().len() == recorded.distribution.set_replacements.len()
+        })
         .collect()
 }
 
 /// A database of one replica set keeps outcomes only from when it had more. A release would wake it if it is idle, so
 /// it takes part only in a round `for_all`.
-async fn release_outcomes(model: &Model, databases: &KnownDatabases, retention: Duration, for_all: bool) {
+async fn release_outcomes(model: &Model, databases: &DatabaseRegistry, retention: Duration, for_all: bool) {
     for (recorded, database) in
         loaded(model, databases).into_iter().filter(|_| model.level >= Feature::Redistribution.level())
     {
@@ -158,12 +174,12 @@ async fn release_outcomes(model: &Model, databases: &KnownDatabases, retention: 
     }
 }
 
-impl Errand {
+impl GoalTask {
     /// A goal has no failed state, since slots may be half moved: it shows the panic and starts again.
     async fn retry_after_panics(self: Arc<Self>, name: String, goal: Goal) {
         while let Err(panic) = panics::catch(self.clone().run(name.clone(), goal.clone())).await {
-            self.say(format!("waiting: {panic}"));
-            tokio::time::sleep(AFTER_PANIC).await;
+            self.set_state(format!("waiting: {panic}"));
+            tokio::time::sleep(PANIC_BACKOFF).await;
         }
     }
 
@@ -171,12 +187,12 @@ impl Errand {
         quorate_txn::failpoint::hit("job.distribution");
         let mut logged = String::new();
         let notes = loop {
-            self.pace(0, 0).await;
-            match self.database.reach(&goal, &*self).await {
+            self.throttle(0, 0).await;
+            match self.database.reach_distribution_goal(&goal, &*self).await {
                 Ok(Some(notes)) => break notes,
-                Ok(None) => self.say("the stored map is newer than this goal".to_owned()),
+                Ok(None) => self.set_state("the stored map is newer than this goal".to_owned()),
                 Err(why) => {
-                    self.say(format!("waiting: {why}"));
+                    self.set_state(format!("waiting: {why}"));
                     // A set may be down for days.
                     if why != logged {
                         tracing::info!(database = name, why = ?why, "retrying the distribution");
@@ -184,19 +200,19 @@ impl Errand {
                     }
                 }
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         };
-        self.say("finishing".to_owned());
-        if quorate_txn::failpoint::holds("distribution.reached") {
+        self.set_state("finishing".to_owned());
+        if quorate_txn::failpoint::should_pause("distribution.reached") {
             std::future::pending::<()>().await;
         }
         // Until the model has no such goal any more, which ends this task.
         loop {
             let model = self.manager.last_known();
             if model.databases.get(&self.number).is_some_and(|database| model.replacements(database).next().is_some()) {
-                self.say(match planner::next(&model, now_ms()) {
-                    Next::Wait(why) => format!("moving elements: {why}"),
-                    Next::Do(_) | Next::Done => "moving elements".to_owned(),
+                self.set_state(match planner::next(&model, now_ms()) {
+                    NextStep::Wait(why) => format!("moving elements: {why}"),
+                    NextStep::Do(_) | NextStep::Done => "moving elements".to_owned(),
                 });
             } else {
                 let change = Change::Reached { version: self.version, notes: notes.clone() };
@@ -211,12 +227,12 @@ impl Errand {
                     "the distribution is complete"
                 );
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    fn say(&self, state: String) {
-        self.tally.lock().progress.state = state;
+    fn set_state(&self, state: String) {
+        self.goal_progress.lock().progress.state = state;
     }
 
     /// Whether operators have paused the goal, and the bytes a second that they allow it.
@@ -228,9 +244,9 @@ impl Errand {
 }
 
 #[async_trait]
-impl Overseer for Errand {
-    fn phase(&self, phase: Phase) {
-        let Tally { progress, copying_since, .. } = &mut *self.tally.lock();
+impl MoveObserver for GoalTask {
+    fn enter_phase(&self, phase: Phase) {
+        let GoalProgress { progress, copying_since, .. } = &mut *self.goal_progress.lock();
         (*copying_since, progress.seconds_left) = ((phase == Phase::Copying).then(Instant::now), None);
         let number = |set| self.database.router().number_of(set).unwrap_or(set);
         progress.state = match phase {
@@ -248,14 +264,14 @@ impl Overseer for Errand {
             }
             Phase::Copying => "copying rows".to_owned(),
             Phase::Purging => "deleting rows that have moved".to_owned(),
-            Phase::Mending => "repairing indexes".to_owned(),
+            Phase::Repairing => "repairing indexes".to_owned(),
         };
     }
 
-    async fn pace(&self, rows: u64, bytes: u64) {
+    async fn throttle(&self, rows: u64, bytes: u64) {
         let (_, bandwidth) = self.limits();
         let paid_until = {
-            let Tally { progress, copying_since, meter } = &mut *self.tally.lock();
+            let GoalProgress { progress, copying_since, throttle } = &mut *self.goal_progress.lock();
             if let Some(since) = copying_since {
                 (progress.rows_done, progress.bytes_done) = (progress.rows_done + rows, progress.bytes_done + bytes);
                 // Rows are inserted meanwhile.
@@ -264,12 +280,12 @@ impl Overseer for Errand {
                     / progress.rows_done as f64;
                 progress.seconds_left = left.is_finite().then_some(left.ceil() as u64);
             }
-            meter.charge(bytes, bandwidth)
+            throttle.charge(bytes, bandwidth)
         };
         tokio::time::sleep_until(paid_until).await;
         while self.limits().0 {
-            tokio::time::sleep(LOOK).await;
-            self.tally.lock().copying_since.iter_mut().for_each(|since| *since += LOOK);
+            tokio::time::sleep(POLL_INTERVAL).await;
+            self.goal_progress.lock().copying_since.iter_mut().for_each(|since| *since += POLL_INTERVAL);
         }
     }
 }

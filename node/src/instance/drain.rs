@@ -11,10 +11,10 @@ use quorate_gateway::Gateway;
 use quorate_raft::Group;
 use tokio_util::sync::CancellationToken;
 
-use super::{Running, presence};
+use super::{Services, presence};
 
 /// Between two looks at what is left.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The two ways to end an instance. Clones share them.
 #[derive(Clone, Default)]
@@ -31,13 +31,13 @@ pub struct Stop {
 
 impl Stop {
     /// Before the instance is ended: tells its supervisor not to start it again.
-    pub fn on_purpose(&self, by: &'static str) {
+    pub fn mark_deliberate(&self, by: &'static str) {
         self.by.get_or_init(|| by);
         self.record();
     }
 
     /// From now on a supervisor knows this process, and hears of a stop.
-    pub(super) fn supervised_in(&self, data: PathBuf) -> anyhow::Result<()> {
+    pub(super) fn register_with_supervisor(&self, data: PathBuf) -> anyhow::Result<()> {
         presence::announce(self.supervised.get_or_init(|| data))?;
         self.record();
         Ok(())
@@ -53,22 +53,22 @@ impl Stop {
 }
 
 /// Returns when no session is left and nothing is led that another could lead, or after `limit`.
-pub(super) async fn drain(running: &Running, gateway: &Gateway, limit: Duration) {
+pub(super) async fn drain(running: &Services, gateway: &Gateway, limit: Duration) {
     tracing::info!(sessions = gateway.connection_count(), "draining");
-    running.raft.retire();
+    running.raft.begin_drain();
     let hand_over = async |group: Group| {
         // A large transaction would have to begin anew under another leader.
         let element = running.elements.serving(group.id().database, group.id().set);
-        element.is_none_or(|element| element.replica().status().staged == 0) && group.abdicate().await
+        element.is_none_or(|element| element.replica().status().staged == 0) && group.step_down().await
     };
     let drained = async {
         loop {
             let empty = gateway.drain();
-            let handed = join_all(running.raft.led().into_iter().map(hand_over)).await;
+            let handed = join_all(running.raft.led_groups().into_iter().map(hand_over)).await;
             if empty && !handed.contains(&false) {
                 return;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     if tokio::time::timeout(limit, drained).await.is_err() {
@@ -76,6 +76,6 @@ pub(super) async fn drain(running: &Running, gateway: &Gateway, limit: Duration)
             sessions = gateway.connection_count(),
             "drain_timeout has expired: rolling back open transactions"
         );
-        join_all(running.raft.led().iter().map(Group::abdicate)).await;
+        join_all(running.raft.led_groups().iter().map(Group::step_down)).await;
     }
 }

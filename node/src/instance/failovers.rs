@@ -15,18 +15,18 @@ use quorate_raft::{Failover, GroupId, RaftHost, Trigger};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 
-use super::inquiry::millis;
-use crate::management::kept::KeptOrders;
+use super::instance_query::millis;
+use crate::management::desired_state_store::DesiredStateStore;
 
-const KEPT: usize = 1000;
+const RECORDS_MAX: usize = 1000;
 
 /// See the module's text.
 pub(crate) struct Failovers {
     path: PathBuf,
-    orders: Arc<KeptOrders>,
+    desired_state: Arc<DesiredStateStore>,
     /// A leader that was not heard for so long is missed.
-    pub patience: Duration,
-    kept: Mutex<VecDeque<pb::Failover>>,
+    pub leader_timeout: Duration,
+    records: Mutex<VecDeque<pb::Failover>>,
     /// Since the start, those that were no handover.
     unplanned: AtomicU64,
 }
@@ -35,36 +35,46 @@ fn ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn instance_name(orders: Option<&DesiredState>, number: u32) -> String {
-    let known = orders.into_iter().flat_map(|orders| &orders.instances).find(|known| known.number == number);
+fn instance_name(desired_state: Option<&DesiredState>, number: u32) -> String {
+    let known = desired_state
+        .into_iter()
+        .flat_map(|desired_state| &desired_state.instances)
+        .find(|known| known.number == number);
     known.map_or_else(|| format!("instance {number}"), |known| known.name.clone())
 }
 
 /// What all records of a group have, whose leader was on the instance `old`.
-fn record(orders: Option<&DesiredState>, group: GroupId, old: u32) -> pb::Failover {
-    let database = orders.into_iter().flat_map(|orders| &orders.databases).find(|known| known.number == group.database);
+fn record(desired_state: Option<&DesiredState>, group: GroupId, old: u32) -> pb::Failover {
+    let database = desired_state
+        .into_iter()
+        .flat_map(|desired_state| &desired_state.databases)
+        .find(|known| known.number == group.database);
     let named = database
         .and_then(|database| Some((&database.name, database.sets.iter().find(|set| set.id == group.set)?.number)));
     pb::Failover {
         group: group.as_u64(),
         group_name: named.map_or_else(|| group.to_string(), |(database, number)| format!("{database}/{number}")),
-        old_leader: instance_name(orders, old),
+        old_leader: instance_name(desired_state, old),
         ..Default::default()
     }
 }
 
 impl Failovers {
-    pub(super) fn recall(path: PathBuf, orders: Arc<KeptOrders>, patience: Duration) -> Arc<Failovers> {
+    pub(super) fn load(
+        path: PathBuf,
+        desired_state: Arc<DesiredStateStore>,
+        leader_timeout: Duration,
+    ) -> Arc<Failovers> {
         let lines = std::fs::read_to_string(&path).unwrap_or_default();
         let kept = Mutex::new(lines.lines().filter_map(|line| serde_json::from_str(line).ok()).collect());
-        Arc::new(Failovers { path, orders, patience, kept, unplanned: AtomicU64::new(0) })
+        Arc::new(Failovers { path, desired_state, leader_timeout, records: kept, unplanned: AtomicU64::new(0) })
     }
 
     /// Records until it is dropped.
-    pub(super) async fn keep(self: Arc<Self>, mut seen: Receiver<Failover>) {
+    pub(super) async fn run(self: Arc<Self>, mut seen: Receiver<Failover>) {
         loop {
             match seen.recv().await {
-                Ok(failover) => self.note(&failover),
+                Ok(failover) => self.append(&failover),
                 Err(RecvError::Lagged(missed)) => tracing::warn!(missed, "some leader changes were not recorded"),
                 Err(RecvError::Closed) => return,
             }
@@ -77,38 +87,38 @@ impl Failovers {
         }
     }
 
-    fn note(&self, failover: &Failover) {
-        let orders = self.orders.newest();
+    fn append(&self, failover: &Failover) {
+        let desired_state = self.desired_state.newest();
         let trigger = match failover.trigger {
-            Trigger::Handover => "handover",
+            Trigger::LeadershipTransfer => "handover",
             Trigger::ProcessEnded => "process ended",
             Trigger::Silence => "silence",
         };
         let noted = pb::Failover {
             at_ms: millis(failover.began),
             trigger: trigger.to_owned(),
-            new_leader: instance_name(orders.as_deref(), failover.new),
+            new_leader: instance_name(desired_state.as_deref(), failover.new),
             term: failover.term,
             detection_ms: Some(ms(failover.detection)),
             election_ms: Some(ms(failover.election)),
             takeover_ms: failover.takeover.map(ms),
             result: if failover.takeover.is_some() { "serving" } else { "elected" }.to_owned(),
-            ..record(orders.as_deref(), failover.group, failover.old)
+            ..record(desired_state.as_deref(), failover.group, failover.old)
         };
         if let Some(takeover) = failover.takeover {
             let (group, old, took) =
                 (&noted.group_name, &noted.old_leader, failover.detection + failover.election + takeover);
             tracing::info!(group, trigger, old, term = noted.term, ms = ms(took), "this instance has taken over");
-            self.unplanned.fetch_add((failover.trigger != Trigger::Handover).into(), Ordering::Relaxed);
+            self.unplanned.fetch_add((failover.trigger != Trigger::LeadershipTransfer).into(), Ordering::Relaxed);
         }
-        let mut kept = self.kept.lock();
-        let surplus = kept.len().saturating_sub(KEPT - 1);
+        let mut kept = self.records.lock();
+        let surplus = kept.len().saturating_sub(RECORDS_MAX - 1);
         kept.drain(..surplus);
         kept.push_back(noted);
     }
 
     fn write(&self) -> std::io::Result<()> {
-        let kept = self.kept.lock().clone();
+        let kept = self.records.lock().clone();
         let lines: Result<String, _> =
             kept.iter().map(|noted| serde_json::to_string(noted).map(|line| line + "\n")).collect();
         let fresh = self.path.with_extension("new");
@@ -123,9 +133,10 @@ impl Failovers {
 
     /// All that are kept, and the leaders that are missed now.
     pub(super) fn all(&self, raft: &RaftHost) -> Vec<pb::Failover> {
-        let (orders, mut all) = (self.orders.newest(), Vec::from(self.kept.lock().clone()));
+        let (desired_state, mut all) = (self.desired_state.newest(), Vec::from(self.records.lock().clone()));
         for group in raft.groups().into_iter().filter(quorate_raft::Group::is_voter) {
-            let Some((old, silence)) = group.leader_silence().filter(|(_, silence)| *silence > self.patience) else {
+            let Some((old, silence)) = group.leader_silence().filter(|(_, silence)| *silence > self.leader_timeout)
+            else {
                 continue;
             };
             all.push(pb::Failover {
@@ -133,7 +144,7 @@ impl Failovers {
                 trigger: "silence".to_owned(),
                 term: group.current_term(),
                 result: "no leader".to_owned(),
-                ..record(orders.as_deref(), group.id(), old)
+                ..record(desired_state.as_deref(), group.id(), old)
             });
         }
         all

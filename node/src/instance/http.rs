@@ -30,7 +30,7 @@ use super::console::{self, Console};
 
 const CONNECTIONS_MAX: usize = 32;
 const REQUEST_BYTES_MAX: usize = 16 << 10;
-const EXCHANGE_MAX: Duration = Duration::from_secs(10);
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const LIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
 const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -50,7 +50,7 @@ pub(super) async fn serve(listener: Listener, console: Arc<Console>) {
         if connections.len() >= CONNECTIONS_MAX {
             connections.pop_front();
         }
-        let exchange = tokio::time::timeout(EXCHANGE_MAX, exchange(stream, from, console.clone()));
+        let exchange = tokio::time::timeout(EXCHANGE_TIMEOUT, exchange(stream, from, console.clone()));
         connections.push_back(AbortOnDropHandle::new(tokio::spawn(async move {
             if let Ok(Err(error)) = exchange.await {
                 tracing::debug!(%from, %error, "request by HTTP failed");
@@ -69,7 +69,7 @@ struct Connection {
 async fn exchange(socket: Socket, from: SocketAddr, console: Arc<Console>) -> io::Result<()> {
     let mut first = [0];
     socket.peek(&mut first).await?;
-    let credentials = console.observed.credentials.as_ref().filter(|_| first == [TLS_HANDSHAKE]);
+    let credentials = console.monitor.credentials.as_ref().filter(|_| first == [TLS_HANDSHAKE]);
     let is_encrypted = credentials.is_some();
     let stream: Stream = match credentials {
         Some(credentials) => credentials.accept_browser(socket).await?,
@@ -86,21 +86,21 @@ fn routes(connection: Connection) -> Router {
     Router::new()
         .route("/", get(page))
         .route("/console/grid", get(async |State(it): State<Connection>| json(&it.console.grid().await)))
-        .route("/console/work", get(async |State(it): State<Connection>| json(&it.console.work().await)))
+        .route("/console/work", get(async |State(it): State<Connection>| json(&it.console.activity().await)))
         .route("/console/placement", get(async |State(it): State<Connection>| json(&it.console.placement().await)))
         // This guards only the routes above it.
         .route_layer(middleware::from_fn_with_state(connection.clone(), guard))
         .route("/live", get(live))
         .route(
             "/ready",
-            get(async |State(it): State<Connection>| verdict("ready", it.console.observed.why_not_ready())),
+            get(async |State(it): State<Connection>| probe_response("ready", it.console.monitor.why_not_ready())),
         )
         .route(
             "/serving",
-            get(async |State(it): State<Connection>| verdict("serving", it.console.observed.why_not_serving())),
+            get(async |State(it): State<Connection>| probe_response("serving", it.console.monitor.why_not_serving())),
         )
         .route("/leader/{database}", get(leader))
-        .route("/state", get(async |State(it): State<Connection>| json(&it.console.observed.probe().await)))
+        .route("/state", get(async |State(it): State<Connection>| json(&it.console.monitor.probe().await)))
         .route("/metrics", get(metrics))
         .fallback(async move || text(StatusCode::NOT_FOUND, paths))
         .method_not_allowed_fallback(async || text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD"))
@@ -138,23 +138,26 @@ async fn page() -> Response {
     (policy, respond(StatusCode::OK, "text/html; charset=utf-8", &console::page(&nonce))).into_response()
 }
 
-fn verdict(word: &str, why_not: Option<String>) -> Response {
+fn probe_response(word: &str, why_not: Option<String>) -> Response {
     why_not.map_or_else(|| text(StatusCode::OK, word), |why| text(StatusCode::SERVICE_UNAVAILABLE, &why))
 }
 
 async fn leader(State(connection): State<Connection>, Path(database): Path<String>) -> Response {
-    verdict("leader", connection.console.observed.why_not_leading(&database))
+    probe_response("leader", connection.console.monitor.why_not_leading(&database))
 }
 
 /// Depends on no other instance, since a restart would not bring a majority back.
 async fn live(State(connection): State<Connection>) -> Response {
-    let probed = tokio::time::timeout(LIVE_TIMEOUT, connection.console.observed.probe()).await;
-    verdict("live", probed.map_or_else(|_| Some("the consensus threads do not respond".to_owned()), |it| it.fault))
+    let probed = tokio::time::timeout(LIVE_TIMEOUT, connection.console.monitor.probe()).await;
+    probe_response(
+        "live",
+        probed.map_or_else(|_| Some("the consensus threads do not respond".to_owned()), |it| it.fault),
+    )
 }
 
 async fn metrics(State(connection): State<Connection>) -> Response {
     // Sizes are asked of the file system.
-    match quorate_platform::spawn_blocking(move || connection.console.observed.metrics()).await {
+    match quorate_platform::spawn_blocking(move || connection.console.monitor.metrics()).await {
         Ok(metrics) => text(StatusCode::OK, metrics.trim_end()),
         Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
     }

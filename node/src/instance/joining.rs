@@ -15,16 +15,16 @@ use quorate_proto::admin::{self as pb, AdminClient};
 use tonic::transport::Endpoint;
 
 use super::Instance;
-use super::directory::Membership;
+use super::directory::GridMembership;
 use super::port::OperatorPort;
-use crate::management::founding::{self, Greeting};
+use crate::management::bootstrap_protocol::{self, PeerInfo};
 
 /// Between two attempts of a data instance to join the grid of its management peers.
-const JOIN_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often peers may be seen in a grid by a management instance that is in none: while a grid is founded, its members learn of it one after the
 /// other.
-const MISSED_FOUNDING: usize = 5;
+const MISSED_BOOTSTRAP_MAX: usize = 5;
 
 /// How long management may take to plan a replacement.
 const REPLACE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,28 +32,28 @@ const REPLACE_TIMEOUT: Duration = Duration::from_secs(30);
 impl Instance {
     /// A data instance asks the management peers to let it in, until one does. A management instance waits to be gathered;
     /// if its peers are in a grid already, it joins as a new instance, unless it has lost what it knew of that grid.
-    pub(super) async fn join(&self, port: &OperatorPort) -> anyhow::Result<Membership> {
-        let (mut missed, mut told, mut said) = (0, false, HashSet::new());
+    pub(super) async fn join(&self, port: &OperatorPort) -> anyhow::Result<GridMembership> {
+        let (mut missed, mut told, mut logged) = (0, false, HashSet::new());
         loop {
             let mut counted = false;
             for address in self.contacts(port).await {
                 if !self.spec.management {
-                    if let Some(membership) = self.ask_in(port, &address, &mut said).await? {
+                    if let Some(membership) = self.try_join(port, &address, &mut logged).await? {
                         return Ok(membership);
                     }
                 } else if address != self.spec.peer_address
-                    && let Ok(Greeting { grid: Some(grid), .. }) =
-                        founding::wait_with(&self.peers, &address, &self.spec).await
+                    && let Ok(PeerInfo { grid: Some(grid), .. }) =
+                        bootstrap_protocol::announce_waiting(&self.peers, &address, &self.spec).await
                 {
-                    if let Some(membership) = self.ask_in(port, &address, &mut said).await? {
+                    if let Some(membership) = self.try_join(port, &address, &mut logged).await? {
                         return Ok(membership);
                     }
                     // Once a round: none of the peers can let it in while they elect.
                     missed += usize::from(!std::mem::replace(&mut counted, true));
                     // It may be one of those that were gathered, and have a place there.
-                    self.directory.keep();
+                    self.directory.mark_registered();
                     anyhow::ensure!(
-                        missed < MISSED_FOUNDING || self.config.rebuild_if_empty,
+                        missed < MISSED_BOOTSTRAP_MAX || self.config.rebuild_if_empty,
                         "the management peer {address} belongs to grid {grid}, but the data directory {} has no data \
                          of that grid. If the directory is not mounted or was moved, restore it; it is not recreated \
                          automatically. If it is permanently lost: quorate-admin instanceReplace HOST.INSTANCE -apply",
@@ -64,7 +64,7 @@ impl Instance {
             // Not before the peers were asked: where there is a grid, another one is not the way out.
             if missed == 0 && !std::mem::replace(&mut told, true) {
                 let InstanceSpec { sql_address: sql, peer_address: admin, management, .. } = &self.spec;
-                if let Some(mark) = port.founding.mark().path() {
+                if let Some(mark) = port.bootstrap_service.mark().path() {
                     tracing::warn!(
                         data = %self.config.data.display(),
                         mark = %mark.display(),
@@ -93,17 +93,17 @@ impl Instance {
                     );
                 }
             }
-            tokio::time::sleep(JOIN_AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// The `management_peers`, and then the managers of the bootstrap mark that are still in the configured grid.
     async fn contacts(&self, port: &OperatorPort) -> Vec<String> {
         let mut contacts = Vec::from_iter(self.config.management_peers.iter().map(ToString::to_string));
-        let former = port.founding.mark().managers().into_iter().filter(|address| !contacts.contains(address));
+        let former = port.bootstrap_service.mark().managers().into_iter().filter(|address| !contacts.contains(address));
         let asked = former.map(|address| async move {
-            let greeting = founding::hello(&self.peers, &address).await.ok()?;
-            (greeting.grid == self.config.grid).then_some(address)
+            let peer_info = bootstrap_protocol::hello(&self.peers, &address).await.ok()?;
+            (peer_info.grid == self.config.grid).then_some(address)
         });
         let members = futures::future::join_all(asked).await;
         contacts.extend(members.into_iter().flatten());
@@ -111,29 +111,29 @@ impl Instance {
     }
 
     /// Asks to be let into the grid at an address; `None` if it is worth asking again.
-    async fn ask_in(
+    async fn try_join(
         &self,
         port: &OperatorPort,
         address: &str,
-        said: &mut HashSet<String>,
-    ) -> anyhow::Result<Option<Membership>> {
+        logged: &mut HashSet<String>,
+    ) -> anyhow::Result<Option<GridMembership>> {
         // Before the grid knows an instance that will not run in it.
-        if let (Some(wanted), Ok(Greeting { grid: Some(grid), .. })) =
-            (&self.config.grid, founding::hello(&self.peers, address).await)
+        if let (Some(wanted), Ok(PeerInfo { grid: Some(grid), .. })) =
+            (&self.config.grid, bootstrap_protocol::hello(&self.peers, address).await)
             && *wanted != grid
         {
             anyhow::bail!(
                 "the management peer {address} belongs to grid {grid}, but the configuration names grid {wanted}"
             );
         }
-        match founding::join(&self.peers, address, &self.spec).await {
+        match bootstrap_protocol::join(&self.peers, address, &self.spec).await {
             Ok(Ok(membership)) => Ok(Some(membership)),
             Ok(Err(Refused::ForeignInstance(name)))
                 if self.config.rebuild_if_empty && name == format!("{}.{}", self.spec.host, self.spec.name) =>
             {
                 match replace(port, address, &name).await.map_err(|error| format!("{error:#}")) {
                     Ok(()) => tracing::warn!(instance = name, "the data directory is empty: rebuilding this instance"),
-                    Err(reason) if said.insert(reason.clone()) => {
+                    Err(reason) if logged.insert(reason.clone()) => {
                         tracing::warn!(instance = name, reason, "cannot rebuild this instance yet; will retry");
                     }
                     Err(_) => {}
@@ -150,7 +150,7 @@ impl Instance {
                 let kind = error.root_cause().downcast_ref::<std::io::Error>().map(std::io::Error::kind);
                 let error = format!("{error:#}");
                 if matches!(kind, Some(ErrorKind::PermissionDenied | ErrorKind::InvalidData))
-                    && said.insert(error.clone())
+                    && logged.insert(error.clone())
                 {
                     tracing::warn!(address, error, "refused admission to a grid");
                 }

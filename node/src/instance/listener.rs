@@ -1,4 +1,4 @@
-//! The one port for operators and peers; [`super::door`] says which a caller is.
+//! The one port for operators and peers; [`super::authentication`] says which a caller is.
 //!
 //! Peers are served on the runtime of consensus, operators' gRPC on the other one.
 //!
@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_management::service::{Guarded, Port};
+use quorate_management::service::{AuthorizedService, Port};
 use quorate_platform::{Listener, PendingConnections};
 use quorate_proto::admin::AdminServer;
 use quorate_supervisor::operator::{KEEPALIVE, Operator, refuse_operator};
@@ -17,28 +17,28 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
-use super::door::{Admitted, Door};
+use super::authentication::{AcceptedConnection, Authenticator};
 
 /// A connection that has not said what it is within this time is closed.
-const SPEAK_WITHIN: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Accepts until `stop`; returns once operators' requests have ended.
 pub async fn serve(
     listener: Listener,
     consensus: tokio::runtime::Handle,
     port: Arc<dyn Port>,
-    door: Door,
+    authenticator: Authenticator,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
     let (operators, accepted) = mpsc::channel(16);
-    let accepting = consensus.spawn(accept(listener, Arc::new(door), operators, stop.clone()));
+    let accepting = consensus.spawn(accept(listener, Arc::new(authenticator), operators, stop.clone()));
     // The other runtime must not drive the operators' sockets.
-    let incoming =
-        ReceiverStream::new(accepted).map(|mut operator: Operator| operator.stream.move_here().map(|()| operator));
+    let incoming = ReceiverStream::new(accepted)
+        .map(|mut operator: Operator| operator.stream.move_to_current_runtime().map(|()| operator));
     tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE.0))
         .http2_keepalive_timeout(Some(KEEPALIVE.1))
-        .add_service(AdminServer::new(Guarded::new(port)))
+        .add_service(AdminServer::new(AuthorizedService::new(port)))
         .serve_with_incoming_shutdown(incoming, stop.cancelled_owned())
         .await?;
     accepting.await??;
@@ -47,12 +47,12 @@ pub async fn serve(
 
 async fn accept(
     listener: Listener,
-    door: Arc<Door>,
+    authenticator: Arc<Authenticator>,
     operators: mpsc::Sender<Operator>,
     stop: CancellationToken,
 ) -> anyhow::Result<()> {
-    let most = door.most;
-    let listener = listener.move_here()?;
+    let most = authenticator.connections_max;
+    let listener = listener.move_to_current_runtime()?;
     let places = Arc::new(Semaphore::new(most));
     let mut silent = PendingConnections::default();
     loop {
@@ -68,29 +68,31 @@ async fn accept(
                 }
             },
         };
-        let sent_away = silent.enter(from.ip(), |count| count >= most);
-        let (door, operators, places) = (door.clone(), operators.clone(), places.clone());
+        let evicted = silent.enter(from.ip(), |count| count >= most);
+        let (authenticator, operators, places) = (authenticator.clone(), operators.clone(), places.clone());
         tokio::spawn(async move {
             let admitted = tokio::select! {
-                admitted = tokio::time::timeout(SPEAK_WITHIN, door.admit(stream, from)) => admitted,
-                _ = sent_away => return tracing::debug!(%from, "too many connections are waiting for a handshake; \
+                admitted = tokio::time::timeout(HANDSHAKE_TIMEOUT, authenticator.admit(stream, from)) => admitted,
+                _ = evicted => return tracing::debug!(%from, "too many connections are waiting for a handshake; \
                      closing the oldest"),
             };
             match admitted {
-                Ok(Ok(Some(Admitted { stream, operator: None, key }))) => tokio::select! {
-                    () = door.peers.accept(stream, from) => {}
-                    () = door.until_refused(key) => {}
+                Ok(Ok(Some(AcceptedConnection { stream, operator: None, key }))) => tokio::select! {
+                    () = authenticator.peers.accept(stream, from) => {}
+                    () = authenticator.wait_for_revocation(key) => {}
                 },
-                Ok(Ok(Some(Admitted { stream, operator: Some(caller), .. }))) => match places.try_acquire_owned() {
-                    Ok(place) => drop(operators.send(Operator::new(stream, caller, place)).await),
-                    Err(_) => {
-                        let text = format!(
-                            "this instance serves at most {most} operator connections: close some, or use another \
+                Ok(Ok(Some(AcceptedConnection { stream, operator: Some(caller), .. }))) => {
+                    match places.try_acquire_owned() {
+                        Ok(place) => drop(operators.send(Operator::new(stream, caller, place)).await),
+                        Err(_) => {
+                            let text = format!(
+                                "this instance serves at most {most} operator connections: close some, or use another \
                              instance"
-                        );
-                        drop(refuse_operator(stream, &text).await);
+                            );
+                            drop(refuse_operator(stream, &text).await);
+                        }
                     }
-                },
+                }
                 Ok(Ok(None)) => {}
                 Ok(Err(error)) => tracing::debug!(%from, %error, "connection closed before its handshake"),
                 Err(_) => tracing::debug!(%from, "connection timed out before its handshake"),

@@ -10,7 +10,7 @@ mod available;
 use std::fmt;
 use std::path::Path;
 
-use self::available::Available;
+use self::available::AvailableMemory;
 use crate::config::{Config, INSTANCES_VARIABLE, MEMORY_LIMIT_DEFAULT_MIN};
 
 /// The default limit is this fraction of the instance's part of the available memory.
@@ -40,7 +40,7 @@ pub(super) struct MemoryLimit {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Source {
     Configured,
-    Derived { available: Available, instances: usize },
+    Derived { available: AvailableMemory, instances: usize },
     Unknown,
 }
 
@@ -51,10 +51,13 @@ impl MemoryLimit {
             return Self { bytes, source: Source::Configured };
         }
         let launched = std::env::var(INSTANCES_VARIABLE).ok().and_then(|count| count.parse().ok());
-        Self::derive(Available::read(&|path| std::fs::read_to_string(path).ok()), instances_on_host(config, launched))
+        Self::derive(
+            AvailableMemory::read(&|path| std::fs::read_to_string(path).ok()),
+            instances_on_host(config, launched),
+        )
     }
 
-    fn derive(available: Option<Available>, instances: usize) -> Self {
+    fn derive(available: Option<AvailableMemory>, instances: usize) -> Self {
         let Some(available) = available else {
             return Self { bytes: MEMORY_LIMIT_DEFAULT_MIN, source: Source::Unknown };
         };
@@ -142,7 +145,7 @@ mod tests {
     }
 
     fn on_machine(gib: u64, instances: usize) -> MemoryLimit {
-        MemoryLimit::derive(Some(Available { bytes: gib << 30, cgroup_file: None }), instances)
+        MemoryLimit::derive(Some(AvailableMemory { bytes: gib << 30, cgroup_file: None }), instances)
     }
 
     #[test]

@@ -14,24 +14,24 @@ use quorate_proto::admin::{DatabaseStatus, ElementDetails};
 use quorate_tls::Credentials;
 use tokio::sync::watch;
 
-use super::Running;
-use super::databases::KnownDatabases;
+use super::Services;
+use super::databases::DatabaseRegistry;
 use super::directory::DataDirectory;
-use super::presence::{Phase, Probed};
+use super::presence::{Phase, ProbeResponse};
 use crate::config::Config;
-use crate::management::founding::Founding;
+use crate::management::bootstrap_protocol::BootstrapService;
 use crate::metrics::{self, Metric};
 
 /// What is looked at.
-pub(super) struct Observed {
-    pub running: watch::Receiver<Option<Arc<Running>>>,
+pub(super) struct Monitor {
+    pub running: watch::Receiver<Option<Arc<Services>>>,
     pub gateway: Arc<Gateway>,
-    pub databases: Arc<KnownDatabases>,
+    pub databases: Arc<DatabaseRegistry>,
     pub directory: Arc<DataDirectory>,
     pub credentials: Option<Arc<Credentials>>,
     pub scratch: Arc<quorate_sql::scratch::Scratch>,
     /// These two say whether it belongs to a grid while nothing runs.
-    pub founding: Arc<Founding>,
+    pub bootstrap_service: Arc<BootstrapService>,
     pub was_member: bool,
     pub config: Config,
     pub consensus: tokio::runtime::Handle,
@@ -58,13 +58,13 @@ impl Text {
 }
 
 /// A number of bytes in `/proc/self/status`.
-pub(super) fn of_process(field: &str) -> Option<u64> {
+pub(super) fn process_status_bytes(field: &str) -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let kilobytes = status.lines().find_map(|line| line.strip_prefix(field))?.trim().strip_suffix(" kB")?;
     kilobytes.parse::<u64>().ok().map(|kilobytes| kilobytes << 10)
 }
 
-pub(super) fn processor_seconds() -> Option<f64> {
+pub(super) fn cpu_seconds() -> Option<f64> {
     let usage = nix::sys::resource::getrusage(nix::sys::resource::UsageWho::RUSAGE_SELF).ok()?;
     Some(
         [usage.user_time(), usage.system_time()]
@@ -74,11 +74,11 @@ pub(super) fn processor_seconds() -> Option<f64> {
     )
 }
 
-impl Observed {
+impl Monitor {
     /// The running services and the desired state, or the reason why the whole instance refuses clients.
-    fn in_service(&self) -> Result<(Arc<Running>, Arc<DesiredState>), &'static str> {
+    fn in_service(&self) -> Result<(Arc<Services>, Arc<DesiredState>), &'static str> {
         let running = self.running.borrow().clone().ok_or("it is starting or stopping, or belongs to no grid yet")?;
-        let orders = running.seat.orders().ok_or("it has not heard from management yet")?;
+        let desired_state = running.management.desired_state().ok_or("it has not heard from management yet")?;
         if running.stop.drained.is_cancelled() {
             return Err("it is draining");
         }
@@ -86,14 +86,14 @@ impl Observed {
         if running.peers.is_impaired() && running.peers.lossy().len() >= 2 {
             return Err("large packets between it and most other instances are lost");
         }
-        if orders
+        if desired_state
             .model
             .as_ref()
             .is_some_and(|model| super::bootstrap::is_unfinished(&self.config, &running.membership, model))
         {
             return Err("the bootstrap of the grid has not finished");
         }
-        Ok((running, orders))
+        Ok((running, desired_state))
     }
 
     /// Serving is an instance that clients should be routed to. One replica set without a leader does not count
@@ -113,36 +113,42 @@ impl Observed {
     /// Ready is an instance that is serving, is not being rebuilt, and whose elements of loaded databases have caught
     /// up and hear their leaders: the next instance can be stopped.
     pub(super) fn why_not_ready(&self) -> Option<String> {
-        let (running, orders) = match self.in_service() {
+        let (running, desired_state) = match self.in_service() {
             Ok(found) => found,
             Err(why) => return Some(why.to_owned()),
         };
-        if orders.model.as_ref().is_some_and(|model| model.is_being_rebuilt(running.membership.instance)) {
+        if desired_state.model.as_ref().is_some_and(|model| model.is_being_rebuilt(running.membership.instance)) {
             return Some("it is being rebuilt; see quorate-admin gridBalance".to_owned());
         }
         let reports = running.elements.reports();
-        let of_element =
-            orders.elements.iter().filter(|order| matches!(order.goal, Goal::Open | Goal::Loaded)).find_map(|order| {
-                let status = reports.iter().find(|report| report.element == order.element).map(|report| report.status);
-                let group = running.elements.serving(order.database, order.set).and_then(|element| element.group());
+        let of_element = desired_state
+            .elements
+            .iter()
+            .filter(|desired| matches!(desired.goal, Goal::Open | Goal::Loaded))
+            .find_map(|desired| {
+                let status =
+                    reports.iter().find(|report| report.element == desired.element).map(|report| report.status);
+                let group = running.elements.serving(desired.database, desired.set).and_then(|element| element.group());
                 let why = match status {
-                    Some(Status::Loaded | Status::Opened) if group.as_ref().is_none_or(|group| group.is_in_touch()) => {
+                    Some(Status::Loaded | Status::Opened)
+                        if group.as_ref().is_none_or(|group| group.has_recent_contact()) =>
+                    {
                         return None;
                     }
                     Some(Status::Loaded | Status::Opened) => "without a leader",
-                    other => other.map_or("not created yet", Status::word),
+                    other => other.map_or("not created yet", Status::as_str),
                 };
-                Some(format!("element {} of database {} is {why}", order.element, order.database_name))
+                Some(format!("element {} of database {} is {why}", desired.element, desired.database_name))
             });
         of_element.or_else(|| self.why_not_serving())
     }
 
     /// Answers only if consensus gets something done, and after it has read from each store.
-    pub(super) async fn probe(&self) -> Probed {
+    pub(super) async fn probe(&self) -> ProbeResponse {
         let mut fault = self.consensus.spawn(async {}).await.err().map(|error| error.to_string());
         let (running, reason) = (self.running.borrow().clone(), self.why_not_ready());
         let state = match &running {
-            None if self.was_member || self.founding.is_member() => Phase::Starting,
+            None if self.was_member || self.bootstrap_service.is_member() => Phase::Starting,
             None => Phase::Waiting,
             Some(running) if running.stop.drained.is_cancelled() => Phase::Stopping,
             Some(_) if reason.is_some() => Phase::Loading,
@@ -157,7 +163,7 @@ impl Observed {
                 elements.find_map(|element| Some(element.replica().first_key(&[0xff; 4]).err()?.to_string()))
             });
         }
-        Probed { pid: std::process::id(), state, reason, fault }
+        ProbeResponse { pid: std::process::id(), state, reason, fault }
     }
 
     /// Asks the file system.
@@ -166,10 +172,10 @@ impl Observed {
         let version = format!("{{version=\"{}\"}}", env!("CARGO_PKG_VERSION"));
         text.family(metrics::BUILD_INFO, [(version, 1)]);
         text.gauge(metrics::READY, Some(u8::from(self.why_not_ready().is_none())));
-        self.of_sessions(&mut text);
-        self.of_elements(&mut text);
-        self.of_grid(&mut text);
-        self.of_slots(&mut text);
+        self.write_sessions(&mut text);
+        self.write_elements(&mut text);
+        self.write_grid(&mut text);
+        self.write_slots(&mut text);
         text.gauge(metrics::MEMORY, Some(quorate_budget::in_use()));
         text.gauge(metrics::MEMORY_LIMIT, Some(quorate_budget::limit()));
         text.gauge(metrics::SPILLED, Some(self.scratch.spilled()));
@@ -183,16 +189,16 @@ impl Observed {
         text.family(metrics::TABLE_SAMPLING, [(String::new(), sampling_time.as_secs_f64())]);
         text.gauge(metrics::OPEN_FILES, std::fs::read_dir("/proc/self/fd").ok().map(Iterator::count));
         text.gauge(metrics::LOG_SIZE, Some(bytes_of(&self.directory.log())));
-        text.gauge(metrics::DISK_AVAILABLE, self.directory.room());
-        let ends = self.credentials.as_ref().map(|credentials| credentials.ends());
+        text.gauge(metrics::DISK_AVAILABLE, self.directory.disk_space());
+        let ends = self.credentials.as_ref().map(|credentials| credentials.expires_at());
         text.gauge(metrics::CERTIFICATE_EXPIRY, ends);
-        text.gauge(metrics::RESIDENT_MEMORY, of_process("VmRSS:"));
-        let seconds = processor_seconds().map(|seconds| (String::new(), seconds));
+        text.gauge(metrics::RESIDENT_MEMORY, process_status_bytes("VmRSS:"));
+        let seconds = cpu_seconds().map(|seconds| (String::new(), seconds));
         text.family(metrics::CPU, seconds);
         text.0
     }
 
-    fn of_sessions(&self, text: &mut Text) {
+    fn write_sessions(&self, text: &mut Text) {
         let counters = self.gateway.metrics();
         text.gauge(metrics::SESSIONS, Some(self.gateway.connection_count()));
         text.gauge(metrics::SESSIONS_LIMIT, Some(self.gateway.connections_max()));
@@ -218,22 +224,22 @@ impl Observed {
     }
 
     /// The state of the grid. Without an active manager the model is stale, and this instance's connections count.
-    fn of_grid(&self, text: &mut Text) {
+    fn write_grid(&self, text: &mut Text) {
         let Some(running) = self.running.borrow().clone() else { return };
         let disk = running.elements.disk();
         text.counter(metrics::FAILOVERS, running.failovers.unplanned());
-        let is_current = running.seat.active().is_some();
+        let is_current = running.management.active().is_some();
         let flags = [
             (metrics::MANAGEMENT_AVAILABLE, is_current),
             (metrics::DISK_SHORT, disk.space_level() == SpaceLevel::Short),
             (metrics::COMPACTIONS_DEFERRED, disk.is_deferred()),
         ];
         flags.into_iter().for_each(|(metric, is)| text.gauge(metric, Some(u8::from(is))));
-        let manager = running.seat.member().filter(|member| member.group().term().is_some());
+        let manager = running.management.member().filter(|member| member.group().term().is_some());
         let warnings = manager.map(|manager| status::warnings(&manager.last_known(), &manager.live()).len());
         text.gauge(metrics::GRID_WARNINGS, warnings);
-        let orders = running.seat.orders();
-        let Some(model) = orders.as_ref().and_then(|orders| orders.model.as_ref()) else { return };
+        let desired_state = running.management.desired_state();
+        let Some(model) = desired_state.as_ref().and_then(|desired_state| desired_state.model.as_ref()) else { return };
         let incoming = running.peers.incoming().borrow().clone();
         let is_up = |instance: &Instance| match instance.number {
             _ if is_current => Some(instance.up),
@@ -269,7 +275,7 @@ impl Observed {
         each(metrics::DATABASE_WARNINGS, |it| it.warnings.len());
     }
 
-    fn of_slots(&self, text: &mut Text) {
+    fn write_slots(&self, text: &mut Text) {
         let mut all = Vec::new();
         for (_, database, slots) in self.databases.slots() {
             // Names of slots have nothing that needs escaping.
@@ -286,14 +292,14 @@ impl Observed {
         each(metrics::SLOT_LOST, |slot| Some(slot.loss.is_some().into()));
     }
 
-    fn of_elements(&self, text: &mut Text) {
+    fn write_elements(&self, text: &mut Text) {
         let Some(running) = self.running.borrow().clone() else { return };
         text.gauge(metrics::STORE_OVERHEAD, Some(running.elements.store_overhead_bytes()));
         let quiescent = running.raft.groups().iter().filter(|group| group.is_quiescent()).count();
         text.gauge(metrics::QUIESCENT_ELEMENTS, Some(quiescent));
-        let Some(orders) = running.seat.orders() else { return };
+        let Some(desired_state) = running.management.desired_state() else { return };
         let mut all = Vec::new();
-        for database in &orders.databases {
+        for database in &desired_state.databases {
             for details in running.elements.details(database.number) {
                 let set =
                     database.sets.iter().find(|set| set.members.iter().any(|member| member.element == details.number));

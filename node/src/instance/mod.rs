@@ -4,21 +4,21 @@
 //! starts, in this order, the shared log and peers, its member of the management group, its elements, the conversation with the active
 //! management instance. It ends in the reverse order.
 
+pub(crate) mod authentication;
 mod backups;
 mod bootstrap;
 mod console;
 mod creations;
 mod database_changes;
 pub mod databases;
-mod description;
-mod descriptors;
 pub mod directory;
 mod distributor;
-pub(crate) mod door;
 mod drain;
 mod failovers;
+mod file_limits;
 mod http;
-mod inquiry;
+mod instance_query;
+mod instance_spec;
 mod joining;
 pub(crate) mod listener;
 mod memory;
@@ -50,7 +50,7 @@ use quorate_management::InstanceSpec;
 use quorate_platform::Listener;
 use quorate_raft::log::{LogOptions, LogStore};
 use quorate_raft::peers::{Identity as PeerIdentity, Peers};
-use quorate_raft::{RaftHost, RaftTimes};
+use quorate_raft::{RaftHost, RaftTimeouts};
 pub use quorate_supervisor::presence;
 use quorate_supervisor::systemd;
 use quorate_tls::{Credentials, Kind};
@@ -64,27 +64,27 @@ use tokio_util::task::TaskTracker;
 use crate::config::{Config, PeerTls};
 use crate::management::agent::{self, Agent};
 use crate::management::bootstrap_mark::BootstrapMark;
-use crate::management::founding::{self, Founding};
-use crate::management::kept::{KeptOrders, OnOrders};
-use crate::management::seat::{self, Seat};
-use crate::management::survey;
-use databases::KnownDatabases;
-use descriptors::Descriptors;
-use directory::{DataDirectory, Identity, Membership};
+use crate::management::bootstrap_protocol::{self, BootstrapService};
+use crate::management::desired_state_store::{DesiredStateStore, OnDesiredState};
+use crate::management::membership::{self, ManagementMembership};
+use crate::management::peer_poll;
+use databases::DatabaseRegistry;
+use directory::{DataDirectory, GridMembership, Identity};
 use distributor::Distributor;
+use file_limits::FileLimits;
 use memory::MemoryLimit;
 use port::OperatorPort;
 use runtimes::Runtimes;
 
 /// How long operators' requests may take to end when the instance stops.
-const OPERATORS_MAX: Duration = Duration::from_secs(5);
+const OPERATOR_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What runs once the instance belongs to a grid.
-pub(crate) struct Running {
-    pub membership: Membership,
+pub(crate) struct Services {
+    pub membership: GridMembership,
     pub peers: Peers,
     pub elements: Arc<Elements>,
-    pub seat: Arc<Seat>,
+    pub management: Arc<ManagementMembership>,
     pub raft: RaftHost,
     pub distributor: Arc<Distributor>,
     /// Works on backups and restores while this instance is the active manager.
@@ -118,7 +118,7 @@ async fn run_instance(config: Config, stop: Stop) -> anyhow::Result<()> {
     let (directory, identity) = DataDirectory::open(&config.data)?;
     let directory = Arc::new(directory);
     let result = run_in(directory.clone(), identity, config, listeners, credentials, stop).await;
-    result.inspect_err(|_| directory.forget())
+    result.inspect_err(|_| directory.remove_if_new())
 }
 
 struct Listeners {
@@ -136,29 +136,29 @@ async fn run_in(
     credentials: Option<Arc<Credentials>>,
     stop: Stop,
 ) -> anyhow::Result<()> {
-    description::accept_move(&config, &directory, &mut identity)?;
-    description::unchanged(&config, &identity)?;
+    instance_spec::accept_move(&config, &directory, &mut identity)?;
+    instance_spec::check_unchanged(&config, &identity)?;
     old_copy::accept(&config, &directory, &mut identity, credentials.as_ref()).await?;
     anyhow::ensure!(!agent::is_superseded(&directory, &identity)?, "{}: {}", config.data.display(), agent::SUPERSEDED);
     directory.write_identity(&identity)?;
     if config.supervision.listen.is_some() {
-        stop.supervised_in(config.data.clone())?;
+        stop.register_with_supervisor(config.data.clone())?;
     }
-    let descriptors = Descriptors::claim();
-    if let Some(objection) = descriptors.objection(config.max_connections) {
-        tracing::warn!("{objection}");
+    let file_limits = FileLimits::acquire();
+    if let Some(error) = file_limits.too_many_sessions(config.max_connections) {
+        tracing::warn!("{error}");
     }
     let runtimes = Runtimes::start()?;
     let memory = MemoryLimit::of(&config);
     tracing::info!("{memory}");
     quorate_budget::set_limit(memory.total());
     let instance = Instance {
-        spec: description::spec(&config, &identity),
+        spec: instance_spec::spec(&config, &identity),
         disk: Arc::new(Disk::new(config.data.clone(), config.disk_reserve, config.spill_limit)),
         config,
         credentials,
         directory,
-        descriptors,
+        file_limits,
         memory,
         consensus: runtimes.consensus.clone(),
         background: runtimes.background.clone(),
@@ -166,15 +166,15 @@ async fn run_in(
             PeerIdentity { grid: uuid::Uuid::nil(), instance: 0, incarnation: identity.incarnation },
             identity.starts.clone(),
         ),
-        databases: Arc::new(KnownDatabases::new(identity.grid.is_some())),
+        databases: Arc::new(DatabaseRegistry::new(identity.grid.is_some())),
         running: watch::channel(None).0,
         stop,
         tasks: TaskTracker::new(),
-        managing: TaskTracker::new(),
+        management_tasks: TaskTracker::new(),
     };
     let serving = tokio::runtime::Handle::current();
-    instance.peers.call_bulk_from(serving.clone());
-    if failpoint::holds("instance.serving") {
+    instance.peers.set_bulk_runtime(serving.clone());
+    if failpoint::should_pause("instance.serving") {
         for _ in 0..serving.metrics().num_workers() {
             serving.spawn(async {
                 loop {
@@ -198,17 +198,17 @@ struct Instance {
     credentials: Option<Arc<Credentials>>,
     directory: Arc<DataDirectory>,
     disk: Arc<Disk>,
-    descriptors: Descriptors,
+    file_limits: FileLimits,
     memory: MemoryLimit,
     consensus: tokio::runtime::Handle,
     background: tokio::runtime::Handle,
     peers: Peers,
-    databases: Arc<KnownDatabases>,
-    running: watch::Sender<Option<Arc<Running>>>,
+    databases: Arc<DatabaseRegistry>,
+    running: watch::Sender<Option<Arc<Services>>>,
     stop: Stop,
     tasks: TaskTracker,
     /// The work of the seat, which ends before the peers do.
-    managing: TaskTracker,
+    management_tasks: TaskTracker,
 }
 
 impl Instance {
@@ -217,20 +217,22 @@ impl Instance {
         self.tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(self.directory.clone().watch_identity()));
         // Before any door opens.
         if let Some(credentials) = &self.credentials
-            && let Some(model) = crate::management::kept::read(&self.directory)?.and_then(|orders| orders.model)
+            && let Some(model) = crate::management::desired_state_store::read(&self.directory)?
+                .and_then(|desired_state| desired_state.model)
         {
-            credentials.refuse(model.refused_keys());
+            credentials.set_revoked(model.refused_keys());
         }
         let for_calls = self.credentials.clone().filter(|_| self.config.peer_tls >= PeerTls::Prefer);
         for_calls.iter().for_each(|credentials| self.peers.use_tls(credentials.clone()));
         let management_peers = self.config.management_peers.iter().map(ToString::to_string).collect();
         let mark = Arc::new(BootstrapMark::of(&self.config));
-        let (founding, founded) =
-            Founding::waiting(self.spec.clone(), self.config.grid.clone(), management_peers, mark);
-        self.peers.register(founding::SERVICE, Arc::new(founding::Receiver(founding.clone())));
+        let (bootstrap_service, on_bootstrap) =
+            BootstrapService::waiting(self.spec.clone(), self.config.grid.clone(), management_peers, mark);
+        self.peers
+            .register(bootstrap_protocol::SERVICE, Arc::new(bootstrap_protocol::Receiver(bootstrap_service.clone())));
         let port = Arc::new(OperatorPort {
             peers: self.peers.clone(),
-            founding: founding.clone(),
+            bootstrap_service: bootstrap_service.clone(),
             databases: self.databases.clone(),
             directory: self.directory.clone(),
             credentials: for_calls,
@@ -238,9 +240,9 @@ impl Instance {
             member: identity.grid.is_some(),
         });
         let gateway_config = quorate_gateway::Config {
-            max_connections: self.config.max_connections.min(self.descriptors.sessions),
-            connections_bound: self.descriptors.bound(self.config.max_connections),
-            opening_connections_max: self.descriptors.strangers,
+            max_connections: self.config.max_connections.min(self.file_limits.sessions),
+            connections_bound: self.file_limits.describe_limit(self.config.max_connections),
+            opening_connections_max: self.file_limits.pending_connections,
             slow_statement: Some(self.config.slow_statement).filter(|time| !time.is_zero()).unwrap_or(Duration::MAX),
             background: Some(self.background.clone()),
             credentials: self.credentials.clone(),
@@ -255,43 +257,43 @@ impl Instance {
         );
         let gateway = Arc::new(Gateway::new(gateway_config, self.databases.clone(), scratch.clone()));
         self.databases.serve(&gateway, scratch.clone());
-        let doors = self.stop.now.child_token();
-        self.tasks.spawn(gateway.clone().serve(listeners.sql, doors.clone()));
+        let stop_listeners = self.stop.now.child_token();
+        self.tasks.spawn(gateway.clone().serve(listeners.sql, stop_listeners.clone()));
         let serving = listener::serve(
             listeners.peer,
             self.consensus.clone(),
             port.clone(),
-            door::Door {
+            authentication::Authenticator {
                 gateway: gateway.clone(),
                 peers: self.peers.clone(),
                 sql_address: self.spec.sql_address.clone(),
-                most: self.descriptors.strangers,
+                connections_max: self.file_limits.pending_connections,
                 credentials: self.credentials.clone().filter(|_| self.config.peer_tls >= PeerTls::Accept),
                 requires_tls: self.config.peer_tls == PeerTls::Require,
             },
             self.stop.now.clone(),
         );
         let serving = self.tasks.spawn(serving);
-        let observed = metrics::Observed {
+        let monitor = metrics::Monitor {
             running: self.running.subscribe(),
             gateway: gateway.clone(),
             databases: self.databases.clone(),
             scratch,
             directory: self.directory.clone(),
             credentials: self.credentials.clone(),
-            founding: founding.clone(),
+            bootstrap_service: bootstrap_service.clone(),
             was_member: identity.grid.is_some(),
             config: self.config.clone(),
             consensus: self.consensus.clone(),
         };
-        let console = console::Console::new(self.config.clone(), observed, port.clone());
+        let console = console::Console::new(self.config.clone(), monitor, port.clone());
         self.peers.register(
             console::SERVICE,
             Arc::new(console::Receiver(Arc::downgrade(&console), tokio::runtime::Handle::current())),
         );
-        self.tasks.spawn(doors.clone().run_until_cancelled_owned(console.clone().keep_history()));
+        self.tasks.spawn(stop_listeners.clone().run_until_cancelled_owned(console.clone().record_history()));
         if let Some(listener) = listeners.http {
-            self.tasks.spawn(doors.run_until_cancelled_owned(http::serve(listener, console)));
+            self.tasks.spawn(stop_listeners.run_until_cancelled_owned(http::serve(listener, console)));
         }
         // Not later: without a grid it would wait for an operator, who waits for it.
         systemd::notify("READY=1");
@@ -299,7 +301,7 @@ impl Instance {
         if let Some(bootstrap) = bootstrap {
             self.tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(bootstrap.run(port.clone())));
         }
-        let entered = self.enter(&mut identity, port, founded).await;
+        let entered = self.start_when_member(&mut identity, port, on_bootstrap).await;
         if let Ok(Some(running)) = &entered {
             let drained = async {
                 self.stop.drained.cancelled().await;
@@ -316,11 +318,11 @@ impl Instance {
         if let Ok(Some(running)) = &entered {
             running.elements.shut_down().await;
         }
-        self.managing.close();
-        self.managing.wait().await;
+        self.management_tasks.close();
+        self.management_tasks.wait().await;
         self.peers.shut_down().await;
         let abandoned = serving.abort_handle();
-        if tokio::time::timeout(OPERATORS_MAX, serving).await.is_err() {
+        if tokio::time::timeout(OPERATOR_SHUTDOWN_TIMEOUT, serving).await.is_err() {
             // Some operator's tool is stopped, or its host is gone.
             abandoned.abort();
         }
@@ -331,39 +333,39 @@ impl Instance {
     }
 
     /// Starts what a member of a grid runs, once the instance is one; `None` if it is stopped before.
-    async fn enter(
+    async fn start_when_member(
         &self,
         identity: &mut Identity,
         port: Arc<OperatorPort>,
-        founded: oneshot::Receiver<Membership>,
-    ) -> anyhow::Result<Option<Arc<Running>>> {
+        on_bootstrap: oneshot::Receiver<GridMembership>,
+    ) -> anyhow::Result<Option<Arc<Services>>> {
         let membership = match identity.grid.clone() {
             Some(membership) => membership,
             None => {
-                let founded = tokio::select! {
-                    membership = founded => membership.ok(),
+                let on_bootstrap = tokio::select! {
+                    membership = on_bootstrap => membership.ok(),
                     membership = self.join(&port) => Some(membership?),
                     () = self.stop.now.cancelled() => None,
                     () = self.stop.drained.cancelled() => None,
                 };
-                let Some(membership) = founded else { return Ok(None) };
-                self.directory.keep();
+                let Some(membership) = on_bootstrap else { return Ok(None) };
+                self.directory.mark_registered();
                 identity.grid = Some(membership.clone());
                 identity.spec = Some(self.spec.clone());
                 self.directory.write_identity(identity)?;
                 membership
             }
         };
-        self.start(membership, identity, &port.founding).await.map(Some)
+        self.start(membership, identity, &port.bootstrap_service).await.map(Some)
     }
 
     /// Starts what a member of a grid runs.
     async fn start(
         &self,
-        membership: Membership,
+        membership: GridMembership,
         identity: &mut Identity,
-        founding: &Arc<Founding>,
-    ) -> anyhow::Result<Arc<Running>> {
+        bootstrap_service: &Arc<BootstrapService>,
+    ) -> anyhow::Result<Arc<Services>> {
         let incarnation = identity.incarnation;
         if let Some(wanted) = self.config.grid.as_ref().filter(|wanted| **wanted != membership.name) {
             anyhow::bail!(
@@ -376,69 +378,75 @@ impl Instance {
         }
         let member = PeerIdentity { grid: membership.uuid, instance: membership.instance, incarnation };
         let mut lengths = identity.log_lengths.clone();
-        let log = agent::enter(&self.peers, &self.directory, identity, member, self.open_log(&mut lengths))
+        let log = agent::join_peers(&self.peers, &self.directory, identity, member, self.open_log(&mut lengths))
             .await
             .with_context(|| self.config.data.display().to_string())?;
         // Before anything more is in it on which others rely.
-        (identity.logs, identity.log_lengths) = (true, lengths);
+        (identity.has_log, identity.log_lengths) = (true, lengths);
         self.directory.write_identity(identity)?;
         self.tasks.spawn(self.disk.clone().maintain_log(log.clone(), self.stop.now.clone()));
         let raft = self.start_raft(log).await?;
-        let superseded = agent::end_if_superseded(self.peers.clone(), self.directory.clone());
+        let superseded = agent::exit_if_superseded(self.peers.clone(), self.directory.clone());
         let stop = self.stop.now.clone();
         self.tasks.spawn(async move { stop.run_until_cancelled(superseded).await });
-        let orders = KeptOrders::recall(membership.instance, self.directory.clone())?;
+        let desired_state = DesiredStateStore::load(membership.instance, self.directory.clone())?;
         let failovers =
-            failovers::Failovers::recall(self.directory.failovers(), orders.clone(), 3 * self.config.election_max);
+            failovers::Failovers::load(self.directory.failovers(), desired_state.clone(), 3 * self.config.election_max);
         self.tasks
-            .spawn(self.stop.now.clone().run_until_cancelled_owned(failovers.clone().keep(raft.watch_failovers())));
-        let seat = self.start_management(&raft, &membership, &orders, identity).await?;
-        let marking = founding.mark().clone().maintain(seat.clone());
-        self.managing.spawn(self.stop.now.clone().run_until_cancelled_owned(marking));
+            .spawn(self.stop.now.clone().run_until_cancelled_owned(failovers.clone().run(raft.watch_failovers())));
+        let management = self.start_management(&raft, &membership, &desired_state, identity).await?;
+        let marking = bootstrap_service.mark().clone().maintain(management.clone());
+        self.management_tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(marking));
         let elements = self.start_elements(&raft, &membership, incarnation)?;
-        founding.joined(membership.clone(), &seat);
-        let (roles, runtime) = (self.databases.known_roles(), tokio::runtime::Handle::current());
+        bootstrap_service.joined(membership.clone(), &management);
+        let (roles, runtime) = (self.databases.role_cache(), tokio::runtime::Handle::current());
         let changes = roles::SessionChanges {
-            seat: Arc::downgrade(&seat),
+            management: Arc::downgrade(&management),
             roles: Arc::downgrade(&roles),
             peers: self.peers.clone(),
             runtime,
         };
         changes.clone().connect(&roles);
         let known = self.databases.downgrade();
-        self.databases.connect(Arc::new(database_changes::DatabaseChanges { changes, known }));
-        orders.act(self.on_orders(elements.clone(), identity));
+        self.databases.connect(Arc::new(database_changes::DatabaseChanges { changes, registry: known }));
+        desired_state.start_applying(self.on_desired_state(elements.clone(), identity));
         let agent = Agent {
             instance: membership.instance,
             incarnation,
             peers: self.peers.clone(),
-            seat: seat.clone(),
+            management: management.clone(),
             elements: elements.clone(),
             databases: self.databases.clone(),
             credentials: self.credentials.clone(),
-            supervisor: self.config.supervision.reached_at().map(ToString::to_string),
-            mark: (!bootstrap::awaits_grid_create()).then(|| founding.mark().clone()),
+            supervisor: self.config.supervision.advertised_address().map(ToString::to_string),
+            mark: (!bootstrap::awaits_grid_create()).then(|| bootstrap_service.mark().clone()),
             bootstraps_alone: self.config.bootstraps_alone(),
         };
-        self.tasks.spawn(quorate_raft::vital("the management agent panicked", agent.run(self.stop.now.clone())));
-        self.tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(self.databases.clone().watch_reach()));
+        self.tasks
+            .spawn(quorate_raft::abort_on_panic("the management agent panicked", agent.run(self.stop.now.clone())));
+        self.tasks.spawn(self.stop.now.clone().run_until_cancelled_owned(self.databases.clone().watch_reachability()));
         let distributor = Arc::new(Distributor::default());
-        let distributing = distributor.clone().run(seat.clone(), self.databases.clone(), self.config.outcome_retention);
+        let distributing =
+            distributor.clone().run(management.clone(), self.databases.clone(), self.config.outcome_retention);
         let distributing = self.stop.now.clone().run_until_cancelled_owned(distributing);
-        self.managing.spawn(quorate_raft::vital("the distribution of databases panicked", distributing));
+        self.management_tasks
+            .spawn(quorate_raft::abort_on_panic("the distribution of databases panicked", distributing));
         let backups = Arc::new(backups::Backups::default());
-        let backing_up =
-            self.stop.now.clone().run_until_cancelled_owned(backups.clone().run(seat.clone(), self.databases.clone()));
-        self.managing.spawn(quorate_raft::vital("the work on backups panicked", backing_up));
-        let creating = creations::run(seat.clone(), self.databases.clone());
+        let backing_up = self
+            .stop
+            .now
+            .clone()
+            .run_until_cancelled_owned(backups.clone().run(management.clone(), self.databases.clone()));
+        self.management_tasks.spawn(quorate_raft::abort_on_panic("the work on backups panicked", backing_up));
+        let creating = creations::run(management.clone(), self.databases.clone());
         let creating = self.stop.now.clone().run_until_cancelled_owned(creating);
-        self.managing.spawn(quorate_raft::vital("the creation of databases panicked", creating));
+        self.management_tasks.spawn(quorate_raft::abort_on_panic("the creation of databases panicked", creating));
         tracing::info!(grid = membership.name, instance = membership.instance, incarnation, "running");
-        let running = Arc::new(Running {
+        let running = Arc::new(Services {
             membership,
             peers: self.peers.clone(),
             elements,
-            seat,
+            management,
             raft,
             distributor,
             backups,
@@ -451,49 +459,49 @@ impl Instance {
     }
 
     /// What orders lead to.
-    fn on_orders(&self, elements: Arc<Elements>, identity: &Identity) -> OnOrders {
+    fn on_desired_state(&self, elements: Arc<Elements>, identity: &Identity) -> OnDesiredState {
         let (known, peers, directory) = (self.databases.clone(), self.peers.clone(), self.directory.clone());
         let (own, level) = (identity.identity, AtomicU32::new(identity.level()));
         let (stop, credentials) = (self.stop.clone(), self.credentials.clone());
-        Box::new(move |orders| {
-            if agent::is_deleted(orders, peers.identity().instance) && !stop.drained.is_cancelled() {
+        Box::new(move |desired_state| {
+            if agent::is_deleted(desired_state, peers.identity().instance) && !stop.drained.is_cancelled() {
                 tracing::warn!("{}", agent::DELETED);
-                stop.on_purpose("its deletion from the grid");
+                stop.mark_deliberate("its deletion from the grid");
                 stop.drained.cancel();
             }
-            agent::end_if_unwanted(orders, peers.identity(), own);
+            agent::exit_if_rejected(desired_state, peers.identity(), own);
             // Before anything is written that an older program would not understand.
-            if orders.level > level.fetch_max(orders.level, Ordering::Relaxed)
-                && let Err(error) = directory.change_identity(|identity| identity.reach_level(orders.level))
+            if desired_state.level > level.fetch_max(desired_state.level, Ordering::Relaxed)
+                && let Err(error) = directory.change_identity(|identity| identity.raise_level(desired_state.level))
             {
                 quorate_raft::fatal(&format!("could not record the grid's feature level: {error:#}"));
             }
-            if let Some((credentials, model)) = credentials.as_ref().zip(orders.model.as_ref()) {
-                credentials.refuse(model.refused_keys());
+            if let Some((credentials, model)) = credentials.as_ref().zip(desired_state.model.as_ref()) {
+                credentials.set_revoked(model.refused_keys());
             }
-            agent::introduce(orders, &peers);
-            known.take_orders(orders);
-            elements.take_orders(&orders.elements);
+            agent::update_peers(desired_state, &peers);
+            known.apply_desired_state(desired_state);
+            elements.apply_desired_state(&desired_state.elements);
         })
     }
 
     async fn open_log(&self, lengths: &mut BTreeMap<u32, u64>) -> anyhow::Result<Arc<LogStore>> {
         let path = self.directory.log();
         let options = LogOptions {
-            skips_sync: failpoint::breaks("rule.fsync"),
-            is_relaxable: quorate_txn::is_relaxable,
+            skips_sync: failpoint::is_rule_disabled("rule.fsync"),
+            is_relaxable: quorate_txn::may_skip_fsync,
             boot: quorate_platform::boot_id(),
             leases: self.config.read_lease,
             checks_files: true,
             ..LogOptions::default()
         };
         let log = quorate_platform::spawn_blocking(move || LogStore::open(&path, options)).await??;
-        self.peers.answer_for(&log, lengths)?;
+        self.peers.attach_log(&log, lengths)?;
         Ok(log)
     }
 
     async fn start_raft(&self, log: Arc<LogStore>) -> anyhow::Result<RaftHost> {
-        let times = RaftTimes {
+        let times = RaftTimeouts {
             heartbeat: self.config.heartbeat,
             election_min: self.config.election_min,
             election_max: self.config.election_max,
@@ -505,43 +513,51 @@ impl Instance {
     async fn start_management(
         &self,
         raft: &RaftHost,
-        membership: &Membership,
-        orders: &Arc<KeptOrders>,
+        membership: &GridMembership,
+        desired_state: &Arc<DesiredStateStore>,
         identity: &Identity,
-    ) -> anyhow::Result<Arc<Seat>> {
-        let surroundings = seat::Surroundings {
+    ) -> anyhow::Result<Arc<ManagementMembership>> {
+        let dependencies = membership::Dependencies {
             membership: membership.clone(),
             directory: self.directory.clone(),
             raft: raft.clone(),
             consensus: self.consensus.clone(),
-            orders: orders.clone(),
+            desired_state: desired_state.clone(),
             moved_to: identity.moved.then(|| self.spec.location()),
         };
-        let seat = Seat::new(surroundings, identity.seat);
-        seat.look_for_news().await;
-        seat.follow_orders().await?;
+        let management = ManagementMembership::new(dependencies, identity.management);
+        management.fetch_newer_model().await;
+        management.reconcile().await?;
         let runtime = tokio::runtime::Handle::current();
         self.peers.register(
             agent::SERVICE,
-            Arc::new(agent::Receiver { seat: Arc::downgrade(&seat), runtime: runtime.clone() }),
+            Arc::new(agent::Receiver { management: Arc::downgrade(&management), runtime: runtime.clone() }),
         );
-        self.peers.register(survey::SERVICE, Arc::new(survey::Receiver { seat: Arc::downgrade(&seat), runtime }));
-        self.managing.spawn(quorate_raft::vital("management panicked", seat.clone().run(self.stop.now.clone())));
+        self.peers.register(
+            peer_poll::SERVICE,
+            Arc::new(peer_poll::Receiver { management: Arc::downgrade(&management), runtime }),
+        );
+        self.management_tasks
+            .spawn(quorate_raft::abort_on_panic("management panicked", management.clone().run(self.stop.now.clone())));
         let configured = self.config.management_peers.iter().map(ToString::to_string).collect();
-        let looking = futures::future::join(seat.clone().look_out(), seat.clone().look_around(configured));
+        let looking = futures::future::join(
+            management.clone().watch_for_newer_model(),
+            management.clone().discover_peers(configured),
+        );
         let looking = self.stop.now.clone().run_until_cancelled_owned(looking);
-        self.managing.spawn(quorate_raft::vital("the task that fetches the desired state panicked", looking));
-        Ok(seat)
+        self.management_tasks
+            .spawn(quorate_raft::abort_on_panic("the task that fetches the desired state panicked", looking));
+        Ok(management)
     }
 
     fn start_elements(
         &self,
         raft: &RaftHost,
-        membership: &Membership,
+        membership: &GridMembership,
         incarnation: u32,
     ) -> anyhow::Result<Arc<Elements>> {
         let clock = Arc::new(Clock::new(Arc::new(SystemTimeSource::new())));
-        let room_to_compact = Some(self.disk.reserve()).filter(|reserve| *reserve > 0).unwrap_or(u64::MAX);
+        let compaction_reserve = Some(self.disk.reserve()).filter(|reserve| *reserve > 0).unwrap_or(u64::MAX);
         let elements = Elements::new(quorate_data::ElementContext {
             directory: self.directory.clone(),
             disk: self.disk.clone(),
@@ -549,8 +565,8 @@ impl Instance {
             raft_runtime: self.consensus.clone(),
             clock: clock.clone(),
             memory: StoreMemory::new(self.memory.block_cache(), self.memory.write_buffers())
-                .with_open_files(self.descriptors.store)
-                .with_room_to_compact(room_to_compact),
+                .with_open_files(self.file_limits.store)
+                .with_compaction_space(compaction_reserve),
             transaction_settings: TransactionSettings {
                 deadlock_timeout: self.config.deadlock_timeout,
                 in_doubt: self.config.in_doubt_patience,
@@ -563,7 +579,7 @@ impl Instance {
             log_retention_time: self.config.log_retention_time,
             leaders_follow_load: self.config.leaders_follow_load,
         });
-        self.databases.join(databases::Surroundings {
+        self.databases.join(databases::Dependencies {
             gateway: GatewayId::new(membership.instance, incarnation),
             peers: self.peers.clone(),
             elements: elements.clone(),
@@ -573,7 +589,7 @@ impl Instance {
                 deadlock_timeout: self.config.deadlock_timeout,
                 transaction_memory: usize::try_from(self.config.transaction_memory).context("transaction_memory")?,
                 background: Some(self.background.clone()),
-                next_idle_heartbeat: |_, interval| quorate_raft::beat(interval).deadline(),
+                next_idle_heartbeat: |_, interval| quorate_raft::aligned_tick(interval).deadline(),
                 on_panic: |what| quorate_raft::fatal(what),
                 ..quorate_txn::coordinator::Config::default()
             },
@@ -589,17 +605,17 @@ impl Instance {
         let scans =
             quorate_data::ScanReceiver { elements: Arc::downgrade(&elements), runtime: self.background.clone() };
         self.peers.register(quorate_data::SCAN_SERVICE, Arc::new(scans));
-        let receiver = inquiry::Receiver {
+        let receiver = instance_query::Receiver {
             running: self.running.subscribe(),
             databases: Arc::downgrade(&self.databases),
             runtime: runtime.clone(),
         };
-        self.peers.register(inquiry::SERVICE, Arc::new(receiver));
+        self.peers.register(instance_query::SERVICE, Arc::new(receiver));
         let uploads =
             uploads::Receiver { databases: self.databases.downgrade(), runtime, repositories: Arc::default() };
         self.peers.register(uploads::SERVICE, Arc::new(uploads));
-        let questions = databases::SessionQuestions(Arc::downgrade(&self.databases));
-        self.peers.register(quorate_data::GATEWAY_SERVICE, Arc::new(questions));
+        let session_requests = databases::SessionRequestReceiver(Arc::downgrade(&self.databases));
+        self.peers.register(quorate_data::GATEWAY_SERVICE, Arc::new(session_requests));
         self.peers.register(verify::SERVICE, Arc::new(verify::Receiver { elements: Arc::downgrade(&elements) }));
         Ok(elements)
     }

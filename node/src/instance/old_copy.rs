@@ -8,13 +8,13 @@ use anyhow::Context as _;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use quorate_files::replace_file;
-use quorate_management::planning::old_copy::voted_alone;
-use quorate_raft::peers::{Identity as PeerIdentity, Peers, draw_start};
+use quorate_management::planning::old_copy::check_sole_voter;
+use quorate_raft::peers::{Identity as PeerIdentity, Peers, random_start_number};
 use quorate_tls::Credentials;
 
 use super::directory::{DataDirectory, Identity};
 use crate::config::{Config, PeerTls};
-use crate::management::{agent, founding, kept};
+use crate::management::{agent, bootstrap_protocol, desired_state_store};
 
 /// Starts that are left out: peers may have seen some that never reached management.
 const UNRECORDED_STARTS: u32 = 100;
@@ -27,27 +27,30 @@ pub(super) async fn accept(
     credentials: Option<&Arc<Credentials>>,
 ) -> anyhow::Result<()> {
     let (true, Some(membership)) = (config.old_copy, &identity.grid) else { return Ok(()) };
-    let (instances, elements) = kept::read(directory)?.map(|then| (then.instances, then.elements)).unwrap_or_default();
+    let (instances, elements) =
+        desired_state_store::read(directory)?.map(|then| (then.instances, then.elements)).unwrap_or_default();
     let known = instances.into_iter().map(|other| other.peer_address);
     let mut addresses: Vec<String> = known.chain(config.management_peers.iter().map(ToString::to_string)).collect();
     addresses.retain(|address| *address != config.peer_address.to_string());
-    let stranger = Peers::new(PeerIdentity { grid: uuid::Uuid::nil(), instance: 0, incarnation: identity.incarnation });
+    let non_member =
+        Peers::new(PeerIdentity { grid: uuid::Uuid::nil(), instance: 0, incarnation: identity.incarnation });
     if let Some(credentials) = credentials.filter(|_| config.peer_tls >= PeerTls::Prefer) {
-        stranger.use_tls(credentials.clone());
+        non_member.use_tls(credentials.clone());
     }
     let asked: FuturesUnordered<_> =
-        addresses.iter().map(|at| founding::go_back(&stranger, at, identity.identity)).collect();
+        addresses.iter().map(|at| bootstrap_protocol::request_old_copy(&non_member, at, identity.identity)).collect();
     let verdict = asked.filter_map(std::future::ready).next().await;
-    let orders = verdict
+    let desired_state = verdict
         .context(
             "--old-copy requires another instance to be managing the grid, and none is: see quorate-admin mgmtExamine",
         )?
-        .and_then(|now| voted_alone(&elements, &now.elements).map(|()| now))
+        .and_then(|now| check_sole_voter(&elements, &now.elements).map(|()| now))
         .context("--old-copy is refused")?;
-    replace_file(&directory.orders(), &serde_json::to_vec(&orders)?)?;
-    let recorded = u32::try_from(agent::newest_start(&orders, membership.instance)).context("count the starts")?;
+    replace_file(&directory.desired_state(), &serde_json::to_vec(&desired_state)?)?;
+    let recorded =
+        u32::try_from(agent::newest_start(&desired_state, membership.instance)).context("count the starts")?;
     identity.incarnation = identity.incarnation.max(recorded) + UNRECORDED_STARTS;
-    identity.starts = [(identity.incarnation, draw_start())].into();
+    identity.starts = [(identity.incarnation, random_start_number())].into();
     identity.log_lengths = [(identity.incarnation, u64::MAX)].into();
     identity.superseded = false;
     tracing::warn!(

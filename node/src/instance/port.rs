@@ -12,7 +12,7 @@ use quorate_management::model::generation::Position;
 use quorate_management::model::{Database, SetId};
 use quorate_management::service::LiveView;
 use quorate_management::service::messages::{InstanceRequest, InstanceResponse};
-use quorate_management::service::survey::Survey;
+use quorate_management::service::peer_poll::PeerPoll;
 use quorate_management::service::{BackupPort, BackupRun, Depth, LossScope, Port, PortError, SetContents, SetHashes};
 use quorate_management::{Command, InstanceNumber, Millis, Model, Refused, Reply};
 use quorate_platform::Socket;
@@ -24,69 +24,69 @@ use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
 use uuid::Uuid;
 
-use super::Running;
-use super::databases::KnownDatabases;
-use super::directory::{DataDirectory, Membership};
-use super::{backups, inquiry, verify};
-use crate::config::check::{self, Checked};
-use crate::management::founding::{self, Founders, Founding};
+use super::Services;
+use super::databases::DatabaseRegistry;
+use super::directory::{DataDirectory, GridMembership};
+use super::{backups, instance_query, verify};
+use crate::config::check::{self, CheckedConfig};
+use crate::management::bootstrap_protocol::{self, BootstrapService, InitialInstances};
 use crate::management::group::{ManagementGroup, now_ms};
 
 /// How long the first election of a new grid may take.
-const FOUNDING_MAX: Duration = Duration::from_secs(20);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The port.
 pub(crate) struct OperatorPort {
     pub peers: Peers,
-    pub founding: Arc<Founding>,
-    pub databases: Arc<KnownDatabases>,
+    pub bootstrap_service: Arc<BootstrapService>,
+    pub databases: Arc<DatabaseRegistry>,
     pub directory: Arc<DataDirectory>,
     /// If other instances are called with TLS.
     pub credentials: Option<Arc<Credentials>>,
-    pub running: watch::Receiver<Option<Arc<Running>>>,
+    pub running: watch::Receiver<Option<Arc<Services>>>,
     /// It belonged to a grid when it was started, so that while nothing runs it is starting.
     pub member: bool,
 }
 
 impl OperatorPort {
-    fn running(&self) -> Option<Arc<Running>> {
+    fn running(&self) -> Option<Arc<Services>> {
         self.running.borrow().clone()
     }
 
     fn member(&self) -> Option<Arc<ManagementGroup>> {
-        self.running()?.seat.member()
+        self.running()?.management.member()
     }
 
     /// What runs, or why nothing does.
-    fn in_grid(&self) -> Result<Arc<Running>, PortError> {
+    fn in_grid(&self) -> Result<Arc<Services>, PortError> {
         self.running().ok_or_else(|| if self.is_member() { not_running() } else { self.no_grid().into() })
     }
 
     /// The refusal of an instance that is in no grid.
     fn no_grid(&self) -> Refused {
-        let was_member = self.founding.mark().path().is_some() || self.peers.early_caller().is_some();
+        let was_member = self.bootstrap_service.mark().path().is_some() || self.peers.early_caller().is_some();
         if was_member { Refused::EmptyDirectory } else { Refused::NoGrid }
     }
 
     /// Whether the instance is in a grid, which it may have joined since it was started.
     pub(super) fn is_member(&self) -> bool {
-        self.member || self.founding.is_member()
+        self.member || self.bootstrap_service.is_member()
     }
 
     /// Makes a grid of these instances, which are numbered from 1 in their order.
     pub(super) async fn create_grid_of(
         &self,
-        founders: Founders,
+        initial_instances: InitialInstances,
         name: String,
         k: u32,
     ) -> Result<Arc<Model>, PortError> {
-        let Founders { instances, level, former_members, .. } = founders;
-        let membership = Membership {
+        let InitialInstances { instances, level, former_members, .. } = initial_instances;
+        let membership = GridMembership {
             uuid: Uuid::new_v4(),
             name,
             k,
             instance: 0,
-            founders: instances,
+            initial_instances: instances,
             level,
             later_managers: Vec::new(),
             replaces_lost_grid: !former_members.is_empty(),
@@ -96,38 +96,42 @@ impl OperatorPort {
             uuid: membership.uuid,
             name: membership.name.clone(),
             k,
-            instances: membership.founders.clone(),
+            instances: membership.initial_instances.clone(),
             level,
             at_ms: now_ms(),
         };
         Model::default().apply(&trial).map_err(PortError::Refused)?;
-        let own = self.founding.spec().identity;
+        let own = self.bootstrap_service.spec().identity;
         let mut missed = Ok(());
-        for (number, founder) in (1..).zip(&membership.founders) {
-            let membership = Membership { instance: number, ..membership.clone() };
-            if founder.identity != own {
+        for (number, initial) in (1..).zip(&membership.initial_instances) {
+            let membership = GridMembership { instance: number, ..membership.clone() };
+            if initial.identity != own {
                 // Whoever was told goes on with it, so the others have to hear of it too; who is missed here asks for its place.
-                let told = founding::found(&self.peers, &founder.peer_address, membership).await;
+                let told = bootstrap_protocol::send_membership(&self.peers, &initial.peer_address, membership).await;
                 missed = missed.and(told.map_err(|error| PortError::Unknown(format!("{error:#}"))));
             }
         }
-        let number =
-            (1..).zip(&membership.founders).find(|(_, founder)| founder.identity == own).map(|(number, _)| number);
+        let number = (1..)
+            .zip(&membership.initial_instances)
+            .find(|(_, initial)| initial.identity == own)
+            .map(|(number, _)| number);
         let instance =
             number.ok_or_else(|| PortError::Failed("this instance is not among its management_peers".into()))?;
-        self.founding.found(Membership { instance, ..membership }).map_err(PortError::Failed)?;
+        self.bootstrap_service
+            .accept_membership(GridMembership { instance, ..membership })
+            .map_err(PortError::Failed)?;
         missed?;
-        tokio::time::timeout(FOUNDING_MAX, self.founded())
+        tokio::time::timeout(BOOTSTRAP_TIMEOUT, self.wait_for_bootstrap())
             .await
             .map_err(|_| PortError::Unknown("the management group has not elected an active instance in time".into()))?
     }
 
-    async fn founded(&self) -> Result<Arc<Model>, PortError> {
+    async fn wait_for_bootstrap(&self) -> Result<Arc<Model>, PortError> {
         let mut running = self.running.clone();
         let group = {
             let running = running.wait_for(Option::is_some).await;
             let running = running.map_err(|_| PortError::Failed("the instance is stopping".into()))?;
-            running.as_ref().and_then(|running| running.seat.member())
+            running.as_ref().and_then(|running| running.management.member())
         };
         let Some(group) = group else { return Err(PortError::Failed("this instance has no management role".into())) };
         let mut model = group.watch();
@@ -137,8 +141,8 @@ impl OperatorPort {
 }
 
 /// The management member, or where to look for one.
-fn managing(running: &Running) -> Result<Arc<ManagementGroup>, PortError> {
-    running.seat.member().ok_or_else(|| PortError::NotActive { active: running.seat.manager_address() })
+fn require_member(running: &Services) -> Result<Arc<ManagementGroup>, PortError> {
+    running.management.member().ok_or_else(|| PortError::NotActive { active: running.management.manager_address() })
 }
 
 /// Nothing was decided, and asking again soon helps.
@@ -156,52 +160,56 @@ impl Port for OperatorPort {
                 refused => Err(refused.into()),
             };
         };
-        managing(&running)?.read().await
+        require_member(&running)?.read().await
     }
 
     async fn propose(&self, command: Command) -> Result<Result<Reply, Refused>, PortError> {
         let Some(running) = self.running() else {
             return if self.is_member() { Err(not_running()) } else { Ok(Err(self.no_grid())) };
         };
-        managing(&running)?.decide(command).await
+        require_member(&running)?.propose_if_active(command).await
     }
 
     fn last_known(&self) -> Option<Arc<Model>> {
         self.member().map(|group| group.last_known()).filter(|model| model.grid.is_some())
     }
 
-    fn at_hand(&self) -> Result<Arc<Model>, PortError> {
-        let ordered =
-            self.in_grid()?.seat.orders().and_then(|orders| Some(Arc::new(Model::clone(orders.model.as_ref()?))));
-        let newest = ordered.into_iter().chain(self.last_known()).max_by_key(|model| (model.era, model.sequence));
+    fn local_model(&self) -> Result<Arc<Model>, PortError> {
+        let ordered = self
+            .in_grid()?
+            .management
+            .desired_state()
+            .and_then(|desired_state| Some(Arc::new(Model::clone(desired_state.model.as_ref()?))));
+        let newest =
+            ordered.into_iter().chain(self.last_known()).max_by_key(|model| (model.generation, model.sequence));
         newest.ok_or_else(|| {
             PortError::Failed("this instance has no information about its grid yet; ask a management instance".into())
         })
     }
 
     async fn check_configurations(&self, model: &Model) -> pb::ConfigCheckReply {
-        let (answers, silent) =
-            quorate_management::service::inquiry::ask_all(self, model, &InstanceRequest::Configuration).await;
+        let (responses, silent) =
+            quorate_management::service::instance_query::query_all(self, model, &InstanceRequest::Configuration).await;
         let mut all = Vec::new();
-        for (instance, answer) in answers {
-            let InstanceResponse::Configuration(text) = answer else { continue };
+        for (instance, response) in responses {
+            let InstanceResponse::Configuration(text) = response else { continue };
             let keys = text.and_then(|text| text.parse().map_err(|error: toml::de::Error| error.to_string()));
-            let mut own = Checked::new(instance.full_name(), keys);
-            if let Some(config) = own.config.as_ref().filter(|config| !config.moved && own.wrong.is_empty()) {
-                let differences = super::description::differences(config, &instance.spec).into_iter();
+            let mut own = CheckedConfig::new(instance.full_name(), keys);
+            if let Some(config) = own.config.as_ref().filter(|config| !config.moved && own.errors.is_empty()) {
+                let differences = super::instance_spec::differences(config, &instance.spec).into_iter();
                 let told = |(key, known, now): (&str, _, _)| {
                     (
                         key.to_owned(),
                         format!("the instance would not start with the value {now}; set it back to {known}"),
                     )
                 };
-                own.wrong.extend(differences.map(told));
+                own.errors.extend(differences.map(told));
             }
             all.push(own);
         }
-        check::together(&mut all).await;
+        check::cross_check(&mut all).await;
         let findings = all.iter().flat_map(|own| {
-            own.wrong.iter().cloned().map(|(key, text)| pb::Finding { instance: own.label.clone(), key, text })
+            own.errors.iter().cloned().map(|(key, text)| pb::Finding { instance: own.label.clone(), key, text })
         });
         let warnings = check::warnings(&all, model.instances.len());
         pb::ConfigCheckReply { checked: all.len() as u32, findings: findings.collect(), silent, warnings }
@@ -225,41 +233,42 @@ impl Port for OperatorPort {
         if self.is_member() {
             return Err(not_running());
         }
-        if !self.founding.spec().management {
+        if !self.bootstrap_service.spec().management {
             return Err(PortError::Failed(
                 "this instance has no management role; ask one of its management_peers".into(),
             ));
         }
-        let founders = self.founding.gather(&self.peers, &name).await.map_err(PortError::Failed)?;
-        self.create_grid_of(founders, name, k).await
+        let initial_instances =
+            self.bootstrap_service.check_peers(&self.peers, &name).await.map_err(PortError::Failed)?;
+        self.create_grid_of(initial_instances, name, k).await
     }
 
     fn instance(&self) -> InstanceNumber {
         self.peers.identity().instance
     }
 
-    async fn survey(&self) -> Result<Survey, PortError> {
-        self.in_grid()?.seat.survey().await
+    async fn poll_peers(&self) -> Result<PeerPoll, PortError> {
+        self.in_grid()?.management.poll_peers().await
     }
 
-    async fn hand_over(&self, member: u64) -> Result<(), PortError> {
-        managing(&*self.in_grid()?)?.hand_over(member).await
+    async fn transfer_leadership(&self, member: u64) -> Result<(), PortError> {
+        require_member(&*self.in_grid()?)?.transfer_leadership(member).await
     }
 
-    async fn begin_era(&self, newest: Position) -> Result<(), PortError> {
-        self.in_grid()?.seat.begin_era(newest).await
+    async fn begin_generation(&self, newest: Position) -> Result<(), PortError> {
+        self.in_grid()?.management.begin_generation(newest).await
     }
 
-    async fn ask_instance(
+    async fn query_instance(
         &self,
         instance: InstanceNumber,
-        question: InstanceRequest,
+        request: InstanceRequest,
     ) -> Result<InstanceResponse, String> {
         let running = self.running().ok_or("the instance is starting")?;
         if instance == running.membership.instance {
-            return inquiry::answer(&running, &self.databases, &question).await;
+            return instance_query::handle(&running, &self.databases, &request).await;
         }
-        inquiry::ask(&running.peers, instance, &question).await
+        instance_query::query(&running.peers, instance, &request).await
     }
 
     async fn sessions(&self, database: &str) -> Result<u32, PortError> {
@@ -308,19 +317,19 @@ impl Port for OperatorPort {
         Ok(reports.into_iter().map(told).collect())
     }
 
-    async fn owners(&self, database: &Database, set: SetId) -> Result<Vec<SetId>, String> {
+    async fn slot_owners(&self, database: &Database, set: SetId) -> Result<Vec<SetId>, String> {
         let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        known.owners(set).await.map_err(|error| error.message.clone())
+        known.slot_owners_in(set).await.map_err(|error| error.message.clone())
     }
 
-    async fn census(&self, database: &Database, set: SetId) -> Result<Vec<pb::TableRows>, String> {
+    async fn count_rows(&self, database: &Database, set: SetId) -> Result<Vec<pb::TableRows>, String> {
         let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        known.census(set).await.map_err(|error| error.message.clone())
+        known.count_table_rows(set).await.map_err(|error| error.message.clone())
     }
 
     async fn contents(&self, database: &Database, scope: &LossScope) -> Result<SetContents, String> {
         let known = self.databases.find(&database.name).ok_or("the database is not known here yet")?;
-        known.contents(scope).await.map_err(|error| error.message.clone())
+        known.contents_at_risk(scope).await.map_err(|error| error.message.clone())
     }
 
     fn progress(&self, database: &Database) -> Option<Progress> {
@@ -335,14 +344,17 @@ impl Port for OperatorPort {
         quorate_proto::connect_by(endpoint, move || credentials.clone().dial(address.clone())).await
     }
 
-    fn takes(&self, proof: &quorate_management::model::keys::Credential) -> bool {
-        let orders = self.running().and_then(|running| running.seat.orders());
-        orders.as_ref().and_then(|orders| orders.model.as_ref()).is_none_or(|model| model.takes(proof))
+    fn accepts_credential(&self, credential: &quorate_management::model::keys::Credential) -> bool {
+        let desired_state = self.running().and_then(|running| running.management.desired_state());
+        desired_state
+            .as_ref()
+            .and_then(|desired_state| desired_state.model.as_ref())
+            .is_none_or(|model| model.accepts_credential(credential))
     }
 
     fn audit(&self, entry: &str) {
         // A full disk must not keep the operator out who comes to help.
-        if let Err(error) = quorate_budget::aside(|| self.directory.audit(entry)) {
+        if let Err(error) = quorate_budget::run_blocking(|| self.directory.audit(entry)) {
             tracing::warn!(error = format!("{error:#}"), entry, "the audit log cannot be written");
         }
     }

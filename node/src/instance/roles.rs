@@ -20,41 +20,46 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 use crate::management::group::now_ms;
-use crate::management::seat::Seat;
+use crate::management::membership::ManagementMembership;
 
 pub(super) const SERVICE: u8 = FIRST_FREE_SERVICE + 6;
 
 /// How long an instance may take to hear of a change: several reports.
-const NEWS_MAX: Duration = Duration::from_secs(2);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the active manager may take to decide.
-const DECISION_MAX: Duration = Duration::from_secs(10);
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum Ask {
-    Decide(Change),
+pub(super) enum Request {
+    #[serde(rename = "Decide")]
+    ChangeRoles(Change),
     /// Answered once the roles are of this version.
-    Hear(u64),
+    #[serde(rename = "Hear")]
+    AwaitRoles(u64),
     /// From feature level 3 on.
-    DecideDatabase(databases::Change),
+    #[serde(rename = "DecideDatabase")]
+    ChangeDatabase(databases::Change),
     /// Answered once the desired state of this sequence is in effect. From feature level 3 on.
-    HearOrders(u64),
+    #[serde(rename = "HearOrders")]
+    AwaitDesiredState(u64),
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(super) enum Response {
     /// With the version of the roles, which is a sequence of the model.
     Done(u64),
     Refused(Refused),
     /// Nothing was decided.
-    NotNow,
+    #[serde(rename = "NotNow")]
+    Unavailable,
     Unknown,
 }
 
 /// One instance's part, as the one who asks and as the one who is asked.
 #[derive(Clone)]
 pub(super) struct SessionChanges {
-    pub seat: Weak<Seat>,
+    pub management: Weak<ManagementMembership>,
     pub roles: Weak<RoleCache>,
     pub peers: Peers,
     /// Where requests are answered: not beside consensus.
@@ -66,78 +71,87 @@ impl SessionChanges {
     pub(super) async fn propose(self, change: Change) -> Result<(), Error> {
         let until = Instant::now() + ACTIVE_TIMEOUT;
         let version = loop {
-            match self.ask_active(Ask::Decide(change.clone())).await {
-                Answer::Done(version) => break version,
-                Answer::NotNow if Instant::now() < until => tokio::time::sleep(ASK_AGAIN).await,
-                Answer::NotNow => {
+            match self.send_to_active(Request::ChangeRoles(change.clone())).await {
+                Response::Done(version) => break version,
+                Response::Unavailable if Instant::now() < until => tokio::time::sleep(RETRY_INTERVAL).await,
+                Response::Unavailable => {
                     let message = "roles cannot be changed while a majority of the management instances is unavailable";
                     return Err(Error::new(SqlState::SYSTEM_ERROR, message).with_hint("quorate-admin mgmtExamine"));
                 }
-                Answer::Unknown => {
+                Response::Unknown => {
                     let message = "the outcome of the role change is unknown";
                     return Err(
                         Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, message).with_hint("Check pg_roles.")
                     );
                 }
-                Answer::Refused(Refused::Roles(AccessError::Outdated)) => {
+                Response::Refused(Refused::Roles(AccessError::Outdated)) => {
                     if let Change::Replace { version, .. } = change {
-                        self.answer(Ask::Hear(version + 1)).await;
+                        self.handle(Request::AwaitRoles(version + 1)).await;
                     }
-                    return Err(Error::retry("the roles were changed by another session"));
+                    return Err(Error::serialization_failure("the roles were changed by another session"));
                 }
-                Answer::Refused(refused) => {
+                Response::Refused(refused) => {
                     return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, refused.to_string()));
                 }
             }
         };
         let all = self.peers.addresses().into_keys();
-        join_all(all.map(|instance| timeout(NEWS_MAX, self.ask(instance, Ask::Hear(version))))).await;
+        join_all(all.map(|instance| timeout(PROPAGATION_TIMEOUT, self.send(instance, Request::AwaitRoles(version)))))
+            .await;
         Ok(())
     }
 
     /// Asks the active manager, once.
-    pub(super) async fn ask_active(&self, ask: Ask) -> Answer {
-        let Some(active) = self.seat.upgrade().and_then(|seat| seat.active()) else { return Answer::NotNow };
-        timeout(DECISION_MAX, self.ask(active, ask)).await.unwrap_or(Answer::Unknown)
+    pub(super) async fn send_to_active(&self, request: Request) -> Response {
+        let Some(active) = self.management.upgrade().and_then(|management| management.active()) else {
+            return Response::Unavailable;
+        };
+        timeout(PROPOSAL_TIMEOUT, self.send(active, request)).await.unwrap_or(Response::Unknown)
     }
 
-    pub(super) async fn ask(&self, instance: InstanceNumber, ask: Ask) -> Answer {
+    pub(super) async fn send(&self, instance: InstanceNumber, request: Request) -> Response {
         if instance == self.peers.identity().instance {
-            return self.answer(ask).await;
+            return self.handle(request).await;
         }
-        let message = serde_json::to_vec(&ask).expect("it has no unserialisable parts");
+        let message = serde_json::to_vec(&request).expect("it has no unserialisable parts");
         match self.peers.call(instance, Class::Bulk, SERVICE, message.into()).await {
-            Ok(answer) => serde_json::from_slice(&answer).unwrap_or(Answer::Unknown),
-            Err(CallError::NotSent { .. }) => Answer::NotNow,
-            Err(CallError::Lost { .. } | CallError::Refused { .. }) => Answer::Unknown,
+            Ok(response) => serde_json::from_slice(&response).unwrap_or(Response::Unknown),
+            Err(CallError::NotSent { .. }) => Response::Unavailable,
+            Err(CallError::Lost { .. } | CallError::Refused { .. }) => Response::Unknown,
         }
     }
 
-    async fn answer(&self, ask: Ask) -> Answer {
-        let command = match ask {
-            Ask::Decide(change) => Command::Roles { change, at_ms: now_ms() },
-            Ask::DecideDatabase(change) => Command::Databases { change, at_ms: now_ms() },
-            Ask::HearOrders(sequence) => {
-                let Some(mut orders) = self.seat.upgrade().map(|seat| seat.watch_orders()) else {
-                    return Answer::NotNow;
+    async fn handle(&self, request: Request) -> Response {
+        let command = match request {
+            Request::ChangeRoles(change) => Command::Roles { change, at_ms: now_ms() },
+            Request::ChangeDatabase(change) => Command::Databases { change, at_ms: now_ms() },
+            Request::AwaitDesiredState(sequence) => {
+                let Some(mut desired_state) =
+                    self.management.upgrade().map(|management| management.watch_desired_state())
+                else {
+                    return Response::Unavailable;
                 };
-                let heard = orders.wait_for(|orders| orders.as_ref().is_some_and(|orders| orders.sequence >= sequence));
-                let is_heard = timeout(NEWS_MAX, heard).await.is_ok_and(|heard| heard.is_ok());
-                return if is_heard { Answer::Done(sequence) } else { Answer::NotNow };
+                let heard = desired_state.wait_for(|desired_state| {
+                    desired_state.as_ref().is_some_and(|desired_state| desired_state.sequence >= sequence)
+                });
+                let is_acknowledged = timeout(PROPAGATION_TIMEOUT, heard).await.is_ok_and(|heard| heard.is_ok());
+                return if is_acknowledged { Response::Done(sequence) } else { Response::Unavailable };
             }
-            Ask::Hear(version) => {
-                let Some(roles) = self.roles.upgrade() else { return Answer::NotNow };
-                return timeout(NEWS_MAX, roles.reach(version))
+            Request::AwaitRoles(version) => {
+                let Some(roles) = self.roles.upgrade() else { return Response::Unavailable };
+                return timeout(PROPAGATION_TIMEOUT, roles.reach(version))
                     .await
-                    .map_or(Answer::NotNow, |()| Answer::Done(version));
+                    .map_or(Response::Unavailable, |()| Response::Done(version));
             }
         };
-        let Some(group) = self.seat.upgrade().and_then(|seat| seat.member()) else { return Answer::NotNow };
-        match group.decide(command).await {
-            Ok(Ok(Reply::Changed { sequence } | Reply::Already { sequence })) => Answer::Done(sequence),
-            Ok(Err(refused)) | Err(PortError::Refused(refused)) => Answer::Refused(refused),
-            Err(PortError::NotActive { .. } | PortError::NoMajority(_) | PortError::Failed(_)) => Answer::NotNow,
-            Ok(Ok(_)) | Err(PortError::Unknown(_)) => Answer::Unknown,
+        let Some(group) = self.management.upgrade().and_then(|management| management.member()) else {
+            return Response::Unavailable;
+        };
+        match group.propose_if_active(command).await {
+            Ok(Ok(Reply::Changed { sequence } | Reply::Already { sequence })) => Response::Done(sequence),
+            Ok(Err(refused)) | Err(PortError::Refused(refused)) => Response::Refused(refused),
+            Err(PortError::NotActive { .. } | PortError::NoMajority(_) | PortError::Failed(_)) => Response::Unavailable,
+            Ok(Ok(_)) | Err(PortError::Unknown(_)) => Response::Unknown,
         }
     }
 
@@ -151,11 +165,11 @@ impl SessionChanges {
 impl Service for SessionChanges {
     fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let this = self.clone();
-        let answer = self.runtime.spawn(async move {
+        let response = self.runtime.spawn(async move {
             // The library's error may quote what it could not read.
-            let ask = serde_json::from_slice(&message).map_err(|_| "a change of roles cannot be decoded")?;
-            serde_json::to_vec(&this.answer(ask).await).map(Bytes::from).map_err(|error| error.to_string())
+            let request = serde_json::from_slice(&message).map_err(|_| "a change of roles cannot be decoded")?;
+            serde_json::to_vec(&this.handle(request).await).map(Bytes::from).map_err(|error| error.to_string())
         });
-        Box::pin(async move { answer.await.unwrap_or_else(|error| Err(format!("the answer failed: {error}"))) })
+        Box::pin(async move { response.await.unwrap_or_else(|error| Err(format!("the answer failed: {error}"))) })
     }
 }

@@ -11,7 +11,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use super::watchdog;
 
 /// How long the remaining tasks of a runtime may take to end.
-const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Runtimes {
     pub consensus: Handle,
@@ -52,7 +52,7 @@ impl Runtimes {
 
     /// Waits for their tasks: one that still used the log while the process exits would crash it.
     pub(super) async fn shut_down(self) -> anyhow::Result<()> {
-        let shut_down = move || self.owned.into_iter().for_each(|runtime| runtime.shutdown_timeout(SHUTDOWN_MAX));
+        let shut_down = move || self.owned.into_iter().for_each(|runtime| runtime.shutdown_timeout(SHUTDOWN_TIMEOUT));
         quorate_platform::spawn_blocking(shut_down).await.context("end the runtimes")
     }
 }

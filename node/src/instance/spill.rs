@@ -31,7 +31,7 @@ fn update_limit(disk: &Disk, scratch: &Scratch) {
 /// Calls [`update_limit`] periodically. Never returns.
 pub(super) async fn keep_updating(disk: Arc<Disk>, scratch: Arc<Scratch>) {
     loop {
-        quorate_raft::beat(quorate_raft::CALM).await;
+        quorate_raft::aligned_tick(quorate_raft::IDLE_TICK).await;
         update_limit(&disk, &scratch);
     }
 }

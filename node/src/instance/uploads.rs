@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_async_trait::async_trait;
-use quorate_backup::{Assignment, Error, Replicas, Repository, Uploaded};
+use quorate_backup::{Assignment, Error, Replicas, Repository, UploadResult};
 use quorate_data::Database;
 use quorate_management::DatabaseNumber;
 use quorate_management::model::backup::BackupLocation;
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::backups::open;
-use super::databases::KnownDatabases;
+use super::databases::DatabaseRegistry;
 
 pub(super) const SERVICE: u8 = FIRST_FREE_SERVICE + 8;
 
@@ -36,48 +36,55 @@ const RETRY_AFTER: Duration = Duration::from_mins(10);
 #[derive(Serialize, Deserialize)]
 struct Request {
     database: DatabaseNumber,
-    place: BackupLocation,
+    location: BackupLocation,
     assignment: Assignment,
 }
 
-async fn carry_out(assignment: &Assignment, repository: &Repository, database: &Database) -> Result<Uploaded, Error> {
-    assignment.carry_out(repository, &*database.view_at(&assignment.epoch).await?).await
+async fn run_assignment(
+    assignment: &Assignment,
+    repository: &Repository,
+    database: &Database,
+) -> Result<UploadResult, Error> {
+    assignment.execute(repository, &*database.view_at(&assignment.epoch).await?).await
 }
 
 /// The manager's end, for one job.
-pub(super) struct Leaders<'a> {
+pub(super) struct LeaderUploads<'a> {
     pub(super) database: &'a Database,
     pub(super) name: &'a str,
-    pub(super) place: &'a BackupLocation,
+    pub(super) location: &'a BackupLocation,
     pub(super) repository: &'a Repository,
     /// When each instance last failed.
     pub(super) failures: Mutex<BTreeMap<u32, Instant>>,
 }
 
-impl Leaders<'_> {
-    async fn ask(&self, instance: u32, assignment: &Assignment) -> anyhow::Result<Uploaded> {
+impl LeaderUploads<'_> {
+    async fn request_upload(&self, instance: u32, assignment: &Assignment) -> anyhow::Result<UploadResult> {
         let peers = self.database.router().peers();
         if instance == peers.identity().instance {
-            return Ok(carry_out(assignment, self.repository, self.database).await?);
+            return Ok(run_assignment(assignment, self.repository, self.database).await?);
         }
-        let request =
-            Request { database: self.database.number(), place: self.place.clone(), assignment: assignment.clone() };
+        let request = Request {
+            database: self.database.number(),
+            location: self.location.clone(),
+            assignment: assignment.clone(),
+        };
         let call = peers.call(instance, Class::Bulk, SERVICE, postcard::to_stdvec(&request)?.into());
         Ok(postcard::from_bytes(&tokio::time::timeout(RESPONSE_TIMEOUT, call).await??)?)
     }
 }
 
 #[async_trait]
-impl Replicas for Leaders<'_> {
-    fn divide(&self, cursor: &[u8]) -> Result<BTreeMap<u32, Vec<u8>>, Error> {
-        self.database.divide_backup(cursor)
+impl Replicas for LeaderUploads<'_> {
+    fn split_cursor(&self, cursor: &[u8]) -> Result<BTreeMap<u32, Vec<u8>>, Error> {
+        self.database.split_backup_cursor(cursor)
     }
 
-    fn unite(&self, cursors: &BTreeMap<u32, Vec<u8>>) -> Result<Vec<u8>, Error> {
-        Database::unite_backup(cursors)
+    fn merge_cursors(&self, cursors: &BTreeMap<u32, Vec<u8>>) -> Result<Vec<u8>, Error> {
+        Database::merge_backup_cursors(cursors)
     }
 
-    async fn upload(&self, instance: u32, assignment: &Assignment) -> Option<Uploaded> {
+    async fn upload(&self, instance: u32, assignment: &Assignment) -> Option<UploadResult> {
         if self.failures.lock().get(&instance).is_some_and(|at| at.elapsed() < RETRY_AFTER) {
             return None;
         }
@@ -91,7 +98,7 @@ impl Replicas for Leaders<'_> {
                 "an instance cannot upload its part of a backup; the manager will"
             );
         };
-        self.ask(instance, assignment).await.inspect_err(note).ok()
+        self.request_upload(instance, assignment).await.inspect_err(note).ok()
     }
 }
 
@@ -100,24 +107,28 @@ type Repositories = Mutex<BTreeMap<DatabaseNumber, (String, Repository)>>;
 
 /// The other end.
 pub(super) struct Receiver {
-    pub(super) databases: Weak<KnownDatabases>,
+    pub(super) databases: Weak<DatabaseRegistry>,
     /// Where rows are read: not beside consensus.
     pub(super) runtime: tokio::runtime::Handle,
     pub(super) repositories: Arc<Repositories>,
 }
 
-async fn serve(message: Bytes, databases: Weak<KnownDatabases>, open_ones: Arc<Repositories>) -> anyhow::Result<Bytes> {
-    let Request { database: number, place, assignment } = postcard::from_bytes(&message)?;
+async fn serve(
+    message: Bytes,
+    databases: Weak<DatabaseRegistry>,
+    open_repositories: Arc<Repositories>,
+) -> anyhow::Result<Bytes> {
+    let Request { database: number, location: place, assignment } = postcard::from_bytes(&message)?;
     let database = databases.upgrade().and_then(|databases| databases.by_number(number));
     let database = database.ok_or_else(|| anyhow::anyhow!("the database is not known here"))?;
-    let kept = open_ones.lock().remove(&number).filter(|(attempt, _)| attempt == assignment.attempt());
+    let kept = open_repositories.lock().remove(&number).filter(|(attempt, _)| attempt == assignment.attempt());
     let repository = match kept {
         Some((_, repository)) => repository,
         None => open(&place).await?,
     };
-    let uploaded = carry_out(&assignment, &repository, &database).await?;
+    let uploaded = run_assignment(&assignment, &repository, &database).await?;
     if !uploaded.is_last() {
-        open_ones.lock().insert(number, (assignment.attempt().to_owned(), repository));
+        open_repositories.lock().insert(number, (assignment.attempt().to_owned(), repository));
     }
     Ok(postcard::to_stdvec(&uploaded)?.into())
 }

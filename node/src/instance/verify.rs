@@ -14,24 +14,24 @@ use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::{CallError, Class, Identity, Service};
 use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::{Failure, Operation, Refusal, Reply, Request, Sender, SetId};
-use quorate_txn::traits::{CallError as SetError, Sets as _};
+use quorate_txn::traits::{CallError as SetError, SetRouter as _};
 use tokio::time::Instant;
 
-use super::Running;
+use super::Services;
 
 /// Asks an element for the hash at a mark.
 pub(crate) const SERVICE: u8 = FIRST_FREE_SERVICE + 3;
 
 /// How long one element may take to apply up to the mark and hash its rows.
-const HASH_MAX: Duration = Duration::from_secs(120);
+const HASH_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How long a set may be without a leader before its copies count as not compared.
-const MARK_MAX: Duration = Duration::from_secs(5);
+const MARK_TIMEOUT: Duration = Duration::from_secs(5);
 
-const ASK_AGAIN: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What an element found: the position and the hash.
-type Found = (u64, String);
+type ElementHash = (u64, String);
 
 /// Answers other instances.
 pub(crate) struct Receiver {
@@ -47,19 +47,19 @@ impl Service for Receiver {
             }
             hash(&elements, message.get_u32(), message.get_u32(), message.get_u64())
         });
-        let answer = found.and_then(|found| serde_json::to_vec(&found).map(Bytes::from).map_err(|e| e.to_string()));
-        Box::pin(futures::future::ready(answer))
+        let response = found.and_then(|found| serde_json::to_vec(&found).map(Bytes::from).map_err(|e| e.to_string()));
+        Box::pin(futures::future::ready(response))
     }
 }
 
 /// The hash of this instance's element, once it is there.
-fn hash(elements: &Elements, database: u32, set: SetId, nonce: u64) -> Result<Option<Found>, String> {
+fn hash(elements: &Elements, database: u32, set: SetId, nonce: u64) -> Result<Option<ElementHash>, String> {
     let element = elements.serving(database, set).ok_or_else(|| "the element is not loaded".to_owned())?;
     Ok(element.replica().verify_hash(nonce).map(|rows| (rows.index, format!("{:016x}", rows.hash))))
 }
 
 pub(crate) async fn verify(
-    running: &Running,
+    running: &Services,
     router: &Arc<Router>,
     model: &Model,
     database: &Database,
@@ -68,7 +68,7 @@ pub(crate) async fn verify(
 }
 
 async fn verify_set(
-    running: &Running,
+    running: &Services,
     router: &Arc<Router>,
     model: &Model,
     database: u32,
@@ -79,20 +79,20 @@ async fn verify_set(
         Ok(nonce) => nonce,
         Err(message) => return failed(message),
     };
-    let until = Instant::now() + HASH_MAX;
+    let until = Instant::now() + HASH_TIMEOUT;
     let asked = model.copies(set).map(|element| async move {
         let instance = element.instance;
         let known = &model.instances[&instance];
         let found = match known.up {
-            true => ask(running, instance, database, set.id, nonce, until).await,
+            true => request_hash(running, instance, database, set.id, nonce, until).await,
             false => Err("its instance is down".to_owned()),
         };
         (element.number, found)
     });
-    let answers: BTreeMap<ElementNumber, Result<Found, String>> = join_all(asked).await.into_iter().collect();
-    let index = answers.values().flatten().map(|(index, _)| *index).max().unwrap_or(0);
-    let hashes = answers.into_iter().map(|(element, answer)| {
-        let hash = answer.and_then(|(at, hash)| {
+    let responses: BTreeMap<ElementNumber, Result<ElementHash, String>> = join_all(asked).await.into_iter().collect();
+    let index = responses.values().flatten().map(|(index, _)| *index).max().unwrap_or(0);
+    let hashes = responses.into_iter().map(|(element, response)| {
+        let hash = response.and_then(|(at, hash)| {
             if at == index {
                 Ok(hash)
             } else {
@@ -106,7 +106,7 @@ async fn verify_set(
 
 /// Puts a mark into a set's log, through an election if there is one, and answers its number.
 async fn mark(router: &Arc<Router>, set: SetId) -> Result<u64, String> {
-    let until = Instant::now() + MARK_MAX;
+    let until = Instant::now() + MARK_TIMEOUT;
     loop {
         // Each attempt has a number of its own: the one before may be in the log too.
         let nonce = rand::random::<u64>();
@@ -122,18 +122,18 @@ async fn mark(router: &Arc<Router>, set: SetId) -> Result<u64, String> {
         if Instant::now() >= until {
             return Err(failure);
         }
-        tokio::time::sleep(ASK_AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-async fn ask(
-    running: &Running,
+async fn request_hash(
+    running: &Services,
     instance: InstanceNumber,
     database: u32,
     set: SetId,
     nonce: u64,
     until: Instant,
-) -> Result<Found, String> {
+) -> Result<ElementHash, String> {
     let mut message = BytesMut::with_capacity(16);
     message.put_u32(database);
     message.put_u32(set);
@@ -143,9 +143,9 @@ async fn ask(
         let found = if instance == running.membership.instance {
             hash(&running.elements, database, set, nonce)?
         } else {
-            let answer = running.peers.call(instance, Class::Bulk, SERVICE, message.clone()).await;
+            let response = running.peers.call(instance, Class::Bulk, SERVICE, message.clone()).await;
             // The instance stands beside this in the operator's table.
-            let bytes = answer.map_err(|error| match error {
+            let bytes = response.map_err(|error| match error {
                 CallError::NotSent { .. } => "its instance cannot be reached".to_owned(),
                 CallError::Lost { .. } => "the connection to its instance broke".to_owned(),
                 CallError::Refused { message, .. } => message,
@@ -154,8 +154,8 @@ async fn ask(
         };
         match found {
             Some(found) => return Ok(found),
-            None if Instant::now() >= until => return Err(format!("no hash within {} s", HASH_MAX.as_secs())),
-            None => tokio::time::sleep(ASK_AGAIN).await,
+            None if Instant::now() >= until => return Err(format!("no hash within {} s", HASH_TIMEOUT.as_secs())),
+            None => tokio::time::sleep(RETRY_INTERVAL).await,
         }
     }
 }

@@ -15,21 +15,21 @@ use tokio::runtime::Handle;
 pub const SERVING_THREADS: &str = "sql";
 
 /// Length of a turn.
-const TURN: Duration = quorate_raft::CALM.saturating_mul(2);
+const TICK: Duration = quorate_raft::IDLE_TICK.saturating_mul(2);
 
 /// So many turns without anything done are a standstill: 10 s, where a loaded machine needs a tenth of a second.
-const TURNS_MAX: u32 = 17;
+const TICKS_MAX: u32 = 17;
 
 /// Watches the runtime that serves; to be run on the other one.
 pub async fn watch(serving: Handle) {
-    stands_still(&serving, TURN, TURNS_MAX, || computes(SERVING_THREADS)).await;
+    wait_for_stall(&serving, TICK, TICKS_MAX, || is_runnable(SERVING_THREADS)).await;
     quorate_raft::fatal(
         "sessions and transactions were not served for 10 s although Raft kept running: the SQL threads are blocked",
     );
 }
 
 /// Whether a thread of this name runs, or waits for nothing but a processor. Where the system does not tell, it may.
-fn computes(name: &str) -> bool {
+fn is_runnable(name: &str) -> bool {
     let Ok(threads) = std::fs::read_dir("/proc/self/task") else { return true };
     let running = format!(" ({name}) R ");
     threads
@@ -38,17 +38,17 @@ fn computes(name: &str) -> bool {
 }
 
 /// Completes when the runtime has not got to a task that does nothing within so many turns in a row at whose end it did not compute.
-async fn stands_still(serving: &Handle, turn: Duration, turns_max: u32, computes: impl Fn() -> bool) {
+async fn wait_for_stall(serving: &Handle, tick: Duration, ticks_max: u32, is_runnable: impl Fn() -> bool) {
     loop {
         let mut task = serving.spawn(async {});
-        let mut turns = 0;
-        while tokio::time::timeout(turn, &mut task).await.is_err() {
-            turns = if computes() { 0 } else { turns + 1 };
-            if turns == turns_max {
+        let mut ticks = 0;
+        while tokio::time::timeout(tick, &mut task).await.is_err() {
+            ticks = if is_runnable() { 0 } else { ticks + 1 };
+            if ticks == ticks_max {
                 return;
             }
         }
-        quorate_raft::beat(turn).await;
+        quorate_raft::aligned_tick(tick).await;
     }
 }
 
@@ -69,10 +69,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_runtime_that_stands_still_is_found_by_turns_and_not_by_time() {
+    async fn a_stall_is_detected_by_ticks_and_not_by_elapsed_time() {
         let serving = serving();
         let handle = serving.handle().clone();
-        let mut watch = pin!(stands_still(&handle, TURN, 3, || false));
+        let mut watch = pin!(wait_for_stall(&handle, TICK, 3, || false));
         for _ in 0..3 {
             assert!(poll!(&mut watch).is_pending());
             // As when the process was stopped for a day: however long, it is one turn.
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_runtime_stands_still_when_its_threads_wait_and_not_while_they_compute() {
+    async fn a_runtime_is_stalled_when_its_threads_block_but_not_while_they_compute() {
         let serving = Builder::new_multi_thread().worker_threads(1).thread_name("watched").build().expect("a runtime");
         let ((begin, begun), (go_on, told)) = (mpsc::channel(), mpsc::channel());
         serving.spawn(async move {
@@ -95,30 +95,30 @@ mod tests {
         });
         begun.recv().expect("it has begun");
         let handle = serving.handle().clone();
-        let mut watch = pin!(stands_still(&handle, TURN, TURNS_MAX, || computes("watched")));
-        assert!(tokio::time::timeout(TURN * TURNS_MAX * 3, &mut watch).await.is_err());
+        let mut watch = pin!(wait_for_stall(&handle, TICK, TICKS_MAX, || is_runnable("watched")));
+        assert!(tokio::time::timeout(TICK * TICKS_MAX * 3, &mut watch).await.is_err());
         go_on.send(()).expect("it listens");
         let began = Instant::now();
-        while tokio::time::timeout(TURN, &mut watch).await.is_err() {
+        while tokio::time::timeout(TICK, &mut watch).await.is_err() {
             assert!(began.elapsed() < Duration::from_secs(30), "a thread that waits is taken for one that computes");
         }
         serving.shutdown_background();
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_slow_runtime_is_none_that_stands_still() {
+    async fn a_slow_runtime_is_not_stalled() {
         let serving = serving();
         let handle = serving.handle().clone();
-        let mut watch = pin!(stands_still(&handle, TURN, 3, || false));
+        let mut watch = pin!(wait_for_stall(&handle, TICK, 3, || false));
         for _ in 0..10 {
             assert!(poll!(&mut watch).is_pending());
-            tokio::time::advance(TURN).await;
+            tokio::time::advance(TICK).await;
             assert!(poll!(&mut watch).is_pending());
-            tokio::time::advance(TURN).await;
+            tokio::time::advance(TICK).await;
             let run = || serving.block_on(tokio::task::yield_now());
             std::thread::scope(|scope| scope.spawn(run).join()).expect("it ran");
             assert!(poll!(&mut watch).is_pending());
-            tokio::time::advance(TURN).await;
+            tokio::time::advance(TICK).await;
         }
         std::thread::spawn(move || drop(serving)).join().expect("dropped");
     }

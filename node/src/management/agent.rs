@@ -20,23 +20,23 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::kept;
-use super::seat::Seat;
-use crate::instance::databases::KnownDatabases;
+use super::desired_state_store;
+use super::membership::ManagementMembership;
+use crate::instance::databases::DatabaseRegistry;
 use crate::instance::directory::{DataDirectory, Identity as DirectoryIdentity};
 
 /// Reports to the active management instance.
 pub const SERVICE: u8 = FIRST_FREE_SERVICE + 1;
 
 /// Between two reports without news.
-const REPORT_INTERVAL: Duration = quorate_raft::CALM;
+const REPORT_INTERVAL: Duration = quorate_raft::IDLE_TICK;
 
 /// How long one report waits for its answer: less than the time for which an instance may be silent, so that a new active instance hears from all
 /// in time when the old one hangs.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A disk that takes longer for one write hangs: its elements acknowledge nothing, though the instance answers.
-const DISK_MAX: Duration = Duration::from_secs(3);
+const DISK_HANG_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// Whether an instance may not be started any more. Each start has a higher number than all that management knew of the ones before, unless
 /// there is a copy of the directory.
@@ -48,8 +48,8 @@ pub fn is_superseded(directory: &DataDirectory, identity: &DirectoryIdentity) ->
         return Ok(true);
     }
     let Some(grid) = &identity.grid else { return Ok(false) };
-    Ok(kept::read(directory)?
-        .is_some_and(|orders| newest_start(&orders, grid.instance) >= u64::from(identity.incarnation)))
+    Ok(desired_state_store::read(directory)?
+        .is_some_and(|desired_state| newest_start(&desired_state, grid.instance) >= u64::from(identity.incarnation)))
 }
 
 /// Why an instance ends of which others know a newer start, or a longer log.
@@ -64,8 +64,8 @@ pub const DELETED: &str = "this instance was deleted from its grid or replaced, 
      remove its data directory. With an empty directory it joins as a new instance";
 
 /// Whether that is so.
-pub fn is_deleted(orders: &DesiredState, instance: InstanceNumber) -> bool {
-    orders.model.as_ref().is_some_and(|model| model.topology.is_over(instance))
+pub fn is_deleted(desired_state: &DesiredState, instance: InstanceNumber) -> bool {
+    desired_state.model.as_ref().is_some_and(|model| model.topology.must_stop(instance))
 }
 
 /// Why an instance ends that its grid does not know.
@@ -73,38 +73,44 @@ const FORGOTTEN: &str = "management was recovered by force (mgmtActiveStart) fro
      not joined yet, so the grid knows neither it nor its databases. Start it with an empty data directory to join as \
      a new instance";
 
-fn is_forgotten(orders: &DesiredState, instance: InstanceNumber, identity: uuid::Uuid) -> bool {
+fn is_forgotten(desired_state: &DesiredState, instance: InstanceNumber, identity: uuid::Uuid) -> bool {
     // Orders that another instance passed on may be from before this one joined.
-    let numbered =
-        orders.model.as_ref().filter(|model| model.has_given_out(instance) && !model.topology.is_over(instance));
+    let numbered = desired_state
+        .model
+        .as_ref()
+        .filter(|model| model.has_allocated(instance) && !model.topology.must_stop(instance));
     numbered.is_some_and(|model| model.instances.get(&instance).is_none_or(|known| known.spec.identity != identity))
 }
 
 /// Ends the process if these orders are not for it: their grid has forgotten this data directory, or knows a newer start.
-pub fn end_if_unwanted(orders: &DesiredState, own: Identity, directory: uuid::Uuid) {
-    if is_forgotten(orders, own.instance, directory) {
+pub fn exit_if_rejected(desired_state: &DesiredState, own: Identity, directory: uuid::Uuid) {
+    if is_forgotten(desired_state, own.instance, directory) {
         quorate_raft::fatal(FORGOTTEN);
     }
-    if newest_start(orders, own.instance) > u64::from(own.incarnation) {
+    if newest_start(desired_state, own.instance) > u64::from(own.incarnation) {
         quorate_raft::fatal(SUPERSEDED);
     }
 }
 
 /// Tells the connections at which feature level the grid works, where each instance is, and which of its starts is the newest that management knows.
-pub fn introduce(orders: &DesiredState, peers: &Peers) {
-    peers.require_level(orders.level);
-    orders.model.iter().flat_map(|model| model.topology.departed.keys()).for_each(|departed| peers.forget(*departed));
-    for instance in &orders.instances {
+pub fn update_peers(desired_state: &DesiredState, peers: &Peers) {
+    peers.require_level(desired_state.level);
+    desired_state
+        .model
+        .iter()
+        .flat_map(|model| model.topology.departed.keys())
+        .for_each(|departed| peers.forget(*departed));
+    for instance in &desired_state.instances {
         peers.set_address(instance.number, &instance.peer_address);
         if let Ok(incarnation) = u32::try_from(instance.incarnation) {
-            peers.know_start(instance.number, incarnation, instance.start);
+            peers.record_start(instance.number, incarnation, instance.start);
         }
     }
 }
 
 /// Makes this instance a member of its grid for others, unless one of them knows a newer copy of its data directory. Then this one is never started
 /// again. They are asked once `open_log` is done, whose result is handed on.
-pub async fn enter<T>(
+pub async fn join_peers<T>(
     peers: &Peers,
     directory: &DataDirectory,
     identity: &mut DirectoryIdentity,
@@ -112,14 +118,14 @@ pub async fn enter<T>(
     open_log: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
     peers.require_level(identity.level());
-    if let Some(orders) = kept::read(directory)? {
-        anyhow::ensure!(!is_deleted(&orders, member.instance), DELETED);
-        anyhow::ensure!(!is_forgotten(&orders, member.instance, identity.identity), FORGOTTEN);
-        introduce(&orders, peers);
+    if let Some(desired_state) = desired_state_store::read(directory)? {
+        anyhow::ensure!(!is_deleted(&desired_state, member.instance), DELETED);
+        anyhow::ensure!(!is_forgotten(&desired_state, member.instance, identity.identity), FORGOTTEN);
+        update_peers(&desired_state, peers);
     }
-    peers.announce(member);
+    peers.begin_startup(member);
     let log = open_log.await?;
-    if !peers.enter(member).await {
+    if !peers.check_startup(member).await {
         identity.superseded = true;
         directory.write_identity(identity)?;
         anyhow::bail!(SUPERSEDED);
@@ -128,8 +134,8 @@ pub async fn enter<T>(
 }
 
 /// The same for a newer copy that somebody only knows whom this instance could not ask when it started: ends the process then.
-pub async fn end_if_superseded(peers: Peers, directory: Arc<DataDirectory>) {
-    peers.overtaken().await;
+pub async fn exit_if_superseded(peers: Peers, directory: Arc<DataDirectory>) {
+    peers.await_stale_copy().await;
     if let Err(error) = directory.change_identity(|identity| identity.superseded = true) {
         tracing::error!(error = format!("{error:#}"), "cannot record that this data directory is out of date");
     }
@@ -137,8 +143,8 @@ pub async fn end_if_superseded(peers: Peers, directory: Arc<DataDirectory>) {
 }
 
 /// The newest start of an instance that management knows; 0 if it knows none.
-pub fn newest_start(orders: &DesiredState, instance: InstanceNumber) -> u64 {
-    orders.instances.iter().find(|known| known.number == instance).map_or(0, |known| known.incarnation)
+pub fn newest_start(desired_state: &DesiredState, instance: InstanceNumber) -> u64 {
+    desired_state.instances.iter().find(|known| known.number == instance).map_or(0, |known| known.incarnation)
 }
 
 /// What an instance says.
@@ -156,8 +162,9 @@ pub struct Report {
     pub known_sequence: u64,
     /// Their era.
     #[serde(default, skip_serializing_if = "Generation::is_first")]
-    pub era: Generation,
-    /// A write of its log or of its orders has been waiting for [`DISK_MAX`].
+    #[serde(rename = "era")]
+    pub generation: Generation,
+    /// A write of its log or of its orders has been waiting for [`DISK_HANG_THRESHOLD`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub disk_hangs: bool,
     /// Every recent write of its log was slow.
@@ -177,10 +184,12 @@ pub struct Report {
     pub moves: Vec<Outcome>,
     /// Copies that lack entries which its witnesses have not kept.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub outrun: Vec<ElementNumber>,
+    #[serde(rename = "outrun")]
+    pub behind_witness: Vec<ElementNumber>,
     /// What came of its last epochs, where the durability is not 1.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub attempts: Vec<(DatabaseNumber, quorate_management::model::durability::Attempt)>,
+    #[serde(rename = "attempts")]
+    pub epoch_attempts: Vec<(DatabaseNumber, quorate_management::model::durability::Attempt)>,
     /// The replication slots of the databases whose first set it leads.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub slots: Vec<(DatabaseNumber, Vec<quorate_management::service::SlotReport>)>,
@@ -208,9 +217,10 @@ pub struct Report {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Answer {
+enum Response {
     /// Taken; with newer orders if there are any.
-    Taken(Option<DesiredState>),
+    #[serde(rename = "Taken")]
+    Accepted(Option<DesiredState>),
     /// Another instance is active.
     NotActive(Option<InstanceNumber>),
 }
@@ -218,25 +228,25 @@ enum Answer {
 /// Receives reports at a management instance.
 pub struct Receiver {
     /// Where the member is, if there is one.
-    pub seat: Weak<Seat>,
+    pub management: Weak<ManagementMembership>,
     /// Where reports are handled: not beside consensus.
     pub runtime: tokio::runtime::Handle,
 }
 
 impl Service for Receiver {
     fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let Some(group) = self.seat.upgrade().and_then(|seat| seat.member()) else {
+        let Some(group) = self.management.upgrade().and_then(|management| management.member()) else {
             return Box::pin(futures::future::ready(Err("this instance is not a management instance".into())));
         };
-        let answer = self.runtime.spawn(async move {
+        let response = self.runtime.spawn(async move {
             let report = serde_json::from_slice(&message).map_err(|e| format!("decode a report: {e}"))?;
-            let answer = match group.take_report(report).await {
-                Ok(orders) => Answer::Taken(orders),
-                Err(active) => Answer::NotActive(active),
+            let response = match group.handle_report(report).await {
+                Ok(desired_state) => Response::Accepted(desired_state),
+                Err(active) => Response::NotActive(active),
             };
-            serde_json::to_vec(&answer).map(Bytes::from).map_err(|e| e.to_string())
+            serde_json::to_vec(&response).map(Bytes::from).map_err(|e| e.to_string())
         });
-        Box::pin(async move { answer.await.unwrap_or_else(|e| Err(format!("the report failed: {e}"))) })
+        Box::pin(async move { response.await.unwrap_or_else(|e| Err(format!("the report failed: {e}"))) })
     }
 }
 
@@ -249,11 +259,11 @@ pub struct Agent {
     /// The way to others.
     pub peers: Peers,
     /// Its orders, and its member if it has one.
-    pub seat: Arc<Seat>,
+    pub management: Arc<ManagementMembership>,
     /// What is reported.
     pub elements: Arc<Elements>,
     /// Whose sessions are reported.
-    pub databases: Arc<KnownDatabases>,
+    pub databases: Arc<DatabaseRegistry>,
     /// Whose key and end are reported. Asking for that also has new ones taken.
     pub credentials: Option<Arc<quorate_tls::Credentials>>,
     /// Whose address is reported.
@@ -265,7 +275,7 @@ pub struct Agent {
 }
 
 /// Orders on their way to the disk and into effect. Reports go on beside that: they are what tells that a disk hangs.
-struct Taking {
+struct PendingApply {
     since: Instant,
     work: JoinHandle<()>,
 }
@@ -276,24 +286,26 @@ impl Agent {
         let mut changed = self.elements.watch();
         let mut active: Option<InstanceNumber> = None;
         let mut round = 0;
-        let mut taking: Option<Taking> = None;
+        let mut pending_apply: Option<PendingApply> = None;
         loop {
-            let managers = self.seat.managers();
+            let managers = self.management.managers();
             let to = active.unwrap_or_else(|| managers[round % managers.len()]);
             let asked = Instant::now();
-            let answer = self.report(to, taking.as_ref()).await;
-            *self.seat.reports_to.lock() = matches!(answer, Some(Answer::Taken(_))).then_some(to);
-            match answer {
-                Some(Answer::Taken(orders)) => {
+            let response = self.report(to, pending_apply.as_ref()).await;
+            *self.management.reports_to.lock() = matches!(response, Some(Response::Accepted(_))).then_some(to);
+            match response {
+                Some(Response::Accepted(desired_state)) => {
                     active = Some(to);
-                    match orders {
-                        None => self.elements.confirm_orders(asked),
-                        Some(orders) if taking.is_none() => taking = Some(self.take(orders, asked)),
+                    match desired_state {
+                        None => self.elements.confirm_desired_state(asked),
+                        Some(desired_state) if pending_apply.is_none() => {
+                            pending_apply = Some(self.start_apply(desired_state, asked))
+                        }
                         // They come again with the next answer.
                         Some(_) => {}
                     }
                 }
-                Some(Answer::NotActive(Some(hint))) if hint != to => active = Some(hint),
+                Some(Response::NotActive(Some(hint))) if hint != to => active = Some(hint),
                 _ => {
                     active = None;
                     round += 1;
@@ -303,43 +315,45 @@ impl Agent {
                     }
                 }
             }
-            if let Some(Taking { work, .. }) = &mut taking
+            if let Some(PendingApply { work, .. }) = &mut pending_apply
                 && tokio::time::timeout(REPORT_INTERVAL, work).await.is_ok()
             {
-                taking = None;
+                pending_apply = None;
             }
             tokio::select! {
-                () = quorate_raft::beat(REPORT_INTERVAL) => {}
+                () = quorate_raft::aligned_tick(REPORT_INTERVAL) => {}
                 Ok(()) = changed.changed() => {}
                 () = stop.cancelled() => break,
             }
         }
-        if let Some(Taking { work, .. }) = taking {
+        if let Some(PendingApply { work, .. }) = pending_apply {
             drop(work.await);
         }
     }
 
-    fn take(&self, orders: DesiredState, asked: Instant) -> Taking {
-        let (kept, elements) = (self.seat.surroundings.orders.clone(), self.elements.clone());
+    fn start_apply(&self, desired_state: DesiredState, asked: Instant) -> PendingApply {
+        let (kept, elements) = (self.management.dependencies.desired_state.clone(), self.elements.clone());
         let work = async move {
-            kept.take(orders);
-            elements.confirm_orders(asked);
+            kept.update(desired_state);
+            elements.confirm_desired_state(asked);
         };
-        Taking {
+        PendingApply {
             since: Instant::now(),
-            work: tokio::spawn(quorate_raft::vital("applying the desired state panicked", work)),
+            work: tokio::spawn(quorate_raft::abort_on_panic("applying the desired state panicked", work)),
         }
     }
 
-    async fn report(&self, to: InstanceNumber, taking: Option<&Taking>) -> Option<Answer> {
-        let keeping_for = taking.filter(|taking| !taking.work.is_finished()).map(|taking| taking.since.elapsed());
-        let known = self.seat.surroundings.orders.position();
+    async fn report(&self, to: InstanceNumber, pending_apply: Option<&PendingApply>) -> Option<Response> {
+        let keeping_for = pending_apply
+            .filter(|pending_apply| !pending_apply.work.is_finished())
+            .map(|pending_apply| pending_apply.since.elapsed());
+        let known = self.management.dependencies.desired_state.position();
         let elements = InstanceReport {
             instance: self.instance,
             incarnation: u64::from(self.incarnation),
             start: self.peers.start().number,
             elements: self.elements.reports(),
-            is_short_of_room: self.elements.disk().space_level() == SpaceLevel::Short,
+            is_low_on_disk: self.elements.disk().space_level() == SpaceLevel::Short,
         };
         let report = Report {
             elements,
@@ -347,42 +361,46 @@ impl Agent {
             sessions: self.databases.sessions(),
             disconnected: self.databases.disconnected(),
             known_sequence: known.sequence,
-            era: known.era,
-            moves: self.elements.moved(),
-            outrun: self.elements.outrun(),
-            attempts: self.databases.attempts(),
+            generation: known.generation,
+            moves: self.elements.move_outcomes(),
+            behind_witness: self.elements.lagging_replicas(),
+            epoch_attempts: self.databases.epoch_attempts(),
             slots: self.databases.slots().into_iter().map(|(number, _, slots)| (number, slots)).collect(),
-            certificate_ends_ms: self.credentials.as_ref().map(|credentials| credentials.ends() * 1000),
+            certificate_ends_ms: self.credentials.as_ref().map(|credentials| credentials.expires_at() * 1000),
             key: self.credentials.as_ref().map(|credentials| credentials.subject().key),
-            certificate_notes: self.credentials.iter().flat_map(|credentials| credentials.notes()).collect(),
-            moved_to: self.seat.unrecorded_move(),
-            disk_hangs: self.seat.surroundings.raft.log().writing_for().max(keeping_for) >= Some(DISK_MAX),
-            is_disk_slow: self.seat.surroundings.raft.log().is_disk_slow(),
+            certificate_notes: self.credentials.iter().flat_map(|credentials| credentials.warnings()).collect(),
+            moved_to: self.management.unrecorded_move(),
+            disk_hangs: self.management.dependencies.raft.log().current_write_duration().max(keeping_for)
+                >= Some(DISK_HANG_THRESHOLD),
+            is_disk_slow: self.management.dependencies.raft.log().is_disk_slow(),
             lossy_peers: Vec::from_iter(self.peers.lossy()),
-            has_poor_links: self.seat.surroundings.raft.has_poor_links(),
-            is_starved: self.seat.surroundings.raft.is_starved(),
+            has_poor_links: self.management.dependencies.raft.has_poor_links(),
+            is_starved: self.management.dependencies.raft.is_starved(),
             supervisor: self.supervisor.clone(),
             bootstraps_alone: self.bootstraps_alone,
-            mark_warning: self.mark.as_ref().and_then(|mark| mark.warning(self.seat.orders()?.instances.len())),
+            mark_warning: self
+                .mark
+                .as_ref()
+                .and_then(|mark| mark.warning(self.management.desired_state()?.instances.len())),
         };
-        self.seat.surroundings.raft.set_unfit(report.disk_hangs || report.elements.is_short_of_room);
-        *self.seat.last_report.lock() = Some(report.clone());
+        self.management.dependencies.raft.set_unhealthy(report.disk_hangs || report.elements.is_low_on_disk);
+        *self.management.last_report.lock() = Some(report.clone());
         if to == self.instance {
-            let group = self.seat.member()?;
-            return Some(match group.take_report(report).await {
-                Ok(orders) => Answer::Taken(orders),
-                Err(active) => Answer::NotActive(active),
+            let group = self.management.member()?;
+            return Some(match group.handle_report(report).await {
+                Ok(desired_state) => Response::Accepted(desired_state),
+                Err(active) => Response::NotActive(active),
             });
         }
         let message = Bytes::from(serde_json::to_vec(&report).expect("a report has no unserialisable parts"));
         // Without any connection it must count as down, so only a lossy one is bypassed.
-        let answer = async {
+        let response = async {
             match self.peers.is_lossy(to) {
-                true => self.peers.call_around(to, SERVICE, message).await,
+                true => self.peers.call_with_relay(to, SERVICE, message).await,
                 false => self.peers.call(to, Class::Bulk, SERVICE, message).await,
             }
         };
-        let bytes = tokio::time::timeout(ANSWER_MAX, answer).await.ok()?.ok()?;
+        let bytes = tokio::time::timeout(RESPONSE_TIMEOUT, response).await.ok()?.ok()?;
         serde_json::from_slice(&bytes).ok()
     }
 }
@@ -390,21 +408,21 @@ impl Agent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::instance::directory::Membership;
+    use crate::instance::directory::GridMembership;
 
     #[test]
-    fn a_directory_whose_copy_has_run_since_is_not_started_again() {
+    fn a_directory_superseded_by_its_copy_does_not_start() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let (directory, mut identity) = DataDirectory::open(folder.path()).expect("opened");
         assert!(!is_superseded(&directory, &identity).expect("readable"), "it belongs to no grid yet");
         let mut is_superseded = |instance, incarnation| {
-            let founders = Vec::new();
-            identity.grid = Some(Membership {
+            let initial_instances = Vec::new();
+            identity.grid = Some(GridMembership {
                 uuid: uuid::Uuid::nil(),
                 name: "shop".to_owned(),
                 k: 1,
                 instance,
-                founders,
+                initial_instances,
                 level: 1,
                 later_managers: Vec::new(),
                 replaces_lost_grid: false,
@@ -413,15 +431,16 @@ mod tests {
             is_superseded(&directory, &identity).expect("readable")
         };
         assert!(!is_superseded(4, 1), "nothing is known yet");
-        let orders = serde_json::json!({
+        let desired_state = serde_json::json!({
             "grid": uuid::Uuid::nil(), "sequence": 9, "version": 1, "databases": [], "elements": [],
             "instances": [{
                 "number": 4, "name": "a.instance1", "sql_address": "a:7500", "peer_address": "a:7510",
                 "data": true, "management": false, "incarnation": 7
             }]
         });
-        let orders: DesiredState = serde_json::from_value(orders).expect("orders");
-        quorate_files::replace_file(&directory.orders(), &serde_json::to_vec(&orders).expect("encoded")).expect("kept");
+        let desired_state: DesiredState = serde_json::from_value(desired_state).expect("orders");
+        quorate_files::replace_file(&directory.desired_state(), &serde_json::to_vec(&desired_state).expect("encoded"))
+            .expect("kept");
         let superseded = [6, 7, 8].map(|incarnation| is_superseded(4, incarnation));
         assert_eq!(superseded, [true, true, false]);
         assert!(!is_superseded(5, 1), "another instance");
@@ -446,11 +465,13 @@ mod tests {
             }
         });
         first.set_address(1, &address);
-        enter(&first, &directory, &mut identity, member(4), async { Ok(()) }).await.expect("nobody knows anything");
+        join_peers(&first, &directory, &mut identity, member(4), async { Ok(()) })
+            .await
+            .expect("nobody knows anything");
         assert!(!is_superseded(&directory, &identity).expect("readable"));
-        peer.know_start(4, 1, Some(0));
+        peer.record_start(4, 1, Some(0));
         second.set_address(1, &address);
-        let refused = enter(&second, &directory, &mut identity, member(4), async { Ok(()) })
+        let refused = join_peers(&second, &directory, &mut identity, member(4), async { Ok(()) })
             .await
             .expect_err("there is another copy");
         assert_eq!(refused.to_string(), SUPERSEDED);

@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
-use quorate_files::{about, replace_file};
+use quorate_files::{file_context, replace_file};
 use serde::{Deserialize, Serialize};
 
-use super::seat::Seat;
+use super::membership::ManagementMembership;
 use crate::config::Config;
 
 /// The directory for marks, beside the configuration file. The package creates it, and lets the units write there.
@@ -63,7 +63,7 @@ fn write(path: &Path, record: &Record) -> anyhow::Result<()> {
         return Ok(());
     }
     if let Some(directory) = path.parent() {
-        std::fs::create_dir_all(directory).map_err(about("create", directory))?;
+        std::fs::create_dir_all(directory).map_err(file_context("create", directory))?;
     }
     replace_file(path, &serde_json::to_vec(record).context("encode the bootstrap mark")?)
 }
@@ -147,18 +147,18 @@ impl BootstrapMark {
     }
 
     /// Keeps the mark up to date while the instance is in its grid.
-    pub async fn maintain(self: Arc<Self>, seat: Arc<Seat>) {
-        let (mut orders, mut stored) = (seat.watch_orders(), None);
+    pub async fn maintain(self: Arc<Self>, management: Arc<ManagementMembership>) {
+        let (mut desired_state, mut stored) = (management.watch_desired_state(), None);
         while self.paths().next().is_some() {
-            let addresses = seat.surroundings.raft.peers().addresses();
-            let managers = seat.managers().into_iter().filter_map(|number| addresses.get(&number).cloned());
+            let addresses = management.dependencies.raft.peers().addresses();
+            let managers = management.managers().into_iter().filter_map(|number| addresses.get(&number).cloned());
             let record = Record { managers: managers.collect() };
-            if stored.as_ref() != Some(&record) && !quorate_budget::aside(|| self.store(&record)) {
+            if stored.as_ref() != Some(&record) && !quorate_budget::run_blocking(|| self.store(&record)) {
                 tokio::time::sleep(RETRY).await;
                 continue;
             }
             stored = Some(record);
-            if orders.changed().await.is_err() {
+            if desired_state.changed().await.is_err() {
                 return;
             }
         }

@@ -1,7 +1,7 @@
 //! A member of the management group: proposals, proven reads, and while it is the active one what the group does by itself.
 
-mod pace;
-mod seating;
+mod poll_timer;
+mod voters;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -12,28 +12,28 @@ use parking_lot::Mutex;
 use quorate_levels::{FeatureLevel, NEWEST_LEVEL};
 use quorate_management::commands::topology::Change;
 use quorate_management::model::generation::Generation;
-use quorate_management::planning::desired_state::{DesiredState, orders};
+use quorate_management::planning::desired_state::{DesiredState, desired_state_for};
 use quorate_management::planning::repair;
 use quorate_management::service::PortError;
 use quorate_management::service::{LiveView, SILENT, Unreachable};
 use quorate_management::{Command, InstanceNumber, Millis, Model, Refused, Reply};
 use quorate_raft::peers::Peers;
-use quorate_raft::{Group, NOT_TAKEN, QUORUM_WAIT};
+use quorate_raft::{Group, NOT_PROPOSED, QUORUM_WAIT};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::agent::Report;
-use super::kept::KeptOrders;
+use super::desired_state_store::DesiredStateStore;
+use super::live_view::{REPORT_TIMEOUT, ReceivedReport, live_view};
 use super::machine::{ManagementMachine, decode_reply};
-use super::view::{Heard, SILENCE_MAX, view};
-use crate::instance::directory::Membership;
-use pace::Pace;
+use crate::instance::directory::GridMembership;
+use poll_timer::PollTimer;
 
 /// How often the active member looks for instances that are gone and for repairs that are due, while things happen.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A majority is missing for so long before the log says so: instances that restart are no news.
-const MISSING_MAX: Duration = Duration::from_secs(5);
+const NO_MAJORITY_WARN_AFTER: Duration = Duration::from_secs(5);
 
 /// The log is let go of when so many changes have come since.
 const PURGE_EVERY: u64 = 64;
@@ -43,14 +43,14 @@ pub struct ManagementGroup {
     group: Group,
     machine: Arc<ManagementMachine>,
     peers: Peers,
-    membership: Membership,
-    era: Generation,
-    orders: Arc<KeptOrders>,
+    membership: GridMembership,
+    generation: Generation,
+    desired_state: Arc<DesiredStateStore>,
     /// Whether it leads, and since when that is so.
     role: Mutex<(bool, Millis)>,
-    heard: Mutex<HashMap<InstanceNumber, Heard>>,
+    reports: Mutex<HashMap<InstanceNumber, ReceivedReport>>,
     /// Since when instances do not answer, as it was noticed here.
-    missed: Mutex<BTreeMap<InstanceNumber, Millis>>,
+    unreachable_since: Mutex<BTreeMap<InstanceNumber, Millis>>,
     active_since: Mutex<Option<Instant>>,
 }
 
@@ -60,37 +60,37 @@ impl ManagementGroup {
         group: Group,
         machine: Arc<ManagementMachine>,
         peers: Peers,
-        membership: Membership,
-        era: Generation,
-        orders: Arc<KeptOrders>,
+        membership: GridMembership,
+        generation: Generation,
+        desired_state: Arc<DesiredStateStore>,
     ) -> Arc<Self> {
         Arc::new(Self {
             group,
             machine,
             peers,
             membership,
-            era,
-            orders,
+            generation,
+            desired_state,
             role: Mutex::new((false, now_ms())),
-            heard: Mutex::default(),
-            missed: Mutex::default(),
+            reports: Mutex::default(),
+            unreachable_since: Mutex::default(),
             active_since: Mutex::default(),
         })
     }
 
     /// The era of its group.
-    pub fn era(&self) -> Generation {
-        self.era
+    pub fn generation(&self) -> Generation {
+        self.generation
     }
 
     /// Whether an instance has reported here lately.
-    pub fn hears(&self, instance: InstanceNumber) -> bool {
-        self.heard.lock().get(&instance).is_some_and(|heard| heard.at.elapsed() < SILENCE_MAX)
+    pub fn has_recent_report(&self, instance: InstanceNumber) -> bool {
+        self.reports.lock().get(&instance).is_some_and(|received| received.at.elapsed() < REPORT_TIMEOUT)
     }
 
     /// The term in which this member is active. A new era is not before its first command: it would say that there is no grid.
     fn active_term(&self) -> Option<u64> {
-        self.group.term().filter(|_| self.last_known().era == self.era)
+        self.group.term().filter(|_| self.last_known().generation == self.generation)
     }
 
     /// The running group.
@@ -112,7 +112,7 @@ impl ManagementGroup {
     pub fn active(&self) -> Option<InstanceNumber> {
         // Without a majority, no election replaces a leader whose process has ended.
         let has_ended =
-            |instance| self.peers.has_ended(instance) && !self.peers.incoming().borrow().contains_key(&instance);
+            |instance| self.peers.has_exited(instance) && !self.peers.incoming().borrow().contains_key(&instance);
         self.group.leader_hint().map(|(_, instance)| instance).filter(|instance| !has_ended(*instance))
     }
 
@@ -139,7 +139,7 @@ impl ManagementGroup {
     /// The newest state, after proof that this member is the active one.
     pub async fn read(&self) -> Result<Arc<Model>, PortError> {
         let term = self.active_term().ok_or_else(|| self.not_active())?;
-        if !self.group.prove(term).await {
+        if !self.group.confirm_leadership(term).await {
             return Err(self.no_majority());
         }
         Ok(self.last_known())
@@ -147,9 +147,9 @@ impl ManagementGroup {
 
     /// Proposes an operator's command after proof that this member is the active one, so that without a majority nothing is proposed and
     /// the outcome is known.
-    pub async fn decide(&self, command: Command) -> Result<Result<Reply, Refused>, PortError> {
+    pub async fn propose_if_active(&self, command: Command) -> Result<Result<Reply, Refused>, PortError> {
         let term = self.active_term().ok_or_else(|| self.not_active())?;
-        if !self.group.prove(term).await {
+        if !self.group.confirm_leadership(term).await {
             return Err(self.no_majority());
         }
         self.propose_in(term, command).await
@@ -166,7 +166,7 @@ impl ManagementGroup {
         self.group.propose_to(term, Bytes::from(command.encode()), reply);
         let outcome = match tokio::time::timeout(QUORUM_WAIT, replied).await {
             // As while the active role is handed over: the command is in no log, so it may be given again.
-            Ok(Ok(bytes)) if bytes == NOT_TAKEN => Err(self.not_active()),
+            Ok(Ok(bytes)) if bytes == NOT_PROPOSED => Err(self.not_active()),
             Ok(Ok(bytes)) => decode_reply(&bytes).map_err(PortError::Failed),
             Ok(Err(_)) if self.active().is_some_and(|active| active != self.membership.instance) => {
                 Err(PortError::Unknown("the active management instance changed during the request".into()))
@@ -183,52 +183,53 @@ impl ManagementGroup {
     }
 
     /// Takes an instance's report; answers what it should do, if it does not know that already, or who is active.
-    pub async fn take_report(&self, report: Report) -> Result<Option<DesiredState>, Option<InstanceNumber>> {
+    pub async fn handle_report(&self, report: Report) -> Result<Option<DesiredState>, Option<InstanceNumber>> {
         let Some(term) = self.active_term() else {
             return Err(self.active().filter(|active| *active != self.membership.instance));
         };
         let (known, instance) = (report.known_sequence, report.elements.instance);
         let model = self.last_known();
-        if report.era != self.era {
+        if report.generation != self.generation {
             // What it did on other orders says nothing about these.
-            let is_ours = report.era < self.era && self.group.prove(term).await;
-            return if is_ours { Ok(orders(&model, instance)) } else { Err(None) };
+            let is_ours = report.generation < self.generation && self.group.confirm_leadership(term).await;
+            return if is_ours { Ok(desired_state_for(&model, instance)) } else { Err(None) };
         }
-        let mut news = model.news(&report.elements, now_ms());
+        let mut commands = model.commands_for_report(&report.elements, now_ms());
         // First: any other change would send everybody back to the old address.
         if let Some(to) = report.moved_to.clone().filter(|to| model.would_relocate(instance, to) != Ok(false)) {
-            news.insert(0, Command::Relocate { instance, to, at_ms: now_ms() });
+            commands.insert(0, Command::Relocate { instance, to, at_ms: now_ms() });
         }
-        news.extend(model.news_of_supervisor(instance, report.supervisor.as_ref(), now_ms()));
-        let key = report.key.as_ref().and_then(|key| model.news_of_key(instance, key));
-        news.extend(key.map(|change| Command::Keys { change, at_ms: now_ms() }));
+        commands.extend(model.command_for_supervisor(instance, report.supervisor.as_ref(), now_ms()));
+        let key = report.key.as_ref().and_then(|key| model.change_for_key(instance, key));
+        commands.extend(key.map(|change| Command::Keys { change, at_ms: now_ms() }));
         let awaited = report.moves.iter().filter(|outcome| model.moves().any(|(_, moving)| moving.id == outcome.id));
-        news.extend(awaited.map(|outcome| Command::Topology { change: Change::Moved(*outcome), at_ms: now_ms() }));
-        news.extend(report.disconnected.iter().filter_map(|(database, wish, sessions)| {
+        commands.extend(awaited.map(|outcome| Command::Topology { change: Change::Moved(*outcome), at_ms: now_ms() }));
+        commands.extend(report.disconnected.iter().filter_map(|(database, request, sessions)| {
             let pending = model.databases.get(database)?.disconnect.as_ref()?;
-            (pending.number == *wish && pending.is_pending(instance)).then(|| Command::Disconnected {
+            (pending.number == *request && pending.is_pending(instance)).then(|| Command::Disconnected {
                 instance,
                 incarnation: report.elements.incarnation,
                 database: *database,
-                wish: *wish,
+                request: *request,
                 sessions: *sessions,
                 at_ms: now_ms(),
             })
         }));
-        let attempts = report.attempts.clone();
-        let previous = self.heard.lock().insert(instance, Heard { at: Instant::now(), report });
-        let previous = previous.map(|heard| heard.report.elements.elements).unwrap_or_default();
+        let attempts = report.epoch_attempts.clone();
+        let previous = self.reports.lock().insert(instance, ReceivedReport { at: Instant::now(), report });
+        let previous = previous.map(|received| received.report.elements.elements).unwrap_or_default();
         for (database, attempt) in attempts {
-            let heard = self.heard.lock();
+            let received = self.reports.lock();
             let up = model.instances.values().filter(|instance| instance.up);
-            let known = up.map(|up| heard.get(&up.number).map_or(0, |heard| heard.report.known_sequence)).min();
-            news.extend(model.news_of_epoch(database, attempt, known.unwrap_or(0), now_ms()));
+            let known =
+                up.map(|up| received.get(&up.number).map_or(0, |received| received.report.known_sequence)).min();
+            commands.extend(model.command_for_epoch(database, attempt, known.unwrap_or(0), now_ms()));
         }
         // A proposal would fail; without one nothing else tells that another member has become the active one.
-        if news.is_empty() && !self.group.prove(term).await {
+        if commands.is_empty() && !self.group.confirm_leadership(term).await {
             return Err(None);
         }
-        for command in news {
+        for command in commands {
             let start = match &command {
                 Command::InstanceUp { incarnation, .. } => Some(*incarnation),
                 _ => None,
@@ -246,8 +247,8 @@ impl ManagementGroup {
                         tracing::error!(
                             instance,
                             element,
-                            recorded = recorded.word(),
-                            reported = reported.word(),
+                            recorded = recorded.as_str(),
+                            reported = reported.as_str(),
                             "an element's report does not match the recorded state"
                         );
                     }
@@ -261,16 +262,16 @@ impl ManagementGroup {
             }
         }
         let model = self.last_known();
-        Ok((model.sequence > known).then(|| orders(&model, instance)).flatten())
+        Ok((model.sequence > known).then(|| desired_state_for(&model, instance)).flatten())
     }
 
     /// Sessions of a database on all instances that are up, as they were reported last. A member that has just become the active one waits until it
     /// has heard from each of them, or knows that it is gone.
     pub async fn sessions(&self, database: &str) -> Result<u32, PortError> {
-        let until = Instant::now() + 2 * SILENCE_MAX;
+        let until = Instant::now() + 2 * REPORT_TIMEOUT;
         loop {
             self.group.term().ok_or_else(|| self.not_active())?;
-            let silent = match self.sessions_heard(database) {
+            let silent = match self.reported_sessions(database) {
                 Ok(sessions) => return Ok(sessions),
                 Err(instance) => self.name_of(instance),
             };
@@ -278,21 +279,21 @@ impl ManagementGroup {
                 let text = format!("instance {silent} has not reported its number of sessions; repeat the command");
                 return Err(PortError::Failed(text));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Sessions of a database, or an instance that is up and has said nothing lately.
-    fn sessions_heard(&self, database: &str) -> Result<u32, InstanceNumber> {
+    fn reported_sessions(&self, database: &str) -> Result<u32, InstanceNumber> {
         let model = self.last_known();
         let unreachable = self.unreachable(&model);
-        let heard = self.heard.lock();
+        let received = self.reports.lock();
         let mut sessions = 0;
         for instance in model.instances.values().filter(|instance| instance.up) {
             if unreachable.contains_key(&instance.number) {
                 continue;
             }
-            let recent = heard.get(&instance.number).filter(|heard| heard.at.elapsed() < SILENCE_MAX);
+            let recent = received.get(&instance.number).filter(|received| received.at.elapsed() < REPORT_TIMEOUT);
             let report = &recent.ok_or(instance.number)?.report;
             sessions += report.sessions.iter().filter(|(of, _)| of == database).map(|(_, count)| count).sum::<u32>();
         }
@@ -303,8 +304,8 @@ impl ManagementGroup {
     pub fn live(&self) -> LiveView {
         let model = self.last_known();
         let unreachable = self.unreachable(&model);
-        let heard = self.heard.lock();
-        LiveView { active: self.active(), levels: self.levels(), ..view(&model, &heard, unreachable) }
+        let received = self.reports.lock();
+        LiveView { active: self.active(), levels: self.levels(), ..live_view(&model, &received, unreachable) }
     }
 
     /// The newest feature level that each instance's program knows, as far as it has said.
@@ -319,8 +320,8 @@ impl ManagementGroup {
 
     /// Instances that do not answer, and since when that is known here.
     fn unreachable(&self, model: &Model) -> BTreeMap<InstanceNumber, Unreachable> {
-        let reasons = self.reasons(model);
-        let mut missed = self.missed.lock();
+        let reasons = self.down_reasons(model);
+        let mut missed = self.unreachable_since.lock();
         missed.retain(|instance, _| reasons.contains_key(instance));
         let unreachable = reasons.into_iter().map(|(instance, reason)| {
             let since_ms = *missed.entry(instance).or_insert_with(now_ms);
@@ -330,10 +331,10 @@ impl ManagementGroup {
     }
 
     /// Why instances count as gone.
-    fn reasons(&self, model: &Model) -> BTreeMap<InstanceNumber, String> {
+    fn down_reasons(&self, model: &Model) -> BTreeMap<InstanceNumber, String> {
         let incoming = self.peers.incoming().borrow().clone();
-        let settled = self.active_since.lock().is_some_and(|since| since.elapsed() >= SILENCE_MAX);
-        let heard = self.heard.lock();
+        let settled = self.active_since.lock().is_some_and(|since| since.elapsed() >= REPORT_TIMEOUT);
+        let received = self.reports.lock();
         let reason = |instance: InstanceNumber| {
             if instance == self.membership.instance {
                 return None;
@@ -343,7 +344,7 @@ impl ManagementGroup {
             if !connected && (refused || settled) {
                 return Some("no connection to the instance".to_owned());
             }
-            let silent = heard.get(&instance).is_none_or(|heard| heard.at.elapsed() >= SILENCE_MAX);
+            let silent = received.get(&instance).is_none_or(|received| received.at.elapsed() >= REPORT_TIMEOUT);
             (settled && silent).then(|| SILENT.to_owned())
         };
         model.instances.keys().filter_map(|instance| Some((*instance, reason(*instance)?))).collect()
@@ -352,7 +353,7 @@ impl ManagementGroup {
     /// Stops the member, with its state in its file.
     pub async fn shut_down(&self) {
         self.group.shut_down().await;
-        quorate_budget::aside(|| {
+        quorate_budget::run_blocking(|| {
             self.flush();
             self.machine.close();
         });
@@ -368,10 +369,10 @@ impl ManagementGroup {
     /// The active member's regular work; runs until it is dropped.
     pub async fn run(self: Arc<Self>) {
         let (mut written, mut purged) = (0, 0);
-        let mut majority = Majority::default();
-        let mut pace = Pace::new(&self.group, &self.peers);
+        let mut majority = MajorityMonitor::default();
+        let mut timer = PollTimer::new(&self.group, &self.peers);
         loop {
-            pace.next_look().await;
+            timer.tick().await;
             let model = self.last_known();
             // At once: if all instances end together, the first one that is back has nobody to ask, and shows what its file says.
             if model.sequence != written {
@@ -387,14 +388,14 @@ impl ManagementGroup {
             }
             // Also where nothing is decided: it fixes the times that are shown if there is no majority.
             let unreachable = self.unreachable(&model);
-            self.heard.lock().retain(|instance, _| !model.topology.departed.contains_key(instance));
-            majority.look(&model, &unreachable);
+            self.reports.lock().retain(|instance, _| !model.topology.departed.contains_key(instance));
+            majority.check(&model, &unreachable);
             if self.group.term().is_none() {
                 *self.active_since.lock() = None;
                 continue;
             }
             self.active_since.lock().get_or_insert_with(Instant::now);
-            for command in self.due(&model, unreachable) {
+            for command in self.due_commands(&model, unreachable) {
                 // What came before may have waited for a majority while instances had nobody to report to.
                 if let Command::InstanceDown { instance, .. } = &command
                     && !self.unreachable(&self.last_known()).contains_key(instance)
@@ -410,19 +411,22 @@ impl ManagementGroup {
         }
     }
 
-    fn due(&self, model: &Model, unreachable: BTreeMap<InstanceNumber, Unreachable>) -> Vec<Command> {
-        if model.era != self.era {
-            let first =
-                self.orders.newest().and_then(|orders| orders.model.clone()).filter(|first| first.era == self.era);
-            return first.map(|model| Command::BeginEra { model, at_ms: now_ms() }).into_iter().collect();
+    fn due_commands(&self, model: &Model, unreachable: BTreeMap<InstanceNumber, Unreachable>) -> Vec<Command> {
+        if model.generation != self.generation {
+            let first = self
+                .desired_state
+                .newest()
+                .and_then(|desired_state| desired_state.model.clone())
+                .filter(|first| first.generation == self.generation);
+            return first.map(|model| Command::BeginGeneration { model, at_ms: now_ms() }).into_iter().collect();
         }
         if model.grid.is_none() {
-            let Membership { uuid, name, k, founders, level, .. } = self.membership.clone();
-            return vec![Command::CreateGrid { uuid, name, k, instances: founders, level, at_ms: now_ms() }];
+            let GridMembership { uuid, name, k, initial_instances, level, .. } = self.membership.clone();
+            return vec![Command::CreateGrid { uuid, name, k, instances: initial_instances, level, at_ms: now_ms() }];
         }
-        let has_heard = |heard: &Heard| heard.report.known_sequence >= model.sequence;
+        let has_acknowledged = |received: &ReceivedReport| received.report.known_sequence >= model.sequence;
         let mut commands =
-            repair::due(model, now_ms(), |instance| self.heard.lock().get(&instance).is_some_and(has_heard));
+            repair::due(model, now_ms(), |instance| self.reports.lock().get(&instance).is_some_and(has_acknowledged));
         for (instance, Unreachable { reason, .. }) in unreachable {
             let known = &model.instances[&instance];
             if known.up {
@@ -437,25 +441,27 @@ impl ManagementGroup {
 /// Says in the log when a majority of the management instances has been missing for a while, and when it is back. Without one nobody is recorded as
 /// down, so that a log would tell nothing of the failure that matters most.
 #[derive(Default)]
-struct Majority {
+struct MajorityMonitor {
     missing_since: Option<Instant>,
-    said: bool,
+    has_warned: bool,
 }
 
-impl Majority {
-    fn look(&mut self, model: &Model, unreachable: &BTreeMap<InstanceNumber, Unreachable>) {
+impl MajorityMonitor {
+    fn check(&mut self, model: &Model, unreachable: &BTreeMap<InstanceNumber, Unreachable>) {
         let missing: Vec<String> = model
             .management()
             .filter(|instance| unreachable.contains_key(&instance.number))
             .map(quorate_management::model::Instance::full_name)
             .collect();
         if missing.is_empty() || missing.len() * 2 < model.management().count() {
-            if self.said {
+            if self.has_warned {
                 tracing::info!("a majority of the management instances answers again");
             }
             *self = Self::default();
-        } else if !self.said && self.missing_since.get_or_insert_with(Instant::now).elapsed() >= MISSING_MAX {
-            self.said = true;
+        } else if !self.has_warned
+            && self.missing_since.get_or_insert_with(Instant::now).elapsed() >= NO_MAJORITY_WARN_AFTER
+        {
+            self.has_warned = true;
             tracing::warn!(
                 missing = missing.join(", "),
                 "no majority of the management instances answers: start those that are down, or check the network"
@@ -475,20 +481,20 @@ mod tests {
     use quorate_data::ElementPaths as _;
     use quorate_raft::log::{LogOptions, LogStore};
     use quorate_raft::peers::Identity;
-    use quorate_raft::{GroupId, GroupOptions, RaftHost, RaftTimes};
+    use quorate_raft::{GroupId, GroupOptions, RaftHost, RaftTimeouts};
     use uuid::Uuid;
 
     use super::*;
     use crate::instance::directory::DataDirectory;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_outcome_of_a_command_that_consensus_did_not_take_is_not_unknown() {
+    async fn a_command_that_raft_did_not_accept_has_a_known_outcome() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let directory = Arc::new(DataDirectory::open(folder.path()).expect("opened").0);
         let (uuid, name) = (Uuid::from_u128(7), "shop".to_owned());
         let peers = Peers::new(Identity { grid: uuid, instance: 1, incarnation: 1 });
         let log = LogStore::open(&folder.path().join("log"), LogOptions::default()).expect("a log");
-        let host = RaftHost::new(log, peers.clone(), &RaftTimes::default()).expect("a host");
+        let host = RaftHost::new(log, peers.clone(), &RaftTimeouts::default()).expect("a host");
         let machine = Arc::new(ManagementMachine::open(&directory.management()).expect("a machine"));
         let options = GroupOptions {
             id: GroupId::MANAGEMENT,
@@ -497,18 +503,19 @@ mod tests {
             machine: machine.clone(),
         };
         let group = host.start_group(options).await.expect("started");
-        let membership = Membership {
+        let membership = GridMembership {
             uuid,
             name,
             k: 1,
             instance: 1,
-            founders: Vec::new(),
+            initial_instances: Vec::new(),
             level: 1,
             later_managers: Vec::new(),
             replaces_lost_grid: false,
         };
-        let orders = KeptOrders::recall(1, directory).expect("there are none");
-        let member = ManagementGroup::new(group, machine, peers.clone(), membership, Generation::default(), orders);
+        let desired_state = DesiredStateStore::load(1, directory).expect("there are none");
+        let member =
+            ManagementGroup::new(group, machine, peers.clone(), membership, Generation::default(), desired_state);
         let outcome = member.propose_in(1, Command::Topology { change: Change::Cancel, at_ms: 0 }).await;
         assert!(matches!(outcome, Err(PortError::NoMajority(_))), "{outcome:?}");
         member.shut_down().await;

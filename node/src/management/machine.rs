@@ -11,14 +11,14 @@ use parking_lot::Mutex;
 use quorate_files::remedy;
 use quorate_files::replace_file;
 use quorate_management::{Command, Model, Refused, Reply};
-use quorate_raft::{Committed, MachineFailed, StateMachine};
+use quorate_raft::{CommittedEntry, StateMachine, StateMachineError};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 const FILE: &str = "state";
 
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StateFile {
     raft_state: Vec<u8>,
     model: Vec<u8>,
 }
@@ -39,7 +39,7 @@ struct State {
 
 impl ManagementMachine {
     /// Reads the state in `directory`, which is made if it is missing.
-    pub fn open(directory: &Path) -> Result<Self, MachineFailed> {
+    pub fn open(directory: &Path) -> Result<Self, StateMachineError> {
         std::fs::create_dir_all(directory).map_err(|e| failed(directory, &e))?;
         let state = read(directory)?;
         let model = watch::channel(Arc::new(state.model.clone())).0;
@@ -58,17 +58,17 @@ impl ManagementMachine {
 }
 
 impl State {
-    fn stored(&self) -> Stored {
-        Stored { raft_state: self.raft_state.clone().unwrap_or_default().to_vec(), model: self.model.encode() }
+    fn stored(&self) -> StateFile {
+        StateFile { raft_state: self.raft_state.clone().unwrap_or_default().to_vec(), model: self.model.encode() }
     }
 }
 
-fn write(directory: &Path, stored: &Stored) -> Result<(), MachineFailed> {
+fn write(directory: &Path, stored: &StateFile) -> Result<(), StateMachineError> {
     let bytes = postcard::to_stdvec(stored).map_err(|e| failed(directory, &e))?;
     replace_file(&directory.join(FILE), &bytes).map_err(|e| failed(directory, &format!("{e:#}")))
 }
 
-fn read(directory: &Path) -> Result<State, MachineFailed> {
+fn read(directory: &Path) -> Result<State, StateMachineError> {
     let path = directory.join(FILE);
     let bytes = match std::fs::read(&path) {
         Ok(bytes) => bytes,
@@ -77,14 +77,14 @@ fn read(directory: &Path) -> Result<State, MachineFailed> {
         }
         Err(error) => return Err(failed(&path, &format!("{error}{}", remedy(&error)))),
     };
-    let stored: Stored = postcard::from_bytes(&bytes).map_err(|e| failed(&path, &e))?;
+    let stored: StateFile = postcard::from_bytes(&bytes).map_err(|e| failed(&path, &e))?;
     let model = Model::decode(&stored.model).map_err(|e| failed(&path, &e))?;
     let raft_state = (!stored.raft_state.is_empty()).then(|| stored.raft_state.into());
     Ok(State { raft_state, model })
 }
 
-fn failed(path: &Path, error: &dyn std::fmt::Display) -> MachineFailed {
-    MachineFailed(format!("management state {}: {error}", path.display()))
+fn failed(path: &Path, error: &dyn std::fmt::Display) -> StateMachineError {
+    StateMachineError(format!("management state {}: {error}", path.display()))
 }
 
 /// The reply of a command as it travels through the log's reply.
@@ -93,23 +93,23 @@ pub fn decode_reply(bytes: &[u8]) -> Result<Result<Reply, Refused>, String> {
 }
 
 impl StateMachine for ManagementMachine {
-    fn raft_state(&self) -> Result<Option<Bytes>, MachineFailed> {
+    fn raft_state(&self) -> Result<Option<Bytes>, StateMachineError> {
         Ok(self.state.lock().raft_state.clone())
     }
 
-    fn apply(&self, entries: &[Committed], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, MachineFailed> {
+    fn apply(&self, entries: &[CommittedEntry], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, StateMachineError> {
         let mut state = self.state.lock();
         let before = state.model.sequence;
         let mut replies = Vec::with_capacity(entries.len());
         for entry in entries {
-            let mut answers = Vec::with_capacity(entry.commands.len());
+            let mut responses = Vec::with_capacity(entry.commands.len());
             for command in &entry.commands {
                 let command = Command::decode(command).map_err(|e| failed(&self.directory, &e))?;
                 let result = state.model.apply(&command);
                 tracing::debug!(?command, ?result, "management command applied");
-                answers.push(Bytes::from(serde_json::to_vec(&result).map_err(|e| failed(&self.directory, &e))?));
+                responses.push(Bytes::from(serde_json::to_vec(&result).map_err(|e| failed(&self.directory, &e))?));
             }
-            replies.push(answers);
+            replies.push(responses);
         }
         state.raft_state = Some(raft_state);
         if state.model.sequence != before {
@@ -118,7 +118,7 @@ impl StateMachine for ManagementMachine {
         Ok(replies)
     }
 
-    fn flush(&self) -> Result<Option<Bytes>, MachineFailed> {
+    fn flush(&self) -> Result<Option<Bytes>, StateMachineError> {
         let writing = self.writing.lock();
         let (raft_state, stored) = {
             let state = self.state.lock();
@@ -130,7 +130,7 @@ impl StateMachine for ManagementMachine {
         Ok(raft_state)
     }
 
-    fn checkpoint(&self, directory: &Path) -> Result<Bytes, MachineFailed> {
+    fn checkpoint(&self, directory: &Path) -> Result<Bytes, StateMachineError> {
         std::fs::create_dir_all(directory).map_err(|e| failed(directory, &e))?;
         let (raft_state, stored) = {
             let state = self.state.lock();
@@ -140,7 +140,7 @@ impl StateMachine for ManagementMachine {
         raft_state.ok_or_else(|| failed(directory, &"nothing was applied yet"))
     }
 
-    fn install(&self, directory: &Path) -> Result<(), MachineFailed> {
+    fn install(&self, directory: &Path) -> Result<(), StateMachineError> {
         let _writing = self.writing.lock();
         let mut state = self.state.lock();
         *state = read(directory)?;

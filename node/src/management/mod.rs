@@ -6,12 +6,12 @@
 //! remembers outside the data directory that the instance has belonged to a grid.
 
 pub mod agent;
+mod bootstrap_check;
 pub mod bootstrap_mark;
-pub mod founding;
-mod gathering;
+pub mod bootstrap_protocol;
+pub mod desired_state_store;
 pub mod group;
-pub mod kept;
+pub mod live_view;
 pub mod machine;
-pub mod seat;
-pub mod survey;
-pub mod view;
+pub mod membership;
+pub mod peer_poll;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use nix::sys::signal::Signal;
 use quorate_config::{Config, INSTANCES_VARIABLE, PeerTls};
-use quorate_files::about;
+use quorate_files::file_context;
 use quorate_proto::supervisor::{Change, Supervised};
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
@@ -25,14 +25,14 @@ use super::policy::{Action, Decision, Exit, Observation, Probe, RestartPolicy, S
 use super::probe;
 use super::process::{POLL_INTERVAL, Running};
 use crate::presence::now_ms;
-use crate::presence::{self, Phase, Probed, Process, Stopped};
+use crate::presence::{self, Phase, ProbeResponse, Process, Stopped};
 
 /// The number of state changes that are kept.
 const CHANGES_KEPT: usize = 10;
 /// An instance that got SIGTERM so shortly before its supervisor was not stopped on purpose: the machine is shutting
 /// down.
-const TOGETHER_MS: i64 = 2000;
-const ALARM_COMMAND_MAX: Duration = Duration::from_secs(60);
+const HOST_SHUTDOWN_WINDOW_MS: i64 = 2000;
+const ALARM_COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An operator's command.
 pub(super) enum OperatorCommand {
@@ -82,7 +82,7 @@ pub(super) struct SupervisedInstance {
     file: PathBuf,
     config: Config,
     /// The address at which the running process is probed.
-    probed_at: SocketAddr,
+    probe_address: SocketAddr,
     saved: (PathBuf, SavedState),
     running: Option<Running>,
     /// How the process ended, if it did since the last observation.
@@ -103,9 +103,9 @@ impl SupervisedInstance {
         state: &Path,
     ) -> anyhow::Result<(SupervisedInstance, Handle)> {
         let http = config.http_listen.as_ref().context("a supervised instance has a port for probes")?;
-        let probed_at = probe::resolve(http).await.with_context(|| format!("resolve {http} (http_listen)"))?;
+        let probe_address = probe::resolve(http).await.with_context(|| format!("resolve {http} (http_listen)"))?;
         let path = state.join(format!("{}.json", config.instance));
-        let saved = presence::read(&path).map_err(about("read", &path))?.unwrap_or_default();
+        let saved = presence::read(&path).map_err(file_context("read", &path))?.unwrap_or_default();
         let ((status, watched), (sender, commands)) =
             (watch::channel((State::Unknown, Supervised::default())), mpsc::channel(16));
         let tls = watch::Sender::new((config.peer_tls, config.certificates.clone()));
@@ -117,7 +117,7 @@ impl SupervisedInstance {
                 on_host,
                 file,
                 config,
-                probed_at,
+                probe_address,
                 saved,
                 running: None,
                 ended: None,
@@ -133,13 +133,13 @@ impl SupervisedInstance {
 
     /// Returns after `stop`, when its process has ended.
     pub(super) async fn run(mut self, stop: CancellationToken) {
-        let mut answer = None;
+        let mut response = None;
         while !stop.is_cancelled() {
             let began = Instant::now();
             let state = self.evaluate().await;
-            if let Some((answer, outcome)) = answer.take() {
+            if let Some((response, outcome)) = response.take() {
                 // The operator may have hung up.
-                drop(oneshot::Sender::send(answer, outcome));
+                drop(oneshot::Sender::send(response, outcome));
             }
             let is_starting = state == State::Running(Phase::Starting);
             let pause = if self.ended.is_some() {
@@ -152,16 +152,16 @@ impl SupervisedInstance {
             tokio::select! {
                 () = tokio::time::sleep_until(began + pause) => {}
                 Some(how) = ended(&mut self.running) => (self.running, self.ended) = (None, Some(how)),
-                Some((command, to)) = self.commands.recv() => answer = Some((to, self.execute(command).await)),
+                Some((command, to)) = self.commands.recv() => response = Some((to, self.execute(command).await)),
                 () = stop.cancelled() => {}
             }
         }
         let asked = now_ms();
-        self.end(false).await;
+        self.stop_process(false).await;
         let data = &self.config.data;
         if let Ok((_, Some(Stopped { by, at_ms }))) = presence::of(data)
             && by == "SIGTERM"
-            && asked - at_ms < TOGETHER_MS
+            && asked - at_ms < HOST_SHUTDOWN_WINDOW_MS
             && let Err(error) = presence::resume(data)
         {
             tracing::warn!(instance = self.config.instance, %error, "the next supervisor will not start it");
@@ -181,12 +181,12 @@ impl SupervisedInstance {
         if decision.action == Action::Start
             && let Err(error) = self.start()
         {
-            self.show(State::Unknown, format!("the supervisor cannot start it: {error:#}"));
+            self.publish_status(State::Unknown, format!("the supervisor cannot start it: {error:#}"));
             return State::Unknown;
         }
-        self.show(decision.state, decision.reason.clone());
+        self.publish_status(decision.state, decision.reason.clone());
         match decision.action {
-            Action::End => drop(self.end(false).await),
+            Action::Stop => drop(self.stop_process(false).await),
             Action::Alarm => self.alarm(&decision.reason),
             Action::Start | Action::Nothing => {}
         }
@@ -200,11 +200,11 @@ impl SupervisedInstance {
             tokio::select! {
                 biased;
                 Some(how) = ended(&mut self.running) => (self.running, self.ended) = (None, Some(how)),
-                probed = probe::probe(self.probed_at, pid, self.config.supervision.probe_timeout) => probe = Some(probed),
+                probed = probe::probe(self.probe_address, pid, self.config.supervision.probe_timeout) => probe = Some(probed),
             }
         }
         // A dying process fails probes before it can be reaped. Its exit is the cause to report.
-        if !matches!(probe, Some(Probe::Answered(..)))
+        if !matches!(probe, Some(Probe::Responded(..)))
             && let Some(running) = self.running.as_mut().filter(|running| running.is_exiting())
             && let Ok(exit) = tokio::time::timeout(self.config.supervision.stop_timeout, running.ended()).await
         {
@@ -221,16 +221,16 @@ impl SupervisedInstance {
                 pid = process.pid,
                 "adopting a process that this supervisor has not started"
             );
-            probe = Some(probe::probe(self.probed_at, process.pid, self.config.supervision.probe_timeout).await);
+            probe = Some(probe::probe(self.probe_address, process.pid, self.config.supervision.probe_timeout).await);
             self.running = Some(Running::adopted(process));
         }
         let mut now = self.saved.1.clone();
-        now.had_data |= matches!(probe, Some(Probe::Answered(..)));
+        now.had_data |= matches!(probe, Some(Probe::Responded(..)));
         // A different process means that the instance was started manually since.
         now.stopped.take_if(|(_, meant)| self.running.as_ref().is_some_and(|running| running.process != *meant));
         self.save(now)?;
         let stopped = self.saved.1.stopped.clone().map(|(stopped, _)| stopped).or(recorded);
-        let is_healthy = matches!(probe, Some(Probe::Answered(Probed { fault: None, .. }, _)));
+        let is_healthy = matches!(probe, Some(Probe::Responded(ProbeResponse { fault: None, .. }, _)));
         let unmet_precondition =
             || block_in_place(|| probe::unmet_precondition(&self.config, self.saved.1.had_data, probe.is_some()));
         let unmet_precondition = if is_healthy || stopped.is_some() { None } else { wrong.or_else(unmet_precondition) };
@@ -269,7 +269,7 @@ impl SupervisedInstance {
             }
             if let Some(http) = new.http_listen.as_ref().filter(|_| new.http_listen != old.http_listen) {
                 match probe::resolve(http).await.ok().filter(|_| !runs) {
-                    Some(address) => self.probed_at = address,
+                    Some(address) => self.probe_address = address,
                     None => new.http_listen.clone_from(&old.http_listen),
                 }
             }
@@ -288,7 +288,7 @@ impl SupervisedInstance {
         Ok(())
     }
 
-    fn show(&self, state: State, reason: String) {
+    fn publish_status(&self, state: State, reason: String) {
         self.status.send_modify(|(known, status)| {
             status.process_id = self.running.as_ref().map_or(0, |running| running.pid);
             (status.restarts, status.restart_count) =
@@ -302,13 +302,13 @@ impl SupervisedInstance {
             }
             tracing::info!(
                 instance = self.config.instance,
-                state = state.word(),
+                state = state.as_str(),
                 reason,
                 pid = status.process_id,
                 "supervised"
             );
             status.changes.drain(..status.changes.len().saturating_sub(CHANGES_KEPT - 1));
-            status.changes.push(Change { at_ms: now_ms(), state: state.word().to_owned(), reason });
+            status.changes.push(Change { at_ms: now_ms(), state: state.as_str().to_owned(), reason });
         });
     }
 
@@ -323,15 +323,15 @@ impl SupervisedInstance {
             .env_remove("NOTIFY_SOCKET")
             .stdin(Stdio::null())
             .process_group(0);
-        let child = command.spawn().map_err(about("run", &self.program))?;
+        let child = command.spawn().map_err(file_context("run", &self.program))?;
         self.running = Some(Running::spawned(child).context("a child that was not waited for has an id")?);
         Ok(())
     }
 
     /// Drains and stops the process without recording a deliberate stop, and kills it after a timeout. Returns its id.
-    async fn end(&mut self, at_once: bool) -> Option<u32> {
+    async fn stop_process(&mut self, at_once: bool) -> Option<u32> {
         let (running, rules) = (self.running.as_mut()?, &self.config.supervision);
-        let (pid, soft) = (running.pid, rules.soft_stop());
+        let (pid, soft) = (running.pid, rules.soft_stop_timeout());
         running.signal(if at_once { Signal::SIGKILL } else { Signal::SIGUSR1 });
         let mut how = tokio::time::timeout(soft, running.ended()).await;
         if how.is_err() {
@@ -380,8 +380,9 @@ impl SupervisedInstance {
         self.save(now)?;
         let mut ended = None;
         if let Some(at_once) = ends_at_once.filter(|_| self.running.is_some()) {
-            self.show(State::Running(Phase::Stopping), "on request".to_owned());
-            ended = Some(self.end(at_once).await.context("its process has not ended, although it was killed")?);
+            self.publish_status(State::Running(Phase::Stopping), "on request".to_owned());
+            ended =
+                Some(self.stop_process(at_once).await.context("its process has not ended, although it was killed")?);
         }
         if self.running.is_none() {
             (self.policy, self.ended) = (RestartPolicy::default(), None);
@@ -406,7 +407,7 @@ impl SupervisedInstance {
             .kill_on_drop(true);
         while self.alarms.try_join_next().is_some() {}
         self.alarms.spawn(async move {
-            match tokio::time::timeout(ALARM_COMMAND_MAX, command.status()).await {
+            match tokio::time::timeout(ALARM_COMMAND_TIMEOUT, command.status()).await {
                 Ok(Ok(status)) if status.success() => {}
                 outcome => tracing::error!(instance, ?outcome, "alarm_command has failed"),
             }

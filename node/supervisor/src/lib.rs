@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 use futures::future::{LocalBoxFuture, join_all};
 use quorate_config::{Config, ConfigArgs};
-use quorate_files::{CreatedDirectories, about};
+use quorate_files::{CreatedDirectories, file_context};
 use quorate_management::Millis;
 use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{SignalKind, signal};
@@ -122,7 +122,7 @@ async fn supervise(args: SuperviseArgs) -> anyhow::Result<()> {
     })?;
     let _lock = lock(&args.state)?;
     let (path, program) = (args.state.join("lives"), std::env::current_exe().context("cannot locate this program")?);
-    let mut history: CrashHistory = presence::read(&path).map_err(about("read", &path))?.unwrap_or_default();
+    let mut history: CrashHistory = presence::read(&path).map_err(file_context("read", &path))?.unwrap_or_default();
     let is_crash_looping = history.begin(now_ms());
     presence::write(&path, &history)?;
 
@@ -160,7 +160,8 @@ async fn supervise(args: SuperviseArgs) -> anyhow::Result<()> {
 fn lock(state: &Path) -> anyhow::Result<File> {
     CreatedDirectories::directory(state)?;
     let path = state.join("LOCK");
-    let file = File::options().create(true).truncate(false).write(true).open(&path).map_err(about("open", &path))?;
+    let file =
+        File::options().create(true).truncate(false).write(true).open(&path).map_err(file_context("open", &path))?;
     if let Err(error) = file.try_lock() {
         bail!("{} is in use by another supervisor ({error}); run only one per host", state.display());
     }

@@ -41,13 +41,13 @@ pub struct Operator {
     /// The socket.
     pub stream: Stream,
     caller: service::Caller,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Operator {
-    /// Holds `place` until the connection is dropped.
-    pub fn new(stream: Stream, caller: service::Caller, place: OwnedSemaphorePermit) -> Operator {
-        Operator { stream, caller, _place: place }
+    /// Holds `permit` until the connection is dropped.
+    pub fn new(stream: Stream, caller: service::Caller, permit: OwnedSemaphorePermit) -> Operator {
+        Operator { stream, caller, _permit: permit }
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use quorate_config::Supervision;
 use tokio::time::Instant;
 
-use crate::presence::{Phase, Probed};
+use crate::presence::{Phase, ProbeResponse};
 
 /// This many partial failures within `restart_window` count as a failure.
 const PARTIAL_FAILURES: usize = 4;
@@ -20,13 +20,13 @@ const BLOCKED_MAX: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug)]
 pub(super) enum Probe {
     /// The response and its latency.
-    Answered(Probed, Duration),
+    Responded(ProbeResponse, Duration),
     /// The connection was refused, or the probe timed out.
-    Silent(String),
+    NoResponse(String),
     /// The response is malformed, or comes from another process.
-    Garbled(String),
+    Malformed(String),
     /// The probe failed for a reason that says nothing about the instance.
-    Impossible(String),
+    Inconclusive(String),
 }
 
 /// How a process ended.
@@ -64,7 +64,7 @@ pub(super) enum State {
 }
 
 impl State {
-    pub(super) fn word(self) -> &'static str {
+    pub(super) fn as_str(self) -> &'static str {
         match self {
             State::Running(Phase::Starting) => "starting",
             State::Running(Phase::Waiting) => "waiting",
@@ -87,7 +87,7 @@ pub(super) enum Action {
     Nothing,
     Start,
     /// Stops the process gracefully, and kills it after a timeout.
-    End,
+    Stop,
     Alarm,
 }
 
@@ -108,7 +108,7 @@ struct ProcessHistory {
     /// Since when it has been starting, or stopping.
     transition_since: Option<Instant>,
     has_served: bool,
-    was_garbled: bool,
+    was_malformed: bool,
     partial_failures: Vec<Instant>,
     /// The failure for which the process is being stopped.
     failure: Option<String>,
@@ -138,8 +138,8 @@ impl RestartPolicy {
             self.blocked = None;
             return decision;
         }
-        let (since, was_told) = self.blocked.get_or_insert((now, false));
-        if now - *since >= BLOCKED_MAX && !std::mem::replace(was_told, true) {
+        let (since, has_alarmed) = self.blocked.get_or_insert((now, false));
+        if now - *since >= BLOCKED_MAX && !std::mem::replace(has_alarmed, true) {
             decision.action = Action::Alarm;
         }
         decision
@@ -166,7 +166,7 @@ impl RestartPolicy {
             return decision(State::Blocked, unmet_precondition, Action::Nothing);
         }
         self.process.failure = Some(failure.clone());
-        decision(State::Running(Phase::Stopping), failure, Action::End)
+        decision(State::Running(Phase::Stopping), failure, Action::Stop)
     }
 
     fn without_process(&mut self, observation: Observation, rules: &Supervision, now: Instant) -> Decision {
@@ -187,8 +187,8 @@ impl RestartPolicy {
                 "{failure}, after {count} restarts within {window} s; see its log for the cause, and retry with \
                  instanceExec start"
             );
-            let is_news = !std::mem::replace(&mut self.has_given_up, true);
-            return decision(State::Failed, reason, if is_news { Action::Alarm } else { Action::Nothing });
+            let is_first_failure = !std::mem::replace(&mut self.has_given_up, true);
+            return decision(State::Failed, reason, if is_first_failure { Action::Alarm } else { Action::Nothing });
         }
         // Backs off, so that a fault of a few seconds does not exhaust the restart limit.
         let pause = rules.probe_interval * u32::try_from(self.restarts.len()).unwrap_or(0);
@@ -209,18 +209,20 @@ impl RestartPolicy {
         now: Instant,
     ) -> Result<Decision, String> {
         let process = &mut self.process;
-        let was_garbled = std::mem::replace(&mut process.was_garbled, matches!(probe, Probe::Garbled(_)));
+        let was_malformed = std::mem::replace(&mut process.was_malformed, matches!(probe, Probe::Malformed(_)));
         let (phase, limit) = match probe {
-            _ if observation.stopped.is_some() => (Phase::Stopping, rules.soft_stop()),
-            Probe::Impossible(why) => return Ok(decision(State::Unknown, why, Action::Nothing)),
-            Probe::Garbled(why) if was_garbled => return Err(why),
-            Probe::Garbled(why) => return Ok(decision(State::Error, why, Action::Nothing)),
-            Probe::Silent(why) if process.has_served => return Err(why),
-            Probe::Silent(_) | Probe::Answered(Probed { state: Phase::Starting, .. }, _) => {
+            _ if observation.stopped.is_some() => (Phase::Stopping, rules.soft_stop_timeout()),
+            Probe::Inconclusive(why) => return Ok(decision(State::Unknown, why, Action::Nothing)),
+            Probe::Malformed(why) if was_malformed => return Err(why),
+            Probe::Malformed(why) => return Ok(decision(State::Error, why, Action::Nothing)),
+            Probe::NoResponse(why) if process.has_served => return Err(why),
+            Probe::NoResponse(_) | Probe::Responded(ProbeResponse { state: Phase::Starting, .. }, _) => {
                 (Phase::Starting, rules.start_timeout)
             }
-            Probe::Answered(Probed { state: Phase::Stopping, .. }, _) => (Phase::Stopping, rules.soft_stop()),
-            Probe::Answered(Probed { state, reason, fault, .. }, took) => {
+            Probe::Responded(ProbeResponse { state: Phase::Stopping, .. }, _) => {
+                (Phase::Stopping, rules.soft_stop_timeout())
+            }
+            Probe::Responded(ProbeResponse { state, reason, fault, .. }, took) => {
                 (process.has_served, process.transition_since) = (true, None);
                 process.partial_failures.retain(|at| now - *at < rules.restart_window);
                 let slow =
@@ -240,7 +242,7 @@ impl RestartPolicy {
         let state = State::Running(phase);
         match now - *process.transition_since.get_or_insert(now) <= limit {
             true => Ok(decision(state, "", Action::Nothing)),
-            false => Err(format!("it is still {} after {} s", state.word(), limit.as_secs())),
+            false => Err(format!("it is still {} after {} s", state.as_str(), limit.as_secs())),
         }
     }
 }
@@ -259,7 +261,7 @@ mod tests {
 
         fn serving() -> Fixture {
             let mut fixture = Fixture::new();
-            fixture.after(0, says(Phase::Opened));
+            fixture.after(0, in_phase(Phase::Opened));
             fixture
         }
 
@@ -267,7 +269,7 @@ mod tests {
             let (config, _) = quorate_config::Config::read(&toml::Table::new());
             self.1 += Duration::from_secs(seconds);
             let decision = self.0.evaluate(observation, &config.supervision, self.1);
-            (decision.state.word(), decision.action)
+            (decision.state.as_str(), decision.action)
         }
     }
 
@@ -276,18 +278,18 @@ mod tests {
     }
 
     fn answered(state: Phase, fault: Option<&str>, seconds: u64) -> Observation {
-        probed(Probe::Answered(
-            Probed { pid: 1, state, reason: None, fault: fault.map(str::to_owned) },
+        probed(Probe::Responded(
+            ProbeResponse { pid: 1, state, reason: None, fault: fault.map(str::to_owned) },
             Duration::from_secs(seconds),
         ))
     }
 
-    fn says(state: Phase) -> Observation {
+    fn in_phase(state: Phase) -> Observation {
         answered(state, None, 0)
     }
 
     fn silent() -> Observation {
-        probed(Probe::Silent("no answer".to_owned()))
+        probed(Probe::NoResponse("no answer".to_owned()))
     }
 
     fn crashed() -> Observation {
@@ -298,21 +300,21 @@ mod tests {
     }
 
     #[test]
-    fn s10_s18_s31_every_sight_has_its_verdict() {
-        use Action::{End, Nothing, Start};
+    fn s10_s18_s31_every_observation_maps_to_a_state_and_an_action() {
+        use Action::{Nothing, Start, Stop};
 
         let stopping = ("stopping", Nothing);
         // Expected decisions: as observed; with an unmet precondition; after a deliberate stop, blocked or not.
         let table = [
-            (says(Phase::Opened), ("opened", Nothing), ("opened", Nothing), stopping),
-            (says(Phase::Loaded), ("loaded", Nothing), ("loaded", Nothing), stopping),
-            (says(Phase::Loading), ("loading", Nothing), ("loading", Nothing), stopping),
-            (says(Phase::Waiting), ("waiting", Nothing), ("waiting", Nothing), stopping),
-            (says(Phase::Starting), ("starting", Nothing), ("starting", Nothing), stopping),
-            (says(Phase::Stopping), stopping, stopping, stopping),
-            (silent(), ("stopping", End), ("blocked", Nothing), stopping),
-            (probed(Probe::Garbled(String::new())), ("error", Nothing), ("error", Nothing), stopping),
-            (probed(Probe::Impossible(String::new())), ("unknown", Nothing), ("unknown", Nothing), stopping),
+            (in_phase(Phase::Opened), ("opened", Nothing), ("opened", Nothing), stopping),
+            (in_phase(Phase::Loaded), ("loaded", Nothing), ("loaded", Nothing), stopping),
+            (in_phase(Phase::Loading), ("loading", Nothing), ("loading", Nothing), stopping),
+            (in_phase(Phase::Waiting), ("waiting", Nothing), ("waiting", Nothing), stopping),
+            (in_phase(Phase::Starting), ("starting", Nothing), ("starting", Nothing), stopping),
+            (in_phase(Phase::Stopping), stopping, stopping, stopping),
+            (silent(), ("stopping", Stop), ("blocked", Nothing), stopping),
+            (probed(Probe::Malformed(String::new())), ("error", Nothing), ("error", Nothing), stopping),
+            (probed(Probe::Inconclusive(String::new())), ("unknown", Nothing), ("unknown", Nothing), stopping),
             (crashed(), ("starting", Start), ("blocked", Nothing), ("stopped", Nothing)),
         ];
         for (observation, plain, unmet_precondition, stopped) in table {
@@ -330,7 +332,7 @@ mod tests {
         let rules = quorate_config::Config::read(&toml::Table::new()).0.supervision;
         let reason = |is_spontaneous, stopped: Option<&str>| {
             let mut fixture = Fixture::serving();
-            assert_eq!(fixture.after(1, silent()), ("stopping", Action::End));
+            assert_eq!(fixture.after(1, silent()), ("stopping", Action::Stop));
             let ended = Some(Exit { description: "signal 9".to_owned(), is_spontaneous });
             let observation = Observation { ended, stopped: stopped.map(str::to_owned), ..Observation::default() };
             fixture.0.evaluate(observation, &rules, fixture.1 + Duration::from_secs(1)).reason
@@ -343,10 +345,10 @@ mod tests {
     #[test]
     fn s19_a_slow_start_is_a_failure_only_after_its_own_timeout() {
         let mut fixture = Fixture::new();
-        for (seconds, observation) in [(0, silent()), (2, silent()), (598, says(Phase::Starting))] {
+        for (seconds, observation) in [(0, silent()), (2, silent()), (598, in_phase(Phase::Starting))] {
             assert_eq!(fixture.after(seconds, observation), ("starting", Action::Nothing));
         }
-        assert_eq!(fixture.after(1, says(Phase::Starting)), ("stopping", Action::End));
+        assert_eq!(fixture.after(1, in_phase(Phase::Starting)), ("stopping", Action::Stop));
     }
 
     #[test]
@@ -354,7 +356,7 @@ mod tests {
         let mut fixture = Fixture::serving();
         for _ in 0..20 {
             assert_eq!(fixture.after(60, crashed()), ("starting", Action::Start));
-            fixture.after(1, says(Phase::Opened));
+            fixture.after(1, in_phase(Phase::Opened));
         }
         let mut fixture = Fixture::new();
         assert_eq!((0..6).map(|_| fixture.after(601, crashed())).last(), Some(("failed", Action::Alarm)));
@@ -376,15 +378,15 @@ mod tests {
         {
             assert_eq!(fixture.after(seconds, observation), ("opened", Action::Nothing));
         }
-        assert_eq!(fixture.after(1, faulty), ("stopping", Action::End));
-        let (mut fixture, garbled) = (Fixture::serving(), probed(Probe::Garbled(String::new())));
-        let actions = [garbled.clone(), says(Phase::Opened), garbled.clone(), garbled]
+        assert_eq!(fixture.after(1, faulty), ("stopping", Action::Stop));
+        let (mut fixture, malformed) = (Fixture::serving(), probed(Probe::Malformed(String::new())));
+        let actions = [malformed.clone(), in_phase(Phase::Opened), malformed.clone(), malformed]
             .map(|observation| fixture.after(1, observation).1);
-        assert_eq!(actions, [Action::Nothing, Action::Nothing, Action::Nothing, Action::End]);
+        assert_eq!(actions, [Action::Nothing, Action::Nothing, Action::Nothing, Action::Stop]);
     }
 
     #[test]
-    fn s32_what_is_missing_uses_up_no_restart() {
+    fn s32_an_unmet_precondition_does_not_count_as_a_restart() {
         let mut fixture = Fixture::serving();
         for _ in 0..10 {
             assert_eq!(

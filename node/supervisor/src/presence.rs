@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use quorate_files::{about, replace_file};
+use quorate_files::{file_context, replace_file};
 use quorate_management::Millis;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -35,7 +35,7 @@ pub enum Phase {
 
 /// The response at `/state`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Probed {
+pub struct ProbeResponse {
     /// The process id.
     pub pid: u32,
     /// The lifecycle phase.
@@ -83,7 +83,7 @@ impl Process {
     }
 
     /// Whether the process is still running. Errors count as running.
-    pub fn runs(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         Process::find(self.pid).map_or(true, |now| now.as_ref() == Some(self))
     }
 }
@@ -128,7 +128,7 @@ pub fn write(path: &Path, value: &impl Serialize) -> anyhow::Result<()> {
 /// # Errors
 /// If that cannot be told.
 pub fn of(data: &Path) -> std::io::Result<(Option<Process>, Option<Stopped>)> {
-    Ok((read(&data.join(PROCESS))?.filter(Process::runs), read(&data.join(STOPPED))?))
+    Ok((read(&data.join(PROCESS))?.filter(Process::is_running), read(&data.join(STOPPED))?))
 }
 
 /// Records that this process holds the directory.
@@ -149,7 +149,7 @@ pub fn record_stop(data: &Path, by: &str) -> anyhow::Result<()> {
 pub fn resume(data: &Path) -> anyhow::Result<()> {
     let path = data.join(STOPPED);
     match std::fs::remove_file(&path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(about("remove", &path)(error)),
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(file_context("remove", &path)(error)),
         _ => Ok(()),
     }
 }

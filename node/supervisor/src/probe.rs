@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::unistd::AccessFlags;
-use quorate_config::{Address, Config, ConfigArgs, ConfigError, Wrong};
+use quorate_config::{Address, Config, ConfigArgs, ConfigError, InvalidKeys};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::policy::Probe;
-use crate::presence::Probed;
+use crate::presence::ProbeResponse;
 
 const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 
@@ -33,33 +33,33 @@ pub(super) async fn resolve(address: &Address) -> std::io::Result<SocketAddr> {
 
 /// Requests the state of the process `pid`.
 pub(super) async fn probe(address: SocketAddr, pid: u32, limit: Duration) -> Probe {
-    let (began, mut answer) = (Instant::now(), Vec::new());
+    let (began, mut response) = (Instant::now(), Vec::new());
     let exchange = async {
         let mut stream = TcpStream::connect(address).await?;
         stream.write_all(b"GET /state HTTP/1.0\r\n\r\n").await?;
-        stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut answer).await
+        stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await
     };
     let own_faults = [Errno::EMFILE, Errno::ENFILE, Errno::ENOMEM, Errno::ENOBUFS, Errno::EADDRNOTAVAIL];
     let ended = tokio::time::timeout(limit, exchange).await;
     let took = began.elapsed();
     match ended {
         _ if took > limit * 3 / 2 + Duration::from_secs(1) => {
-            Probe::Impossible("the supervisor itself was stalled".to_owned())
+            Probe::Inconclusive("the supervisor itself was stalled".to_owned())
         }
-        Err(_) => Probe::Silent(format!("it has not answered a probe within {} ms", limit.as_millis())),
+        Err(_) => Probe::NoResponse(format!("it has not answered a probe within {} ms", limit.as_millis())),
         Ok(Err(error)) if own_faults.iter().any(|own| error.raw_os_error() == Some(*own as i32)) => {
-            Probe::Impossible(format!("the supervisor cannot probe: {error}"))
+            Probe::Inconclusive(format!("the supervisor cannot probe: {error}"))
         }
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
-            Probe::Silent(format!("it does not listen at {address}"))
+            Probe::NoResponse(format!("it does not listen at {address}"))
         }
         // A flood of connections can cut off a probe, and must not cause a restart.
-        Ok(Err(_) | Ok(0)) => Probe::Impossible(format!("a probe was cut off at {address}")),
+        Ok(Err(_) | Ok(0)) => Probe::Inconclusive(format!("a probe was cut off at {address}")),
         Ok(Ok(_)) => {
-            let body = answer.split(|byte| *byte == b'\n').rfind(|line| !line.is_empty()).unwrap_or_default();
-            match serde_json::from_slice::<Probed>(body) {
-                Ok(probed) if probed.pid == pid => Probe::Answered(probed, took),
-                _ => Probe::Garbled(format!("the process that answers at {address} is not this instance")),
+            let body = response.split(|byte| *byte == b'\n').rfind(|line| !line.is_empty()).unwrap_or_default();
+            match serde_json::from_slice::<ProbeResponse>(body) {
+                Ok(probed) if probed.pid == pid => Probe::Responded(probed, took),
+                _ => Probe::Malformed(format!("the process that answers at {address} is not this instance")),
             }
         }
     }
@@ -114,7 +114,7 @@ pub(super) fn load(file: &Path) -> Result<Config, ConfigError> {
         "supervisor_listen".to_owned(),
         "missing: the address on which the supervisor listens for operators, such as 127.0.0.1:7530".to_owned(),
     );
-    Err(ConfigError::Wrong(Wrong { file: Some(file.to_owned()), keys: vec![missing] }))
+    Err(ConfigError::InvalidKeys(InvalidKeys { file: Some(file.to_owned()), keys: vec![missing] }))
 }
 
 #[cfg(test)]

@@ -43,7 +43,7 @@ impl Running {
     pub(super) async fn ended(&mut self) -> Exit {
         let was_left_alone = self.sent.is_empty();
         let Some(child) = &mut self.child else {
-            while self.process.as_ref().is_some_and(Process::runs) {
+            while self.process.as_ref().is_some_and(Process::is_running) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
             return Exit { description: "its process has ended".to_owned(), is_spontaneous: was_left_alone };
@@ -77,7 +77,7 @@ impl Running {
 
     /// A child's id cannot be reused before it is reaped.
     fn owns_pid(&self) -> bool {
-        self.child.is_some() || self.process.as_ref().is_some_and(Process::runs)
+        self.child.is_some() || self.process.as_ref().is_some_and(Process::is_running)
     }
 }
 

@@ -44,13 +44,13 @@ fn newest_model(instances: &[Handle]) -> Option<Box<Model>> {
     let model_of =
         |supervised: &Handle| presence::read::<DesiredState>(&supervised.config.data.join("orders")).ok()??.model;
     tokio::task::block_in_place(|| {
-        instances.iter().filter_map(model_of).max_by_key(|model| (model.era, model.sequence))
+        instances.iter().filter_map(model_of).max_by_key(|model| (model.generation, model.sequence))
     })
 }
 
 impl Authenticator {
     /// The strictest TLS mode among the current configurations, and the credentials.
-    fn rules(&self) -> (PeerTls, Option<Arc<Credentials>>) {
+    fn tls_settings(&self) -> (PeerTls, Option<Arc<Credentials>>) {
         let mut all: Vec<_> = self.instances.iter().map(|supervised| supervised.tls.borrow().clone()).collect();
         all.sort_by_key(|(peer_tls, _)| std::cmp::Reverse(*peer_tls));
         let mut known = self.credentials.lock();
@@ -66,11 +66,14 @@ impl Authenticator {
     }
 
     async fn admit(&self, socket: TcpStream, from: SocketAddr) -> io::Result<Option<(Stream, Caller)>> {
-        let caller =
-            |name: &str, clearance| Caller { name: format!("{name} at {}", from.ip()), clearance, proof: None };
+        let caller = |name: &str, access_level| Caller {
+            name: format!("{name} at {}", from.ip()),
+            access_level,
+            credential: None,
+        };
         let mut first = [0];
         socket.peek(&mut first).await?;
-        let (peer_tls, credentials) = self.rules();
+        let (peer_tls, credentials) = self.tls_settings();
         let own = match credentials {
             Some(own) if first == [TLS_HANDSHAKE] && peer_tls >= PeerTls::Accept => own,
             _ if peer_tls == PeerTls::Require => {
@@ -84,8 +87,8 @@ impl Authenticator {
             return Ok(None);
         };
         // Earlier revocations stay in force while the disk is missing.
-        newest_model(&self.instances).into_iter().for_each(|model| own.refuse(model.refused_keys()));
-        let clearance = match subject.kind.filter(|_| !own.refuses(&subject.key)) {
+        newest_model(&self.instances).into_iter().for_each(|model| own.set_revoked(model.refused_keys()));
+        let access_level = match subject.kind.filter(|_| !own.is_revoked(&subject.key)) {
             Some(Kind::Operator | Kind::Instance) => AccessLevel::Operator,
             Some(Kind::Viewer) => AccessLevel::Viewer,
             _ => {
@@ -97,7 +100,7 @@ impl Authenticator {
                 .map(|()| None);
             }
         };
-        Ok(Some((stream, caller(&format!("{subject} with key {}", subject.key), clearance))))
+        Ok(Some((stream, caller(&format!("{subject} with key {}", subject.key), access_level))))
     }
 }
 
@@ -107,23 +110,23 @@ pub(super) async fn serve(listener: TcpListener, instances: Vec<Handle>) -> anyh
         Arc::new(Authenticator { instances: instances.clone(), credentials: parking_lot::Mutex::default() });
     let ((operators, admitted), places) = (mpsc::channel(16), Arc::new(Semaphore::new(CALLERS_MAX)));
     let accept = async {
-        let (mut openings, mut silent) = (JoinSet::new(), quorate_platform::PendingConnections::default());
+        let (mut handshakes, mut silent) = (JoinSet::new(), quorate_platform::PendingConnections::default());
         loop {
             let Ok((socket, from)) = listener.accept().await else {
                 // Out of file descriptors, most likely: without a pause this would spin.
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             };
-            while openings.try_join_next().is_some() {}
-            let sent_away = silent.enter(from.ip(), |count| count >= CALLERS_MAX);
+            while handshakes.try_join_next().is_some() {}
+            let evicted = silent.enter(from.ip(), |count| count >= CALLERS_MAX);
             let (authenticator, operators, places) = (authenticator.clone(), operators.clone(), places.clone());
-            openings.spawn(async move {
+            handshakes.spawn(async move {
                 let admitted = tokio::select! {
                     admitted = tokio::time::timeout(HANDSHAKE_TIMEOUT, authenticator.admit(socket, from)) => admitted,
-                    _ = sent_away => return,
+                    _ = evicted => return,
                 };
-                if let (Ok(Ok(Some((stream, caller)))), Ok(place)) = (admitted, places.try_acquire_owned()) {
-                    drop(operators.send(Operator::new(stream, caller, place)).await);
+                if let (Ok(Ok(Some((stream, caller)))), Ok(permit)) = (admitted, places.try_acquire_owned()) {
+                    drop(operators.send(Operator::new(stream, caller, permit)).await);
                 }
             });
         }
@@ -170,7 +173,7 @@ impl Supervisor for Service {
                 name_of(supervised),
                 config.has(Role::Data),
                 config.has(Role::Management),
-                config.supervision.reached_at().map(ToString::to_string),
+                config.supervision.advertised_address().map(ToString::to_string),
             );
         }
         Ok(Response::new(pb::InstancesReply { instances: all.into_values().collect() }))
@@ -198,7 +201,7 @@ impl Supervisor for Service {
         let outcome = match command {
             None => Ok(String::new()),
             Some(command) => {
-                let is_allowed = caller.clearance >= AccessLevel::Operator;
+                let is_allowed = caller.access_level >= AccessLevel::Operator;
                 tracing::info!(caller = caller.name, instance, action, force, is_allowed, "an operator's command");
                 if !is_allowed {
                     return Err(refusal(
@@ -206,7 +209,7 @@ impl Supervisor for Service {
                         format!("This command is not permitted for {}", caller.name),
                     ));
                 }
-                carry_out(supervised.clone(), command).await
+                submit(supervised.clone(), command).await
             }
         };
         let (code, message) = outcome.map_or_else(|why| (1, format!("{why:#}")), |message| (0, message));
@@ -219,8 +222,8 @@ fn is_ready(state: State) -> bool {
 }
 
 /// Submits a command and waits for its result. The command continues if the operator disconnects.
-async fn carry_out(mut supervised: Handle, command: OperatorCommand) -> anyhow::Result<String> {
-    let (stops, ((before, _), (answer, answered))) =
+async fn submit(mut supervised: Handle, command: OperatorCommand) -> anyhow::Result<String> {
+    let (stops, ((before, _), (response, answered))) =
         (matches!(command, OperatorCommand::Stop { .. }), (supervised.status.borrow().clone(), oneshot::channel()));
     // A restart is done when the next instance can be restarted.
     let has_to_be_ready = matches!(command, OperatorCommand::Restart { .. }) && is_ready(before);
@@ -228,7 +231,7 @@ async fn carry_out(mut supervised: Handle, command: OperatorCommand) -> anyhow::
         return Ok(format!("Instance {} was stopped on purpose, and stays stopped.", supervised.config.instance));
     }
     let gone = || anyhow::anyhow!("its supervisor is shutting down");
-    supervised.commands.send((command, answer)).await.map_err(|_| gone())?;
+    supervised.commands.send((command, response)).await.map_err(|_| gone())?;
     let ended = answered.await.map_err(|_| gone())??;
     let (name, address) = (&supervised.config.instance, supervised.config.peer_listen.to_string());
     let said = |pid: u32, what: &str| {
@@ -251,7 +254,7 @@ async fn carry_out(mut supervised: Handle, command: OperatorCommand) -> anyhow::
         }
         (state, status) => {
             let reason = status.changes.last().map_or("", |change| &change.reason);
-            anyhow::bail!("Instance {name} is {}: {reason}", state.word())
+            anyhow::bail!("Instance {name} is {}: {reason}", state.as_str())
         }
     }
 }

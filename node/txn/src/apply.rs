@@ -4,9 +4,9 @@
 //! batch, which carries the new position in the log. Commands that have to find in the store what came before them cut the batch:
 //! that is written with the position of the last whole command.
 //!
-//! Any error is [`Fatal`]: the replica can no longer be trusted, and its process must end.
+//! Any error is [`FatalError`]: the replica can no longer be trusted, and its process must end.
 
-mod going_back;
+mod epoch_rollback;
 mod staged;
 
 use std::collections;
@@ -16,15 +16,15 @@ use bytes::Bytes;
 use quorate_levels::{Feature, NEWEST_LEVEL};
 
 use crate::clock::Timestamp;
-use crate::codec::Malformed;
-use crate::command::{Applied, Command, Logged, Upkeep};
-use crate::element::Breaks;
+use crate::codec::DecodeError;
+use crate::command::{ApplyResult, Command, LoggedCommand, Maintenance};
+use crate::element::InjectedFaults;
 use crate::protocol::stamped::{has_stamp, stamp};
-use crate::protocol::{Epoch, LogIndex, Outcome, Span, Succession, Term, TxnId, any_ended, is_system_key};
-use crate::store::kv::{Batch, Family, Put};
-use crate::store::ledger::Listed;
-use crate::store::record::{self, Decided, LoggedWrite, PrepareRecord, StagedRecord, VersionHead};
-use crate::store::{Replicated, Store, StoreError};
+use crate::protocol::{Epoch, LogIndex, Outcome, SetReplacement, Span, Term, TxnId, any_ended, is_system_key};
+use crate::store::kv::{Batch, Family, PutHandle};
+use crate::store::ledger::EpochRecord;
+use crate::store::record::{self, LoggedWrite, OutcomeKind, PrepareRecord, StagedRecord, VersionHead};
+use crate::store::{ReplicatedState, Store, StoreError};
 
 type HashMap<K, V> = collections::HashMap<K, V, foldhash::fast::RandomState>;
 
@@ -41,7 +41,7 @@ pub struct AppliedEntry {
 
 /// This replica can no longer be trusted: its process must end.
 #[derive(Debug, thiserror::Error)]
-pub enum Fatal {
+pub enum FatalError {
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -70,7 +70,7 @@ pub enum Fatal {
 #[derive(Debug)]
 pub(crate) enum Effect {
     /// A command stamped with this was applied; earlier proposals of the same leader are settled.
-    Logged(Timestamp),
+    CommandApplied(Timestamp),
     Prepared {
         txn: TxnId,
         record: PrepareRecord,
@@ -90,7 +90,7 @@ pub(crate) enum Effect {
     /// Watermarks, incarnations of gateways, the view, the release of outcomes or the feature level were raised.
     Thresholds,
     /// The ledger of epochs has changed.
-    Ledger,
+    LedgerChanged,
     /// A chunk of the backlog with so many writes was worked off.
     Installed(usize),
     /// The rows of these ranges are gone.
@@ -117,36 +117,36 @@ impl Effect {
 /// Applies one call's entries.
 pub(crate) struct Applier<'a> {
     store: &'a Store,
-    replicated: &'a mut Replicated,
-    breaks: &'a Breaks,
+    replicated: &'a mut ReplicatedState,
+    faults: &'a InjectedFaults,
     index: LogIndex,
     batch: Batch,
     // What this batch writes, for the commands after it.
-    rows: HashMap<Bytes, Put>,
+    rows: HashMap<Bytes, PutHandle>,
     outcomes: HashMap<TxnId, Outcome>,
     prepared: HashMap<TxnId, PrepareRecord>,
     effects: Vec<Effect>,
     /// Room for the version that a write replaces.
-    old: Vec<u8>,
+    old_version: Vec<u8>,
 }
 
 /// Called whenever a batch was written: with what holds from now on.
-pub(crate) type Publish<'a> = &'a mut dyn FnMut(&Replicated, Vec<Effect>);
+pub(crate) type Publish<'a> = &'a mut dyn FnMut(&ReplicatedState, Vec<Effect>);
 
 impl<'a> Applier<'a> {
-    pub(crate) fn new(store: &'a Store, replicated: &'a mut Replicated, breaks: &'a Breaks) -> Self {
+    pub(crate) fn new(store: &'a Store, replicated: &'a mut ReplicatedState, faults: &'a InjectedFaults) -> Self {
         let index = replicated.applied;
         Applier {
             store,
             replicated,
-            breaks,
+            faults,
             index,
-            batch: Batch::roomy(),
+            batch: Batch::preallocated(),
             rows: HashMap::default(),
             outcomes: HashMap::default(),
             prepared: HashMap::default(),
             effects: Vec::new(),
-            old: Vec::new(),
+            old_version: Vec::new(),
         }
     }
 
@@ -156,44 +156,44 @@ impl<'a> Applier<'a> {
         entries: &[AppliedEntry],
         raft_state: Bytes,
         publish: Publish<'_>,
-    ) -> Result<Vec<Vec<Bytes>>, Fatal> {
+    ) -> Result<Vec<Vec<Bytes>>, FatalError> {
         let mut replies = Vec::with_capacity(entries.len());
         for entry in entries {
             self.index = entry.index;
             if entry.index > self.replicated.applied + 1 {
-                (self.replicated.applied, self.replicated.partial) = (entry.index - 1, 0);
+                (self.replicated.applied, self.replicated.partial_commands) = (entry.index - 1, 0);
             }
             let mut entry_replies = Vec::with_capacity(entry.commands.len());
             let skip = if entry.index <= self.replicated.applied {
                 entry.commands.len()
             } else if entry.index == self.replicated.applied + 1 {
-                self.replicated.partial as usize
+                self.replicated.partial_commands as usize
             } else {
                 0
             };
             for (number, command) in entry.commands.iter().enumerate() {
                 let applied = if number < skip {
-                    Applied::Ignored
+                    ApplyResult::Ignored
                 } else {
-                    let applied = self.command(entry.term, number, command, publish)?;
-                    self.replicated.partial = number as u32 + 1;
+                    let applied = self.apply_command(entry.term, number, command, publish)?;
+                    self.replicated.partial_commands = number as u32 + 1;
                     applied
                 };
                 entry_replies.push(applied.encode());
             }
             if entry.index > self.replicated.applied {
                 self.replicated.applied = entry.index;
-                self.replicated.partial = 0;
+                self.replicated.partial_commands = 0;
             }
             replies.push(entry_replies);
         }
         self.batch.put_raft_state(raft_state);
-        self.cut(publish)?;
+        self.write_batch(publish)?;
         Ok(replies)
     }
 
     /// Writes what was collected so far, and makes it known.
-    fn cut(&mut self, publish: Publish<'_>) -> Result<(), Fatal> {
+    fn write_batch(&mut self, publish: Publish<'_>) -> Result<(), FatalError> {
         let mut batch = std::mem::take(&mut self.batch);
         batch.put_position(self.replicated);
         self.store.write(batch)?;
@@ -205,71 +205,75 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    fn command(
+    fn apply_command(
         &mut self,
         entry_term: Term,
         number: usize,
         command: &Bytes,
         publish: Publish<'_>,
-    ) -> Result<Applied, Fatal> {
-        let malformed = |_: Malformed| Fatal::Command { index: self.index, number };
-        let Logged { term, at, command } = Logged::decode(command.clone()).map_err(malformed)?;
-        if term != entry_term && !self.breaks.validated_term {
-            return Ok(Applied::Ignored);
+    ) -> Result<ApplyResult, FatalError> {
+        let malformed = |_: DecodeError| FatalError::Command { index: self.index, number };
+        let LoggedCommand { term, at, command } = LoggedCommand::decode(command.clone()).map_err(malformed)?;
+        if term != entry_term && !self.faults.skip_term_fencing {
+            return Ok(ApplyResult::Ignored);
         }
-        if at <= self.replicated.logged && !self.breaks.any() {
-            return Err(self.invariant(format!("its timestamp {at} is not above {}", self.replicated.logged)));
+        if at <= self.replicated.max_timestamp && !self.faults.any() {
+            return Err(
+                self.invariant_violation(format!("its timestamp {at} is not above {}", self.replicated.max_timestamp))
+            );
         }
         let applied = match command {
             Command::Commit { txn, writes } => self.commit(txn, at, writes)?,
             Command::Prepare { txn, record } => self.prepare(txn, record, publish)?,
             Command::Stage { txn, batch, writes } => self.stage(txn, batch, writes)?,
             Command::Resolve { txn, outcome } => self.resolve(txn, outcome, None, at, publish)?,
-            Command::Settle { txn, view, outcome } => self.resolve(txn, outcome, Some(view), at, publish)?,
+            Command::ResolveOrphan { txn, replacement_count, outcome } => {
+                self.resolve(txn, outcome, Some(replacement_count), at, publish)?
+            }
             Command::Refuse { txn } => self.refuse(txn, at, publish)?,
-            Command::Upkeep(upkeep) => self.upkeep(&upkeep, at, publish)?,
+            Command::Maintenance(maintenance) => self.apply_maintenance(&maintenance, at, publish)?,
             Command::Install { txn, writes } => self.install_chunk(txn, writes.max(1) as usize, publish)?,
             Command::Checkpoint { nonce } => {
                 // Only what is installed is hashed.
-                self.shorten_backlog(0, publish)?;
-                self.cut(publish)?;
+                self.drain_backlog_to(0, publish)?;
+                self.write_batch(publish)?;
                 publish(self.replicated, vec![Effect::Checkpoint { nonce }]);
-                Applied::Done
+                ApplyResult::Done
             }
-            Command::Raise { level } => self.raise(level)?,
-            Command::Succeed(successions) => self.succeed(successions),
-            Command::Release { up_to } => self.release(up_to),
-            Command::Mark(epoch) => {
-                let accepted = self.replicated.ledger.mark(epoch, self.replicated.garbage);
-                self.keep_ledger(accepted)
+            Command::RaiseLevel { level } => self.raise_level(level)?,
+            Command::ReplaceSets(set_replacements) => self.replace_sets(set_replacements),
+            Command::ReleaseOutcomes { up_to } => self.release_outcomes(up_to),
+            Command::MarkEpoch(epoch) => {
+                let accepted = self.replicated.ledger.mark(epoch, self.replicated.gc_threshold);
+                self.store_ledger(accepted)
             }
-            Command::Complete(epoch) => self.complete(epoch),
-            Command::Hold(name, hold) => {
-                let accepted = self.replicated.ledger.hold(name, hold, self.replicated.garbage);
-                self.keep_ledger(accepted)
+            Command::CompleteEpoch(epoch) => self.complete_epoch(epoch),
+            Command::HoldEpochs(name, hold) => {
+                let accepted = self.replicated.ledger.hold(name, hold, self.replicated.gc_threshold);
+                self.store_ledger(accepted)
             }
             Command::Discard { since, ranges } => self.discard(since, ranges, publish)?,
         };
         // Only now: a batch cut in between carries the timestamp of the last whole command, as it carries its position.
-        self.replicated.logged = self.replicated.logged.max(at);
-        self.effects.push(Effect::Logged(at));
+        self.replicated.max_timestamp = self.replicated.max_timestamp.max(at);
+        self.effects.push(Effect::CommandApplied(at));
         Ok(applied)
     }
 
     /// What is already settled about a transaction that wants to write.
-    fn settled(&self, txn: TxnId) -> Result<Option<Applied>, Fatal> {
+    fn recorded_result(&self, txn: TxnId) -> Result<Option<ApplyResult>, FatalError> {
         if self.replicated.is_forgotten(txn) {
-            return Ok(Some(Applied::Forgotten));
+            return Ok(Some(ApplyResult::Forgotten));
         }
         if let Some(outcome) = self.outcome(txn)? {
-            return Ok(Some(Applied::Ended(outcome)));
+            return Ok(Some(ApplyResult::Ended(outcome)));
         }
         if let Some(at) = self.replicated.prepared.get(&txn) {
-            return Ok(Some(Applied::Prepared(*at)));
+            return Ok(Some(ApplyResult::Prepared(*at)));
         }
         // The fence is for good, so nothing needs to be recorded.
-        let fenced = self.replicated.has_ended(txn.gateway());
-        Ok(fenced.then_some(Applied::Ended(Outcome::Aborted)))
+        let fenced = self.replicated.is_gateway_dead(txn.gateway());
+        Ok(fenced.then_some(ApplyResult::Ended(Outcome::Aborted)))
     }
 
     fn outcome(&self, txn: TxnId) -> Result<Option<Outcome>, StoreError> {
@@ -279,29 +283,29 @@ impl<'a> Applier<'a> {
         }
     }
 
-    fn commit(&mut self, txn: TxnId, at: Timestamp, writes: Vec<LoggedWrite>) -> Result<Applied, Fatal> {
-        if let Some(settled) = self.settled(txn)? {
-            return Ok(settled);
+    fn commit(&mut self, txn: TxnId, at: Timestamp, writes: Vec<LoggedWrite>) -> Result<ApplyResult, FatalError> {
+        if let Some(recorded) = self.recorded_result(txn)? {
+            return Ok(recorded);
         }
         let keys = self.install_all(writes, VersionHead::single(at, txn, false))?;
         let outcome = Outcome::Committed(at);
-        self.end(txn, (outcome, Decided::Alone), at, keys, None);
-        Ok(Applied::Ended(outcome))
+        self.record_outcome(txn, (outcome, OutcomeKind::Local), at, keys, None);
+        Ok(ApplyResult::Ended(outcome))
     }
 
-    fn prepare(&mut self, txn: TxnId, record: PrepareRecord, publish: Publish<'_>) -> Result<Applied, Fatal> {
-        let again = self.breaks.first_prepare && self.replicated.prepared.contains_key(&txn);
-        if let Some(settled) = self.settled(txn)?
+    fn prepare(&mut self, txn: TxnId, record: PrepareRecord, publish: Publish<'_>) -> Result<ApplyResult, FatalError> {
+        let again = self.faults.replace_first_prepare && self.replicated.prepared.contains_key(&txn);
+        if let Some(recorded) = self.recorded_result(txn)?
             && !again
         {
-            return Ok(settled);
+            return Ok(recorded);
         }
         let staged = self.replicated.staged.get(&txn).cloned();
         if staged.as_ref().map_or(0, |staged| staged.batches) != record.staged || self.is_orphan(&record) {
             // Some batch never arrived, or a participant has ended: what is there cannot become visible.
             self.drop_staged(txn, publish)?;
-            self.end(txn, (Outcome::Aborted, Decided::Alone), record.at, Vec::new(), None);
-            return Ok(Applied::Ended(Outcome::Aborted));
+            self.record_outcome(txn, (Outcome::Aborted, OutcomeKind::Local), record.at, Vec::new(), None);
+            return Ok(ApplyResult::Ended(Outcome::Aborted));
         }
         let at = record.at;
         let mut encoded = Vec::new();
@@ -310,46 +314,49 @@ impl<'a> Applier<'a> {
         self.replicated.prepared.insert(txn, at);
         self.prepared.insert(txn, record.clone());
         self.effects.push(Effect::Prepared { txn, record, staged });
-        Ok(Applied::Prepared(at))
+        Ok(ApplyResult::Prepared(at))
     }
 
     fn is_orphan(&self, record: &PrepareRecord) -> bool {
-        any_ended(&self.replicated.successions, &record.participants) && !self.breaks.seal
+        any_ended(&self.replicated.set_replacements, &record.participants) && !self.faults.ignore_orphans
     }
 
-    /// `view`: it was found out without a participant that has ended, by who knew of so many.
+    /// `replacement_count`: it was found out without a participant that has ended, by who knew of so many.
     fn resolve(
         &mut self,
         txn: TxnId,
         outcome: Outcome,
-        view: Option<usize>,
+        replacement_count: Option<usize>,
         at: Timestamp,
         publish: Publish<'_>,
-    ) -> Result<Applied, Fatal> {
+    ) -> Result<ApplyResult, FatalError> {
         if !self.replicated.prepared.contains_key(&txn) {
             return match outcome {
                 Outcome::Aborted => self.refuse(txn, at, publish),
                 // Only what is prepared everywhere is committed: the record must be here, unless it is forgotten.
-                Outcome::Committed(_) => Ok(self.settled(txn)?.unwrap_or(Applied::Ignored)),
+                Outcome::Committed(_) => Ok(self.recorded_result(txn)?.unwrap_or(ApplyResult::Ignored)),
             };
         }
         let record = match self.prepared.get(&txn) {
             Some(record) => record.clone(),
-            None => {
-                self.store.prepared(txn)?.ok_or_else(|| self.invariant(format!("the record of {txn:?} is gone")))?
-            }
+            None => self
+                .store
+                .prepared(txn)?
+                .ok_or_else(|| self.invariant_violation(format!("the record of {txn:?} is gone")))?,
         };
-        let decided = match view {
-            Some(view) if view == self.replicated.successions.len() => Decided::AfterLoss,
+        let kind = match replacement_count {
+            Some(replacement_count) if replacement_count == self.replicated.set_replacements.len() => {
+                OutcomeKind::Orphan
+            }
             // Others rely on what this set had when it learnt of the loss (rule 18).
-            _ if view.is_some() || self.is_orphan(&record) => return Ok(Applied::Prepared(record.at)),
+            _ if replacement_count.is_some() || self.is_orphan(&record) => return Ok(ApplyResult::Prepared(record.at)),
             _ if record.participants.len() > 1
                 && self.replicated.level >= Feature::ReplicaSetLoss.level()
-                && !self.breaks.keep =>
+                && !self.faults.forget_outcomes_early =>
             {
-                Decided::Together
+                OutcomeKind::Distributed
             }
-            _ => Decided::Alone,
+            _ => OutcomeKind::Local,
         };
         let mut keys = Vec::new();
         let mut span = None;
@@ -357,77 +364,83 @@ impl<'a> Applier<'a> {
         match outcome {
             Outcome::Aborted => {
                 self.drop_staged(txn, publish)?;
-                if matches!(decided, Decided::AfterLoss) {
-                    self.replicated.revoked = at;
-                    self.batch.put_revoked(at);
+                if matches!(kind, OutcomeKind::Orphan) {
+                    self.replicated.last_orphan_abort = at;
+                    self.batch.put_last_orphan_abort(at);
                     self.effects.push(Effect::Thresholds);
                 }
             }
             Outcome::Committed(commit) => {
                 if commit < record.at {
-                    return Err(
-                        self.invariant(format!("{txn:?} is prepared at {} and committed at {commit}", record.at))
-                    );
+                    return Err(self.invariant_violation(format!(
+                        "{txn:?} is prepared at {} and committed at {commit}",
+                        record.at
+                    )));
                 }
                 resolved = at.max(commit);
                 let head = VersionHead { prepare: record.at, commit, outcome: resolved, txn, deleted: false };
                 (keys, span) = self.commit_writes(record.writes, head, publish)?;
-                if !self.breaks.outcome_clock {
-                    self.replicated.logged = self.replicated.logged.max(resolved);
+                if !self.faults.skip_outcome_clock {
+                    self.replicated.max_timestamp = self.replicated.max_timestamp.max(resolved);
                 }
             }
         }
         self.batch.delete(Family::Prepared, record::txn_key(txn));
         self.replicated.prepared.remove(&txn);
         self.prepared.remove(&txn);
-        self.end(txn, (outcome, decided), resolved, keys, span);
-        Ok(Applied::Ended(outcome))
+        self.record_outcome(txn, (outcome, kind), resolved, keys, span);
+        Ok(ApplyResult::Ended(outcome))
     }
 
-    fn refuse(&mut self, txn: TxnId, at: Timestamp, publish: Publish<'_>) -> Result<Applied, Fatal> {
-        if let Some(settled) = self.settled(txn)? {
-            return Ok(settled);
+    fn refuse(&mut self, txn: TxnId, at: Timestamp, publish: Publish<'_>) -> Result<ApplyResult, FatalError> {
+        if let Some(recorded) = self.recorded_result(txn)? {
+            return Ok(recorded);
         }
         self.drop_staged(txn, publish)?;
-        self.end(txn, (Outcome::Aborted, Decided::Alone), at, Vec::new(), None);
-        Ok(Applied::Ended(Outcome::Aborted))
+        self.record_outcome(txn, (Outcome::Aborted, OutcomeKind::Local), at, Vec::new(), None);
+        Ok(ApplyResult::Ended(Outcome::Aborted))
     }
 
-    fn end(
+    fn record_outcome(
         &mut self,
         txn: TxnId,
-        (outcome, decided): (Outcome, Decided),
+        (outcome, kind): (Outcome, OutcomeKind),
         at: Timestamp,
         keys: Vec<Bytes>,
         span: Option<Span>,
     ) {
-        self.batch.put(Family::Outcomes, record::txn_key(txn), record::encode_decision(outcome, decided));
+        self.batch.put(Family::Outcomes, record::txn_key(txn), record::encode_stored_outcome(outcome, kind));
         self.outcomes.insert(txn, outcome);
         self.effects.push(Effect::Ended { txn, outcome, at, keys, span });
     }
 
-    fn upkeep(&mut self, upkeep: &Upkeep, at: Timestamp, publish: Publish<'_>) -> Result<Applied, Fatal> {
-        if upkeep.garbage > self.replicated.garbage && self.replicated.ledger.marked() > 0 {
-            self.pass_epochs(upkeep.garbage, publish)?;
+    fn apply_maintenance(
+        &mut self,
+        maintenance: &Maintenance,
+        at: Timestamp,
+        publish: Publish<'_>,
+    ) -> Result<ApplyResult, FatalError> {
+        if maintenance.gc_threshold > self.replicated.gc_threshold && self.replicated.ledger.last_marked() > 0 {
+            self.expire_epochs(maintenance.gc_threshold, publish)?;
         }
-        if upkeep.horizon > self.replicated.horizon || upkeep.garbage > self.replicated.garbage {
-            self.replicated.horizon = self.replicated.horizon.max(upkeep.horizon);
-            self.replicated.garbage = self.replicated.garbage.max(upkeep.garbage);
+        if maintenance.horizon > self.replicated.horizon || maintenance.gc_threshold > self.replicated.gc_threshold {
+            self.replicated.horizon = self.replicated.horizon.max(maintenance.horizon);
+            self.replicated.gc_threshold = self.replicated.gc_threshold.max(maintenance.gc_threshold);
             self.batch.put_thresholds(self.replicated);
         }
-        for (gateway, below) in &upkeep.finished_below {
-            let known = self.replicated.finished_below.entry(*gateway).or_insert(*below);
+        for (gateway, below) in &maintenance.watermarks {
+            let known = self.replicated.watermarks.entry(*gateway).or_insert(*below);
             *known = (*known).max(*below);
             let below = *known;
-            self.batch.put_finished_below(*gateway, below);
+            self.batch.put_watermark(*gateway, below);
         }
-        for gateway in &upkeep.started {
-            let known = self.replicated.started.entry(gateway.instance()).or_insert(0);
+        for gateway in &maintenance.incarnations {
+            let known = self.replicated.incarnations.entry(gateway.instance()).or_insert(0);
             *known = (*known).max(gateway.incarnation());
             let incarnation = *known;
-            self.batch.put_started(gateway.instance(), incarnation);
+            self.batch.put_incarnation(gateway.instance(), incarnation);
         }
-        if !upkeep.finished_below.is_empty() || !upkeep.started.is_empty() {
+        if !maintenance.watermarks.is_empty() || !maintenance.incarnations.is_empty() {
             self.effects.push(Effect::Thresholds);
         }
         // Nobody will prepare what an ended or finished transaction has staged.
@@ -437,102 +450,107 @@ impl<'a> Applier<'a> {
             self.drop_staged(txn, publish)?;
             self.effects.push(Effect::Ended { txn, outcome: Outcome::Aborted, at, keys: Vec::new(), span: None });
         }
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
     /// From here on the log may mean what it did not mean before; the store says so, too, so that no older program takes it for its own.
-    fn raise(&mut self, level: u32) -> Result<Applied, Fatal> {
+    fn raise_level(&mut self, level: u32) -> Result<ApplyResult, FatalError> {
         if level > NEWEST_LEVEL {
-            return Err(self.invariant(format!("feature level {level} is for a newer program")));
+            return Err(self.invariant_violation(format!("feature level {level} is for a newer program")));
         }
         if level > self.replicated.level {
             self.replicated.level = level;
             self.batch.put_format(level);
             self.effects.push(Effect::Thresholds);
         }
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
-    fn succeed(&mut self, successions: Vec<Succession>) -> Applied {
-        if successions.len() > self.replicated.successions.len() {
-            self.batch.put_successions(&successions);
-            self.replicated.successions = successions;
+    fn replace_sets(&mut self, set_replacements: Vec<SetReplacement>) -> ApplyResult {
+        if set_replacements.len() > self.replicated.set_replacements.len() {
+            self.batch.put_set_replacements(&set_replacements);
+            self.replicated.set_replacements = set_replacements;
             self.effects.push(Effect::Thresholds);
         }
-        Applied::Done
+        ApplyResult::Done
     }
 
-    fn release(&mut self, up_to: Timestamp) -> Applied {
-        self.replicated.released = self.replicated.released.max(up_to);
-        self.batch.put_released(self.replicated.released);
+    fn release_outcomes(&mut self, up_to: Timestamp) -> ApplyResult {
+        self.replicated.outcomes_released = self.replicated.outcomes_released.max(up_to);
+        self.batch.put_outcomes_released(self.replicated.outcomes_released);
         self.effects.push(Effect::Thresholds);
-        Applied::Done
+        ApplyResult::Done
     }
 
-    fn keep_ledger(&mut self, changed: bool) -> Applied {
+    fn store_ledger(&mut self, changed: bool) -> ApplyResult {
         if !changed {
-            return Applied::Declined;
+            return ApplyResult::Declined;
         }
         self.batch.put_ledger(&self.replicated.ledger);
         self.replicated.adjust_journal(&mut self.batch);
         if self.replicated.journal.is_none() {
             self.store.forget_windows();
         }
-        self.effects.push(Effect::Ledger);
-        Applied::Done
+        self.effects.push(Effect::LedgerChanged);
+        ApplyResult::Done
     }
 
-    fn complete(&mut self, epoch: Epoch) -> Applied {
-        self.replicated.ledger.note_complete(&epoch, self.replicated.garbage);
-        if epoch.at > self.replicated.garbage {
-            self.batch.put_listed(&Listed { epoch, superseded: self.replicated.superseded });
+    fn complete_epoch(&mut self, epoch: Epoch) -> ApplyResult {
+        self.replicated.ledger.record_complete(&epoch, self.replicated.gc_threshold);
+        if epoch.at > self.replicated.gc_threshold {
+            self.batch.put_epoch_record(&EpochRecord { epoch, superseded_bytes: self.replicated.superseded_bytes });
         }
-        self.keep_ledger(true)
+        self.store_ledger(true)
     }
 
     /// Takes the epochs off the list that the garbage threshold is about to pass.
-    fn pass_epochs(&mut self, garbage: Timestamp, publish: Publish<'_>) -> Result<(), Fatal> {
-        self.cut(publish)?;
+    fn expire_epochs(&mut self, gc_threshold: Timestamp, publish: Publish<'_>) -> Result<(), FatalError> {
+        self.write_batch(publish)?;
         let mut newest = None;
-        self.store.listed(garbage, true, |listed| {
+        self.store.scan_epoch_records(gc_threshold, true, |listed| {
             newest = Some(listed.epoch);
             ControlFlow::Break(())
         })?;
         if newest.is_some() {
-            self.batch.delete_listed(garbage);
+            self.batch.delete_epoch_records(gc_threshold);
         }
-        self.replicated.ledger.collect(garbage, newest);
-        self.keep_ledger(true);
+        self.replicated.ledger.advance_gc_threshold(gc_threshold, newest);
+        self.store_ledger(true);
         Ok(())
     }
 
-    fn discard(&mut self, since: Timestamp, ranges: Vec<Range<Bytes>>, publish: Publish<'_>) -> Result<Applied, Fatal> {
-        if self.replicated.ledger.readable_from(self.replicated.garbage) < since && !self.breaks.discard {
-            return Ok(Applied::Declined);
+    fn discard(
+        &mut self,
+        since: Timestamp,
+        ranges: Vec<Range<Bytes>>,
+        publish: Publish<'_>,
+    ) -> Result<ApplyResult, FatalError> {
+        if self.replicated.ledger.readable_from(self.replicated.gc_threshold) < since && !self.faults.discard_early {
+            return Ok(ApplyResult::Declined);
         }
         // Readers must know that they are too late before the rows are gone.
-        self.cut(publish)?;
+        self.write_batch(publish)?;
         for family in [Family::Rows, Family::Staged] {
             ranges.iter().for_each(|range| self.batch.delete_range(family, &range.start, &range.end));
         }
         self.effects.push(Effect::Discarded(ranges));
         // And later commands must not find them.
-        self.cut(publish)?;
-        Ok(Applied::Done)
+        self.write_batch(publish)?;
+        Ok(ApplyResult::Done)
     }
 
     fn is_abandoned(&self, txn: TxnId) -> bool {
-        let over = self.replicated.is_forgotten(txn) || self.replicated.has_ended(txn.gateway());
+        let over = self.replicated.is_forgotten(txn) || self.replicated.is_gateway_dead(txn.gateway());
         over && !self.replicated.prepared.contains_key(&txn)
     }
 
     /// Installs the writes of one transaction, and gives their keys.
-    fn install_all(&mut self, mut writes: Vec<LoggedWrite>, head: VersionHead) -> Result<Vec<Bytes>, Fatal> {
+    fn install_all(&mut self, mut writes: Vec<LoggedWrite>, head: VersionHead) -> Result<Vec<Bytes>, FatalError> {
         writes.iter_mut().for_each(|write| stamp(&mut write.key, head.commit));
         self.rows.reserve(writes.len());
         if !self.install_sorted(&writes, head)? {
             for LoggedWrite { key, value } in &writes {
-                self.install_uninstalled(key)?;
+                self.install_from_backlog(key)?;
                 self.install(key, value.as_deref(), VersionHead { deleted: value.is_none(), ..head })?;
             }
         }
@@ -540,8 +558,8 @@ impl<'a> Applier<'a> {
     }
 
     /// Writes a version and moves the one before it to history.
-    fn install(&mut self, key: &Bytes, value: Option<&[u8]>, head: VersionHead) -> Result<(), Fatal> {
-        let mut keep = |version: &[u8]| version.clone_into(&mut self.old);
+    fn install(&mut self, key: &Bytes, value: Option<&[u8]>, head: VersionHead) -> Result<(), FatalError> {
+        let mut keep = |version: &[u8]| version.clone_into(&mut self.old_version);
         let exists = match self.rows.get(key) {
             Some(put) => {
                 keep(self.batch.value(*put));
@@ -549,29 +567,31 @@ impl<'a> Applier<'a> {
             }
             None => self.store.kv().get(Family::Rows, key, &mut keep)?,
         };
-        let old = std::mem::take(&mut self.old);
+        let old = std::mem::take(&mut self.old_version);
         if !exists || self.supersede(key, &old, head)? {
             self.put_version(key, value, head);
         }
-        self.old = old;
+        self.old_version = old;
         Ok(())
     }
 
     /// Puts the old version of a key into history. `false` if the new one is there already.
-    fn supersede(&mut self, key: &[u8], old: &[u8], head: VersionHead) -> Result<bool, Fatal> {
+    fn supersede(&mut self, key: &[u8], old: &[u8], head: VersionHead) -> Result<bool, FatalError> {
         let before = VersionHead::decode(old).ok_or_else(|| self.store.malformed(Family::Rows))?;
         if before.prepare >= head.prepare {
             // An intent does not guard a stamped key, so a move can bring the row from a set that resolved it earlier.
             if (before.txn == head.txn && before.prepare == head.prepare) || has_stamp(key, head.commit) {
                 return Ok(false);
             }
-            if !self.breaks.any() {
+            if !self.faults.any() {
                 let (key, new, old) = (key.escape_ascii(), head.prepare, before.prepare);
-                return Err(self.invariant(format!("a version of \"{key}\" would be prepared at {new} after {old}")));
+                return Err(
+                    self.invariant_violation(format!("a version of \"{key}\" would be prepared at {new} after {old}"))
+                );
             }
         }
-        if !before.deleted && self.replicated.ledger.marked() > 0 {
-            self.replicated.superseded += (key.len() + old.len()) as u64;
+        if !before.deleted && self.replicated.ledger.last_marked() > 0 {
+            self.replicated.superseded_bytes += (key.len() + old.len()) as u64;
         }
         self.batch.put_with(
             Family::History,
@@ -588,8 +608,8 @@ impl<'a> Applier<'a> {
         self.replicated.add_to_journal(&mut self.batch, key, head.commit);
     }
 
-    fn invariant(&self, what: String) -> Fatal {
-        Fatal::Invariant { index: self.index, what }
+    fn invariant_violation(&self, what: String) -> FatalError {
+        FatalError::Invariant { index: self.index, what }
     }
 }
 

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_never_repeats_and_follows_what_it_merges() {
+    fn clock_is_monotonic_and_advances_past_merged_timestamps() {
         let clock = Clock::new(Arc::new(Fixed(PHYSICAL_MS_MIN)));
         let first = clock.now();
         assert_eq!(first, Timestamp::from_ms(PHYSICAL_MS_MIN));

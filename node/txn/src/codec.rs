@@ -8,7 +8,7 @@ use crate::clock::Timestamp;
 /// The input does not follow its format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the encoding is damaged or of another version")]
-pub(crate) struct Malformed;
+pub(crate) struct DecodeError;
 
 /// Appends a varint: seven bits a byte, the lowest first.
 pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
@@ -61,67 +61,67 @@ impl Reader {
         self.rest
     }
 
-    pub(crate) fn byte(&mut self) -> Result<u8, Malformed> {
-        self.rest.try_get_u8().map_err(|_| Malformed)
+    pub(crate) fn byte(&mut self) -> Result<u8, DecodeError> {
+        self.rest.try_get_u8().map_err(|_| DecodeError)
     }
 
-    pub(crate) fn u64(&mut self) -> Result<u64, Malformed> {
-        self.rest.try_get_u64().map_err(|_| Malformed)
+    pub(crate) fn u64(&mut self) -> Result<u64, DecodeError> {
+        self.rest.try_get_u64().map_err(|_| DecodeError)
     }
 
-    pub(crate) fn timestamp(&mut self) -> Result<Timestamp, Malformed> {
+    pub(crate) fn timestamp(&mut self) -> Result<Timestamp, DecodeError> {
         self.u64().map(Timestamp)
     }
 
-    pub(crate) fn varint(&mut self) -> Result<u64, Malformed> {
+    pub(crate) fn varint(&mut self) -> Result<u64, DecodeError> {
         let mut value = 0u64;
         for shift in (0..64).step_by(7) {
             let byte = self.byte()?;
             let bits = u64::from(byte & 0x7f);
             if shift == 63 && bits > 1 {
-                return Err(Malformed);
+                return Err(DecodeError);
             }
             value |= bits << shift;
             if byte & 0x80 == 0 {
                 return Ok(value);
             }
         }
-        Err(Malformed)
+        Err(DecodeError)
     }
 
-    pub(crate) fn u32(&mut self) -> Result<u32, Malformed> {
-        u32::try_from(self.varint()?).map_err(|_| Malformed)
+    pub(crate) fn u32(&mut self) -> Result<u32, DecodeError> {
+        u32::try_from(self.varint()?).map_err(|_| DecodeError)
     }
 
-    pub(crate) fn bytes(&mut self) -> Result<Bytes, Malformed> {
-        let length = usize::try_from(self.varint()?).map_err(|_| Malformed)?;
+    pub(crate) fn bytes(&mut self) -> Result<Bytes, DecodeError> {
+        let length = usize::try_from(self.varint()?).map_err(|_| DecodeError)?;
         self.take(length)
     }
 
-    pub(crate) fn option(&mut self) -> Result<Option<Bytes>, Malformed> {
+    pub(crate) fn option(&mut self) -> Result<Option<Bytes>, DecodeError> {
         match self.byte()? {
             0 => Ok(None),
             1 => self.bytes().map(Some),
-            _ => Err(Malformed),
+            _ => Err(DecodeError),
         }
     }
 
     /// Reads a count and so many items.
     pub(crate) fn list<T>(
         &mut self,
-        mut item: impl FnMut(&mut Self) -> Result<T, Malformed>,
-    ) -> Result<Vec<T>, Malformed> {
-        let count = usize::try_from(self.varint()?).map_err(|_| Malformed)?;
+        mut item: impl FnMut(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<Vec<T>, DecodeError> {
+        let count = usize::try_from(self.varint()?).map_err(|_| DecodeError)?;
         // An item takes at least a byte, so a damaged count cannot ask for more memory than the input is long.
         if count > self.rest.len() {
-            return Err(Malformed);
+            return Err(DecodeError);
         }
         (0..count).map(|_| item(self)).collect()
     }
 
-    fn take(&mut self, length: usize) -> Result<Bytes, Malformed> {
+    fn take(&mut self, length: usize) -> Result<Bytes, DecodeError> {
         if length > self.rest.len() {
-            return Err(Malformed);
+            return Err(DecodeError);
         }
         Ok(self.rest.split_to(length))
     }
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn primitives_round_trip() {
         let mut out = Vec::new();
         for value in [0, 127, 128, 300, u64::MAX] {
             put_varint(&mut out, value);
@@ -163,13 +163,13 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_an_error_and_asks_for_no_memory() {
+    fn damaged_input_fails_without_allocating() {
         assert_eq!(
             Reader::new(Bytes::from_static(b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff")).varint(),
-            Err(Malformed)
+            Err(DecodeError)
         );
-        assert_eq!(Reader::new(Bytes::from_static(b"\x05abc")).bytes(), Err(Malformed));
-        assert_eq!(Reader::new(Bytes::from_static(b"\xff\xff\xff\xff\x0fx")).list(Reader::byte), Err(Malformed));
-        assert_eq!(Reader::new(Bytes::from_static(b"\x02")).option(), Err(Malformed));
+        assert_eq!(Reader::new(Bytes::from_static(b"\x05abc")).bytes(), Err(DecodeError));
+        assert_eq!(Reader::new(Bytes::from_static(b"\xff\xff\xff\xff\x0fx")).list(Reader::byte), Err(DecodeError));
+        assert_eq!(Reader::new(Bytes::from_static(b"\x02")).option(), Err(DecodeError));
     }
 }

@@ -10,8 +10,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::clock::Timestamp;
-use crate::codec::{self, Malformed, Reader};
-use crate::protocol::{Epoch, GatewayId, Hold, Outcome, Succession, Term, TxnId};
+use crate::codec::{self, DecodeError, Reader};
+use crate::protocol::{Epoch, GatewayId, Hold, Outcome, SetReplacement, Term, TxnId};
 use crate::store::record::{self, LoggedWrite, PrepareRecord};
 
 /// Version of the encoding; the first byte of every command.
@@ -19,7 +19,7 @@ const COMMAND_VERSION: u8 = 1;
 
 /// A command with what they all carry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Logged {
+pub(crate) struct LoggedCommand {
     pub(crate) term: Term,
     pub(crate) at: Timestamp,
     pub(crate) command: Command,
@@ -38,23 +38,23 @@ pub(crate) enum Command {
     /// Abort the transaction unless it is prepared or ended.
     Refuse { txn: TxnId },
     /// Background duties: whatever has to be moved.
-    Upkeep(Upkeep),
+    Maintenance(Maintenance),
     /// Hash the rows at this position.
     Checkpoint { nonce: u64 },
     /// Commands after this one are applied at this feature level, unless it was reached already.
-    Raise { level: u32 },
+    RaiseLevel { level: u32 },
     /// These sets have ended, unless more were known to.
-    Succeed(Vec<Succession>),
+    ReplaceSets(Vec<SetReplacement>),
     /// The outcome of a transaction that has lost a participant; it counts only in the view in which it was found out.
-    Settle { txn: TxnId, view: usize, outcome: Outcome },
+    ResolveOrphan { txn: TxnId, replacement_count: usize, outcome: Outcome },
     /// Commits at or below this need not be kept for copies that lag.
-    Release { up_to: Timestamp },
+    ReleaseOutcomes { up_to: Timestamp },
     /// A cut is to become an epoch.
-    Mark(Epoch),
+    MarkEpoch(Epoch),
     /// All its sets have marked it.
-    Complete(Epoch),
+    CompleteEpoch(Epoch),
     /// These epochs are held under this name from now on.
-    Hold(u64, Hold),
+    HoldEpochs(u64, Hold),
     /// Works off so many staged writes that the transaction has in the backlog, at most.
     Install { txn: TxnId, writes: u32 },
     /// The rows of these ranges go, unless anything before `since` can still be read.
@@ -63,18 +63,18 @@ pub(crate) enum Command {
 
 /// Thresholds to raise; each stays when it is already higher.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Upkeep {
+pub(crate) struct Maintenance {
     /// Everything promised stays at or below.
     pub(crate) horizon: Timestamp,
     /// Nobody reads below.
-    pub(crate) garbage: Timestamp,
+    pub(crate) gc_threshold: Timestamp,
     /// Low watermarks of gateways.
-    pub(crate) finished_below: Vec<(GatewayId, TxnId)>,
+    pub(crate) watermarks: Vec<(GatewayId, TxnId)>,
     /// Gateway processes of the same instances with lower incarnations have ended.
-    pub(crate) started: Vec<GatewayId>,
+    pub(crate) incarnations: Vec<GatewayId>,
 }
 
-impl Logged {
+impl LoggedCommand {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(64);
         out.push(COMMAND_VERSION);
@@ -99,41 +99,43 @@ impl Logged {
                 out.extend_from_slice(&record::encode_outcome(*outcome));
             }
             Command::Refuse { txn } => put_kind(&mut out, 5, *txn),
-            Command::Upkeep(upkeep) => {
+            Command::Maintenance(maintenance) => {
                 out.push(6);
-                codec::put_timestamp(&mut out, upkeep.horizon);
-                codec::put_timestamp(&mut out, upkeep.garbage);
-                codec::put_list(&mut out, &upkeep.finished_below, |out, (gateway, below)| {
+                codec::put_timestamp(&mut out, maintenance.horizon);
+                codec::put_timestamp(&mut out, maintenance.gc_threshold);
+                codec::put_list(&mut out, &maintenance.watermarks, |out, (gateway, below)| {
                     codec::put_varint(out, u64::from(gateway.0));
                     codec::put_varint(out, below.0);
                 });
-                codec::put_list(&mut out, &upkeep.started, |out, gateway| codec::put_varint(out, u64::from(gateway.0)));
+                codec::put_list(&mut out, &maintenance.incarnations, |out, gateway| {
+                    codec::put_varint(out, u64::from(gateway.0))
+                });
             }
             Command::Checkpoint { nonce } => {
                 out.push(7);
                 codec::put_varint(&mut out, *nonce);
             }
-            Command::Raise { level } => {
+            Command::RaiseLevel { level } => {
                 out.push(8);
                 codec::put_varint(&mut out, u64::from(*level));
             }
-            Command::Succeed(successions) => {
+            Command::ReplaceSets(set_replacements) => {
                 out.push(32);
-                record::put_successions(&mut out, successions);
+                record::put_set_replacements(&mut out, set_replacements);
             }
-            Command::Settle { txn, view, outcome } => {
+            Command::ResolveOrphan { txn, replacement_count, outcome } => {
                 put_kind(&mut out, 33, *txn);
-                codec::put_varint(&mut out, *view as u64);
+                codec::put_varint(&mut out, *replacement_count as u64);
                 out.extend_from_slice(&record::encode_outcome(*outcome));
             }
-            Command::Release { up_to } => {
+            Command::ReleaseOutcomes { up_to } => {
                 out.push(34);
                 codec::put_timestamp(&mut out, *up_to);
             }
-            Command::Mark(epoch) => put_serialised(&mut out, 35, epoch),
-            Command::Complete(epoch) => put_serialised(&mut out, 36, epoch),
-            Command::Hold(name, hold) => put_serialised(&mut out, 37, &(name, hold)),
-            Command::Discard { since, ranges } => put_serialised(&mut out, 38, &(since, ranges)),
+            Command::MarkEpoch(epoch) => put_postcard(&mut out, 35, epoch),
+            Command::CompleteEpoch(epoch) => put_postcard(&mut out, 36, epoch),
+            Command::HoldEpochs(name, hold) => put_postcard(&mut out, 37, &(name, hold)),
+            Command::Discard { since, ranges } => put_postcard(&mut out, 38, &(since, ranges)),
             Command::Install { txn, writes } => {
                 put_kind(&mut out, 39, *txn);
                 codec::put_varint(&mut out, u64::from(*writes));
@@ -142,10 +144,10 @@ impl Logged {
         out.into()
     }
 
-    pub(crate) fn decode(input: Bytes) -> Result<Self, Malformed> {
+    pub(crate) fn decode(input: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(input);
         if reader.byte()? != COMMAND_VERSION {
-            return Err(Malformed);
+            return Err(DecodeError);
         }
         let (term, at) = (reader.varint()?, reader.timestamp()?);
         let kind = reader.byte()?;
@@ -161,38 +163,42 @@ impl Logged {
             4 => {
                 let txn = txn(&mut reader)?;
                 let outcome = record::decode_outcome(&reader.rest())?;
-                return Ok(Logged { term, at, command: Command::Resolve { txn, outcome } });
+                return Ok(LoggedCommand { term, at, command: Command::Resolve { txn, outcome } });
             }
             5 => Command::Refuse { txn: txn(&mut reader)? },
-            6 => Command::Upkeep(Upkeep {
+            6 => Command::Maintenance(Maintenance {
                 horizon: reader.timestamp()?,
-                garbage: reader.timestamp()?,
-                finished_below: reader.list(|reader| Ok((GatewayId(reader.u32()?), TxnId(reader.varint()?))))?,
-                started: reader.list(|reader| reader.u32().map(GatewayId))?,
+                gc_threshold: reader.timestamp()?,
+                watermarks: reader.list(|reader| Ok((GatewayId(reader.u32()?), TxnId(reader.varint()?))))?,
+                incarnations: reader.list(|reader| reader.u32().map(GatewayId))?,
             }),
             7 => Command::Checkpoint { nonce: reader.varint()? },
-            8 => Command::Raise { level: reader.u32()? },
-            32 => Command::Succeed(record::read_successions(&mut reader)?),
+            8 => Command::RaiseLevel { level: reader.u32()? },
+            32 => Command::ReplaceSets(record::read_set_replacements(&mut reader)?),
             33 => {
-                let (txn, view) = (txn(&mut reader)?, reader.u32()? as usize);
+                let (txn, replacement_count) = (txn(&mut reader)?, reader.u32()? as usize);
                 let outcome = record::decode_outcome(&reader.rest())?;
-                return Ok(Logged { term, at, command: Command::Settle { txn, view, outcome } });
+                return Ok(LoggedCommand {
+                    term,
+                    at,
+                    command: Command::ResolveOrphan { txn, replacement_count, outcome },
+                });
             }
-            34 => Command::Release { up_to: reader.timestamp()? },
-            35 => Command::Mark(serialised(&mut reader)?),
-            36 => Command::Complete(serialised(&mut reader)?),
-            37 => serialised(&mut reader).map(|(name, hold)| Command::Hold(name, hold))?,
-            38 => serialised(&mut reader).map(|(since, ranges)| Command::Discard { since, ranges })?,
+            34 => Command::ReleaseOutcomes { up_to: reader.timestamp()? },
+            35 => Command::MarkEpoch(read_postcard(&mut reader)?),
+            36 => Command::CompleteEpoch(read_postcard(&mut reader)?),
+            37 => read_postcard(&mut reader).map(|(name, hold)| Command::HoldEpochs(name, hold))?,
+            38 => read_postcard(&mut reader).map(|(since, ranges)| Command::Discard { since, ranges })?,
             39 => Command::Install { txn: txn(&mut reader)?, writes: reader.u32()? },
-            _ => return Err(Malformed),
+            _ => return Err(DecodeError),
         };
-        if reader.is_empty() { Ok(Logged { term, at, command }) } else { Err(Malformed) }
+        if reader.is_empty() { Ok(LoggedCommand { term, at, command }) } else { Err(DecodeError) }
     }
 }
 
 /// Whether a command may be acknowledged before it is synced, at durability 0: those of transactions may (rule 21).
 #[must_use]
-pub fn is_relaxable(command: &Bytes) -> bool {
+pub fn may_skip_fsync(command: &Bytes) -> bool {
     let mut reader = Reader::new(command.clone());
     let head = reader.byte().and_then(|_| reader.varint()).and_then(|_| reader.timestamp());
     matches!(head.and_then(|_| reader.byte()), Ok(1..=5))
@@ -203,18 +209,18 @@ fn put_kind(out: &mut Vec<u8>, kind: u8, txn: TxnId) {
     out.extend_from_slice(&record::txn_key(txn));
 }
 
-fn put_serialised(out: &mut Vec<u8>, kind: u8, value: &impl Serialize) {
+fn put_postcard(out: &mut Vec<u8>, kind: u8, value: &impl Serialize) {
     out.push(kind);
     codec::put_bytes(out, &postcard::to_stdvec(value).expect("it has no unserialisable parts"));
 }
 
-fn serialised<T: DeserializeOwned>(reader: &mut Reader) -> Result<T, Malformed> {
-    postcard::from_bytes(&reader.bytes()?).map_err(|_| Malformed)
+fn read_postcard<T: DeserializeOwned>(reader: &mut Reader) -> Result<T, DecodeError> {
+    postcard::from_bytes(&reader.bytes()?).map_err(|_| DecodeError)
 }
 
 /// What apply replies to a command: the same on every replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Applied {
+pub(crate) enum ApplyResult {
     /// Not executed, and it never will be: the entry is of another term, or was applied before a restart.
     Ignored,
     /// Done.
@@ -229,36 +235,36 @@ pub(crate) enum Applied {
     Declined,
 }
 
-impl Applied {
+impl ApplyResult {
     pub(crate) fn encode(self) -> Bytes {
         let mut out = Vec::with_capacity(10);
         match self {
-            Applied::Ignored => out.push(0),
-            Applied::Done => out.push(1),
-            Applied::Ended(outcome) => {
+            ApplyResult::Ignored => out.push(0),
+            ApplyResult::Done => out.push(1),
+            ApplyResult::Ended(outcome) => {
                 out.push(2);
                 out.extend_from_slice(&record::encode_outcome(outcome));
             }
-            Applied::Prepared(at) => {
+            ApplyResult::Prepared(at) => {
                 out.push(3);
                 codec::put_timestamp(&mut out, at);
             }
-            Applied::Forgotten => out.push(4),
-            Applied::Declined => out.push(5),
+            ApplyResult::Forgotten => out.push(4),
+            ApplyResult::Declined => out.push(5),
         }
         out.into()
     }
 
-    pub(crate) fn decode(reply: Bytes) -> Result<Self, Malformed> {
+    pub(crate) fn decode(reply: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(reply);
         Ok(match reader.byte()? {
-            0 => Applied::Ignored,
-            1 => Applied::Done,
-            2 => Applied::Ended(record::decode_outcome(&reader.rest())?),
-            3 => Applied::Prepared(reader.timestamp()?),
-            4 => Applied::Forgotten,
-            5 => Applied::Declined,
-            _ => return Err(Malformed),
+            0 => ApplyResult::Ignored,
+            1 => ApplyResult::Done,
+            2 => ApplyResult::Ended(record::decode_outcome(&reader.rest())?),
+            3 => ApplyResult::Prepared(reader.timestamp()?),
+            4 => ApplyResult::Forgotten,
+            5 => ApplyResult::Declined,
+            _ => return Err(DecodeError),
         })
     }
 }
@@ -268,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_come_back_as_written() {
+    fn commands_round_trip() {
         let write = LoggedWrite { key: Bytes::from_static(b"k"), value: Some(Bytes::from_static(b"v")) };
         let record = PrepareRecord {
             at: Timestamp(5),
@@ -277,11 +283,11 @@ mod tests {
             writes: vec![write.clone()],
             staged: 0,
         };
-        let upkeep = Upkeep {
+        let maintenance = Maintenance {
             horizon: Timestamp(3),
-            garbage: Timestamp(1),
-            finished_below: vec![(GatewayId(1), TxnId(u64::MAX))],
-            started: vec![GatewayId(2)],
+            gc_threshold: Timestamp(1),
+            watermarks: vec![(GatewayId(1), TxnId(u64::MAX))],
+            incarnations: vec![GatewayId(2)],
         };
         let epoch = Epoch { number: 3, at: Timestamp(4), time_ms: 5, sets: vec![1, 300] };
         for command in [
@@ -291,37 +297,44 @@ mod tests {
             Command::Resolve { txn: TxnId(1), outcome: Outcome::Committed(Timestamp(3)) },
             Command::Resolve { txn: TxnId(1), outcome: Outcome::Aborted },
             Command::Refuse { txn: TxnId(1) },
-            Command::Upkeep(upkeep),
+            Command::Maintenance(maintenance),
             Command::Checkpoint { nonce: 9 },
-            Command::Raise { level: 2 },
+            Command::RaiseLevel { level: 2 },
             Command::Install { txn: TxnId(1), writes: 300 },
-            Command::Succeed(vec![Succession { set: 1, successor: None }, Succession { set: 2, successor: Some(300) }]),
-            Command::Settle { txn: TxnId(1), view: 2, outcome: Outcome::Committed(Timestamp(3)) },
-            Command::Release { up_to: Timestamp(4) },
-            Command::Mark(epoch.clone()),
-            Command::Complete(epoch.clone()),
-            Command::Hold(7, Hold { epochs: vec![epoch.at], until: Timestamp(9), followed: true }),
+            Command::ReplaceSets(vec![
+                SetReplacement { set: 1, replacement: None },
+                SetReplacement { set: 2, replacement: Some(300) },
+            ]),
+            Command::ResolveOrphan { txn: TxnId(1), replacement_count: 2, outcome: Outcome::Committed(Timestamp(3)) },
+            Command::ReleaseOutcomes { up_to: Timestamp(4) },
+            Command::MarkEpoch(epoch.clone()),
+            Command::CompleteEpoch(epoch.clone()),
+            Command::HoldEpochs(7, Hold { epochs: vec![epoch.at], until: Timestamp(9), tracks_changes: true }),
             Command::Discard { since: epoch.at, ranges: vec![Bytes::from_static(b"a")..Bytes::from_static(b"b")] },
         ] {
-            let logged = Logged { term: 3, at: Timestamp(5), command };
-            assert_eq!(Logged::decode(logged.encode()), Ok(logged.clone()));
+            let logged = LoggedCommand { term: 3, at: Timestamp(5), command };
+            assert_eq!(LoggedCommand::decode(logged.encode()), Ok(logged.clone()));
             let encoded = logged.encode();
-            assert_eq!(Logged::decode(encoded.slice(..encoded.len() - 1)), Err(Malformed), "{logged:?} cut short");
+            assert_eq!(
+                LoggedCommand::decode(encoded.slice(..encoded.len() - 1)),
+                Err(DecodeError),
+                "{logged:?} cut short"
+            );
         }
     }
 
     #[test]
-    fn replies_come_back_as_written() {
+    fn apply_results_round_trip() {
         for reply in [
-            Applied::Ignored,
-            Applied::Done,
-            Applied::Ended(Outcome::Aborted),
-            Applied::Ended(Outcome::Committed(Timestamp(1))),
-            Applied::Prepared(Timestamp(2)),
-            Applied::Forgotten,
-            Applied::Declined,
+            ApplyResult::Ignored,
+            ApplyResult::Done,
+            ApplyResult::Ended(Outcome::Aborted),
+            ApplyResult::Ended(Outcome::Committed(Timestamp(1))),
+            ApplyResult::Prepared(Timestamp(2)),
+            ApplyResult::Forgotten,
+            ApplyResult::Declined,
         ] {
-            assert_eq!(Applied::decode(reply.encode()), Ok(reply));
+            assert_eq!(ApplyResult::decode(reply.encode()), Ok(reply));
         }
     }
 }

@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Points at which the process dies, `NAME=exit`, or a panic shows a fault of the program, `NAME=panic`.
-pub const CRASHES: &[&str] = &[
+pub const CRASH_POINTS: &[&str] = &[
     "gateway.after_stage",
     "gateway.before_prepare",
     "gateway.after_first_prepare",
@@ -29,18 +29,18 @@ pub const CRASHES: &[&str] = &[
 ];
 
 /// Jobs of the active manager that panic in every attempt: `NAME=panic`.
-pub const JOBS: &[&str] = &["job.backup", "job.distribution"];
+pub const JOB_POINTS: &[&str] = &["job.backup", "job.distribution"];
 
 /// Steps of an element that fail once: `NAME=fail`.
-pub const STEPS: &[&str] = &["element.open", "element.close", "element.destroy"];
+pub const FAIL_POINTS: &[&str] = &["element.open", "element.close", "element.destroy"];
 
 /// What stands still, `NAME=hold`: a step of an element until something else is wanted of it, or for ever all that serves sessions and transactions,
 /// or a distribution whose end is not recorded yet. With `grid.level`, a new grid is one feature level behind until it is
 /// finalized.
-pub const PAUSES: &[&str] = &["element.close", "instance.serving", "distribution.reached", "grid.level"];
+pub const PAUSE_POINTS: &[&str] = &["element.close", "instance.serving", "distribution.reached", "grid.level"];
 
 /// Rules of the protocol that are left out, `NAME=break`, to show that a test of the whole would notice. The grid then loses and invents data.
-pub const RULES: &[&str] = &[
+pub const RULE_POINTS: &[&str] = &[
     "rule.read_validation",
     "rule.read_locks",
     "rule.proof",
@@ -60,8 +60,8 @@ enum Action {
     Panic,
     /// Until it has failed.
     Fail(AtomicBool),
-    Hold,
-    Break,
+    Pause,
+    DisableRule,
 }
 
 static ARMED: OnceLock<HashMap<String, Action>> = OnceLock::new();
@@ -75,12 +75,12 @@ pub fn arm(specs: &[String]) -> Result<(), String> {
     for spec in specs {
         let (name, action) = spec.split_once('=').ok_or_else(|| format!("failpoint {spec} is not NAME=ACTION"))?;
         let kinds = [
-            ("exit", CRASHES),
-            ("panic", CRASHES),
-            ("panic", JOBS),
-            ("fail", STEPS),
-            ("hold", PAUSES),
-            ("break", RULES),
+            ("exit", CRASH_POINTS),
+            ("panic", CRASH_POINTS),
+            ("panic", JOB_POINTS),
+            ("fail", FAIL_POINTS),
+            ("hold", PAUSE_POINTS),
+            ("break", RULE_POINTS),
         ];
         let can: Vec<&str> = kinds.iter().filter(|(_, points)| points.contains(&name)).map(|(can, _)| *can).collect();
         let action = match action {
@@ -97,9 +97,9 @@ pub fn arm(specs: &[String]) -> Result<(), String> {
             "fail" => Action::Fail(AtomicBool::new(true)),
             "break" => {
                 tracing::warn!("failpoint {name}: this instance breaks the promises of transactions on purpose");
-                Action::Break
+                Action::DisableRule
             }
-            _ => Action::Hold,
+            _ => Action::Pause,
         };
         actions.insert(name.to_owned(), action);
     }
@@ -119,33 +119,33 @@ fn armed(name: &str) -> Option<&'static Action> {
 /// If that was wanted.
 #[inline]
 pub fn hit(name: &'static str) {
-    debug_assert!(CRASHES.contains(&name) || JOBS.contains(&name), "{name} is listed");
+    debug_assert!(CRASH_POINTS.contains(&name) || JOB_POINTS.contains(&name), "{name} is listed");
     match armed(name) {
         Some(Action::Exit) => {
             drop(writeln!(std::io::stderr(), "quorate: failpoint {name}"));
             std::process::abort();
         }
         Some(Action::Panic) => panic!("failpoint {name}"),
-        Some(Action::Fail(_) | Action::Hold | Action::Break) | None => {}
+        Some(Action::Fail(_) | Action::Pause | Action::DisableRule) | None => {}
     }
 }
 
 /// Whether a step is to fail this time.
-pub fn fails(name: &'static str) -> bool {
-    debug_assert!(STEPS.contains(&name), "{name} is listed");
+pub fn should_fail(name: &'static str) -> bool {
+    debug_assert!(FAIL_POINTS.contains(&name), "{name} is listed");
     matches!(armed(name), Some(Action::Fail(left)) if left.swap(false, Ordering::Relaxed))
 }
 
 /// Whether it is to stand still.
-pub fn holds(name: &'static str) -> bool {
-    debug_assert!(PAUSES.contains(&name), "{name} is listed");
-    matches!(armed(name), Some(Action::Hold))
+pub fn should_pause(name: &'static str) -> bool {
+    debug_assert!(PAUSE_POINTS.contains(&name), "{name} is listed");
+    matches!(armed(name), Some(Action::Pause))
 }
 
 /// Whether a rule is to be left out.
-pub fn breaks(name: &'static str) -> bool {
-    debug_assert!(RULES.contains(&name), "{name} is listed");
-    matches!(armed(name), Some(Action::Break))
+pub fn is_rule_disabled(name: &'static str) -> bool {
+    debug_assert!(RULE_POINTS.contains(&name), "{name} is listed");
+    matches!(armed(name), Some(Action::DisableRule))
 }
 
 #[cfg(test)]
@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unknown_points_and_actions_are_named() {
+    fn unknown_failpoints_and_actions_are_reported() {
         let say = |spec: &str| arm(&[spec.to_owned()]).expect_err("it is wrong");
         assert!(say("gateway.nowhere=exit").contains("gateway.nowhere"));
         assert!(say("gateway.before_prepare=sleep").contains("it can exit or panic"));

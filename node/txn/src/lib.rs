@@ -17,9 +17,9 @@ pub mod protocol;
 pub mod store;
 pub mod traits;
 
-pub use apply::{AppliedEntry, Fatal};
-pub use command::is_relaxable;
-pub use element::{Breaks, ElementStatus, Options, Reclaiming, ReplicaSet, Retention, RowsHash};
+pub use apply::{AppliedEntry, FatalError};
+pub use command::may_skip_fsync;
+pub use element::{ElementStatus, InjectedFaults, Options, ReclaimScope, ReplicaSet, Retention, RowsHash};
 pub use store::kv::MemoryDisk;
 pub use store::rocks::StoreMemory;
 pub use store::{StoreError, StoreLocation};

@@ -8,7 +8,7 @@
 mod backfill;
 mod epoch;
 mod locks;
-mod search;
+mod predicate_read;
 pub mod stamped;
 
 use std::time::Duration;
@@ -19,11 +19,12 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use backfill::Backfill;
-pub use epoch::{Change, ChangePage, Epoch, EpochOperation, EpochReply, Hold, Selection, Standing};
+pub use epoch::{Change, ChangePage, Epoch, EpochOperation, EpochReply, EpochSelector, EpochStatus, Hold};
 pub use locks::{
-    LockClaims, LockMode, LockOptions, LockRelease, LockRequest, LockScanned, LockedKeys, LockedRow, Tenure, Waiting,
+    LockMode, LockOptions, LockRelease, LockRequest, LockScanned, LockSessionId, LockedKeys, LockedRow, RequiredLocks,
+    WaitEdge,
 };
-pub use search::{Recheck, Search};
+pub use predicate_read::{PredicateRead, ValidatePredicate};
 
 use crate::clock::Timestamp;
 
@@ -33,23 +34,23 @@ pub type SetId = u32;
 /// A replica set that has ended: nothing that it says counts any more. A database's list of these only grows, so its length, the *view*, tells
 /// who knows more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Succession {
+pub struct SetReplacement {
     /// The set.
     pub set: SetId,
     /// The one that was founded from a copy of it, and has some of its records.
-    pub successor: Option<SetId>,
+    pub replacement: Option<SetId>,
 }
 
 /// The set that answers for `set` after these successions: itself, a successor, or none.
 #[must_use]
-pub fn heir(successions: &[Succession], set: SetId) -> Option<SetId> {
-    successions.iter().try_fold(set, |set, ended| if ended.set == set { ended.successor } else { Some(set) })
+pub fn surviving_set(set_replacements: &[SetReplacement], set: SetId) -> Option<SetId> {
+    set_replacements.iter().try_fold(set, |set, ended| if ended.set == set { ended.replacement } else { Some(set) })
 }
 
 /// Whether one of `sets` has ended.
 #[must_use]
-pub fn any_ended(successions: &[Succession], sets: &[SetId]) -> bool {
-    successions.iter().any(|ended| sets.contains(&ended.set))
+pub fn any_ended(set_replacements: &[SetReplacement], sets: &[SetId]) -> bool {
+    set_replacements.iter().any(|ended| sets.contains(&ended.set))
 }
 
 /// A Raft term of a replica set.
@@ -70,7 +71,7 @@ pub(crate) static SYSTEM_ROWS: Span =
 
 /// In place of the position that covers a snapshot: entries at or below it are still in flight, and none of them concerns what was asked (rule 5). No replica
 /// ever reaches it. From feature level 2 on, and only in answers to transactions that have an id.
-pub const UNSETTLED: LogIndex = LogIndex::MAX;
+pub const NO_INDEX: LogIndex = LogIndex::MAX;
 
 /// Bits of a transaction id that count within one incarnation of a gateway.
 pub const TXN_COUNTER_BITS: u32 = 35;
@@ -241,7 +242,7 @@ pub struct GatewayStatus {
     pub gateway: GatewayId,
     /// The low watermark: every transaction of this process with a lower id is finished, its outcome applied by all its
     /// participants, and nobody at the gateway will send or ask anything about it any more.
-    pub finished_below: TxnId,
+    pub watermark: TxnId,
     /// The lowest snapshot that is still read or will be validated; garbage collection stays below it.
     pub oldest_snapshot: Option<Timestamp>,
 }
@@ -251,7 +252,7 @@ pub const BACKGROUND_AGE: u64 = u64::MAX;
 
 /// How long a request may wait for locks and intents, and what its transaction is to the others who wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Patience {
+pub struct WaitPolicy {
     /// The waiting transaction, if it has an id yet. Its own locks and writes do not stand in its way.
     pub txn: Option<TxnId>,
     /// Its age: the lower the older, kept when it is repeated. Only compared, so its source may be any.
@@ -277,27 +278,27 @@ pub enum Operation {
         /// another set, or one moved up past an uncertain version; this leader makes it safe here.
         at: Option<Timestamp>,
         /// Prove leadership. Without, every set of the transaction must be validated with proof before it ends (rule 11).
-        proof: bool,
+        quorum_check: bool,
     },
     /// Reads at the leader. Any time; answered by [`Reply::Read`] or [`Reply::Uncertain`].
     Read {
         /// As in [`Operation::Snapshot`].
         at: Option<Timestamp>,
         /// As in [`Operation::Snapshot`].
-        proof: bool,
+        quorum_check: bool,
         /// How long to wait for intents at or below the snapshot.
-        patience: Patience,
+        wait_policy: WaitPolicy,
         /// What to read.
         reads: Vec<ReadOp>,
     },
     /// Reads at a cut, at any element that has applied what its leader named. Any time; answered by [`Reply::Read`].
-    ReadCut {
+    ReadAtGlobalSnapshot {
         /// The cut's timestamp.
         at: Timestamp,
         /// What came with [`Operation::Cut`] from this set.
         index: LogIndex,
         /// How long to wait for intents at or below the cut.
-        patience: Patience,
+        wait_policy: WaitPolicy,
         /// What to read.
         reads: Vec<ReadOp>,
     },
@@ -308,13 +309,13 @@ pub enum Operation {
         first: bool,
     },
     /// The second half, sent when all sets are frozen: what gets a timestamp from now on lies above the cut. Answered by
-    /// [`Reply::Snapshot`] with proof that this element has led since it froze; refused with [`Refusal::Thawed`] if it was not frozen all
+    /// [`Reply::Snapshot`] with proof that this element has led since it froze; refused with [`Refusal::NotFrozen`] if it was not frozen all
     /// the time.
     Cut {
         /// The term in which it was frozen.
         term: Term,
         /// The number of the freeze.
-        freeze: u64,
+        freeze_id: u64,
         /// The highest timestamp that the sets answered with. `None`: there will be no cut, only thaw; answered by [`Reply::Done`].
         at: Option<Timestamp>,
     },
@@ -322,7 +323,7 @@ pub enum Operation {
     /// end with the transaction: a refusal or timeout here leaves those obtained before. Any time; answered by [`Reply::Locked`].
     Lock {
         /// The transaction (its id is needed) and its patience.
-        patience: Patience,
+        wait_policy: WaitPolicy,
         /// The keys; locked in key order, answered in the order given.
         keys: Vec<Bytes>,
     },
@@ -330,7 +331,7 @@ pub enum Operation {
     /// is refused. Any time; answered by [`Reply::Done`].
     LockShared {
         /// The transaction (its id is needed) and its patience.
-        patience: Patience,
+        wait_policy: WaitPolicy,
         /// The spans.
         spans: Vec<Span>,
     },
@@ -408,9 +409,9 @@ pub enum Operation {
         /// The spans read in this set.
         spans: Vec<Span>,
         /// Move the snapshot: when valid, the spans are unchanged up to this timestamp too, and stay so at it for ever.
-        raise_to: Option<Timestamp>,
+        advance_to: Option<Timestamp>,
         /// Prove leadership after the validation began (needed at the end of a transaction that writes nothing here).
-        proof: bool,
+        quorum_check: bool,
     },
     /// Marks a position in the log at which every replica hashes its rows. Answered by [`Reply::Checkpoint`].
     Checkpoint {
@@ -422,15 +423,15 @@ pub enum Operation {
         /// The transaction.
         txn: TxnId,
         /// There is no answer before so many successions are in the log.
-        view: usize,
+        replacement_count: usize,
     },
-    /// Asks what is prepared. Any time; answered by [`Reply::Undecided`], with proof.
-    Undecided {
+    /// Asks what is prepared. Any time; answered by [`Reply::OldestPrepared`], with proof.
+    OldestPrepared {
         /// There is no answer before so many successions are in the log.
-        view: usize,
+        replacement_count: usize,
     },
     /// No copy that counts lacks the outcome of a commit at or below this timestamp (rule 19). Any time; answered by [`Reply::Done`].
-    Release {
+    ReleaseOutcomes {
         /// The timestamp.
         up_to: Timestamp,
     },
@@ -438,21 +439,21 @@ pub enum Operation {
     Epochs(Box<EpochOperation>),
     /// [`Operation::Lock`] in all its ways. Any time; answered by [`Reply::LockedRows`].
     LockRows(Box<LockRequest>),
-    /// Asks who waits for whom. Any time; answered by [`Reply::Waits`].
-    Waits,
-    /// Asks for how long nothing was heard of an instance's gateway. Any time; answered by [`Reply::Silence`].
-    Silence {
+    /// Asks who waits for whom. Any time; answered by [`Reply::WaitGraph`].
+    WaitGraph,
+    /// Asks for how long nothing was heard of an instance's gateway. Any time; answered by [`Reply::GatewaySilence`].
+    GatewaySilence {
         /// The instance.
         instance: u32,
     },
     /// Whether no row of a search has changed that meets its condition or has met it (rule 25). Waits for intents. Any time; answered by
-    /// [`Reply::Rechecked`] or refused with [`Refusal::Conflict`].
-    Recheck(Box<Recheck>),
+    /// [`Reply::PredicateValid`] or refused with [`Refusal::Conflict`].
+    ValidatePredicate(Box<ValidatePredicate>),
     /// Has commits of others refused that write into the spans, until the transaction's own is answered or a moment has passed, and waits for those under way.
     /// Any time; answered by [`Reply::Snapshot`], without proof.
     Fence {
         /// The transaction (its id is needed) and its age.
-        patience: Patience,
+        wait_policy: WaitPolicy,
         /// The spans.
         spans: Vec<Span>,
     },
@@ -477,7 +478,7 @@ pub enum Operation {
     /// [`Reply::Done`].
     ReleaseLocks(TxnId, Box<LockRelease>),
     /// An [`Operation::Commit`] or [`Operation::Prepare`] that relies on locks. From feature level 4 on.
-    Claiming(Box<(LockClaims, Operation)>),
+    WithRequiredLocks(Box<(RequiredLocks, Operation)>),
     /// [`Operation::Freeze`] for a cut through only some sets. Answered by [`Reply::FrozenPartial`]. From feature level
     /// 4 on.
     FreezePartial {
@@ -488,19 +489,19 @@ pub enum Operation {
 
 impl Operation {
     /// Whether the sender wants proof that the receiver led at some moment after it was sent.
-    pub fn asks_for_proof(&self) -> bool {
+    pub fn needs_quorum_check(&self) -> bool {
         matches!(
             self,
-            Operation::Snapshot { proof: true, .. }
-                | Operation::Read { proof: true, .. }
-                | Operation::Validate { proof: true, .. }
-        ) || matches!(self, Operation::Recheck(asked) if asked.proof)
-            || matches!(self, Operation::LockKeys(asked) if asked.1.may_need_proof(asked.0.mode))
+            Operation::Snapshot { quorum_check: true, .. }
+                | Operation::Read { quorum_check: true, .. }
+                | Operation::Validate { quorum_check: true, .. }
+        ) || matches!(self, Operation::ValidatePredicate(request) if request.quorum_check)
+            || matches!(self, Operation::LockKeys(request) if request.1.may_need_quorum_check(request.0.mode))
     }
 
-    /// The commit or prepare within an [`Operation::Claiming`], and any other operation itself.
-    pub fn without_claims(&self) -> &Operation {
-        if let Operation::Claiming(claiming) = self { &claiming.1 } else { self }
+    /// The commit or prepare within an [`Operation::WithRequiredLocks`], and any other operation itself.
+    pub fn without_required_locks(&self) -> &Operation {
+        if let Operation::WithRequiredLocks(inner) = self { &inner.1 } else { self }
     }
 }
 
@@ -511,7 +512,7 @@ pub const STAGED_BATCH_BYTES_MAX: usize = 1 << 20;
 pub const WRITE_BYTES_MAX: usize = 16 << 20;
 
 /// Once so many bytes are in an answer, it ends: what was asked for behind that is to be asked for again.
-pub const ANSWER_BYTES: usize = 8 << 20;
+pub const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 /// The most bytes of keys and values in one commit or prepare; larger transactions stage their writes.
 pub const COMMIT_BYTES_MAX: usize = 8 << 20;
@@ -536,9 +537,9 @@ pub enum ReadOp {
         rows_max: u32,
         /// Ends the page once so many bytes are in it.
         bytes_max: u32,
-        /// Run over the rows instead of sending them ([`Programs`](crate::traits::Programs)); answered by [`ReadResult::Output`]. The bounds are
+        /// Run over the rows instead of sending them ([`PushdownEngine`](crate::traits::Programs)); answered by [`ReadResult::Output`]. The bounds are
         /// then about the rows that it is run over.
-        program: Option<Bytes>,
+        pushdown: Option<Bytes>,
     },
 }
 
@@ -581,8 +582,8 @@ impl ReadResult {
 
 /// Rows read at a snapshot by one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ReadAnswer {
-    /// One result for each read, all at the snapshot, up to [`ANSWER_BYTES`]; at least one.
+pub enum ReadResponse {
+    /// One result for each read, all at the snapshot, up to [`RESPONSE_BYTES_MAX`]; at least one.
     Rows(Vec<ReadResult>),
     /// A version is uncertain at the snapshot (rule 3): move the snapshot to this timestamp, with everything read before
     /// validated, have the leader make it safe ([`Operation::Snapshot`]), and read again.
@@ -596,7 +597,7 @@ pub struct NewestRow {
     pub value: Option<Bytes>,
     /// When the key was last written (its commit's or outcome's timestamp, the higher one); zero if never, or too long ago to be
     /// known.
-    pub changed: Timestamp,
+    pub changed_at: Timestamp,
 }
 
 /// What a transaction is in one set.
@@ -639,9 +640,9 @@ pub enum Reply {
     Read {
         /// The snapshot read at; with a new snapshot, also where the leader moved it past uncertain versions.
         snapshot: Timestamp,
-        /// What a replica must have applied to read at it; may be [`UNSETTLED`] if the asker holds locks.
+        /// What a replica must have applied to read at it; may be [`NO_INDEX`] if the asker holds locks.
         index: LogIndex,
-        /// One result for each read, up to [`ANSWER_BYTES`]; at least one.
+        /// One result for each read, up to [`RESPONSE_BYTES_MAX`]; at least one.
         results: Vec<ReadResult>,
     },
     /// Frozen: every commit and prepare with a timestamp is applied, and lies at or below `at`.
@@ -649,11 +650,11 @@ pub enum Reply {
         /// The term in which it is frozen.
         term: Term,
         /// Names the freeze in this term.
-        freeze: u64,
+        freeze_id: u64,
         /// The lowest timestamp that a cut may have.
         at: Timestamp,
     },
-    /// See [`ReadAnswer::Uncertain`]. Only when the snapshot was given by the asker.
+    /// See [`ReadResponse::Uncertain`]. Only when the snapshot was given by the asker.
     Uncertain(Timestamp),
     /// All keys are locked.
     Locked {
@@ -661,7 +662,7 @@ pub enum Reply {
         snapshot: Timestamp,
         /// What a replica must have applied to read at it.
         index: LogIndex,
-        /// The newest rows, in the order of the keys asked for, up to [`ANSWER_BYTES`]; at least one.
+        /// The newest rows, in the order of the keys asked for, up to [`RESPONSE_BYTES_MAX`]; at least one.
         rows: Vec<NewestRow>,
     },
     /// Committed at this timestamp.
@@ -674,17 +675,17 @@ pub enum Reply {
     Status(TxnStatus),
     /// The spans are unchanged.
     Valid {
-        /// What a replica must have applied to read at the snapshot moved to, or [`UNSETTLED`].
+        /// What a replica must have applied to read at the snapshot moved to, or [`NO_INDEX`].
         index: LogIndex,
     },
     /// The checkpoint was applied.
     Checkpoint,
     /// What is prepared.
-    Undecided {
+    OldestPrepared {
         /// The lowest prepare timestamp of a transaction that has no outcome yet.
         oldest: Option<Timestamp>,
         /// The highest timestamp in the log: later prepares lie above.
-        logged: Timestamp,
+        max_timestamp: Timestamp,
     },
     /// To [`Operation::Epochs`].
     Epochs(Box<EpochReply>),
@@ -692,19 +693,19 @@ pub enum Reply {
     LockedRows {
         /// A safe snapshot at which the rows are the newest (unproven).
         snapshot: Timestamp,
-        /// What a replica must have applied to read at it; may be [`UNSETTLED`].
+        /// What a replica must have applied to read at it; may be [`NO_INDEX`].
         index: LogIndex,
         /// `None` for a key that was passed over.
         rows: Vec<Option<LockedRow>>,
         /// So much is enough to read [system keys](is_system_key) at it: no later entry up to `index` writes one, or prepares to.
         system_index: LogIndex,
     },
-    /// To [`Operation::Waits`].
-    Waits(Vec<Waiting>),
-    /// To [`Operation::Silence`]; no longer than this element has led.
-    Silence(Duration),
+    /// To [`Operation::WaitGraph`].
+    WaitGraph(Vec<WaitEdge>),
+    /// To [`Operation::GatewaySilence`]; no longer than this element has led.
+    GatewaySilence(Duration),
     /// The search holds up to `resume`.
-    Rechecked {
+    PredicateValid {
         /// What a replica must have applied to read at the snapshot moved to.
         index: LogIndex,
         /// Other rows have changed.
@@ -715,7 +716,7 @@ pub enum Reply {
     /// To [`Operation::Backfill`].
     Backfilled {
         /// The positions of the writes that were not committed, unless their keys had the same values already.
-        left_out: Vec<u32>,
+        skipped: Vec<u32>,
     },
     /// To [`Operation::LockScanned`]: whether all keys are locked, and none of their rows has changed.
     Unchanged(bool),
@@ -726,7 +727,7 @@ pub enum Reply {
         /// The term in which it is frozen.
         term: Term,
         /// Names the freeze in this term.
-        freeze: u64,
+        freeze_id: u64,
         /// The lowest timestamp that a cut may have.
         at: Timestamp,
         /// The participants of its unresolved prepares, which the cut must freeze too.
@@ -787,7 +788,7 @@ pub enum Refusal {
         holder: Option<TxnId>,
     },
     /// The set cannot be frozen now, or was not frozen all the time until the cut came.
-    Thawed,
+    NotFrozen,
     /// A bound of the leader was reached (53200, 54000).
     Limit(String),
 }

@@ -13,7 +13,9 @@ use quorate_async_trait::async_trait;
 use tokio::sync::oneshot;
 
 use crate::clock::Timestamp;
-use crate::protocol::{LogIndex, ReadAnswer, ReadOp, ReadResult, Request, Response, SetId, Succession, Term, Voucher};
+use crate::protocol::{
+    LogIndex, ReadOp, ReadResponse, ReadResult, Request, Response, SetId, SetReplacement, Term, Voucher,
+};
 
 /// The replicated log of one replica set, as the element beside it sees it.
 #[async_trait]
@@ -27,10 +29,10 @@ pub trait ReplicaLog: Send + Sync {
     fn propose(&self, command: Bytes) -> Proposal;
 
     /// Whether this element still led in `term` at some moment after the call began. Cheap: callers that wait share one round.
-    async fn prove(&self, term: Term) -> bool;
+    async fn check_quorum(&self, term: Term) -> bool;
 
     /// Whether this element led in `term` when the voucher was read: that vote and its own are a quorum. Asks nobody.
-    fn is_proved_by(&self, term: Term, voucher: Voucher) -> bool;
+    fn is_confirmed_by(&self, term: Term, voucher: Voucher) -> bool;
 
     /// Whether a lease shows that this element leads in `term` now (rule 27, local snapshots and read leases).
     fn leads_by_lease(&self, term: Term) -> bool {
@@ -41,20 +43,20 @@ pub trait ReplicaLog: Send + Sync {
 
 /// Why a proposal has no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unapplied {
+pub enum ProposalError {
     /// The fate of the command cannot be observed: it may have been applied, or may still be.
     #[error("the proposal was lost from sight")]
     Lost,
     /// The log has not taken it, and never will: it has no majority.
     #[error("the log took no proposal")]
-    NotTaken,
+    Rejected,
 }
 
-/// A command on its way through the log. Resolves to the reply of apply, which is never empty, or to [`Unapplied`].
+/// A command on its way through the log. Resolves to the reply of apply, which is never empty, or to [`ProposalError`].
 #[derive(Debug)]
 pub struct Proposal(oneshot::Receiver<Bytes>);
 
-/// The other end of a [`Proposal`]; dropping it means [`Unapplied::Lost`].
+/// The other end of a [`Proposal`]; dropping it means [`ProposalError::Lost`].
 #[derive(Debug)]
 pub struct ProposalSender(oneshot::Sender<Bytes>);
 
@@ -72,7 +74,7 @@ impl Proposal {
 }
 
 impl From<oneshot::Receiver<Bytes>> for Proposal {
-    /// For logs that answer through a channel of their own; a closed channel means [`Unapplied::Lost`], no bytes [`Unapplied::NotTaken`].
+    /// For logs that answer through a channel of their own; a closed channel means [`ProposalError::Lost`], no bytes [`ProposalError::Rejected`].
     fn from(reply: oneshot::Receiver<Bytes>) -> Proposal {
         Proposal(reply)
     }
@@ -85,26 +87,26 @@ impl ProposalSender {
     }
 
     /// The log does not take the command.
-    pub fn not_taken(self) {
+    pub fn rejected(self) {
         self.applied(Bytes::new());
     }
 }
 
 impl Future for Proposal {
-    type Output = Result<Bytes, Unapplied>;
+    type Output = Result<Bytes, ProposalError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         Pin::new(&mut self.0).poll(context).map(|reply| match reply {
-            Ok(reply) if reply.is_empty() => Err(Unapplied::NotTaken),
+            Ok(reply) if reply.is_empty() => Err(ProposalError::Rejected),
             Ok(reply) => Ok(reply),
-            Err(_) => Err(Unapplied::Lost),
+            Err(_) => Err(ProposalError::Lost),
         })
     }
 }
 
 /// The way to the leaders of the replica sets of this database. Implementations find the leader and follow its hints.
 #[async_trait]
-pub trait Sets: Send + Sync {
+pub trait SetRouter: Send + Sync {
     /// Sends a request to the leader of a set and waits for its answer.
     ///
     /// A request that changes something is sent to one element only: it is not repeated elsewhere after it may have arrived.
@@ -112,7 +114,7 @@ pub trait Sets: Send + Sync {
     /// either: no copy of it is left under way.
     async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError>;
 
-    /// The instance that probably leads a set, if [`Sets::call_batch`] can reach it.
+    /// The instance that probably leads a set, if [`SetRouter::call_batch`] can reach it.
     fn leader_instance(&self, set: SetId) -> Option<u32> {
         let _ = set;
         None
@@ -138,12 +140,12 @@ pub trait Sets: Send + Sync {
     }
 
     /// The sets that have ended, as far as this instance knows, in the order in which that was decided.
-    fn successions(&self) -> Vec<Succession> {
+    fn set_replacements(&self) -> Vec<SetReplacement> {
         Vec::new()
     }
 
     /// This instance's own element of a set, if it has one that is loaded: the gateway reads there what the leader has made safe.
-    fn local(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {
+    fn local_element(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {
         let _ = set;
         None
     }
@@ -179,7 +181,7 @@ pub struct RemotePage {
     /// The page.
     pub result: ReadResult,
     /// How long the element took to read it, without any waiting.
-    pub work: Duration,
+    pub read_time: Duration,
 }
 
 /// Reads at an element of this instance, leader or not, at a snapshot that the set's leader has made safe.
@@ -197,35 +199,35 @@ pub trait LocalReads: Send + Sync {
     }
 
     /// Waits until `index` is applied; `false` if that takes longer than `limit`, or never comes.
-    async fn reached(&self, index: LogIndex, limit: Duration) -> bool;
+    async fn wait_applied(&self, index: LogIndex, limit: Duration) -> bool;
 
     /// Reads at `at`, a cut or another snapshot; the index that came with it must be applied. Never waits. `None`: only the leader can tell,
     /// since an intent at or below the snapshot is not resolved here, or the snapshot lies below the garbage-collection
     /// threshold, or the element is unloaded.
-    fn read(&self, at: Timestamp, cut: bool, reads: &[ReadOp]) -> Option<ReadAnswer>;
+    fn read(&self, at: Timestamp, is_global: bool, reads: &[ReadOp]) -> Option<ReadResponse>;
 }
 
 /// Programs that scans have run over their rows where these are: bytes here, made and understood by somebody else.
 ///
 /// They depend on nothing but the rows, so that it does not matter when and at which element they are run.
-pub trait Programs: Send + Sync {
+pub trait PushdownEngine: Send + Sync {
     /// A program at the beginning of a page.
     ///
     /// # Errors
     /// Bytes that say why it cannot be run, for whoever made it.
-    fn begin(&self, program: &[u8]) -> Result<Box<dyn RowProgram>, Bytes>;
+    fn begin(&self, pushdown: &[u8]) -> Result<Box<dyn PushdownRunner>, Bytes>;
 }
 
 /// A program at work on one page.
-pub trait RowProgram {
+pub trait PushdownRunner {
     /// Takes a row in, and says whether the page has to end with it, since enough has come out or is held.
     ///
     /// # Errors
     /// What is wrong with the row. Then what came before the row is what comes out.
-    fn row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Bytes>;
+    fn push_row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Bytes>;
 
     /// Whether the row makes any difference to what comes out, or may. Takes nothing in.
-    fn meets(&mut self, value: &[u8]) -> bool {
+    fn matches(&mut self, value: &[u8]) -> bool {
         let _ = value;
         true
     }
@@ -239,10 +241,10 @@ pub trait RowProgram {
 
 /// For elements whose scans have no programs.
 #[derive(Clone, Copy, Debug)]
-pub struct NoPrograms;
+pub struct NoPushdown;
 
-impl Programs for NoPrograms {
-    fn begin(&self, _: &[u8]) -> Result<Box<dyn RowProgram>, Bytes> {
+impl PushdownEngine for NoPushdown {
+    fn begin(&self, _: &[u8]) -> Result<Box<dyn PushdownRunner>, Bytes> {
         Err(Bytes::from_static(b"this element runs no programs"))
     }
 }

@@ -11,11 +11,11 @@ use parking_lot::Mutex;
 use quorate_async_trait::async_trait;
 use quorate_txn::clock::{Clock, SystemTimeSource, Timestamp};
 use quorate_txn::coordinator::{
-    Config, Coordinator, Options, Page, ReadAhead, ReadAheadExtent, ScanProgram, ScanRange, SetReads, Transaction,
+    Config, Coordinator, Options, Page, ReadAhead, ReadAheadExtent, ScanPushdown, ScanRange, SetReads, Transaction,
     TxnError,
 };
 use quorate_txn::protocol::{GatewayId, Operation, ReadOp, ReadResult, Reply, Request, Response, SetId, Span};
-use quorate_txn::traits::{CallError, RemotePage, RemotePageRequest, Sets};
+use quorate_txn::traits::{CallError, RemotePage, RemotePageRequest, SetRouter};
 
 const PAGES: u8 = 100;
 const SETS: [SetId; 3] = [1, 2, 3];
@@ -46,7 +46,7 @@ fn key(page: u8) -> Bytes {
 }
 
 #[async_trait]
-impl Sets for Leaders {
+impl SetRouter for Leaders {
     async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError> {
         if *self.down.lock() == Some(set) {
             return Err(CallError::Unavailable(set));
@@ -58,10 +58,10 @@ impl Sets for Leaders {
                 self.validated.lock().extend(spans.into_iter().map(|span| (set, span)));
                 Reply::Valid { index: 1 }
             }
-            Operation::Freeze { .. } => Reply::Frozen { term: 1, freeze: 1, at: now },
+            Operation::Freeze { .. } => Reply::Frozen { term: 1, freeze_id: 1, at: now },
             Operation::Cut { .. } => Reply::Snapshot { snapshot: now, index: 1 },
             Operation::Read { at, reads, .. } => self.read(set, at.unwrap_or(now), &reads),
-            Operation::ReadCut { at, reads, .. } => self.read(set, at, &reads),
+            Operation::ReadAtGlobalSnapshot { at, reads, .. } => self.read(set, at, &reads),
             _ => Reply::Done,
         };
         Ok(Response { clock: now, term: Some(1), result: Ok(reply) })
@@ -76,7 +76,7 @@ impl Sets for Leaders {
         self.remote_requests.fetch_add(1, Relaxed);
         let (remote, work) = (self.remote.lock().unwrap(), Duration::from_millis(10));
         tokio::time::sleep(work + Duration::from_millis(remote.delay_ms)).await;
-        (!remote.refuses).then(|| RemotePage { result: self.page(request.at, &request.read), work })
+        (!remote.refuses).then(|| RemotePage { result: self.page(request.at, &request.read), read_time: work })
     }
 }
 
@@ -87,10 +87,10 @@ impl Leaders {
     }
 
     fn page(&self, snapshot: Timestamp, read: &ReadOp) -> ReadResult {
-        let ReadOp::Scan { start, program, .. } = read else { panic!("{read:?} is no scan") };
+        let ReadOp::Scan { start, pushdown, .. } = read else { panic!("{read:?} is no scan") };
         let resume = (start[1] + 1 < PAGES).then(|| key(start[1] + 1));
         let value = Bytes::from(vec![snapshot.0 as u8; 1 + self.padding.load(Relaxed)]);
-        match program {
+        match pushdown {
             Some(_) => ReadResult::Output { result: Ok(value), resume, examined: 1 },
             None => ReadResult::Page { rows: vec![(start.clone(), value)], resume },
         }
@@ -106,9 +106,9 @@ struct Scan {
 }
 
 fn request(set: SetId, page: u8) -> SetReads {
-    let program = Some(ScanProgram { code: Bytes::from("plan"), rows_max: 9, bytes_max: 9 });
+    let pushdown = Some(ScanPushdown { plan: Bytes::from("plan"), rows_max: 9, bytes_max: 9 });
     let (start, end) = (key(page), key(PAGES));
-    let range = ScanRange { start, end, reverse: false, rows_max: 1, bytes_max: 1, program, condition: None };
+    let range = ScanRange { start, end, reverse: false, rows_max: 1, bytes_max: 1, pushdown, predicate: None };
     SetReads { set, keys: Vec::new(), ranges: vec![range] }
 }
 
@@ -123,7 +123,7 @@ impl Scan {
         let coordinator = Coordinator::new(GatewayId::new(1, 1), 1, leaders.clone(), clock, Config::default());
         let mut txn = coordinator.begin(Options::default());
         if is_global_snapshot {
-            assert!(txn.take_cut(&SETS).await.unwrap());
+            assert!(txn.take_global_snapshot(&SETS).await.unwrap());
         }
         txn.read_batch(None, &[request(1, 0)]).await.unwrap();
         Scan { leaders, txn, ahead: ReadAhead::default(), _coordinator: coordinator }
@@ -178,7 +178,7 @@ async fn only_pages_that_were_used_are_validated_and_a_moved_snapshot_discards_t
     assert_eq!(scan.page(1, 1).await.unwrap().output, Some(Ok(Bytes::from(vec![1]))));
     scan.reads().await;
     scan.leaders.now.store(2, Relaxed);
-    scan.txn.catch_up(1).await.unwrap();
+    scan.txn.advance_to_latest(1).await.unwrap();
     assert_eq!(*scan.leaders.validated.lock(), [(1, Span::range(key(0), key(2)))]);
     for (set, page) in [(1, 2), (2, 0)] {
         assert_eq!(scan.page(set, page).await.unwrap().output, Some(Ok(Bytes::from(vec![2]))));

@@ -10,16 +10,16 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::PROMISED;
-use crate::group::UP_TO_DATE;
+use super::PROMISE_DURATION;
+use crate::group::UP_TO_DATE_LAG_MAX;
 use crate::types::ElementId;
 
 /// Of one element, for the last term in which it has led.
 #[derive(Default)]
-pub(crate) struct Gate {
+pub(crate) struct CommitGate {
     state: Mutex<State>,
     progress: Notify,
-    told: AtomicU64,
+    announced_commit: AtomicU64,
 }
 
 #[derive(Default)]
@@ -27,7 +27,7 @@ struct State {
     term: u64,
     members: HashMap<ElementId, Member>,
     /// The index of the last entry sent that begins a change of voters.
-    change: u64,
+    voter_change_index: u64,
     /// Nobody is admitted before.
     closed_until: Option<Instant>,
 }
@@ -35,7 +35,7 @@ struct State {
 #[derive(Default)]
 struct Member {
     /// Up to where it has the log.
-    has: u64,
+    matched: u64,
     grant: Option<Grant>,
 }
 
@@ -50,7 +50,7 @@ struct Grant {
 
 impl State {
     /// `None` if the term is over: the vote has changed, and so all its promises were kept.
-    fn of(&mut self, term: u64) -> Option<&mut State> {
+    fn for_term(&mut self, term: u64) -> Option<&mut State> {
         if term > self.term {
             *self = State { term, ..State::default() };
         }
@@ -58,18 +58,19 @@ impl State {
     }
 
     /// The end of a lease that keeps an entry from being committed.
-    fn obstacle(&self, index: u64) -> Option<Instant> {
-        let in_the_way = |member: &Member| {
+    fn blocked_until(&self, index: u64) -> Option<Instant> {
+        let blocks_until = |member: &Member| {
             let grant = member.grant?;
-            (member.has < index || (grant.membership < self.change && self.change <= index)).then_some(grant.until)
+            (member.matched < index || (grant.membership < self.voter_change_index && self.voter_change_index <= index))
+                .then_some(grant.until)
         };
-        self.members.values().filter_map(in_the_way).max().filter(|until| Instant::now() < *until)
+        self.members.values().filter_map(blocks_until).max().filter(|until| Instant::now() < *until)
     }
 }
 
-impl Gate {
+impl CommitGate {
     /// Makes a voter a holder, and gives the `end` of the log, from where on that counts. Not one that does not keep up: it would hold up all commits.
-    pub(super) fn admit(
+    pub(super) fn grant_lease(
         &self,
         holder: ElementId,
         is_leader: bool,
@@ -78,52 +79,55 @@ impl Gate {
         end: impl Fn() -> u64,
     ) -> Option<u64> {
         let mut state = self.state.lock();
-        let is_open = |state: &&mut State| state.change <= membership && state.closed_until < Some(Instant::now());
-        let member = state.of(term).filter(is_open)?.members.entry(holder).or_default();
+        let is_open =
+            |state: &&mut State| state.voter_change_index <= membership && state.closed_until < Some(Instant::now());
+        let member = state.for_term(term).filter(is_open)?.members.entry(holder).or_default();
         if is_leader {
-            member.has = u64::MAX;
+            member.matched = u64::MAX;
         }
         // Under the lock: what has passed before lies at or below it.
         let floor = end();
-        if member.has < floor.saturating_sub(UP_TO_DATE).max(member.grant.map_or(0, |grant| grant.floor)) {
+        if member.matched < floor.saturating_sub(UP_TO_DATE_LAG_MAX).max(member.grant.map_or(0, |grant| grant.floor)) {
             return None;
         }
-        member.grant = Some(Grant { until: Instant::now() + PROMISED, floor, membership });
+        member.grant = Some(Grant { until: Instant::now() + PROMISE_DURATION, floor, membership });
         Some(floor)
     }
 
     /// Admits nobody for as long as a handover takes, and says when the last lease ends.
     pub(super) fn close(&self) -> Option<Instant> {
         let mut state = self.state.lock();
-        state.closed_until = Some(Instant::now() + 3 * PROMISED);
+        state.closed_until = Some(Instant::now() + 3 * PROMISE_DURATION);
         state.members.values().filter_map(|member| Some(member.grant?.until)).max()
     }
 
     /// To be called before an append is sent, with its commit, and the index of an entry in it that begins a change of voters.
     pub(crate) fn note_sent(&self, term: u64, committed: u64, change: Option<u64>) {
-        self.told.fetch_max(committed, Ordering::SeqCst);
+        self.announced_commit.fetch_max(committed, Ordering::SeqCst);
         if let Some(change) = change
-            && let Some(state) = self.state.lock().of(term)
+            && let Some(state) = self.state.lock().for_term(term)
         {
-            state.change = state.change.max(change);
+            state.voter_change_index = state.voter_change_index.max(change);
         }
     }
 
     /// The highest commit that any follower may have heard of.
-    pub(super) fn told(&self) -> u64 {
-        self.told.load(Ordering::SeqCst)
+    pub(super) fn announced_commit(&self) -> u64 {
+        self.announced_commit.load(Ordering::SeqCst)
     }
 
     /// Notes that a follower has the log up to `index`, and waits until openraft may know.
-    pub(crate) async fn pass(&self, follower: ElementId, term: u64, index: u64) {
-        if let Some(state) = self.state.lock().of(term) {
+    pub(crate) async fn await_lease_holders(&self, follower: ElementId, term: u64, index: u64) {
+        if let Some(state) = self.state.lock().for_term(term) {
             let member = state.members.entry(follower).or_default();
-            member.has = member.has.max(index);
+            member.matched = member.matched.max(index);
         }
         self.progress.notify_waiters();
         loop {
             let progress = self.progress.notified();
-            let Some(until) = self.state.lock().of(term).and_then(|state| state.obstacle(index)) else { return };
+            let Some(until) = self.state.lock().for_term(term).and_then(|state| state.blocked_until(index)) else {
+                return;
+            };
             drop(tokio::time::timeout_at(until, progress).await);
         }
     }
@@ -138,30 +142,30 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_entry_passes_when_the_holder_has_it_or_its_lease_is_over() {
-        let gate = Gate::default();
-        assert_eq!(gate.admit(2, false, 1, 0, || 100), None, "it is far behind");
-        gate.pass(2, 1, 100).await;
-        assert_eq!(gate.admit(2, false, 1, 0, || 100), Some(100));
-        let (began, mut waiting) = (Instant::now(), pin!(gate.pass(3, 1, 101)));
+    async fn an_entry_commits_when_the_lease_holder_has_it_or_the_lease_expires() {
+        let gate = CommitGate::default();
+        assert_eq!(gate.grant_lease(2, false, 1, 0, || 100), None, "it is far behind");
+        gate.await_lease_holders(2, 1, 100).await;
+        assert_eq!(gate.grant_lease(2, false, 1, 0, || 100), Some(100));
+        let (began, mut waiting) = (Instant::now(), pin!(gate.await_lease_holders(3, 1, 101)));
         assert!(poll!(&mut waiting).is_pending());
-        gate.pass(2, 1, 101).await;
+        gate.await_lease_holders(2, 1, 101).await;
         assert!(poll!(&mut waiting).is_ready());
-        assert_eq!(gate.admit(2, false, 1, 0, || 102), Some(102));
-        assert_eq!(gate.admit(2, false, 1, 0, || 102), None, "it has not come on since");
-        gate.pass(3, 1, 102).await;
-        assert_eq!(began.elapsed().as_millis() / 10, PROMISED.as_millis() / 10);
+        assert_eq!(gate.grant_lease(2, false, 1, 0, || 102), Some(102));
+        assert_eq!(gate.grant_lease(2, false, 1, 0, || 102), None, "it has not come on since");
+        gate.await_lease_holders(3, 1, 102).await;
+        assert_eq!(began.elapsed().as_millis() / 10, PROMISE_DURATION.as_millis() / 10);
     }
 
     #[tokio::test(start_paused = true)]
     async fn voters_change_when_no_lease_is_left() {
-        let (gate, began) = (Gate::default(), Instant::now());
-        assert_eq!(gate.admit(1, true, 1, 0, || 5), Some(5));
+        let (gate, began) = (CommitGate::default(), Instant::now());
+        assert_eq!(gate.grant_lease(1, true, 1, 0, || 5), Some(5));
         gate.note_sent(1, 5, Some(7));
-        gate.pass(2, 1, 6).await;
-        assert!(began.elapsed().is_zero() && gate.admit(1, true, 1, 0, || 7).is_none());
-        gate.pass(2, 1, 7).await;
-        assert!(began.elapsed() >= PROMISED);
-        assert_eq!(gate.admit(1, true, 1, 8, || 8), Some(8));
+        gate.await_lease_holders(2, 1, 6).await;
+        assert!(began.elapsed().is_zero() && gate.grant_lease(1, true, 1, 0, || 7).is_none());
+        gate.await_lease_holders(2, 1, 7).await;
+        assert!(began.elapsed() >= PROMISE_DURATION);
+        assert_eq!(gate.grant_lease(1, true, 1, 8, || 8), Some(8));
     }
 }

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use rocksdb::DB;
 
-use super::tail;
+use super::torn_write;
 
 /// The part of the log that is no longer where the next start looks for it.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,7 +26,7 @@ pub(super) enum LostFiles {
 
 impl LostFiles {
     /// Ends the process. If the directory is still ours, a flush first saves the entries that only a lost WAL held.
-    pub(super) fn end_process(&self, db: &DB) -> ! {
+    pub(super) fn abort_process(&self, db: &DB) -> ! {
         if matches!(self, Self::File(_))
             && let Err(error) = db.flush()
         {
@@ -67,8 +67,8 @@ pub(super) struct WalWatch {
 impl WalWatch {
     /// Watches the log that was just opened in `directory`.
     pub(super) fn new(directory: &Path) -> io::Result<Self> {
-        let wal = tail::files(directory)?.pop().unwrap_or_else(|| directory.join("*.log"));
-        let stat = |path: &Path| fs::metadata(path).map_err(|error| tail::about(path, &error));
+        let wal = torn_write::wal_files(directory)?.pop().unwrap_or_else(|| directory.join("*.log"));
+        let stat = |path: &Path| fs::metadata(path).map_err(|error| torn_write::with_path(path, &error));
         let (directory_id, metadata) = (file_id(&stat(directory)?), stat(&wal)?);
         Ok(Self {
             directory: directory.to_owned(),
@@ -97,8 +97,9 @@ impl WalWatch {
             return Ok(Some(LostFiles::Directory(self.directory.clone())));
         }
         // RocksDB trims and deletes a WAL file only after it has begun the next one. Their names are growing numbers.
-        let number = tail::number;
-        let Some(newer) = tail::files(&self.directory)?.pop().filter(|newest| number(newest) > number(&self.wal))
+        let number = torn_write::wal_number;
+        let Some(newer) =
+            torn_write::wal_files(&self.directory)?.pop().filter(|newest| number(newest) > number(&self.wal))
         else {
             return Ok(Some(LostFiles::File(self.wal.clone())));
         };
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn new_wal_files_and_compactions_are_no_loss() {
+    fn new_wal_files_and_compactions_are_not_reported_as_lost_files() {
         let mut log = open();
         let first = log.watch.wal.clone();
         fs::write(log.path.join("left-here-by-an-operator.log"), "").unwrap();
@@ -185,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn every_other_file_that_a_start_needs_is_missed() {
+    fn a_missing_current_manifest_or_sst_file_is_detected() {
         for part in ["CURRENT", "MANIFEST-", ".sst"] {
             let log = open();
             log.db.flush().unwrap();

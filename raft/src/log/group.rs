@@ -18,8 +18,8 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::store::{LogStore, committed_key, entry_key, purged_key, vote_key};
-use super::writer::{Lane, Operation};
-use crate::codec::{self, LogIdForm, VoteForm};
+use super::writer::{Operation, Priority};
+use crate::codec::{self, EncodedLogId, EncodedVote};
 use crate::types::{ElementId, GroupId, RaftEntry, RaftLogId, RaftVote, Types};
 
 /// Most bytes that one read for replication or for applying returns (one entry may exceed it); more follow in the next.
@@ -40,9 +40,9 @@ pub(super) struct GroupState {
 }
 
 struct Vote {
-    issued: Option<VoteForm>,
+    issued: Option<EncodedVote>,
     /// No vote for anybody else, or in another term, is answered before.
-    kept_until: Option<Instant>,
+    promised_until: Option<Instant>,
 }
 
 impl Vote {
@@ -103,7 +103,7 @@ impl GroupState {
     }
 
     pub(super) fn new(
-        vote: Option<VoteForm>,
+        vote: Option<EncodedVote>,
         purged: Option<RaftLogId>,
         last: Option<RaftLogId>,
         committed: Option<RaftLogId>,
@@ -121,7 +121,7 @@ impl GroupState {
             committed,
             bytes_since_committed: 0,
         };
-        Self { tail: Mutex::new(tail), vote: Mutex::new(Vote { issued: vote, kept_until: None }) }
+        Self { tail: Mutex::new(tail), vote: Mutex::new(Vote { issued: vote, promised_until: None }) }
     }
 }
 
@@ -149,7 +149,7 @@ impl GroupLog {
     }
 
     /// Some consecutive entries from `start` on, or from behind the purged ones; none at the end.
-    pub(crate) fn piece(&self, start: u64) -> Result<Vec<RaftEntry>, io::Error> {
+    pub(crate) fn read_chunk(&self, start: u64) -> Result<Vec<RaftEntry>, io::Error> {
         self.read(start, u64::MAX, READ_BYTES_MAX)
     }
 
@@ -172,30 +172,30 @@ impl GroupLog {
 
     /// The vote that this element holds, as it was last issued, durable or not. Never older than what any peer was told, so it can prove
     /// leadership (see `proof`).
-    pub(crate) fn issued_vote(&self) -> Option<VoteForm> {
+    pub(crate) fn issued_vote(&self) -> Option<EncodedVote> {
         self.state.vote.lock().issued
     }
 
     /// Promises to answer no other vote before `until`, if the one that it holds is for this leader and term.
-    pub(crate) fn keep_vote(&self, of: (ElementId, u64), until: Instant) -> bool {
+    pub(crate) fn promise_vote(&self, of: (ElementId, u64), until: Instant) -> bool {
         let mut vote = self.state.vote.lock();
         let holds = vote.is_for(of);
         if holds {
-            vote.kept_until = vote.kept_until.max(Some(until));
+            vote.promised_until = vote.promised_until.max(Some(until));
         }
         holds
     }
 
     /// When its last promise ends, or has ended.
-    pub(crate) fn vote_kept_until(&self) -> Option<Instant> {
-        self.state.vote.lock().kept_until
+    pub(crate) fn vote_promised_until(&self) -> Option<Instant> {
+        self.state.vote.lock().promised_until
     }
 
     /// Writes and waits until it is durable.
     async fn write(&self, puts: Vec<(Vec<u8>, Bytes)>, deletes: Vec<Vec<u8>>) -> Result<(), io::Error> {
         let (done, written) = oneshot::channel();
         let done = Box::new(move |result| drop(done.send(result)));
-        self.store.writer.submit(Lane::Fast, Operation { puts, deletes, done });
+        self.store.writer.submit(Priority::Fast, Operation { puts, deletes, done });
         written.await.map_err(|_| io::Error::other("the log writer has ended"))?
     }
 
@@ -324,19 +324,19 @@ impl RaftLogStorage<Types> for GroupLog {
     }
 
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
-        let form = VoteForm::from(vote);
+        let encoded = EncodedVote::from(vote);
         // Visible before it is durable and before any peer hears of it, so that a leadership proof can only err on the safe side.
-        let kept_until = {
+        let promised_until = {
             let mut vote = self.state.vote.lock();
-            let changes = !vote.is_for((form.leader, form.term));
-            vote.issued = Some(form);
-            vote.kept_until.filter(|until| changes && Instant::now() < *until)
+            let changes = !vote.is_for((encoded.leader, encoded.term));
+            vote.issued = Some(encoded);
+            vote.promised_until.filter(|until| changes && Instant::now() < *until)
         };
-        if let Some(until) = kept_until {
+        if let Some(until) = promised_until {
             tokio::time::sleep_until(until).await;
         }
-        self.write(vec![(vote_key(self.id), codec::to_bytes(&form))], Vec::new()).await?;
-        let VoteForm { term, leader, committed } = form;
+        self.write(vec![(vote_key(self.id), codec::to_bytes(&encoded))], Vec::new()).await?;
+        let EncodedVote { term, leader, committed } = encoded;
         tracing::trace!(group = self.id.as_u64(), term, leader, committed, "vote saved");
         Ok(())
     }
@@ -360,18 +360,18 @@ impl RaftLogStorage<Types> for GroupLog {
     {
         let mut puts = Vec::new();
         let mut kept = Vec::new();
-        let (mut bytes, mut lane) = (0, Lane::Relaxable(self.id));
+        let (mut bytes, mut priority) = (0, Priority::Relaxable(self.id));
         for entry in entries {
             if !matches!(&entry.payload, EntryPayload::Normal(batch) if batch.commands.iter().all(self.store.options.is_relaxable))
             {
-                lane = Lane::Fast;
+                priority = Priority::Fast;
             }
-            let mut form = BytesMut::with_capacity(codec::entry_size(&entry));
-            codec::put_entry(&entry, &mut form);
-            let form = form.freeze();
-            bytes += form.len();
-            kept.push((codec::share(entry, &form), form.len()));
-            puts.push((entry_key(self.id, kept[kept.len() - 1].0.log_id.index), form));
+            let mut encoded = BytesMut::with_capacity(codec::entry_size(&entry));
+            codec::encode_entry(&entry, &mut encoded);
+            let encoded = encoded.freeze();
+            bytes += encoded.len();
+            kept.push((codec::rebase_on_encoded(entry, &encoded), encoded.len()));
+            puts.push((entry_key(self.id, kept[kept.len() - 1].0.log_id.index), encoded));
         }
         self.store.appended_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         let last = kept.last().map(|(e, _)| e.log_id.index);
@@ -380,10 +380,10 @@ impl RaftLogStorage<Types> for GroupLog {
             tail.bytes_since_committed += bytes;
             // In the same write as later entries, it costs no fsync and is never ahead of the log.
             if let Some(committed) = tail.committed.filter(|_| tail.bytes_since_committed >= COMMITTED_EVERY_BYTES) {
-                puts.push((committed_key(self.id), codec::to_bytes(&LogIdForm::from(&committed))));
+                puts.push((committed_key(self.id), codec::to_bytes(&EncodedLogId::from(&committed))));
                 tail.bytes_since_committed = 0;
             }
-            for ((entry, size), (_, form)) in kept.into_iter().zip(&puts) {
+            for ((entry, size), (_, encoded)) in kept.into_iter().zip(&puts) {
                 match &tail.last {
                     Some(last) => assert_eq!(entry.log_id.index, last.index + 1, "entries are appended without holes"),
                     None => tail.first = entry.log_id.index,
@@ -393,7 +393,7 @@ impl RaftLogStorage<Types> for GroupLog {
                     index = entry.log_id.index,
                     term = term_of(&entry.log_id),
                     previous_term = tail.last.as_ref().map_or(0, term_of),
-                    checksum = u64::from(crc32c::crc32c(form)),
+                    checksum = u64::from(crc32c::crc32c(encoded)),
                     "entry appended"
                 );
                 tail.last = Some(entry.log_id);
@@ -413,7 +413,7 @@ impl RaftLogStorage<Types> for GroupLog {
             }
             callback.io_completed(result);
         });
-        self.store.writer.submit(lane, Operation { puts, deletes: Vec::new(), done });
+        self.store.writer.submit(priority, Operation { puts, deletes: Vec::new(), done });
         Ok(())
     }
 
@@ -461,14 +461,14 @@ impl RaftLogStorage<Types> for GroupLog {
             tail.check();
             (from, end)
         };
-        let submit = |lane, puts, deletes| {
-            self.store.writer.submit(lane, Operation { puts, deletes, done: Box::new(drop) });
+        let submit = |priority, puts, deletes| {
+            self.store.writer.submit(priority, Operation { puts, deletes, done: Box::new(drop) });
         };
         // The mark first: entries below it are gone for every reader, whatever a crash leaves of them.
-        submit(Lane::Fast, vec![(purged_key(self.id), codec::to_bytes(&LogIdForm::from(&log_id)))], Vec::new());
+        submit(Priority::Fast, vec![(purged_key(self.id), codec::to_bytes(&EncodedLogId::from(&log_id)))], Vec::new());
         while from < end {
             let to = end.min(from + PURGE_STEP);
-            submit(Lane::Slow, Vec::new(), (from..to).map(|index| entry_key(self.id, index)).collect());
+            submit(Priority::Slow, Vec::new(), (from..to).map(|index| entry_key(self.id, index)).collect());
             from = to;
         }
         Ok(())

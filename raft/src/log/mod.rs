@@ -14,12 +14,12 @@
 
 mod files;
 mod group;
-mod promises;
-mod room;
+mod lease_marker;
+mod preallocation;
 mod store;
-mod tail;
 #[cfg(test)]
 mod tests;
+mod torn_write;
 mod unsynced;
 mod writer;
 

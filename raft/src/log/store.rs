@@ -1,7 +1,7 @@
 //! Opening the shared log, its keys, and reads of it.
 //!
 //! Keys: group (8 bytes), kind (1), index (8, entries only), all big-endian, so that a group's entries are one range; the key `format` holds the format,
-//! `marks` how far the logs of other instances were.
+//! `load_marks` how far the logs of other instances were.
 //! Kind 1: vote, kind 2: last purged log id, kind 3: entry, kind 4: entries that were acknowledged may be forgotten,
 //! kind 5: a committed log id.
 
@@ -19,9 +19,9 @@ use rocksdb::{
 };
 
 use super::group::{GroupLog, GroupState};
-use super::writer::{Lane, Operation, Writer};
-use super::{files, promises, tail, unsynced};
-use crate::codec::{self, LogIdForm, VoteForm};
+use super::writer::{Operation, Priority, Writer};
+use super::{files, lease_marker, torn_write, unsynced};
+use crate::codec::{self, EncodedLogId, EncodedVote};
 use crate::types::{GroupId, RaftEntry, RaftLogId};
 
 const FORMAT: &[u8] = b"quorate log 1";
@@ -31,7 +31,7 @@ const MARKS_KEY: &[u8] = b"marks";
 const KIND_VOTE: u8 = 1;
 const KIND_PURGED: u8 = 2;
 const KIND_ENTRY: u8 = 3;
-const KIND_FORGETFUL: u8 = 4;
+const KIND_LOST_WRITES: u8 = 4;
 const KIND_COMMITTED: u8 = 5;
 
 /// Most files that the log keeps open. Old entries are read only for members that are behind.
@@ -40,7 +40,7 @@ const OPEN_FILES: i32 = 128;
 /// Flushes and compactions start writeback after this many bytes, so that a commit never waits behind a whole file.
 const WRITEBACK_BYTES: u64 = 1 << 20;
 
-/// Unless groups are relaxed, every write has an fsync of its own, so that a loss of power can cut off the last one only ([`tail`]).
+/// Unless groups are relaxed, every write has an fsync of its own, so that a loss of power can cut off the last one only ([`torn_write`]).
 pub(super) fn synced() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.set_sync(true);
@@ -101,7 +101,7 @@ impl LogStore {
     pub fn open(path: &Path, options: LogOptions) -> Result<Arc<Self>, io::Error> {
         // Otherwise the blocks of deleted files stay in the cache until it is full.
         let db_options = Options::default().get_options_from_string("uncache_aggressiveness=10000");
-        let mut db_options = db_options.map_err(|e| other(path, "configure the log", e))?;
+        let mut db_options = db_options.map_err(|e| db_error(path, "configure the log", e))?;
         db_options.create_if_missing(true);
         db_options.set_write_buffer_size(options.write_buffer);
         db_options.set_max_write_buffer_number(3);
@@ -125,21 +125,21 @@ impl LogStore {
         table.set_block_cache(&Cache::new_lru_cache(8 << 20));
         table.set_cache_index_and_filter_blocks(true);
         db_options.set_block_based_table_factory(&table);
-        let forgetful = unsynced::forgetful(path, options.boot.as_deref())?;
-        let mut cut = tail::examine(path, !forgetful.is_empty())?;
+        let unsynced_groups = unsynced::groups_with_lost_writes(path, options.boot.as_deref())?;
+        let mut torn = torn_write::find_torn_write(path, !unsynced_groups.is_empty())?;
         // RocksDB would pass over what is missing. No process of this boot has got further than here, or the note would be gone.
-        cut.take_if(|_| !forgetful.is_empty()).map_or(Ok(()), tail::CutWrite::take_off)?;
-        let db = match (DB::open(&db_options, path), cut) {
+        torn.take_if(|_| !unsynced_groups.is_empty()).map_or(Ok(()), torn_write::TornWrite::truncate)?;
+        let db = match (DB::open(&db_options, path), torn) {
             // Only now is it sure that no other process writes there.
-            (Err(error), Some(cut)) if error.kind() == ErrorKind::Corruption => {
+            (Err(error), Some(torn)) if error.kind() == ErrorKind::Corruption => {
                 tracing::warn!(path = %path.display(), %error, "discarded an incomplete write at the end of the log; it was never acknowledged");
-                cut.take_off()?;
+                torn.truncate()?;
                 DB::open(&db_options, path)
             }
             (opened, _) => opened,
         };
-        let db = db.map_err(|e| other(path, "open the log", e))?;
-        match db.get(FORMAT_KEY).map_err(|e| other(path, "read the log's format", e))? {
+        let db = db.map_err(|e| db_error(path, "open the log", e))?;
+        match db.get(FORMAT_KEY).map_err(|e| db_error(path, "read the log's format", e))? {
             Some(found) if found == FORMAT => {}
             Some(found) => {
                 return Err(io::Error::other(format!(
@@ -149,15 +149,17 @@ impl LogStore {
                     String::from_utf8_lossy(FORMAT)
                 )));
             }
-            None => db.put_opt(FORMAT_KEY, FORMAT, &synced()).map_err(|e| other(path, "write the log's format", e))?,
+            None => {
+                db.put_opt(FORMAT_KEY, FORMAT, &synced()).map_err(|e| db_error(path, "write the log's format", e))?
+            }
         }
-        for group in forgetful {
+        for group in unsynced_groups {
             tracing::warn!(%group, "the machine stopped at durability 0: this copy may have lost acknowledged commits");
-            note_forgetful(&db, group).map_err(|e| other(path, "note what may be forgotten", e))?;
+            record_lost_writes(&db, group).map_err(|e| db_error(path, "note what may be forgotten", e))?;
         }
         // Opening has synced whatever was found.
-        unsynced::keep(path, "", &BTreeSet::new())?;
-        promises::take_over(path, options.leases)?;
+        unsynced::write_marker(path, "", &BTreeSet::new())?;
+        lease_marker::await_previous_promises(path, options.leases)?;
         let db = Arc::new(db);
         let writer = Writer::start(db.clone(), &options)?;
         Ok(Arc::new(Self {
@@ -198,16 +200,16 @@ impl LogStore {
         }
         let mut batch = WriteBatch::default();
         for item in self.db.iterator_opt(IteratorMode::From(&start, Direction::Forward), read) {
-            let (key, _) = item.map_err(|e| other(&self.path, "scan the log", e))?;
+            let (key, _) = item.map_err(|e| db_error(&self.path, "scan the log", e))?;
             if key.len() > start.len() {
                 batch.delete(key);
             }
         }
-        self.db.write_opt(batch, &synced()).map_err(|e| other(&self.path, "remove a group from the log", e))
+        self.db.write_opt(batch, &synced()).map_err(|e| db_error(&self.path, "remove a group from the log", e))
     }
 
-    /// Gives the room of purged entries back now, if `has_room` allows so many bytes to be written for that. Blocks for as long as it takes to read the log.
-    pub fn reclaim(&self, has_room: &dyn Fn(u64) -> bool) {
+    /// Gives the room of purged entries back now, if `has_disk_space` allows so many bytes to be written for that. Blocks for as long as it takes to read the log.
+    pub fn reclaim(&self, has_disk_space: &dyn Fn(u64) -> bool) {
         // An error of the disk shows with the next write.
         let Ok(files) = self.db.flush().and_then(|()| self.db.live_files()) else { return };
         let kept: Vec<_> = (self.groups.lock().iter())
@@ -220,7 +222,7 @@ impl LogStore {
         let all: u64 = files.iter().map(|file| file.size as u64).sum();
         // It is not written anew for the sake of a few entries. Those of groups that are not loaded look purged, but have no deletions.
         let is_due = left <= all - all / 4 && files.iter().any(|file| file.num_deletions > 0);
-        if is_due && has_room(left) {
+        if is_due && has_disk_space(left) {
             self.db.compact_range(None::<&[u8]>, None::<&[u8]>);
         }
     }
@@ -233,36 +235,37 @@ impl LogStore {
             self.writer.relax(&*relaxed & &groups);
             self.writer.drain()?;
         }
-        unsynced::keep(&self.path, boot, &groups)?;
+        unsynced::write_marker(&self.path, boot, &groups)?;
         self.writer.relax(groups.clone());
         *relaxed = groups;
         Ok(())
     }
 
     /// Whether a group was relaxed when the machine stopped. Its element must never vote or acknowledge again; this ends with [`LogStore::remove_group`].
-    pub fn is_forgetful(&self, id: GroupId) -> Result<bool, io::Error> {
-        Ok(self.db.get(key(id, KIND_FORGETFUL)).map_err(|e| other(&self.path, "read the log", e))?.is_some())
+    pub fn may_have_lost_writes(&self, id: GroupId) -> Result<bool, io::Error> {
+        Ok(self.db.get(key(id, KIND_LOST_WRITES)).map_err(|e| db_error(&self.path, "read the log", e))?.is_some())
     }
 
     /// Keys put and deleted durably since the log was made; `None` for a log that promises nothing.
-    pub(crate) fn written(&self) -> Option<u64> {
+    pub(crate) fn durable_write_count(&self) -> Option<u64> {
         (!self.options.skips_sync).then(|| self.writer.synced())
     }
 
-    /// What was last kept by [`LogStore::keep_marks`].
-    pub(crate) fn marks(&self) -> Result<Option<Vec<u8>>, io::Error> {
-        self.db.get(MARKS_KEY).map_err(|e| other(&self.path, "read the log", e))
+    /// What was last kept by [`LogStore::save_marks`].
+    pub(crate) fn load_marks(&self) -> Result<Option<Vec<u8>>, io::Error> {
+        self.db.get(MARKS_KEY).map_err(|e| db_error(&self.path, "read the log", e))
     }
 
     /// Keeps the marks of other instances with the next write, at no fsync of their own.
-    pub(crate) fn keep_marks(&self, marks: Bytes) {
+    pub(crate) fn save_marks(&self, marks: Bytes) {
         self.writer.add_to_next(MARKS_KEY, marks);
     }
 
-    /// Begins a write with an fsync, unless one is under way: it takes the marks of others along, and shows by [`LogStore::writing_for`] if the disk hangs.
+    /// Begins a write with an fsync, unless one is under way: it takes the marks of others along, and shows by [`LogStore::current_write_duration`] if the disk hangs.
     pub fn probe(&self) {
-        if self.writing_for().is_none() {
-            self.writer.submit(Lane::Fast, Operation { puts: Vec::new(), deletes: Vec::new(), done: Box::new(drop) });
+        if self.current_write_duration().is_none() {
+            self.writer
+                .submit(Priority::Fast, Operation { puts: Vec::new(), deletes: Vec::new(), done: Box::new(drop) });
         }
     }
 
@@ -283,8 +286,8 @@ impl LogStore {
     }
 
     /// For how long the write that is under way has waited for the disk.
-    pub fn writing_for(&self) -> Option<std::time::Duration> {
-        self.writer.writing_for()
+    pub fn current_write_duration(&self) -> Option<std::time::Duration> {
+        self.writer.current_write_duration()
     }
 
     /// Whether every synced write of the last few seconds was slow.
@@ -298,16 +301,16 @@ impl LogStore {
     }
 
     fn load(&self, id: GroupId) -> Result<GroupState, io::Error> {
-        let fail = |e| other(&self.path, "read the log", e);
+        let fail = |e| db_error(&self.path, "read the log", e);
         let named = |e: io::Error| io::Error::new(e.kind(), format!("{}: log of {id}: {e}", self.path.display()));
         let vote = match self.db.get(key(id, KIND_VOTE)).map_err(fail)? {
-            Some(bytes) => Some(codec::from_bytes::<VoteForm>(&bytes, "vote").map_err(named)?),
+            Some(bytes) => Some(codec::from_bytes::<EncodedVote>(&bytes, "vote").map_err(named)?),
             None => None,
         };
         let (term, leader, committed) = vote.map_or((0, 0, false), |vote| (vote.term, vote.leader, vote.committed));
         tracing::trace!(group = id.as_u64(), term, leader, committed, "vote loaded");
         let purged: Option<RaftLogId> = match self.db.get(key(id, KIND_PURGED)).map_err(fail)? {
-            Some(bytes) => Some(codec::from_bytes::<LogIdForm>(&bytes, "purged log id").map_err(named)?.into()),
+            Some(bytes) => Some(codec::from_bytes::<EncodedLogId>(&bytes, "purged log id").map_err(named)?.into()),
             None => None,
         };
         let first = purged.as_ref().map_or(0, |id| id.index + 1);
@@ -327,7 +330,7 @@ impl LogStore {
             return Err(self.damaged(id, first, "is missing"));
         }
         let committed: Option<RaftLogId> = match self.db.get(committed_key(id)).map_err(fail)? {
-            Some(bytes) => Some(codec::from_bytes::<LogIdForm>(&bytes, "committed log id").map_err(named)?.into()),
+            Some(bytes) => Some(codec::from_bytes::<EncodedLogId>(&bytes, "committed log id").map_err(named)?.into()),
             None => None,
         };
         // A log that was not synced may have lost the entry since.
@@ -341,13 +344,13 @@ impl LogStore {
         read.set_iterate_upper_bound(entry_key(id, first));
         let mut batch = WriteBatch::default();
         for item in self.db.iterator_opt(IteratorMode::From(&entry_key(id, 0), Direction::Forward), read) {
-            let (key, _) = item.map_err(|e| other(&self.path, "read the log", e))?;
+            let (key, _) = item.map_err(|e| db_error(&self.path, "read the log", e))?;
             batch.delete(key);
         }
         if batch.is_empty() {
             return Ok(());
         }
-        self.db.write_opt(batch, &synced()).map_err(|e| other(&self.path, "remove purged entries", e))
+        self.db.write_opt(batch, &synced()).map_err(|e| db_error(&self.path, "remove purged entries", e))
     }
 
     /// Consecutive entries of `start..end`. The first may be missing, if it has been purged meanwhile; a hole behind it is an error.
@@ -364,7 +367,7 @@ impl LogStore {
         let mut entries: Vec<RaftEntry> = Vec::new();
         let mut size = 0;
         for item in self.db.iterator_opt(IteratorMode::From(&from, Direction::Forward), read) {
-            let (key, value) = item.map_err(|e| other(&self.path, "read the log", e))?;
+            let (key, value) = item.map_err(|e| db_error(&self.path, "read the log", e))?;
             let index = index_of(&key);
             if let Some(previous) = entries.last()
                 && index != previous.log_id.index + 1
@@ -381,8 +384,8 @@ impl LogStore {
     }
 
     fn decode(&self, id: GroupId, index: u64, value: Box<[u8]>) -> Result<RaftEntry, io::Error> {
-        let entry =
-            codec::get_entry(Bytes::from(value)).map_err(|e| self.unreadable(e.kind(), id, index, &e.to_string()))?;
+        let entry = codec::decode_entry(Bytes::from(value))
+            .map_err(|e| self.unreadable(e.kind(), id, index, &e.to_string()))?;
         if entry.log_id.index != index {
             return Err(self.damaged(id, index, &format!("holds entry {}", entry.log_id.index)));
         }
@@ -399,10 +402,11 @@ impl LogStore {
 }
 
 /// Ends the log of a group at its first hole, too: a file may have lost its end while the next one has reached the disk.
-fn note_forgetful(db: &DB, id: GroupId) -> Result<(), rocksdb::Error> {
+fn record_lost_writes(db: &DB, id: GroupId) -> Result<(), rocksdb::Error> {
     let (mut batch, mut read) = (WriteBatch::default(), ReadOptions::default());
     read.set_iterate_upper_bound(key(id, KIND_ENTRY + 1));
-    let purged = db.get(purged_key(id))?.and_then(|bytes| codec::from_bytes::<LogIdForm>(&bytes, "purged log id").ok());
+    let purged =
+        db.get(purged_key(id))?.and_then(|bytes| codec::from_bytes::<EncodedLogId>(&bytes, "purged log id").ok());
     let mut next = purged.map_or(0, |id| id.index + 1);
     let mut entries = db.raw_iterator_opt(read);
     entries.seek(entry_key(id, next));
@@ -415,7 +419,7 @@ fn note_forgetful(db: &DB, id: GroupId) -> Result<(), rocksdb::Error> {
         entries.next();
     }
     entries.status()?;
-    batch.put(key(id, KIND_FORGETFUL), []);
+    batch.put(key(id, KIND_LOST_WRITES), []);
     db.write_opt(batch, &synced())
 }
 
@@ -448,6 +452,6 @@ fn index_of(key: &[u8]) -> u64 {
     key.last_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }
 
-fn other(path: &Path, what: &str, error: rocksdb::Error) -> io::Error {
+fn db_error(path: &Path, what: &str, error: rocksdb::Error) -> io::Error {
     io::Error::other(format!("{}: {what}: {error}", path.display()))
 }

@@ -17,9 +17,9 @@ use tokio::sync::oneshot;
 
 use super::group::PURGE_STEP;
 use super::store::entry_key;
-use super::writer::{Lane, Operation};
+use super::writer::{Operation, Priority};
 use super::{GroupLog, LogOptions, LogStore};
-use crate::codec::{log_id, put_entry};
+use crate::codec::{encode_entry, log_id};
 use crate::types::{Batch, GroupId, RaftEntry, RaftVote, Types};
 
 const ONE: GroupId = GroupId { database: 1, set: 1 };
@@ -61,7 +61,7 @@ fn temporary() -> (TempDir, PathBuf) {
 }
 
 /// What a process that is killed at this moment leaves behind.
-fn killed(path: &Path, to: &Path) {
+fn copy_crash_image(path: &Path, to: &Path) {
     std::fs::create_dir(to).unwrap();
     for file in std::fs::read_dir(path).unwrap() {
         let file = file.unwrap();
@@ -115,7 +115,7 @@ async fn close_gate(log: &mut GroupLog) -> (Closed, Flushed) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn groups_that_wait_together_share_one_fsync() {
+async fn concurrent_appends_of_several_groups_share_one_fsync() {
     let _alone = GATE_IN_USE.lock().await;
     let (_guard, path) = temporary();
     let store = gated(&path);
@@ -153,7 +153,7 @@ async fn callbacks_come_in_order_and_only_after_the_fsync() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_vote_is_durable_with_all_before_it_when_it_returns() {
+async fn a_saved_vote_is_durable_with_all_earlier_writes() {
     let _alone = GATE_IN_USE.lock().await;
     let (guard, path) = temporary();
     let store = gated(&path);
@@ -171,14 +171,14 @@ async fn a_vote_is_durable_with_all_before_it_when_it_returns() {
     saved.await.unwrap().unwrap();
     assert!(flushed.try_recv().is_ok());
     let image = guard.path().join("killed");
-    killed(&path, &image);
+    copy_crash_image(&path, &image);
     let mut left = open(&image).group(ONE).unwrap();
     assert_eq!(left.read_vote().await.unwrap(), Some(vote));
     assert_eq!(all(&mut left).await, entries(1, 0..3));
 }
 
 #[tokio::test]
-async fn what_was_flushed_survives_a_kill() {
+async fn flushed_writes_survive_a_kill() {
     let (guard, path) = temporary();
     let store = open(&path);
     let (mut log, mut other) = (store.group(ONE).unwrap(), store.group(GroupId::MANAGEMENT).unwrap());
@@ -189,7 +189,7 @@ async fn what_was_flushed_survives_a_kill() {
     log.purge(log_id(1, 9)).await.unwrap();
     log.save_vote(&RaftVote::new_committed(2, 1)).await.unwrap();
     let image = guard.path().join("killed");
-    killed(&path, &image);
+    copy_crash_image(&path, &image);
 
     let store = open(&image);
     let (mut log, mut other) = (store.group(ONE).unwrap(), store.group(GroupId::MANAGEMENT).unwrap());
@@ -218,7 +218,7 @@ fn written(wal: &Path) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn small_writes_go_into_room_that_the_file_has_and_the_last_is_told_from_that() {
+async fn small_writes_use_preallocated_space_and_a_torn_write_in_it_is_detected() {
     let (guard, path) = temporary();
     let store = open(&path);
     let (mut log, mut lengths) = (store.group(ONE).unwrap(), BTreeSet::new());
@@ -232,7 +232,7 @@ async fn small_writes_go_into_room_that_the_file_has_and_the_last_is_told_from_t
     assert!(whole.len() > end + 4096);
     let left = async |name: &str, change: &dyn Fn(&mut [u8])| {
         let (copy, mut bytes) = (guard.path().join(name), whole.clone());
-        killed(&path, &copy);
+        copy_crash_image(&path, &copy);
         change(&mut bytes);
         std::fs::write(last_wal(&copy), bytes).unwrap();
         Some(all(&mut LogStore::open(&copy, LogOptions::default()).ok()?.group(ONE).unwrap()).await)
@@ -245,22 +245,22 @@ async fn small_writes_go_into_room_that_the_file_has_and_the_last_is_told_from_t
 }
 
 #[tokio::test]
-async fn a_vote_changes_only_when_its_promises_are_over_also_those_of_the_last_process() {
+async fn a_vote_change_waits_for_lease_promises_even_across_a_restart() {
     let (_directory, path) = temporary();
     let store = LogStore::open(&path, LogOptions { leases: true, ..LogOptions::default() }).unwrap();
-    let (mut log, until) = (store.group(ONE).unwrap(), tokio::time::Instant::now() + crate::lease::PROMISED);
+    let (mut log, until) = (store.group(ONE).unwrap(), tokio::time::Instant::now() + crate::lease::PROMISE_DURATION);
     log.save_vote(&RaftVote::new(1, 7)).await.unwrap();
-    assert!(!log.keep_vote((8, 1), until) && log.keep_vote((7, 1), until));
+    assert!(!log.promise_vote((8, 1), until) && log.promise_vote((7, 1), until));
     log.save_vote(&RaftVote::new(2, 8)).await.unwrap();
-    assert!(tokio::time::Instant::now() >= until && !log.keep_vote((7, 1), until));
+    assert!(tokio::time::Instant::now() >= until && !log.promise_vote((7, 1), until));
     drop((log, store));
     let began = std::time::Instant::now();
     drop(open(&path));
-    assert!(began.elapsed() >= crate::lease::PROMISED && !path.join("PROMISES").exists());
+    assert!(began.elapsed() >= crate::lease::PROMISE_DURATION && !path.join("PROMISES").exists());
 }
 
 #[tokio::test]
-async fn a_torn_end_is_cut_off_and_damage_before_the_end_is_an_error() {
+async fn a_torn_write_is_truncated_and_earlier_corruption_is_an_error() {
     let (guard, path) = temporary();
     let store = open(&path);
     let mut log = store.group(ONE).unwrap();
@@ -268,12 +268,12 @@ async fn a_torn_end_is_cut_off_and_damage_before_the_end_is_an_error() {
         append(&mut log, entries(1, index..index + 1)).await;
     }
     let torn = guard.path().join("torn");
-    killed(&path, &torn);
+    copy_crash_image(&path, &torn);
     let wal = last_wal(&torn);
     let length = written(&wal).len() as u64;
     std::fs::OpenOptions::new().write(true).open(&wal).unwrap().set_len(length - 5).unwrap();
     let twice = guard.path().join("twice");
-    killed(&torn, &twice);
+    copy_crash_image(&torn, &twice);
     let mut left = open(&torn).group(ONE).unwrap();
     assert_eq!(all(&mut left).await, entries(1, 0..19), "only the torn write is missing");
 
@@ -281,10 +281,10 @@ async fn a_torn_end_is_cut_off_and_damage_before_the_end_is_an_error() {
     let number: u64 = last_wal(&twice).file_stem().unwrap().to_str().unwrap().parse().unwrap();
     let next = twice.join(format!("{:06}.log", number + 2));
     let write = [&[1][..], &21_u64.to_le_bytes(), &0_u32.to_le_bytes()].concat();
-    let record = [&super::tail::checksum(&write).to_le_bytes()[..], &12_u16.to_le_bytes(), &write].concat();
+    let record = [&super::torn_write::checksum(&write).to_le_bytes()[..], &12_u16.to_le_bytes(), &write].concat();
     for bytes in [&record[..], &record[..10], &[]] {
         std::fs::write(&next, bytes).unwrap();
-        assert!(super::tail::examine(&twice, false).unwrap().is_some());
+        assert!(super::torn_write::find_torn_write(&twice, false).unwrap().is_some());
     }
     std::fs::write(&next, &record).unwrap();
     let mut left = open(&twice).group(ONE).unwrap();
@@ -294,7 +294,7 @@ async fn a_torn_end_is_cut_off_and_damage_before_the_end_is_an_error() {
     assert_eq!(all(&mut open(&twice).group(ONE).unwrap()).await, entries(1, 0..22));
     // A later file that was written to makes it damage.
     let (old, new) = (guard.path().join("old"), last_wal(&path));
-    killed(&path, &old);
+    copy_crash_image(&path, &old);
     std::fs::OpenOptions::new().write(true).open(last_wal(&old)).unwrap().set_len(length - 5).unwrap();
     std::fs::copy(new, old.join(format!("{:06}.log", number + 2))).unwrap();
     assert!(LogStore::open(&old, LogOptions::default()).is_err());
@@ -306,7 +306,7 @@ async fn a_torn_end_is_cut_off_and_damage_before_the_end_is_an_error() {
     // One page in the middle, or all that did not fit into the first block.
     for (name, missing) in [("page", page..page + 4096), ("rest", 32 << 10..whole.len())] {
         let holed = guard.path().join(name);
-        killed(&path, &holed);
+        copy_crash_image(&path, &holed);
         let mut bytes = whole.clone();
         bytes[missing].fill(0);
         std::fs::write(last_wal(&holed), bytes).unwrap();
@@ -319,7 +319,7 @@ async fn a_torn_end_is_cut_off_and_damage_before_the_end_is_an_error() {
     }
 
     let damaged = guard.path().join("damaged");
-    killed(&path, &damaged);
+    copy_crash_image(&path, &damaged);
     let wal = last_wal(&damaged);
     // In one of the writes before the last, and in the last, which was acknowledged.
     for at in [1500, page] {
@@ -332,7 +332,7 @@ async fn a_torn_end_is_cut_off_and_damage_before_the_end_is_an_error() {
 }
 
 #[tokio::test]
-async fn damage_that_looks_like_the_end_is_an_error() {
+async fn corruption_that_resembles_the_end_of_the_log_is_an_error() {
     let (guard, path) = temporary();
     let store = open(&path);
     let mut log = store.group(ONE).unwrap();
@@ -343,7 +343,7 @@ async fn damage_that_looks_like_the_end_is_an_error() {
     assert!(whole.len() > 64 << 10, "there are several blocks");
     let second = 7 + usize::from(u16::from_le_bytes([whole[4], whole[5]]));
     let damaged = guard.path().join("damaged");
-    killed(&path, &damaged);
+    copy_crash_image(&path, &damaged);
     let refused = |bytes: Vec<u8>| {
         std::fs::write(last_wal(&damaged), bytes).unwrap();
         LogStore::open(&damaged, LogOptions::default()).err().expect("damage is noticed").to_string()
@@ -367,7 +367,7 @@ fn tamper(path: &Path, change: impl FnOnce(&DB)) {
 }
 
 #[tokio::test]
-async fn a_damaged_entry_is_named() {
+async fn the_error_for_a_corrupt_entry_names_it() {
     let (_guard, path) = temporary();
     append(&mut open(&path).group(ONE).unwrap(), entries(1, 0..9)).await;
     let damage = |db: &DB, index: u64| {
@@ -390,7 +390,7 @@ async fn a_damaged_entry_is_named() {
 }
 
 #[tokio::test]
-async fn an_entry_of_a_later_version_is_not_taken_for_damage() {
+async fn an_entry_of_a_later_version_is_not_reported_as_corruption() {
     let (_guard, path) = temporary();
     append(&mut open(&path).group(ONE).unwrap(), entries(1, 0..3)).await;
     tamper(&path, |db| {
@@ -408,7 +408,7 @@ async fn an_entry_of_a_later_version_is_not_taken_for_damage() {
 }
 
 #[tokio::test]
-async fn an_entry_in_the_place_of_another_is_noticed() {
+async fn an_entry_under_the_wrong_index_is_detected() {
     let (_guard, path) = temporary();
     append(&mut open(&path).group(ONE).unwrap(), entries(1, 0..9)).await;
     tamper(&path, |db| {
@@ -435,7 +435,7 @@ async fn a_hole_is_an_error() {
 }
 
 #[tokio::test]
-async fn what_a_cut_purge_leaves_is_not_visible_and_goes_at_open() {
+async fn leftovers_of_an_interrupted_purge_are_invisible_and_removed_at_open() {
     let (_guard, path) = temporary();
     {
         let store = open(&path);
@@ -447,9 +447,9 @@ async fn what_a_cut_purge_leaves_is_not_visible_and_goes_at_open() {
     tamper(&path, |db| {
         assert_eq!(left(db), (12..20).collect::<Vec<u64>>(), "a purge deletes");
         for index in 3..12 {
-            let mut form = bytes::BytesMut::new();
-            put_entry(&entry(1, index, 100), &mut form);
-            db.put(entry_key(ONE, index), form).unwrap();
+            let mut encoded = bytes::BytesMut::new();
+            encode_entry(&entry(1, index, 100), &mut encoded);
+            db.put(entry_key(ONE, index), encoded).unwrap();
         }
     });
     {
@@ -477,17 +477,17 @@ async fn an_append_does_not_wait_for_a_long_purge() {
                 reached.send(()).unwrap();
                 held.recv().unwrap_err();
             });
-            store.writer.submit(Lane::Fast, Operation { puts: Vec::new(), deletes: Vec::new(), done });
+            store.writer.submit(Priority::Fast, Operation { puts: Vec::new(), deletes: Vec::new(), done });
             (is_reached, go)
         };
         let (is_reached, go) = stop_writer();
         is_reached.recv().unwrap();
-        let before = store.written().unwrap();
+        let before = store.durable_write_count().unwrap();
         log.purge(log_id(1, END - 1)).await.unwrap();
         let (is_reached, go_on) = stop_writer();
         drop(go);
         is_reached.recv().unwrap();
-        let written = store.written().unwrap() - before;
+        let written = store.durable_write_count().unwrap() - before;
         drop(go_on);
         assert_eq!(written, 1 + PURGE_STEP, "the mark and one step");
     }
@@ -507,12 +507,12 @@ async fn a_purge_may_reach_beyond_the_last_entry() {
     append(&mut log, entries(3, 100..103)).await;
     assert_eq!(all(&mut log).await, entries(3, 100..103));
     let image = guard.path().join("killed");
-    killed(&path, &image);
+    copy_crash_image(&path, &image);
     assert_eq!(all(&mut open(&image).group(ONE).unwrap()).await, entries(3, 100..103));
 }
 
 #[tokio::test]
-async fn replication_gets_nothing_rather_than_something_else_from_below_the_purge_mark() {
+async fn a_replication_read_of_purged_entries_is_an_error() {
     let (_guard, path) = temporary();
     let store = open(&path);
     let mut log = store.group(ONE).unwrap();
@@ -545,7 +545,7 @@ async fn reads_are_the_same_from_memory_and_disk() {
 }
 
 #[tokio::test]
-async fn long_ranges_come_in_pieces() {
+async fn long_ranges_are_read_in_chunks() {
     let (_guard, path) = temporary();
     let store = LogStore::open(&path, LogOptions { tail_bytes: 1 << 20, ..LogOptions::default() }).unwrap();
     let mut log = store.group(ONE).unwrap();
@@ -577,7 +577,7 @@ async fn truncated_entries_do_not_come_back() {
         (0..6).flat_map(|round| entries(2 * round + 1, 10 * round..10 * round + 10)).collect();
     assert_eq!(all(&mut log).await, expected);
     let image = guard.path().join("killed");
-    killed(&path, &image);
+    copy_crash_image(&path, &image);
     assert_eq!(all(&mut open(&image).group(ONE).unwrap()).await, expected);
     log.truncate_after(None).await.unwrap();
     assert_eq!(log.get_log_state().await.unwrap().last_log_id, None);
@@ -613,7 +613,7 @@ async fn a_removed_group_leaves_nothing_and_others_stay() {
 }
 
 #[tokio::test]
-async fn another_format_is_refused_by_name() {
+async fn an_unknown_log_format_is_refused_and_named() {
     let (_guard, path) = temporary();
     drop(open(&path));
     tamper(&path, |db| db.put("format", "quorate log 9").unwrap());
@@ -622,7 +622,7 @@ async fn another_format_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn the_tail_keeps_no_more_memory_than_its_entries_have() {
+async fn the_cached_tail_does_not_pin_network_buffers() {
     let (_guard, path) = temporary();
     let store = open(&path);
     let mut log = store.group(ONE).unwrap();
@@ -633,17 +633,17 @@ async fn the_tail_keeps_no_more_memory_than_its_entries_have() {
 }
 
 #[tokio::test]
-async fn a_write_that_waits_for_the_disk_is_seen() {
+async fn a_write_that_waits_for_the_disk_is_reported() {
     static DISK: std::sync::Barrier = std::sync::Barrier::new(2);
     let hang = || (0..2).for_each(|_| _ = DISK.wait());
     let folder = TempDir::new().unwrap();
     let store = LogStore::open(folder.path(), LogOptions { before_sync: Some(hang), ..LogOptions::default() }).unwrap();
     let flushed = submit(&mut store.group(ONE).unwrap(), entries(1, 0..1)).await;
     DISK.wait();
-    let meanwhile = store.writing_for();
+    let meanwhile = store.current_write_duration();
     DISK.wait();
     flushed.await.unwrap().unwrap();
-    assert!(meanwhile.is_some() && store.writing_for().is_none());
+    assert!(meanwhile.is_some() && store.current_write_duration().is_none());
 }
 
 /// Commands of term 1 may do without an fsync.
@@ -653,15 +653,15 @@ fn open_in_boot(path: &Path, boot: &str) -> Arc<LogStore> {
 }
 
 #[tokio::test]
-async fn only_what_may_do_without_an_fsync_does_and_only_while_its_group_is_relaxed() {
+async fn only_relaxable_entries_of_relaxed_groups_skip_the_fsync() {
     let (_directory, path) = temporary();
     let store = open_in_boot(&path, "first");
     let (mut log, mut other) = (store.group(ONE).unwrap(), store.group(GroupId::MANAGEMENT).unwrap());
     store.relax([ONE].into()).unwrap();
-    let (mut before, mark) = (store.syncs(), store.written());
+    let (mut before, mark) = (store.syncs(), store.durable_write_count());
     let mut syncs = || store.syncs() - std::mem::replace(&mut before, store.syncs());
     append(&mut log, entries(1, 0..3)).await;
-    assert_eq!((syncs(), store.written()), (0, mark));
+    assert_eq!((syncs(), store.durable_write_count()), (0, mark));
     append(&mut other, entries(1, 0..1)).await;
     log.save_vote(&RaftVote::new(1, 1)).await.unwrap();
     append(&mut log, vec![RaftEntry { payload: EntryPayload::Blank, ..entry(1, 3, 1) }]).await;
@@ -675,7 +675,7 @@ async fn only_what_may_do_without_an_fsync_does_and_only_while_its_group_is_rela
 }
 
 #[tokio::test]
-async fn a_relaxed_group_is_forgetful_after_another_boot_alone_and_keeps_what_was_synced() {
+async fn a_relaxed_group_loses_only_unsynced_entries_and_only_after_a_reboot() {
     for (boot, is_tightened, lost_page) in
         [("first", false, None), ("next", true, None), ("next", false, None), ("next", false, Some(2))]
     {
@@ -683,7 +683,7 @@ async fn a_relaxed_group_is_forgetful_after_another_boot_alone_and_keeps_what_wa
         let store = open_in_boot(&path, "first");
         let mut log = store.group(ONE).unwrap();
         append(&mut log, entries(1, 0..10)).await;
-        let mark = store.written();
+        let mark = store.durable_write_count();
         store.relax([ONE].into()).unwrap();
         for index in 10..200 {
             append(&mut log, entries(1, index..index + 1)).await;
@@ -700,17 +700,17 @@ async fn a_relaxed_group_is_forgetful_after_another_boot_alone_and_keeps_what_wa
         }
         drop(open_in_boot(&path, boot));
         let store = open_in_boot(&path, "third");
-        assert_eq!(store.is_forgetful(ONE).unwrap(), boot == "next" && !is_tightened);
-        assert!(!store.is_forgetful(GroupId::MANAGEMENT).unwrap() && store.written() >= mark);
+        assert_eq!(store.may_have_lost_writes(ONE).unwrap(), boot == "next" && !is_tightened);
+        assert!(!store.may_have_lost_writes(GroupId::MANAGEMENT).unwrap() && store.durable_write_count() >= mark);
         let kept = all(&mut store.group(ONE).unwrap()).await.len();
         assert!(if lost_page.is_some() { (10..100).contains(&kept) } else { kept == 200 }, "{kept}");
         store.remove_group(ONE).unwrap();
-        assert!(!store.is_forgetful(ONE).unwrap());
+        assert!(!store.may_have_lost_writes(ONE).unwrap());
     }
 }
 
 #[tokio::test]
-async fn damage_is_not_taken_for_the_loss_of_what_was_relaxed() {
+async fn corruption_is_not_mistaken_for_lost_unsynced_entries() {
     let (_directory, path) = temporary();
     let store = open_in_boot(&path, "first");
     store.relax([ONE].into()).unwrap();
@@ -742,7 +742,7 @@ async fn the_commit_position_survives_a_restart_and_lags_by_little() {
 }
 
 #[tokio::test]
-async fn a_released_cache_holds_no_entry_and_the_log_goes_on() {
+async fn the_log_reads_from_disk_after_its_cache_is_released() {
     let address = |read: &[RaftEntry]| match &read[0].payload {
         EntryPayload::Normal(batch) => batch.commands[1].as_ptr().addr(),
         _ => unreachable!("all entries have commands"),

@@ -8,17 +8,17 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-use super::tail::about;
+use super::torn_write::with_path;
 use crate::types::GroupId;
 
-const NOTE: &str = "UNSYNCED";
+const MARKER_FILE: &str = "UNSYNCED";
 
 /// The groups that were relaxed when the machine last stopped, if that was since.
-pub(super) fn forgetful(directory: &Path, boot: Option<&str>) -> Result<Vec<GroupId>, io::Error> {
-    let path = directory.join(NOTE);
+pub(super) fn groups_with_lost_writes(directory: &Path, boot: Option<&str>) -> Result<Vec<GroupId>, io::Error> {
+    let path = directory.join(MARKER_FILE);
     let note = match fs::read_to_string(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        read => read.map_err(|error| about(&path, &error))?,
+        read => read.map_err(|error| with_path(&path, &error))?,
     };
     let mut lines = note.lines();
     if lines.next().is_some_and(|noted| Some(noted) == boot) {
@@ -33,8 +33,8 @@ pub(super) fn forgetful(directory: &Path, boot: Option<&str>) -> Result<Vec<Grou
 }
 
 /// Replaces the note, durably. Without groups there is none.
-pub(super) fn keep(directory: &Path, boot: &str, groups: &BTreeSet<GroupId>) -> Result<(), io::Error> {
-    let path = directory.join(NOTE);
+pub(super) fn write_marker(directory: &Path, boot: &str, groups: &BTreeSet<GroupId>) -> Result<(), io::Error> {
+    let path = directory.join(MARKER_FILE);
     let replace = || {
         if groups.is_empty() {
             match fs::remove_file(&path) {
@@ -51,5 +51,5 @@ pub(super) fn keep(directory: &Path, boot: &str, groups: &BTreeSet<GroupId>) -> 
         }
         File::open(directory)?.sync_all()
     };
-    replace().map_err(|error| about(&path, &error))
+    replace().map_err(|error| with_path(&path, &error))
 }

@@ -1,6 +1,6 @@
 //! The one thread that writes the log: takes all that waits, writes it as one batch with one fsync, then reports in order.
 //!
-//! What nobody is in a hurry for goes by the [`Lane::Slow`], one operation a write, so that commits never wait behind much of it.
+//! What nobody is in a hurry for goes by the [`Priority::Slow`], one operation a write, so that commits never wait behind much of it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -17,9 +17,9 @@ use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::files::WalWatch;
-use super::room::Room;
+use super::preallocation::Preallocation;
 use super::store::{LogOptions, synced};
-use crate::EndOnPanic;
+use crate::AbortOnPanic;
 use crate::types::GroupId;
 
 /// Most bytes in one write, so that nobody waits behind an endless batch.
@@ -35,11 +35,11 @@ const SLOW_BYTES_PER_MICROSECOND: usize = 20;
 const SLOW_DISK: (u32, Duration) = (3, Duration::from_secs(2));
 
 /// Called once, after the fsync that covers the operation, with its result.
-pub(super) type Done = Box<dyn FnOnce(Result<(), io::Error>) + Send>;
+pub(super) type Callback = Box<dyn FnOnce(Result<(), io::Error>) + Send>;
 
 /// Operations of one lane are never reordered, and none is written before a fast one that was submitted earlier.
 #[derive(Clone, Copy)]
-pub(super) enum Lane {
+pub(super) enum Priority {
     Fast,
     /// Fast, and done without an fsync if the group is relaxed.
     Relaxable(GroupId),
@@ -50,7 +50,7 @@ pub(super) enum Lane {
 pub(super) struct Operation {
     pub puts: Vec<(Vec<u8>, Bytes)>,
     pub deletes: Vec<Vec<u8>>,
-    pub done: Done,
+    pub done: Callback,
 }
 
 impl Operation {
@@ -62,7 +62,7 @@ impl Operation {
 
 pub(super) struct Writer {
     /// `None` only while the writer is dropped.
-    queue: Option<Sender<(Lane, Operation)>>,
+    queue: Option<Sender<(Priority, Operation)>>,
     driver: Driver,
     progress: Arc<Progress>,
 }
@@ -72,7 +72,7 @@ enum Driver {
     Thread(Option<JoinHandle<()>>),
     /// A simulation has only one thread.
     Task {
-        batches: Arc<Mutex<Batches>>,
+        batches: Arc<Mutex<BatchWriter>>,
         submitted: Arc<Notify>,
         _task: AbortOnDropHandle<()>,
     },
@@ -89,7 +89,7 @@ struct Progress {
     /// The number and the total time of the slow synced writes since the last fast one.
     slow_writes: Mutex<(u32, Duration)>,
     /// A key and its value that wait for the next write.
-    rider: Mutex<Option<(&'static [u8], Bytes)>>,
+    piggybacked_put: Mutex<Option<(&'static [u8], Bytes)>>,
 }
 
 impl Writer {
@@ -99,7 +99,7 @@ impl Writer {
         let (queue, operations) = channel();
         let progress = Arc::<Progress>::default();
         progress.synced.store(db.latest_sequence_number(), Ordering::Relaxed);
-        let batches = Batches {
+        let batches = BatchWriter {
             db,
             operations,
             slow: VecDeque::new(),
@@ -109,7 +109,7 @@ impl Writer {
             unsynced: WriteOptions::default(),
             before_sync,
             wal,
-            room: Room::default(),
+            preallocation: Preallocation::default(),
             progress: progress.clone(),
         };
         let driver = if quorate_platform::is_simulated() {
@@ -135,7 +135,7 @@ impl Writer {
         *self.progress.relaxed.lock() = groups;
     }
 
-    pub(super) fn writing_for(&self) -> Option<Duration> {
+    pub(super) fn current_write_duration(&self) -> Option<Duration> {
         self.progress.writing_since.lock().map(|since| since.elapsed())
     }
 
@@ -146,13 +146,13 @@ impl Writer {
 
     /// Has a key put with the next write that is synced, whenever that is, in place of one that still waits.
     pub(super) fn add_to_next(&self, key: &'static [u8], value: Bytes) {
-        *self.progress.rider.lock() = Some((key, value));
+        *self.progress.piggybacked_put.lock() = Some((key, value));
     }
 
     /// Queues an operation. If the writer has ended, the operation is refused through its callback.
-    pub(super) fn submit(&self, lane: Lane, operation: Operation) {
+    pub(super) fn submit(&self, priority: Priority, operation: Operation) {
         let refused = match &self.queue {
-            Some(queue) => queue.send((lane, operation)).err().map(|e| e.0.1),
+            Some(queue) => queue.send((priority, operation)).err().map(|e| e.0.1),
             None => Some(operation),
         };
         if let Some(operation) = refused {
@@ -167,7 +167,7 @@ impl Writer {
     pub(super) fn drain(&self) -> Result<(), io::Error> {
         let (done, written) = channel();
         let done = Box::new(move |result| drop(done.send(result)));
-        self.submit(Lane::Slow, Operation { puts: Vec::new(), deletes: Vec::new(), done });
+        self.submit(Priority::Slow, Operation { puts: Vec::new(), deletes: Vec::new(), done });
         if let Driver::Task { batches, .. } = &self.driver {
             batches.lock().write_all();
         }
@@ -187,8 +187,8 @@ impl Drop for Writer {
 
 // `bench/instructions` counts it by its name.
 #[inline(never)]
-fn run(mut batches: Batches) {
-    let _watch = EndOnPanic("the log writer panicked");
+fn run(mut batches: BatchWriter) {
+    let _watch = AbortOnPanic("the log writer panicked");
     while let Ok(first) = batches.operations.recv() {
         batches.collect(Some(first));
         batches.write();
@@ -198,7 +198,7 @@ fn run(mut batches: Batches) {
     }
 }
 
-async fn run_simulated(batches: Weak<Mutex<Batches>>, submitted: Arc<Notify>) {
+async fn run_simulated(batches: Weak<Mutex<BatchWriter>>, submitted: Arc<Notify>) {
     loop {
         submitted.notified().await;
         while batches.upgrade().is_some_and(|batches| batches.lock().collect(None)) {
@@ -211,9 +211,9 @@ async fn run_simulated(batches: Weak<Mutex<Batches>>, submitted: Arc<Notify>) {
 }
 
 /// Groups the queued operations into batches, and writes them.
-struct Batches {
+struct BatchWriter {
     db: Arc<DB>,
-    operations: Receiver<(Lane, Operation)>,
+    operations: Receiver<(Priority, Operation)>,
     slow: VecDeque<Operation>,
     /// The operations of the next write.
     batch: Vec<Operation>,
@@ -223,23 +223,24 @@ struct Batches {
     unsynced: WriteOptions,
     before_sync: Option<fn()>,
     wal: Option<WalWatch>,
-    room: Room,
+    preallocation: Preallocation,
     progress: Arc<Progress>,
 }
 
-impl Batches {
+impl BatchWriter {
     /// Forms the next batch, unless one is formed already. Returns whether there is one. Does not block.
-    fn collect(&mut self, first: Option<(Lane, Operation)>) -> bool {
+    fn collect(&mut self, first: Option<(Priority, Operation)>) -> bool {
         if !self.batch.is_empty() {
             assert!(first.is_none(), "an operation is taken from the queue only between two batches");
             return true;
         }
         let (mut size, mut syncs) = (0, false);
-        for (lane, operation) in first.into_iter().chain(self.operations.try_iter()) {
-            syncs = syncs || !matches!(lane, Lane::Relaxable(group) if self.progress.relaxed.lock().contains(&group));
-            match lane {
-                Lane::Slow => self.slow.push_back(operation),
-                Lane::Fast | Lane::Relaxable(_) => {
+        for (priority, operation) in first.into_iter().chain(self.operations.try_iter()) {
+            syncs = syncs
+                || !matches!(priority, Priority::Relaxable(group) if self.progress.relaxed.lock().contains(&group));
+            match priority {
+                Priority::Slow => self.slow.push_back(operation),
+                Priority::Fast | Priority::Relaxable(_) => {
                     size += operation.size();
                     self.batch.push(operation);
                 }
@@ -270,7 +271,7 @@ impl Batches {
         }
         let (size, syncs) = (self.batch.iter().map(Operation::size).sum::<usize>(), self.syncs);
         let mut batch = WriteBatch::with_capacity_bytes(size + FRAMING_BYTES);
-        if let Some((key, value)) = self.progress.rider.lock().take_if(|_| syncs) {
+        if let Some((key, value)) = self.progress.piggybacked_put.lock().take_if(|_| syncs) {
             batch.put(key, value);
         }
         for operation in &self.batch {
@@ -287,7 +288,7 @@ impl Batches {
         // Also before the write, which could extend a truncated file past its old length and so hide the gap.
         self.check_wal();
         let bytes = batch.size_in_bytes();
-        self.room.make_for(bytes, syncs, self.db.path());
+        self.preallocation.reserve(bytes, syncs, self.db.path());
         if let Err(error) = self.db.write_opt(batch, if syncs { &self.synced } else { &self.unsynced }) {
             crate::fatal(&format!("could not write the log: {error}"));
         }
@@ -309,7 +310,7 @@ impl Batches {
 
     fn check_wal(&mut self) {
         if let Some(lost) = self.wal.as_mut().and_then(WalWatch::check) {
-            lost.end_process(&self.db);
+            lost.abort_process(&self.db);
         }
     }
 }

@@ -14,15 +14,15 @@ use uuid::Uuid;
 use super::{Class, Identity, MESSAGE_BYTES_MAX, PREFACE, WIRE_VERSION};
 use crate::types::InstanceId;
 
-const HEAD: usize = 10;
+const HEADER_BYTES: usize = 10;
 
 /// Class byte of a single call before instances have numbers.
-pub(super) const CLASS_ONCE: u8 = 2;
+pub(super) const CLASS_SINGLE_CALL: u8 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Request = 0,
-    Answer = 1,
+    Response = 1,
     Refusal = 2,
     /// Asks for a [`Kind::Pong`], to notice a peer that hangs.
     Ping = 3,
@@ -33,7 +33,7 @@ impl Kind {
     fn decode(byte: u8) -> Result<Self, io::Error> {
         Ok(match byte {
             0 => Self::Request,
-            1 => Self::Answer,
+            1 => Self::Response,
             2 => Self::Refusal,
             3 => Self::Ping,
             4 => Self::Pong,
@@ -52,7 +52,7 @@ pub(super) struct Frame {
 
 impl Frame {
     pub(super) fn put(&self, out: &mut BytesMut) {
-        out.put_u32((HEAD + self.message.len()) as u32);
+        out.put_u32((HEADER_BYTES + self.message.len()) as u32);
         out.put_u8(self.kind as u8);
         out.put_u8(self.service);
         out.put_u64(self.call);
@@ -88,7 +88,7 @@ impl Frame {
             return Ok(None);
         }
         let length = u32::from_be_bytes([buffer[0], buffer[1], buffer[2], buffer[3]]) as usize;
-        if !(HEAD..=max + HEAD).contains(&length) {
+        if !(HEADER_BYTES..=max + HEADER_BYTES).contains(&length) {
             return Err(io::Error::new(io::ErrorKind::InvalidData, format!("frame of {length} bytes")));
         }
         if buffer.len() < 4 + length {
@@ -121,13 +121,13 @@ const WRITE_BYTES: usize = 256 << 10;
 
 /// Frames on their way out, all that are ready in one write.
 #[derive(Default)]
-pub(super) struct Outbox {
+pub(super) struct WriteBuffer {
     bytes: BytesMut,
     /// TLS may have kept some of what it has taken.
     is_unflushed: bool,
 }
 
-impl Outbox {
+impl WriteBuffer {
     pub(super) fn put(&mut self, frame: &Frame) {
         frame.put(&mut self.bytes);
     }
@@ -164,7 +164,7 @@ impl Outbox {
 
 /// Lets the tasks that are ready run first, so that what they send shares the next write. Only where one thread runs them all: elsewhere it would
 /// wake another.
-pub(super) async fn let_others_pass() {
+pub(super) async fn yield_to_ready_tasks() {
     let mut waits = tokio::runtime::Handle::current().metrics().num_workers() == 1;
     // Not tokio's `yield_now`, which has the sockets polled too.
     std::future::poll_fn(|context| {
@@ -235,7 +235,7 @@ pub fn is_partial_hello(first: &[u8]) -> bool {
     rest.first_chunk().is_none_or(|version| u16::from_be_bytes(*version) == WIRE_VERSION && first.len() < HELLO_BYTES)
 }
 
-pub(super) async fn write_welcome(
+pub(super) async fn write_hello_response(
     stream: &mut (impl AsyncWrite + Unpin),
     refusal: Option<&str>,
 ) -> Result<(), io::Error> {
@@ -248,7 +248,7 @@ pub(super) async fn write_welcome(
 }
 
 /// Reads the answer to a hello; a refusal is an error of kind `PermissionDenied` with the peer's text.
-pub(super) async fn read_welcome(stream: &mut (impl AsyncRead + Unpin)) -> Result<(), io::Error> {
+pub(super) async fn read_hello_response(stream: &mut (impl AsyncRead + Unpin)) -> Result<(), io::Error> {
     let version = stream.read_u16().await?;
     let length = stream.read_u16().await?;
     let mut text = vec![0; usize::from(length)];

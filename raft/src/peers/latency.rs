@@ -16,7 +16,7 @@ const SAMPLES: usize = 3;
 /// Without a sample for so long, a peer is silent, and says nothing about latency.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(3);
 /// A host counts as slow for this long after the last sign, so that leaderships do not go back and forth.
-const MEMORY: Duration = Duration::from_secs(10);
+const SLOW_HOLD_TIME: Duration = Duration::from_secs(10);
 /// Shorter round trips are not slow, however short the heartbeat interval is. A busy machine can cause them.
 const LIMIT_MIN: Duration = Duration::from_millis(150);
 /// The lowest rate at which a sound link is assumed to carry the messages ahead of a ping.
@@ -68,7 +68,7 @@ impl Latencies {
         if slow >= 2 && 2 * slow > recent().count() {
             *slow_at = Some(Instant::now());
         }
-        slow_at.is_some_and(|at| at.elapsed() < MEMORY)
+        slow_at.is_some_and(|at| at.elapsed() < SLOW_HOLD_TIME)
     }
 }
 
@@ -83,7 +83,7 @@ mod tests {
     }
 
     /// Whether the host is slow after each round, in which the first peers answer after so many milliseconds.
-    async fn verdicts(latencies: &Latencies, rounds: &[&[u64]]) -> Vec<bool> {
+    async fn slow_after_each_round(latencies: &Latencies, rounds: &[&[u64]]) -> Vec<bool> {
         let mut verdicts = Vec::new();
         for times in rounds {
             advance(Duration::from_millis(600)).await;
@@ -96,17 +96,21 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_lasting_delays_to_most_peers_count() {
         let latencies = Latencies::default();
-        assert_eq!(verdicts(&latencies, &[&[500, 1][..]; 4]).await, [false; 4]);
-        assert_eq!(verdicts(&latencies, &[&[500, 150][..]; 3]).await, [false, false, true]);
-        assert_eq!(verdicts(&latencies, &[&[1, 1]]).await, [true]);
-        advance(MEMORY).await;
-        assert_eq!(verdicts(&latencies, &[&[500, 500, 1, 1][..]; 4]).await, [false; 4], "half are not most");
+        assert_eq!(slow_after_each_round(&latencies, &[&[500, 1][..]; 4]).await, [false; 4]);
+        assert_eq!(slow_after_each_round(&latencies, &[&[500, 150][..]; 3]).await, [false, false, true]);
+        assert_eq!(slow_after_each_round(&latencies, &[&[1, 1]]).await, [true]);
+        advance(SLOW_HOLD_TIME).await;
+        assert_eq!(
+            slow_after_each_round(&latencies, &[&[500, 500, 1, 1][..]; 4]).await,
+            [false; 4],
+            "half are not most"
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_ping_is_not_slow_behind_a_bulk_load_or_within_the_heartbeat_interval() {
         let latencies = Latencies::default();
-        advance(MEMORY).await;
+        advance(SLOW_HOLD_TIME).await;
         latencies.note(1, ago(500), 1 << 20);
         latencies.note(2, ago(500), 80 << 10);
         assert_eq!([1, 2, 3].map(|peer| latencies.has_lagged(peer)), [false, true, false]);
@@ -115,9 +119,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_pongs_after_one_stall_are_one_sample() {
+    async fn pongs_after_one_stall_count_as_one_sample() {
         let latencies = Latencies::default();
-        advance(MEMORY).await;
+        advance(SLOW_HOLD_TIME).await;
         for ms in [1350, 750, 150] {
             [1, 2].into_iter().for_each(|peer| latencies.note(peer, ago(ms), 0));
         }

@@ -18,18 +18,20 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::frame::{Frame, Hello, Kind, Outbox, READ_BYTES, READ_RESERVE, let_others_pass, read_welcome};
-use super::introduction::{self, Apart, Peer};
+use super::frame::{
+    Frame, Hello, Kind, READ_BYTES, READ_RESERVE, WriteBuffer, read_hello_response, yield_to_ready_tasks,
+};
+use super::handshake::{self, HandshakeError, Peer};
 use super::{CallError, Class, MESSAGE_BYTES_MAX, Peers, SILENCE_MAX, Shared, relay, server};
-use crate::beat;
+use crate::aligned_tick;
 use crate::types::InstanceId;
 
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_FIRST: Duration = Duration::from_millis(20);
-const RETRY_LAST: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_millis(250);
 /// The longest pause when a peer is there and one of us refuses the other: that takes an operator to change.
 const RETRY_REFUSED: Duration = Duration::from_secs(1);
-const PING_INTERVAL: Duration = crate::CALM.saturating_mul(2);
+const PING_INTERVAL: Duration = crate::IDLE_TICK.saturating_mul(2);
 /// On a slow link, a ping may wait behind a longer message in the socket's buffer although nothing is lost.
 const LONG_BYTES: usize = 32 << 10;
 
@@ -103,10 +105,10 @@ impl Link {
         if self.queue.send(Frame { kind: Kind::Request, service, call, message }).is_err() {
             return refuse("this instance is shutting down");
         }
-        let (answer, answered) = oneshot::channel();
-        calls.waiting.insert(call, answer);
+        let (response, response_rx) = oneshot::channel();
+        calls.waiting.insert(call, response);
         drop(calls);
-        Call { state: State::Waiting { to, number: call, calls: self.calls.clone(), answered } }
+        Call { state: State::Waiting { to, number: call, calls: self.calls.clone(), response_rx } }
     }
 }
 
@@ -122,7 +124,7 @@ enum State {
         to: InstanceId,
         number: u64,
         calls: Arc<Mutex<Calls>>,
-        answered: oneshot::Receiver<Result<Bytes, CallError>>,
+        response_rx: oneshot::Receiver<Result<Bytes, CallError>>,
     },
 }
 
@@ -138,8 +140,8 @@ impl Future for Call {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         match &mut self.state {
             State::Failed(error) => Poll::Ready(Err(error.take().expect("a future is not polled after its end"))),
-            State::Waiting { to, answered, .. } => Pin::new(answered).poll(context).map(|answer| {
-                answer.unwrap_or_else(|_| Err(CallError::Lost { to: *to, reason: "the connection has ended".into() }))
+            State::Waiting { to, response_rx, .. } => Pin::new(response_rx).poll(context).map(|response| {
+                response.unwrap_or_else(|_| Err(CallError::Lost { to: *to, reason: "the connection has ended".into() }))
             }),
         }
     }
@@ -147,8 +149,8 @@ impl Future for Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        if let State::Waiting { number, calls, answered, .. } = &self.state
-            && !answered.is_terminated()
+        if let State::Waiting { number, calls, response_rx, .. } = &self.state
+            && !response_rx.is_terminated()
         {
             calls.lock().waiting.remove(number);
         }
@@ -165,12 +167,12 @@ struct Task {
 
 /// How long to wait before the next attempt to connect: longer each time, as long as the attempts fail in the same way. So a refused peer that
 /// has been restarted is found quickly.
-struct Pause {
+struct ReconnectBackoff {
     next: Duration,
     refused: bool,
 }
 
-impl Pause {
+impl ReconnectBackoff {
     const fn new(refused: bool) -> Self {
         Self { next: RETRY_FIRST, refused }
     }
@@ -179,7 +181,7 @@ impl Pause {
         if refused != self.refused {
             *self = Self::new(refused);
         }
-        let last = if refused { RETRY_REFUSED } else { RETRY_LAST };
+        let last = if refused { RETRY_REFUSED } else { RETRY_MAX };
         let pause = self.next;
         self.next = (pause * 2).min(last);
         pause
@@ -197,17 +199,17 @@ impl Task {
     }
 
     async fn stay_connected(&self, frames: &mut mpsc::UnboundedReceiver<Frame>) {
-        let mut pause = Pause::new(false);
+        let mut pause = ReconnectBackoff::new(false);
         loop {
             let mut buffer = BytesMut::with_capacity(READ_BYTES);
-            let refused = match self.meet(&mut buffer).await {
+            let refused = match self.connect_and_admit(&mut buffer).await {
                 Ok(stream) => {
                     let since = Instant::now();
                     {
                         let mut calls = self.calls.lock();
                         (calls.connected, calls.down) = (true, None);
                     }
-                    let reason = match self.converse(stream, buffer, frames).await {
+                    let reason = match self.run_connection(stream, buffer, frames).await {
                         Ok(()) => return,
                         Err(error) => error.to_string(),
                     };
@@ -216,21 +218,21 @@ impl Task {
                     if !self.calls.lock().waiting.is_empty()
                         && let Some(shared) = self.shared.upgrade()
                     {
-                        shared.findings.suspect(self.to);
+                        shared.mtu_probes.suspect(self.to);
                     }
                     self.end_calls(frames, &reason, |to, reason| CallError::Lost { to, reason });
-                    if since.elapsed() > RETRY_LAST {
+                    if since.elapsed() > RETRY_MAX {
                         // It worked for a while: no need to be patient.
-                        pause = Pause::new(false);
+                        pause = ReconnectBackoff::new(false);
                         continue;
                     }
                     false
                 }
-                Err(apart) => {
+                Err(failure) => {
                     // Nothing queued can have been sent.
-                    self.end_calls(frames, &apart.to_string(), |to, reason| CallError::NotSent { to, reason });
-                    self.complain(&apart);
-                    matches!(apart, Apart::Refused(reason) | Apart::Unwanted(reason) if reason != server::NO_GRID)
+                    self.end_calls(frames, &failure.to_string(), |to, reason| CallError::NotSent { to, reason });
+                    self.warn_refused(&failure);
+                    matches!(failure, HandshakeError::RefusedByPeer(reason) | HandshakeError::RefusedLocally(reason) if reason != server::NO_GRID)
                 }
             };
             tokio::time::sleep(pause.after(refused)).await;
@@ -238,49 +240,50 @@ impl Task {
     }
 
     /// Connects, and learns who is there.
-    async fn meet(&self, buffer: &mut BytesMut) -> Result<Stream, Apart> {
+    async fn connect_and_admit(&self, buffer: &mut BytesMut) -> Result<Stream, HandshakeError> {
         // Without connections of this instance there is nobody left who wants this one.
         let shared = self.shared.upgrade().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
-        let listened = || {
-            shared.gone.send_if_modified(|gone| gone.remove(&self.to));
+        let on_accepted = || {
+            shared.exited.send_if_modified(|gone| gone.remove(&self.to));
         };
-        let (stream, peer) =
-            meet(&shared, &self.address, &self.hello, buffer, listened).await.inspect_err(|apart| {
-                if let Apart::Lost(error) = apart
+        let (stream, peer) = connect_with_handshake(&shared, &self.address, &self.hello, buffer, on_accepted)
+            .await
+            .inspect_err(|failure| {
+                if let HandshakeError::Disconnected(error) = failure
                     && error.kind() == io::ErrorKind::ConnectionRefused
                 {
-                    shared.gone.send_if_modified(|gone| gone.insert(self.to));
+                    shared.exited.send_if_modified(|gone| gone.insert(self.to));
                 }
             })?;
         // First, so that it is among those that are looked through when something new is known of a peer.
         self.calls.lock().peer = Some(peer);
-        shared.learn(&peer).map_err(Apart::Unwanted)?;
+        shared.admit(&peer).map_err(HandshakeError::RefusedLocally)?;
         Ok(stream)
     }
 
-    fn complain(&self, apart: &Apart) {
-        let (what, reason) = match apart {
-            Apart::Lost(_) => return,
-            Apart::Refused(reason) => ("another instance refused the connection", reason),
-            Apart::Unwanted(reason) => ("refused to connect to another instance", reason),
+    fn warn_refused(&self, failure: &HandshakeError) {
+        let (what, reason) = match failure {
+            HandshakeError::Disconnected(_) => return,
+            HandshakeError::RefusedByPeer(reason) => ("another instance refused the connection", reason),
+            HandshakeError::RefusedLocally(reason) => ("refused to connect to another instance", reason),
         };
         if let Some(shared) = self.shared.upgrade()
-            && let Some(tries) = shared.complaints.count(&self.address, reason)
+            && let Some(tries) = shared.warnings.count(&self.address, reason)
         {
             tracing::warn!(peer = self.to, address = self.address, reason, tries, "{what}");
         }
     }
 
     /// Carries calls until the connection breaks (`Err`) or the link is dropped (`Ok`).
-    async fn converse(
+    async fn run_connection(
         &self,
         stream: Stream,
         mut buffer: BytesMut,
         frames: &mut mpsc::UnboundedReceiver<Frame>,
     ) -> Result<(), io::Error> {
         let (mut reader, mut writer) = tokio::io::split(stream);
-        let mut out = Outbox::default();
-        let mut ping = std::pin::pin!(beat(PING_INTERVAL));
+        let mut out = WriteBuffer::default();
+        let mut ping = std::pin::pin!(aligned_tick(PING_INTERVAL));
         let mut heard = Instant::now();
         // A ping's number is the time since then in microseconds, which its pong repeats.
         let opened = heard;
@@ -319,7 +322,7 @@ impl Task {
                             let sent = opened + Duration::from_micros(frame.call).min(heard - opened);
                             shared.latencies.note(self.to, sent, bytes);
                         }
-                        self.answer(frame);
+                        self.complete_call(frame);
                     }
                 }
                 frame = frames.recv(), if !out.is_full() => {
@@ -327,7 +330,7 @@ impl Task {
                     has_called = true;
                     let mut bytes = frame.message.len();
                     out.put(&frame);
-                    let_others_pass().await;
+                    yield_to_ready_tasks().await;
                     while !out.is_full() && let Ok(frame) = frames.try_recv() {
                         bytes += frame.message.len();
                         out.put(&frame);
@@ -337,34 +340,34 @@ impl Task {
                         sent_long = Some(Instant::now());
                     }
                 }
-                Some(answers) = OptionFuture::from(detour.as_mut()) => {
-                    if answers {
+                Some(responds) = OptionFuture::from(detour.as_mut()) => {
+                    if responds {
                         if let Some(shared) = self.shared.upgrade() {
-                            shared.findings.note_detour(self.to);
+                            shared.mtu_probes.note_detour(self.to);
                         }
                         return Err(io::Error::new(io::ErrorKind::TimedOut, "stalled, while a third instance reaches the peer"));
                     }
                     detour = None;
                 }
                 () = &mut ping => {
-                    ping.set(beat(PING_INTERVAL));
+                    ping.set(aligned_tick(PING_INTERVAL));
                     if heard.elapsed() > SILENCE_MAX {
                         return Err(io::Error::new(io::ErrorKind::TimedOut, format!("silent for {SILENCE_MAX:?}")));
                     }
                     pinged.take_if(|at| *at <= heard);
                     if pinged.is_some() && let Some(shared) = self.shared.upgrade() {
-                        shared.findings.suspect(self.to);
+                        shared.mtu_probes.suspect(self.to);
                         let may_be_draining = sent_long.is_some_and(|at| at.elapsed() < SILENCE_MAX);
                         if detour.is_none() && !may_be_draining && self.hello.class == Hello::class(Class::Bulk) {
-                            detour = Some(relay::answers_by_detour(Peers { shared }, self.to).boxed());
+                            detour = Some(relay::responds_via_relay(Peers { shared }, self.to).boxed());
                         }
                     }
                     // Hearing is not enough: the other side listens for silence as well.
-                    let is_quiet = !std::mem::take(&mut has_called) || heard.elapsed() > PING_INTERVAL / 2;
-                    if is_quiet {
+                    let needs_ping = !std::mem::take(&mut has_called) || heard.elapsed() > PING_INTERVAL / 2;
+                    if needs_ping {
                         pinged.get_or_insert_with(Instant::now);
                     }
-                    if is_quiet || is_timed {
+                    if needs_ping || is_timed {
                         bytes_ahead.extend(is_timed.then(|| std::mem::take(&mut unpinged_bytes)));
                         let call = opened.elapsed().as_micros() as u64;
                         out.put(&Frame { kind: Kind::Ping, service: 0, call, message: Bytes::new() });
@@ -374,9 +377,9 @@ impl Task {
         }
     }
 
-    fn answer(&self, frame: Frame) {
+    fn complete_call(&self, frame: Frame) {
         let result = match frame.kind {
-            Kind::Answer => Ok(frame.message),
+            Kind::Response => Ok(frame.message),
             Kind::Refusal => {
                 Err(CallError::Refused { to: self.to, message: String::from_utf8_lossy(&frame.message).into_owned() })
             }
@@ -407,44 +410,46 @@ impl Task {
 }
 
 /// Connects as a member of the grid, and says and hears who is there.
-pub(super) async fn meet(
+pub(super) async fn connect_with_handshake(
     shared: &Shared,
     address: &str,
     hello: &Hello,
     buffer: &mut BytesMut,
-    listened: impl FnOnce(),
-) -> Result<(Stream, Peer), Apart> {
-    let mut stream = connect(shared, address, hello, listened).await.map_err(|error| match error.kind() {
+    on_accepted: impl FnOnce(),
+) -> Result<(Stream, Peer), HandshakeError> {
+    let mut stream = connect(shared, address, hello, on_accepted).await.map_err(|error| match error.kind() {
         // The latter is what TLS says of a certificate that either side does not take.
-        io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidData => Apart::Refused(error.to_string()),
-        _ => Apart::Lost(error),
+        io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidData => {
+            HandshakeError::RefusedByPeer(error.to_string())
+        }
+        _ => HandshakeError::Disconnected(error),
     })?;
-    let introduced = introduction::introduce(shared, &mut stream, buffer, hello.to);
-    let peer = tokio::time::timeout(CONNECT_MAX, introduced).await.map_err(io::Error::from)??;
+    let handshake = handshake::initiate(shared, &mut stream, buffer, hello.to);
+    let peer = tokio::time::timeout(CONNECT_TIMEOUT, handshake).await.map_err(io::Error::from)??;
     Ok((stream, peer))
 }
 
-/// Connects and says hello. `listened` is called once somebody has taken the connection, even if the hello is refused then.
+/// Connects and says hello. `on_accepted` is called once somebody has taken the connection, even if the hello is refused then.
 pub(super) async fn connect(
     shared: &Shared,
     address: &str,
     hello: &Hello,
-    listened: impl FnOnce(),
+    on_accepted: impl FnOnce(),
 ) -> Result<Stream, io::Error> {
     let attempt = async {
         let socket = Socket::connect(address).await?;
-        listened();
+        on_accepted();
         let mut stream = match shared.credentials.get() {
             Some(credentials) => credentials.connect(socket, Protocol::Peer).await?,
             None => socket.into(),
         };
         hello.write(&mut stream).await?;
-        read_welcome(&mut stream).await?;
+        read_hello_response(&mut stream).await?;
         Ok(stream)
     };
-    tokio::time::timeout(CONNECT_MAX, attempt)
-        .await
-        .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {CONNECT_MAX:?}"))))
+    tokio::time::timeout(CONNECT_TIMEOUT, attempt).await.unwrap_or_else(|_| {
+        Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {CONNECT_TIMEOUT:?}")))
+    })
 }
 
 #[cfg(test)]
@@ -452,8 +457,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refused_peer_tries_less_often_until_the_other_has_been_restarted() {
-        let mut pause = Pause::new(false);
+    fn reconnects_back_off_further_after_refusals_and_reset_after_a_restart() {
+        let mut pause = ReconnectBackoff::new(false);
         let mut wait = |refused: bool, times: usize| -> Vec<u128> {
             (0..times).map(|_| pause.after(refused).as_millis()).collect()
         };

@@ -5,24 +5,24 @@
 //! in one write. Requests of one connection reach their service in the order in which they were sent; answers come in any order.
 //!
 //! A call that fails says whether the peer can have seen it: [`CallError::NotSent`] certainly not, [`CallError::Lost`] perhaps. The connection is
-//! dropped, and all its calls are lost, when the socket breaks or when the peer is silent for [`SILENCE_MAX`] although it was asked.
+//! dropped, and all its calls are lost, when the socket breaks or when the peer is silent for [`REPORT_TIMEOUT`] although it was asked.
 //! A silent bulk connection is dropped sooner if the peer answers through a third instance.
-//! [`Peers::call_around`] finds its way by a third instance where there is no connection, or one that loses large
-//! messages ([`examination`]).
+//! [`Peers::call_with_relay`] finds its way by a third instance where there is no connection, or one that loses large
+//! messages ([`mtu_probe`]).
 //!
 //! Handshakes carry the wire version, the grid's UUID and the instance numbers: a stranger is refused by name. Then both sides introduce
-//! themselves ([`introduction`]): a peer whose program is too old for the grid, or whose data directory is an old copy, is refused too.
+//! themselves ([`handshake`]): a peer whose program is too old for the grid, or whose data directory is an old copy, is refused too.
 
-mod complaints;
-mod examination;
 mod frame;
-mod introduction;
+mod handshake;
 mod latency;
 mod link;
-pub(crate) mod marks;
+pub(crate) mod log_marks;
+mod mtu_probe;
+mod non_members;
+mod rate_limited_warnings;
 mod relay;
 mod server;
-mod strangers;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -40,15 +40,15 @@ use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
 use crate::types::InstanceId;
-use complaints::Complaints;
-use examination::Findings;
 use frame::Hello;
-use introduction::{Acquaintances, Peer};
+use handshake::{Peer, PeerRegistry};
 use link::Link;
-use server::Visits;
+use mtu_probe::MtuProbeResults;
+use rate_limited_warnings::WarningLimiter;
+use server::InboundConnections;
 
 pub use frame::{HELLO_BYTES, is_partial_hello};
-pub use introduction::{Start, draw_start};
+pub use handshake::{ProcessStart, random_start_number};
 pub use link::Call;
 
 /// A peer that is asked and silent for this long is taken for unreachable.
@@ -61,7 +61,7 @@ pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 pub const WIRE_VERSION: u16 = 4;
 
 /// How long others are asked whether this instance may start; those whose machine is off or cut off say nothing.
-const ASK_MAX: Duration = Duration::from_secs(1);
+const STARTUP_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// First bytes of a peer connection; nothing in HTTP/2 begins like this, so both can share a port.
 pub const PREFACE: &[u8; 4] = b"QRM1";
@@ -122,7 +122,7 @@ pub trait Service: Send + Sync + 'static {
     fn call(&self, from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
 
     /// Whether callers outside the grid may call it (see [`Peers::call_address`]).
-    fn open_to_strangers(&self) -> bool {
+    fn allows_non_members(&self) -> bool {
         false
     }
 }
@@ -144,14 +144,14 @@ pub(crate) struct Shared {
     /// Connections that peers opened to us, by peer; a peer without one is down or cut off.
     incoming: watch::Sender<HashMap<InstanceId, usize>>,
     /// Peers at whose address nobody listens.
-    gone: watch::Sender<BTreeSet<InstanceId>>,
-    visits: Mutex<Visits>,
-    acquaintances: Acquaintances,
-    complaints: Complaints,
-    findings: Findings,
+    exited: watch::Sender<BTreeSet<InstanceId>>,
+    inbound: Mutex<InboundConnections>,
+    registry: PeerRegistry,
+    warnings: WarningLimiter,
+    mtu_probes: MtuProbeResults,
     latencies: latency::Latencies,
     /// Places for those who belong to no grid.
-    strangers: Semaphore,
+    non_member_permits: Semaphore,
     /// The member of a grid that last connected while this instance belonged to none, and when.
     early_caller: Mutex<Option<(Identity, tokio::time::Instant)>>,
     pub(crate) stop: CancellationToken,
@@ -172,25 +172,25 @@ impl Shared {
     }
 
     /// Takes note of what a peer knows of this instance.
-    fn hear(&self, newest: Option<Start>, mark: Option<marks::Mark>) {
-        if !self.acquaintances.hear(newest, mark) {
-            self.review();
+    fn check_own_start(&self, newest: Option<ProcessStart>, mark: Option<log_marks::LogMark>) {
+        if !self.registry.check_own_start(newest, mark) {
+            self.drop_refused_connections();
         }
     }
 
     /// Takes note of a peer that is there to stay, or says why it is not wanted.
-    fn learn(&self, peer: &Peer) -> Result<(), String> {
-        if self.acquaintances.learn(peer)? {
-            self.review();
+    fn admit(&self, peer: &Peer) -> Result<(), String> {
+        if self.registry.admit(peer)? {
+            self.drop_refused_connections();
         }
         Ok(())
     }
 
     /// Ends the connections with peers that are refused by now.
-    fn review(&self) {
-        let wanted = |peer: &Peer| self.acquaintances.objection(peer).is_none();
+    fn drop_refused_connections(&self) {
+        let wanted = |peer: &Peer| self.registry.refusal(peer).is_none();
         self.links.lock().retain(|_, link| link.peer().is_none_or(|peer| wanted(&peer)));
-        self.visits.lock().keep(wanted);
+        self.inbound.lock().retain(wanted);
     }
 }
 
@@ -210,13 +210,13 @@ impl Peers {
                 links: Mutex::new(HashMap::new()),
                 addresses: RwLock::new(HashMap::new()),
                 incoming: watch::channel(HashMap::new()).0,
-                gone: watch::channel(BTreeSet::new()).0,
-                visits: Mutex::default(),
-                acquaintances: Acquaintances::new(identity.incarnation, starts),
-                complaints: Complaints::default(),
-                findings: Findings::default(),
+                exited: watch::channel(BTreeSet::new()).0,
+                inbound: Mutex::default(),
+                registry: PeerRegistry::new(identity.incarnation, starts),
+                warnings: WarningLimiter::default(),
+                mtu_probes: MtuProbeResults::default(),
                 latencies: latency::Latencies::default(),
-                strangers: Semaphore::new(strangers::AT_ONCE_MAX),
+                non_member_permits: Semaphore::new(non_members::CONCURRENT_CALLS_MAX),
                 early_caller: Mutex::default(),
                 stop: CancellationToken::new(),
                 tasks: TaskTracker::new(),
@@ -234,10 +234,10 @@ impl Peers {
 
     /// Tells a peer why it is not served.
     pub async fn refuse(&self, mut stream: Stream, from: SocketAddr, reason: &str) -> io::Result<()> {
-        server::complain(&self.shared, from, reason);
+        server::warn_refused(&self.shared, from, reason);
         // What is left unread would take the answer back.
         Hello::read(&mut stream).await?.ok();
-        frame::write_welcome(&mut stream, Some(reason)).await
+        frame::write_hello_response(&mut stream, Some(reason)).await
     }
 
     /// Who we are.
@@ -252,64 +252,64 @@ impl Peers {
         self.shared.links.lock().clear();
     }
 
-    /// Lets callers know that this instance is being started, for as long as it takes to get to [`Peers::enter`].
-    pub fn announce(&self, identity: Identity) {
-        self.shared.acquaintances.set_asks(true);
+    /// Lets callers know that this instance is being started, for as long as it takes to get to [`Peers::check_startup`].
+    pub fn begin_startup(&self, identity: Identity) {
+        self.shared.registry.set_starting(true);
         self.set_identity(identity);
     }
 
     /// Sets who we are as [`Peers::set_identity`] does, but asks all peers with an address first whether this start is the newest one that
-    /// they know; nothing else is served or called meanwhile. It takes a second at most. `false` if the instance must end, see [`Peers::overtaken`].
-    pub async fn enter(&self, identity: Identity) -> bool {
-        self.announce(identity);
+    /// they know; nothing else is served or called meanwhile. It takes a second at most. `false` if the instance must end, see [`Peers::await_stale_copy`].
+    pub async fn check_startup(&self, identity: Identity) -> bool {
+        self.begin_startup(identity);
         let others = self.addresses().into_iter().filter(|(to, _)| *to != identity.instance);
         let asked = join_all(others.map(|(to, address)| async move {
             let hello = Hello { class: Hello::class(Class::Consensus), from: identity, to };
             // Whoever cannot be asked now is when there is a connection.
-            drop(link::meet(&self.shared, &address, &hello, &mut BytesMut::new(), || {}).await);
+            drop(link::connect_with_handshake(&self.shared, &address, &hello, &mut BytesMut::new(), || {}).await);
         }));
         tokio::select! {
-            _ = tokio::time::timeout(ASK_MAX, asked) => {}
-            () = self.overtaken() => {}
+            _ = tokio::time::timeout(STARTUP_CHECK_TIMEOUT, asked) => {}
+            () = self.await_stale_copy() => {}
         }
-        self.shared.acquaintances.set_asks(false);
-        !*self.shared.acquaintances.overtaken().borrow()
+        self.shared.registry.set_starting(false);
+        !*self.shared.registry.watch_stale_copy().borrow()
     }
 
     /// Completes when a peer has said that another copy of this instance's data directory has been in use since: what is here is out of date, nobody
     /// speaks with this process any more, and the directory must not be started again.
-    pub async fn overtaken(&self) {
-        let mut overtaken = self.shared.acquaintances.overtaken();
+    pub async fn await_stale_copy(&self) {
+        let mut overtaken = self.shared.registry.watch_stale_copy();
         if overtaken.wait_for(|overtaken| *overtaken).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
     /// The start of this process.
-    pub fn start(&self) -> Start {
-        self.shared.acquaintances.own()
+    pub fn start(&self) -> ProcessStart {
+        self.shared.registry.own_start()
     }
 
     /// Takes note of the newest start of an instance, as the grid has recorded it; with its number if that is known. Connections to other
     /// processes that run as this instance end.
-    pub fn know_start(&self, instance: InstanceId, incarnation: u32, number: Option<u64>) {
-        let start = Start { incarnation, number };
+    pub fn record_start(&self, instance: InstanceId, incarnation: u32, number: Option<u64>) {
+        let start = ProcessStart { incarnation, number };
         if instance == self.identity().instance {
-            self.shared.hear(Some(start), None);
-        } else if self.shared.acquaintances.know(instance, start) {
-            self.shared.review();
+            self.shared.check_own_start(Some(start), None);
+        } else if self.shared.registry.record_start(instance, start) {
+            self.shared.drop_refused_connections();
         }
     }
 
     /// From now on only peers whose program can work at this feature level are served or called; a lower level than before changes nothing.
     pub fn require_level(&self, level: u32) {
-        self.shared.acquaintances.require(level);
-        self.shared.review();
+        self.shared.registry.require_level(level);
+        self.shared.drop_refused_connections();
     }
 
     /// The highest feature level at which the program of each peer can work, as it said last; without those that were never heard.
     pub fn levels(&self) -> HashMap<InstanceId, u32> {
-        self.shared.acquaintances.levels()
+        self.shared.registry.levels()
     }
 
     /// Sets the address (`host:port`) of a peer; an existing connection to another address is replaced.
@@ -371,7 +371,12 @@ impl Peers {
 
     /// Like [`Peers::call`] on the bulk connection, but goes by way of a third instance while there is no connection to the peer.
     /// The service is told that the third instance calls.
-    pub async fn call_around(&self, to: InstanceId, service: ServiceId, message: Bytes) -> Result<Bytes, CallError> {
+    pub async fn call_with_relay(
+        &self,
+        to: InstanceId,
+        service: ServiceId,
+        message: Bytes,
+    ) -> Result<Bytes, CallError> {
         if self.is_lossy(to) {
             let direct = CallError::NotSent { to, reason: "large packets are lost on the way".into() };
             match Box::pin(relay::call(self, to, service, &message, direct)).await {
@@ -396,7 +401,7 @@ impl Peers {
 
     /// One call over a connection of its own to an address, before instances have numbers.
     pub async fn call_address(&self, address: &str, service: ServiceId, message: Bytes) -> Result<Bytes, io::Error> {
-        strangers::call(&self.shared, address, service, message).await
+        non_members::call(&self.shared, address, service, message).await
     }
 
     /// A member of a grid that has lately taken this instance for a member too, although it belongs to no grid. A
@@ -407,13 +412,13 @@ impl Peers {
 
     /// The peers whose machine answers that nobody listens at their address: their process has ended. A machine that is cut off or off
     /// says nothing, and is not among them.
-    pub(crate) fn gone(&self) -> watch::Receiver<BTreeSet<InstanceId>> {
-        self.shared.gone.subscribe()
+    pub(crate) fn watch_exited(&self) -> watch::Receiver<BTreeSet<InstanceId>> {
+        self.shared.exited.subscribe()
     }
 
     /// Whether a peer's machine refuses connections, as it does once its process has ended.
-    pub fn has_ended(&self, instance: InstanceId) -> bool {
-        self.shared.gone.borrow().contains(&instance)
+    pub fn has_exited(&self, instance: InstanceId) -> bool {
+        self.shared.exited.borrow().contains(&instance)
     }
 
     /// The peers that have a connection to us open, by number of connections; changes are seen through the watch.
@@ -434,8 +439,8 @@ impl Peers {
     }
 
     /// Whether `from` has a connection to a peer; `None` if it does not say.
-    pub(crate) async fn is_called_by(&self, peer: InstanceId, from: InstanceId) -> Option<bool> {
-        relay::is_called_by(self, peer, from).await
+    pub(crate) async fn has_connection_from(&self, peer: InstanceId, from: InstanceId) -> Option<bool> {
+        relay::has_connection_from(self, peer, from).await
     }
 
     /// Sets the time from which a round trip is slow.
@@ -492,8 +497,8 @@ impl Peers {
     }
 
     /// Has the calling side of bulk connections run where most of its callers do, so that neither a request nor its answer has to wake another thread;
-    /// before the first call. If all threads there are held up for [`SILENCE_MAX`], those connections break, with copies and relayed calls under way; consensus goes on.
-    pub fn call_bulk_from(&self, runtime: tokio::runtime::Handle) {
+    /// before the first call. If all threads there are held up for [`REPORT_TIMEOUT`], those connections break, with copies and relayed calls under way; consensus goes on.
+    pub fn set_bulk_runtime(&self, runtime: tokio::runtime::Handle) {
         assert!(self.shared.bulk_runtime.set(runtime).is_ok(), "it is said once");
     }
 
@@ -503,7 +508,7 @@ impl Peers {
     }
 
     /// Makes all other connections run on this runtime, also those that tasks of another one need first.
-    pub(crate) fn run_on(&self, runtime: tokio::runtime::Handle) {
+    pub(crate) fn set_runtime(&self, runtime: tokio::runtime::Handle) {
         self.shared.runtime.get_or_init(|| runtime);
     }
 

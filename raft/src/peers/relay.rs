@@ -14,24 +14,24 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use super::{CallError, Class, Peers, ServiceId, examination};
+use super::{CallError, Class, Peers, ServiceId, mtu_probe};
 use crate::types::InstanceId;
 
 /// The number of this service; members of a grid have it without registering it.
 pub(super) const SERVICE: ServiceId = 15;
 
 /// Third instances that are tried for one call.
-const TRIED_MAX: usize = 4;
+const RELAYS_MAX: usize = 4;
 
 /// Before a longer message is sent to a third instance, that one is asked whether it reaches the target: while a leader is looked for, this
 /// happens many times a second, and mostly in vain.
-const SENT_UNASKED: usize = 16 << 10;
+const UNCHECKED_BYTES_MAX: usize = 16 << 10;
 
 /// A peer that resumes after a pause answers on all connections at about the same time, in any order.
-const DIRECT_ANSWER_LAG: Duration = Duration::from_millis(200);
+const DIRECT_RESPONSE_LAG: Duration = Duration::from_millis(200);
 
 /// Target and service in front of a message.
-const HEAD_BYTES: usize = 5;
+const HEADER_BYTES: usize = 5;
 
 /// The message that asks about connections from the target instead of to it.
 const INCOMING: &[u8] = b"<";
@@ -60,13 +60,13 @@ pub(super) async fn call(
     }
     // Each pair begins with another one, so that no instance carries what all others lack.
     others.sort_unstable_by_key(|other| other.wrapping_sub(own.max(to)));
-    let passed = enclose(to, service, message);
-    for other in others.into_iter().take(TRIED_MAX) {
-        if message.len() > SENT_UNASKED && reaches(peers, (other, Class::Bulk), to).await != Some(true) {
+    let passed = envelope(to, service, message);
+    for other in others.into_iter().take(RELAYS_MAX) {
+        if message.len() > UNCHECKED_BYTES_MAX && reaches(peers, (other, Class::Bulk), to).await != Some(true) {
             continue;
         }
         match peers.call(other, Class::Bulk, SERVICE, passed.clone()).await {
-            Ok(answer) => return Ok(answer),
+            Ok(response) => return Ok(response),
             Err(CallError::NotSent { .. }) => {}
             Err(CallError::Lost { reason, .. }) => return Err(CallError::Lost { to, reason }),
             Err(CallError::Refused { message, .. }) => match message.as_bytes().first() {
@@ -80,35 +80,40 @@ pub(super) async fn call(
 }
 
 /// Whether a peer answers by way of a third instance. A direct connection that is still stalled when this returns
-/// `true` is at fault itself, and its calls need not wait for [`SILENCE_MAX`](super::SILENCE_MAX).
-pub(super) async fn answers_by_detour(peers: Peers, to: InstanceId) -> bool {
+/// `true` is at fault itself, and its calls need not wait for [`REPORT_TIMEOUT`](super::SILENCE_MAX).
+pub(super) async fn responds_via_relay(peers: Peers, to: InstanceId) -> bool {
     let direct = CallError::NotSent { to, reason: "the connection has stalled".into() };
     // An older binary refuses the probe.
-    let answer = call(&peers, to, examination::SERVICE, &Bytes::new(), direct.clone()).await;
-    let answers = matches!(answer, Ok(_) | Err(CallError::Refused { .. }));
-    if answers {
-        tokio::time::sleep(DIRECT_ANSWER_LAG).await;
+    let response = call(&peers, to, mtu_probe::SERVICE, &Bytes::new(), direct.clone()).await;
+    let responds = matches!(response, Ok(_) | Err(CallError::Refused { .. }));
+    if responds {
+        tokio::time::sleep(DIRECT_RESPONSE_LAG).await;
         // The fault may be the peer's, and its own connections need not have stalled at the same time.
-        let (sender, notice) = (peers.clone(), examination::detour_notice(peers.identity().instance));
-        peers.run(async move { drop(call(&sender, to, examination::SERVICE, &notice, direct).await) });
+        let (sender, notice) = (peers.clone(), mtu_probe::detour_message(peers.identity().instance));
+        peers.run(async move { drop(call(&sender, to, mtu_probe::SERVICE, &notice, direct).await) });
     }
-    answers
+    responds
 }
 
 /// Whether another instance has a connection to `to`; `None` if it does not say. One that was not wanted there so far is begun.
 pub(super) async fn reaches(peers: &Peers, other: (InstanceId, Class), to: InstanceId) -> Option<bool> {
-    ask(peers, other, to, &[]).await
+    query_connection(peers, other, to, &[]).await
 }
 
 /// Whether `from` has a connection to another instance, as that instance sees it. An older binary answers as to
 /// [`reaches`].
-pub(super) async fn is_called_by(peers: &Peers, other: InstanceId, from: InstanceId) -> Option<bool> {
+pub(super) async fn has_connection_from(peers: &Peers, other: InstanceId, from: InstanceId) -> Option<bool> {
     // Failovers wait for the answer, so it must not queue behind SQL requests.
-    ask(peers, (other, Class::Consensus), from, INCOMING).await
+    query_connection(peers, (other, Class::Consensus), from, INCOMING).await
 }
 
-async fn ask(peers: &Peers, (other, class): (InstanceId, Class), about: InstanceId, question: &[u8]) -> Option<bool> {
-    match peers.call(other, class, SERVICE, enclose(about, SERVICE, question)).await {
+async fn query_connection(
+    peers: &Peers,
+    (other, class): (InstanceId, Class),
+    about: InstanceId,
+    query: &[u8],
+) -> Option<bool> {
+    match peers.call(other, class, SERVICE, envelope(about, SERVICE, query)).await {
         Ok(_) => Some(true),
         Err(CallError::Refused { .. }) => Some(false),
         Err(_) => None,
@@ -116,8 +121,8 @@ async fn ask(peers: &Peers, (other, class): (InstanceId, Class), about: Instance
 }
 
 /// What the third instance does. A message for this service itself asks whether it reaches the target.
-pub(super) fn pass_on(peers: Peers, mut message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-    if message.len() < HEAD_BYTES {
+pub(super) fn forward(peers: Peers, mut message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+    if message.len() < HEADER_BYTES {
         return ready(Err(refusal(NOT_SENT, "the message is cut short"))).boxed();
     }
     let (to, service) = (message.get_u32(), message.get_u8());
@@ -139,14 +144,14 @@ pub(super) fn pass_on(peers: Peers, mut message: Bytes) -> BoxFuture<'static, Re
     .boxed()
 }
 
-fn enclose(to: InstanceId, service: ServiceId, message: &[u8]) -> Bytes {
-    let mut out = BytesMut::with_capacity(HEAD_BYTES + message.len());
+fn envelope(to: InstanceId, service: ServiceId, message: &[u8]) -> Bytes {
+    let mut out = BytesMut::with_capacity(HEADER_BYTES + message.len());
     out.put_u32(to);
     out.put_u8(service);
     out.put_slice(message);
     out.freeze()
 }
 
-fn refusal(became: u8, text: &str) -> String {
-    format!("{}{text}", char::from(became))
+fn refusal(outcome: u8, text: &str) -> String {
+    format!("{}{text}", char::from(outcome))
 }

@@ -17,14 +17,17 @@ use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::frame::{CLASS_ONCE, Frame, Hello, Kind, Outbox, READ_BYTES, READ_RESERVE, let_others_pass, write_welcome};
-use super::introduction::{self, Apart, Peer};
-use super::{Identity, MESSAGE_BYTES_MAX, Peers, SILENCE_MAX, Shared, WIRE_VERSION, examination, relay, strangers};
-use crate::beat;
+use super::frame::{
+    CLASS_SINGLE_CALL, Frame, Hello, Kind, READ_BYTES, READ_RESERVE, WriteBuffer, write_hello_response,
+    yield_to_ready_tasks,
+};
+use super::handshake::{self, HandshakeError, Peer};
+use super::{Identity, MESSAGE_BYTES_MAX, Peers, SILENCE_MAX, Shared, WIRE_VERSION, mtu_probe, non_members, relay};
+use crate::aligned_tick;
 use crate::types::InstanceId;
 
 /// A peer that connects has this long to say who it is.
-const HELLO_MAX: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Most answers under way on one connection; beyond, reading pauses until some are done.
 const CALLS_MAX: usize = 16_384;
@@ -43,12 +46,12 @@ pub(super) async fn serve(
     end: &CancellationToken,
 ) -> Result<(), io::Error> {
     stream.socket().set_nodelay(true)?;
-    let hello = tokio::time::timeout(HELLO_MAX, Hello::read(&mut stream)).await.map_err(io::Error::from)??;
+    let hello = tokio::time::timeout(HELLO_TIMEOUT, Hello::read(&mut stream)).await.map_err(io::Error::from)??;
     let own = *shared.identity.read();
     let welcome = match hello {
         Err(version) => Err(format!("this instance speaks wire version {WIRE_VERSION}, not {version}")),
-        Ok(hello) if hello.class == CLASS_ONCE => match shared.strangers.try_acquire() {
-            Ok(place) => Ok((hello, Some(place))),
+        Ok(hello) if hello.class == CLASS_SINGLE_CALL => match shared.non_member_permits.try_acquire() {
+            Ok(permit) => Ok((hello, Some(permit))),
             Err(_) => Err("too many connections from instances that have not joined the grid: try again".to_owned()),
         },
         Ok(hello) if own.grid.is_nil() => {
@@ -57,43 +60,45 @@ pub(super) async fn serve(
             }
             Err(NO_GRID.to_owned())
         }
-        Ok(hello) => match refuse(&own, &hello).or_else(|| shared.acquaintances.objection_to_silent(hello.from)) {
-            Some(refusal) => Err(refusal),
-            None => Ok((hello, None)),
-        },
+        Ok(hello) => {
+            match check_identity(&own, &hello).or_else(|| shared.registry.refusal_without_handshake(hello.from)) {
+                Some(refusal) => Err(refusal),
+                None => Ok((hello, None)),
+            }
+        }
     };
-    write_welcome(&mut stream, welcome.as_ref().err().map(String::as_str)).await?;
+    write_hello_response(&mut stream, welcome.as_ref().err().map(String::as_str)).await?;
     let hello = match welcome {
         Ok((hello, None)) => hello,
-        Ok((hello, Some(_place))) => return strangers::answer(shared, stream, hello.from).await,
+        Ok((hello, Some(_permit))) => return non_members::serve(shared, stream, hello.from).await,
         Err(reason) => {
-            complain(shared, address, &reason);
+            warn_refused(shared, address, &reason);
             return Ok(());
         }
     };
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
-    let peer = match introduction::meet(shared, &mut stream, &mut buffer, hello.from).await {
+    let peer = match handshake::accept(shared, &mut stream, &mut buffer, hello.from).await {
         Ok(peer) => peer,
-        Err(Apart::Lost(error)) => return Err(error),
-        Err(Apart::Refused(reason) | Apart::Unwanted(reason)) => {
-            complain(shared, address, &reason);
+        Err(HandshakeError::Disconnected(error)) => return Err(error),
+        Err(HandshakeError::RefusedByPeer(reason) | HandshakeError::RefusedLocally(reason)) => {
+            warn_refused(shared, address, &reason);
             return Ok(());
         }
     };
     // First, so that it is among those that are looked through when something new is known of a peer.
     let _registration = Registration::new(shared, peer, end);
-    if let Err(reason) = shared.learn(&peer) {
-        complain(shared, address, &reason);
+    if let Err(reason) = shared.admit(&peer) {
+        warn_refused(shared, address, &reason);
         return Ok(());
     }
-    converse(shared, stream, buffer, hello.from).await
+    run_connection(shared, stream, buffer, hello.from).await
 }
 
-pub(super) fn complain(shared: &Shared, address: SocketAddr, reason: &str) {
+pub(super) fn warn_refused(shared: &Shared, address: SocketAddr, reason: &str) {
     if shared.identity.read().grid.is_nil() {
         // Nobody here knows yet who belongs to it: whoever calls tells its own operator.
         tracing::debug!(%address, reason, "refused a peer connection");
-    } else if let Some(tries) = shared.complaints.count(&address.ip().to_string(), reason) {
+    } else if let Some(tries) = shared.warnings.count(&address.ip().to_string(), reason) {
         tracing::warn!(%address, reason, tries, "refused a peer connection");
     }
 }
@@ -108,7 +113,7 @@ struct Registration<'a> {
 impl<'a> Registration<'a> {
     fn new(shared: &'a Shared, peer: Peer, end: &CancellationToken) -> Self {
         let instance = peer.instance;
-        let number = shared.visits.lock().enter(peer, end.clone());
+        let number = shared.inbound.lock().insert(peer, end.clone());
         shared.incoming.send_modify(|peers| *peers.entry(instance).or_default() += 1);
         Self { shared, instance, number }
     }
@@ -116,7 +121,7 @@ impl<'a> Registration<'a> {
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
-        self.shared.visits.lock().leave(self.number);
+        self.shared.inbound.lock().remove(self.number);
         self.shared.incoming.send_modify(|peers| {
             if let Some(count) = peers.get_mut(&self.instance) {
                 *count -= 1;
@@ -130,29 +135,29 @@ impl Drop for Registration<'_> {
 
 /// The connections that peers opened to us, with what ends each.
 #[derive(Default)]
-pub(super) struct Visits {
+pub(super) struct InboundConnections {
     open: HashMap<u64, (Peer, CancellationToken)>,
     last: u64,
 }
 
-impl Visits {
-    fn enter(&mut self, peer: Peer, end: CancellationToken) -> u64 {
+impl InboundConnections {
+    fn insert(&mut self, peer: Peer, end: CancellationToken) -> u64 {
         self.last += 1;
         self.open.insert(self.last, (peer, end));
         self.last
     }
 
-    fn leave(&mut self, number: u64) {
+    fn remove(&mut self, number: u64) {
         self.open.remove(&number);
     }
 
     /// Ends the connections of all others.
-    pub(super) fn keep(&self, wanted: impl Fn(&Peer) -> bool) {
+    pub(super) fn retain(&self, wanted: impl Fn(&Peer) -> bool) {
         self.open.values().filter(|(peer, _)| !wanted(peer)).for_each(|(_, end)| end.cancel());
     }
 }
 
-fn refuse(own: &Identity, hello: &Hello) -> Option<String> {
+fn check_identity(own: &Identity, hello: &Hello) -> Option<String> {
     if hello.from.grid != own.grid {
         return Some(format!("this instance belongs to grid {}, not to {}", own.grid, hello.from.grid));
     }
@@ -162,22 +167,27 @@ fn refuse(own: &Identity, hello: &Hello) -> Option<String> {
     None
 }
 
-async fn converse(shared: &Arc<Shared>, stream: Stream, mut buffer: BytesMut, from: Identity) -> Result<(), io::Error> {
+async fn run_connection(
+    shared: &Arc<Shared>,
+    stream: Stream,
+    mut buffer: BytesMut,
+    from: Identity,
+) -> Result<(), io::Error> {
     let (mut reader, mut writer) = tokio::io::split(stream);
-    let mut out = Outbox::default();
-    let mut answers: FuturesUnordered<Answer> = FuturesUnordered::new();
-    let mut look = std::pin::pin!(beat(SILENCE_MAX / 4));
+    let mut out = WriteBuffer::default();
+    let mut responses: FuturesUnordered<PendingResponse> = FuturesUnordered::new();
+    let mut timer = std::pin::pin!(aligned_tick(SILENCE_MAX / 4));
     let mut heard = Instant::now();
     loop {
-        while answers.len() < CALLS_MAX
+        while responses.len() < CALLS_MAX
             && let Some(frame) = Frame::take(&mut buffer)?
         {
-            if let Some(answer) = dispatch(shared, from, frame, &mut out) {
-                answers.push(answer);
+            if let Some(response) = dispatch(shared, from, frame, &mut out) {
+                responses.push(response);
             }
         }
         buffer.reserve(READ_RESERVE);
-        let reads = answers.len() < CALLS_MAX && out.len() < OUT_BYTES_MAX;
+        let reads = responses.len() < CALLS_MAX && out.len() < OUT_BYTES_MAX;
         tokio::select! {
             written = out.write(&mut writer), if !out.is_empty() => written?,
             read = reader.read_buf(&mut buffer), if reads => {
@@ -186,15 +196,15 @@ async fn converse(shared: &Arc<Shared>, stream: Stream, mut buffer: BytesMut, fr
                 }
                 heard = Instant::now();
             }
-            Some(frame) = answers.next() => {
+            Some(frame) = responses.next() => {
                 out.put(&frame);
-                let_others_pass().await;
-                while let Some(Some(frame)) = answers.next().now_or_never() {
+                yield_to_ready_tasks().await;
+                while let Some(Some(frame)) = responses.next().now_or_never() {
                     out.put(&frame);
                 }
             }
-            () = &mut look => {
-                look.set(beat(SILENCE_MAX / 4));
+            () = &mut timer => {
+                timer.set(aligned_tick(SILENCE_MAX / 4));
                 // Peers call or ping all the time; one that was cut off leaves a connection that never ends.
                 if !reads {
                     heard = Instant::now();
@@ -207,46 +217,46 @@ async fn converse(shared: &Arc<Shared>, stream: Stream, mut buffer: BytesMut, fr
 }
 
 /// An answer under way.
-struct Answer {
+struct PendingResponse {
     service: u8,
     call: u64,
     work: BoxFuture<'static, Result<Bytes, String>>,
 }
 
-impl Future for Answer {
+impl Future for PendingResponse {
     type Output = Frame;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Frame> {
         // Not part of the task's budget: with none left a request would not even start, and others behind it would overtake it.
         let work = std::pin::pin!(tokio::task::unconstrained(&mut self.work));
         let Poll::Ready(result) = work.poll(context) else { return Poll::Pending };
-        Poll::Ready(answer(self.service, self.call, result))
+        Poll::Ready(response_frame(self.service, self.call, result))
     }
 }
 
 /// Starts a request. Services are polled at once, so that requests start in the order in which they came; an answer that is ready by then
 /// is sent without a detour.
-fn dispatch(shared: &Arc<Shared>, from: Identity, frame: Frame, out: &mut Outbox) -> Option<Answer> {
+fn dispatch(shared: &Arc<Shared>, from: Identity, frame: Frame, out: &mut WriteBuffer) -> Option<PendingResponse> {
     let Frame { kind, service, call, message } = frame;
     match kind {
         Kind::Request => {
             let handler = shared.services.read().get(&service).cloned();
             let work = match handler {
                 Some(handler) => handler.call(from, message),
-                None if service == relay::SERVICE => relay::pass_on(Peers { shared: shared.clone() }, message),
-                None if service == examination::SERVICE => {
-                    Box::pin(std::future::ready(Ok(shared.findings.echo(message))))
+                None if service == relay::SERVICE => relay::forward(Peers { shared: shared.clone() }, message),
+                None if service == mtu_probe::SERVICE => {
+                    Box::pin(std::future::ready(Ok(shared.mtu_probes.echo(message))))
                 }
                 None => refused(format!("there is no service {service} here")),
             };
-            let mut answer = Answer { service, call, work };
-            match Pin::new(&mut answer).poll(&mut Context::from_waker(Waker::noop())) {
+            let mut response = PendingResponse { service, call, work };
+            match Pin::new(&mut response).poll(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(frame) => out.put(&frame),
-                Poll::Pending => return Some(answer),
+                Poll::Pending => return Some(response),
             }
         }
         Kind::Ping => out.put(&Frame { kind: Kind::Pong, service, call, message: Bytes::new() }),
-        Kind::Answer | Kind::Refusal | Kind::Pong => {}
+        Kind::Response | Kind::Refusal | Kind::Pong => {}
     }
     None
 }
@@ -255,13 +265,13 @@ fn refused(text: String) -> BoxFuture<'static, Result<Bytes, String>> {
     Box::pin(std::future::ready(Err(text)))
 }
 
-fn answer(service: u8, call: u64, result: Result<Bytes, String>) -> Frame {
+fn response_frame(service: u8, call: u64, result: Result<Bytes, String>) -> Frame {
     match result {
         Ok(message) if message.len() > MESSAGE_BYTES_MAX => {
             let text = format!("the answer of service {service} has {} bytes", message.len());
             Frame { kind: Kind::Refusal, service, call, message: text.into() }
         }
-        Ok(message) => Frame { kind: Kind::Answer, service, call, message },
+        Ok(message) => Frame { kind: Kind::Response, service, call, message },
         Err(text) => Frame { kind: Kind::Refusal, service, call, message: text.into() },
     }
 }

@@ -4,14 +4,16 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use quorate_raft::peers::Class;
-use quorate_raft::{GroupId, Member, RaftTimes};
+use quorate_raft::{GroupId, Member, RaftTimeouts};
 use quorate_simulator::Host;
 
 use crate::simulate;
-use crate::support::{APPEND, Grid, Mode, PATIENCE, PROBE, SET, TRANSFER, VOTE, command, element, eventually, until};
+use crate::support::{
+    APPEND, Grid, Mode, QUORUM_CHECK, SET, TIMEOUT, TRANSFER, VOTE, command, element, eventually, until,
+};
 
 #[test]
-fn a_deposed_leader_that_knows_nothing_cannot_prove_itself() {
+fn an_isolated_deposed_leader_fails_the_quorum_check() {
     simulate(async || {
         for mode in [Mode::Frozen, Mode::Cut] {
             let grid = Grid::with_sets(1).await;
@@ -20,35 +22,38 @@ fn a_deposed_leader_that_knows_nothing_cannot_prove_itself() {
             let group = grid.group(old, SET);
             grid.isolate(old, mode);
             let blind = group.propose(term, command(2, b""));
-            let (new, new_term) = grid.leader_but(SET, Some(old)).await;
+            let (new, new_term) = grid.leader_other_than(SET, Some(old)).await;
             assert!(new != old && new_term > term);
             assert_eq!(group.term(), Some(term), "it still believes that it leads");
-            assert!(!group.prove(term).await, "but nobody confirms it");
-            assert!(grid.group(new, SET).prove(new_term).await);
+            assert!(!group.confirm_leadership(term).await, "but nobody confirms it");
+            assert!(grid.group(new, SET).confirm_leadership(new_term).await);
             let third = grid.group(6 - old - new, SET);
             assert_eq!(third.vote(), Some((element(1, new), new_term)), "nor can anybody vouch for it");
-            assert!(!grid.group(new, SET).prove(term).await, "nor does a proof hold for another term");
+            assert!(!grid.group(new, SET).confirm_leadership(term).await, "nor does a proof hold for another term");
             // Everybody is back: what it was told meanwhile, and never acknowledged, is gone.
             grid.isolate(old, Mode::Open);
             until("it hears of its successor", || group.term().is_none()).await;
-            let ended = tokio::time::timeout(PATIENCE, blind).await.expect("the blind proposal ends");
+            let ended = tokio::time::timeout(TIMEOUT, blind).await.expect("the blind proposal ends");
             assert!(ended.is_err());
-            let applied = grid.agreed(SET).await;
+            let applied = grid.converged_commands(SET).await;
             assert!(!applied.contains(&2));
-            assert_eq!(grid.ledger(old, SET).leaderships(), [term, 0], "{mode:?}");
+            assert_eq!(grid.machine(old, SET).leaderships(), [term, 0], "{mode:?}");
             grid.stop().await;
         }
     });
 }
 
 #[test]
-fn a_leader_whose_process_has_ended_is_succeeded_without_waiting_for_its_silence() {
+fn an_exited_leader_is_replaced_before_the_election_timeout() {
     simulate(async || {
         // Silence would not lead to an election before twice this time has passed.
-        let patience = Duration::from_secs(4);
-        let patient =
-            RaftTimes { heartbeat: Duration::from_millis(60), election_min: patience, election_max: patience * 5 / 4 };
-        let mut grid = Grid::with_sets_and_times(3, patient).await;
+        let election_timeout = Duration::from_secs(4);
+        let slow_elections = RaftTimeouts {
+            heartbeat: Duration::from_millis(60),
+            election_min: election_timeout,
+            election_max: election_timeout * 5 / 4,
+        };
+        let mut grid = Grid::with_sets_and_times(3, slow_elections).await;
         grid.connect_directly();
         let sets: Vec<GroupId> = (1..=3).map(|set| GroupId { database: 1, set }).collect();
         for set in &sets {
@@ -56,7 +61,7 @@ fn a_leader_whose_process_has_ended_is_succeeded_without_waiting_for_its_silence
         }
         let (ended, _) = grid.leader(sets[0]).await;
         for set in &sets {
-            grid.agreed(*set).await;
+            grid.converged_commands(*set).await;
             for instance in 1..=3 {
                 let group = grid.group(instance, *set);
                 until("it knows its leader", || group.leader_hint().is_some()).await;
@@ -65,12 +70,12 @@ fn a_leader_whose_process_has_ended_is_succeeded_without_waiting_for_its_silence
         grid.kill(ended).await;
         let killed = Instant::now();
         for set in &sets {
-            let (successor, _) = grid.leader_but(*set, Some(ended)).await;
+            let (successor, _) = grid.leader_other_than(*set, Some(ended)).await;
             assert_ne!(successor, ended);
             grid.propose(*set, 2).await;
         }
         // Where both of the others tried at the same moment, one tries again.
-        assert!(killed.elapsed() < 2 * patience, "it took {:?}", killed.elapsed());
+        assert!(killed.elapsed() < 2 * election_timeout, "it took {:?}", killed.elapsed());
         grid.stop().await;
     });
 }
@@ -80,11 +85,11 @@ fn a_follower_whose_connections_to_the_leader_are_refused_does_not_depose_it() {
     simulate(async || {
         let grid = Grid::with_sets(1).await;
         let term = grid.move_leader(SET, 1).await;
-        grid.agreed(SET).await;
+        grid.converged_commands(SET).await;
         grid.links[&(1, 2)].set(Mode::Cut);
         // Nobody listens there.
         grid.running(2).peers.set_address(1, "127.0.0.1:1");
-        until("it takes the leader's process for ended", || grid.running(2).peers.has_ended(1)).await;
+        until("it takes the leader's process for ended", || grid.running(2).peers.has_exited(1)).await;
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert_eq!(grid.leader(SET).await, (1, term));
         grid.stop().await;
@@ -111,7 +116,7 @@ fn a_leader_that_has_lost_its_quorum_does_not_keep_the_others_from_electing() {
         }
         let cut = Instant::now();
         eventually("a command is applied", async || {
-            let (leader, term) = grid.leader_but(SET, Some(old)).await;
+            let (leader, term) = grid.leader_other_than(SET, Some(old)).await;
             let applied = grid.group(leader, SET).propose(term, command(2, b""));
             tokio::time::timeout(Duration::from_secs(1), applied).await.ok()?.ok()
         })
@@ -122,33 +127,33 @@ fn a_leader_that_has_lost_its_quorum_does_not_keep_the_others_from_electing() {
 }
 
 /// Nobody can connect to an instance any more, which itself goes on calling the others.
-fn shut_in(grid: &Grid, instance: u32, mode: Mode) {
+fn set_inbound_links(grid: &Grid, instance: u32, mode: Mode) {
     grid.links.iter().filter(|((_, to), _)| *to == instance).for_each(|(_, link)| link.set(mode));
 }
 
 #[test]
-fn a_leader_that_nobody_can_call_makes_way() {
+fn a_leader_without_inbound_connections_steps_down() {
     simulate(async || {
         let grid = Grid::with_sets(1).await;
         grid.propose(SET, 1).await;
         let (alone, _) = grid.leader(SET).await;
-        shut_in(&grid, alone, Mode::Cut);
-        let (leader, term) = grid.leader_but(SET, Some(alone)).await;
+        set_inbound_links(&grid, alone, Mode::Cut);
+        let (leader, term) = grid.leader_other_than(SET, Some(alone)).await;
         grid.group(leader, SET).propose(term, command(2, b"")).await.unwrap();
-        shut_in(&grid, alone, Mode::Open);
-        assert_eq!(grid.agreed(SET).await[..2], [1, 2]);
+        set_inbound_links(&grid, alone, Mode::Open);
+        assert_eq!(grid.converged_commands(SET).await[..2], [1, 2]);
         grid.stop().await;
     });
 }
 
 #[test]
-fn a_leader_that_nobody_can_call_goes_on_where_nobody_else_could_lead() {
+fn a_leader_without_inbound_connections_stays_if_no_other_voter_is_electable() {
     simulate(async || {
         let mut grid = Grid::with_sets(1).await;
         grid.propose(SET, 1).await;
         let (alone, term) = grid.leader(SET).await;
         grid.kill(alone % 3 + 1).await;
-        shut_in(&grid, alone, Mode::Cut);
+        set_inbound_links(&grid, alone, Mode::Cut);
         let began = Instant::now();
         let (mut number, mut applied) = (1, 0);
         // Longer than it takes to make way.
@@ -165,7 +170,7 @@ fn a_leader_that_nobody_can_call_goes_on_where_nobody_else_could_lead() {
 }
 
 #[test]
-fn a_handover_that_is_cut_off_leaves_a_leader() {
+fn an_interrupted_leadership_transfer_ends_with_a_leader() {
     simulate(async || {
         // The request to take over, the votes that its target asks for, and the first that it says as leader.
         for lost in [TRANSFER, VOTE, APPEND] {
@@ -177,29 +182,29 @@ fn a_handover_that_is_cut_off_leaves_a_leader() {
             let carries = |from: u32| if lost == TRANSFER { from == old } else { from == target };
             links().filter(|((from, _), _)| carries(*from)).for_each(|(_, link)| link.cut_at(lost, 1));
             // It is refused until the leader has heard from its successor.
-            let hand_over = async || grid.group(old, SET).transfer_leader(element(1, target)).await.ok();
-            eventually("a handover begins", hand_over).await;
+            let transfer = async || grid.group(old, SET).transfer_leader(element(1, target)).await.ok();
+            eventually("a handover begins", transfer).await;
             until("the handover is cut off", || links().any(|((from, _), link)| carries(*from) && link.has_cut()))
                 .await;
             grid.isolate(target, Mode::Cut);
             let cut = Instant::now();
             // The old leader leads until it is succeeded, but takes nothing any more.
             eventually("a command is applied", async || {
-                let (leader, term) = grid.leader_but(SET, Some(target)).await;
+                let (leader, term) = grid.leader_other_than(SET, Some(target)).await;
                 let applied = grid.group(leader, SET).propose(term, command(2, b""));
                 tokio::time::timeout(Duration::from_secs(1), applied).await.ok()?.ok()
             })
             .await;
             assert!(cut.elapsed() < Duration::from_secs(10), "{:?} without a leader after {lost}", cut.elapsed());
             grid.isolate(target, Mode::Open);
-            assert_eq!(grid.agreed(SET).await[..2], [1, 2]);
+            assert_eq!(grid.converged_commands(SET).await[..2], [1, 2]);
             grid.stop().await;
         }
     });
 }
 
 #[test]
-fn many_proofs_share_few_messages() {
+fn concurrent_quorum_checks_share_messages() {
     simulate(async || {
         let grid = Grid::with_sets(3).await;
         let mut leaders = Vec::new();
@@ -208,15 +213,15 @@ fn many_proofs_share_few_messages() {
             grid.move_leader(id, 1).await;
             leaders.push(grid.group(1, id));
         }
-        let probes = || grid.links.values().map(|l| l.requests(PROBE)).sum::<u64>();
+        let probes = || grid.links.values().map(|l| l.requests(QUORUM_CHECK)).sum::<u64>();
         let before = probes();
-        let proofs = (0..3000).map(|n| {
+        let checks = (0..3000).map(|n| {
             let group = leaders[n % 3].clone();
             let term = group.term().unwrap();
-            tokio::spawn(async move { group.prove(term).await })
+            tokio::spawn(async move { group.confirm_leadership(term).await })
         });
-        let proved = join_all(proofs.collect::<Vec<_>>()).await.into_iter().filter(|p| *p.as_ref().unwrap()).count();
-        assert_eq!(proved, 3000);
+        let confirmed = join_all(checks.collect::<Vec<_>>()).await.into_iter().filter(|p| *p.as_ref().unwrap()).count();
+        assert_eq!(confirmed, 3000);
         let sent = probes() - before;
         assert!((1..600).contains(&sent), "{sent} messages for 3000 proofs");
         grid.stop().await;
@@ -224,7 +229,7 @@ fn many_proofs_share_few_messages() {
 }
 
 #[test]
-fn a_group_without_a_quorum_does_not_hold_up_the_proofs_of_others() {
+fn a_group_without_a_quorum_does_not_delay_other_groups_quorum_checks() {
     simulate(async || {
         let mut grid = Grid::start(4).await;
         let (healthy, halved) = (GroupId { database: 1, set: 1 }, GroupId { database: 1, set: 2 });
@@ -243,23 +248,23 @@ fn a_group_without_a_quorum_does_not_hold_up_the_proofs_of_others() {
             .map(|_| {
                 let stuck = stuck.clone();
                 tokio::spawn(async move {
-                    let mut proved = 0;
+                    let mut confirmed = 0;
                     for _ in 0..3 {
-                        proved += u32::from(stuck.prove(stuck_term).await);
+                        confirmed += u32::from(stuck.confirm_leadership(stuck_term).await);
                     }
-                    proved
+                    confirmed
                 })
             })
             .collect();
         let mut fast = 0;
         while !failing.iter().all(|f| f.is_finished()) {
             let began = std::time::Instant::now();
-            assert!(group.prove(term).await);
+            assert!(group.confirm_leadership(term).await);
             fast += u32::from(began.elapsed() < Duration::from_millis(250));
         }
         assert!(fast > 20, "only {fast} proofs went through meanwhile");
-        for proved in join_all(failing).await {
-            assert_eq!(proved.unwrap(), 0);
+        for confirmed in join_all(failing).await {
+            assert_eq!(confirmed.unwrap(), 0);
         }
         grid.stop().await;
     });
@@ -284,14 +289,14 @@ fn leadership_moves_on_request() {
             number += 1;
             grid.propose(SET, number).await;
         }
-        let applied = grid.agreed(SET).await;
+        let applied = grid.converged_commands(SET).await;
         assert_eq!(applied[..4], [1, 2, 3, 4]);
         grid.stop().await;
     });
 }
 
 #[test]
-fn leadership_is_not_given_to_whoever_cannot_take_it() {
+fn a_leadership_transfer_to_an_ineligible_target_is_refused() {
     simulate(async || {
         let mut grid = Grid::with_sets(1).await;
         let (leader, term) = grid.leader(SET).await;
@@ -313,19 +318,19 @@ fn leadership_is_not_given_to_whoever_cannot_take_it() {
 }
 
 #[test]
-fn leadership_is_not_given_to_a_retiring_instance_that_is_slow_to_say_so() {
+fn leadership_is_not_transferred_to_a_draining_instance_that_responds_late() {
     simulate(async || {
         let grid = Grid::with_sets(1).await;
-        grid.agreed(SET).await;
-        (1..=3).for_each(|instance| grid.running(instance).raft.retire());
-        let hand_over = async |from: u32| grid.group(from, SET).transfer_leader(element(1, from % 3 + 1)).await;
+        grid.converged_commands(SET).await;
+        (1..=3).for_each(|instance| grid.running(instance).raft.begin_drain());
+        let transfer = async |from: u32| grid.group(from, SET).transfer_leader(element(1, from % 3 + 1)).await;
         let leader = eventually("the successor says that it retires", async || {
             let (leader, _) = grid.leader(SET).await;
-            hand_over(leader).await.unwrap_err().to_string().contains("is stopping").then_some(leader)
+            transfer(leader).await.unwrap_err().to_string().contains("is stopping").then_some(leader)
         })
         .await;
         grid.links[&(leader, leader % 3 + 1)].set(Mode::Frozen);
-        hand_over(leader).await.unwrap_err();
+        transfer(leader).await.unwrap_err();
         grid.stop().await;
     });
 }
@@ -340,17 +345,17 @@ fn a_restarted_leader_does_not_lead_in_its_old_term() {
         for round in 0..3 {
             let (_, term) = grid.leader(SET).await;
             assert!(term > last, "round {round}: term {term} after {last}");
-            assert_eq!(grid.ledger(1, SET).leaderships().first(), Some(&term), "it was never told of an older one");
+            assert_eq!(grid.machine(1, SET).leaderships().first(), Some(&term), "it was never told of an older one");
             grid.propose(SET, round).await;
             last = term;
             grid.kill(1).await;
             grid.restart(1, &[(SET, 5)]).await;
             let group = grid.group(1, SET);
             assert!(group.term().is_none_or(|term| term > last));
-            assert!(!group.prove(last).await, "what was led in that term died with its leader");
+            assert!(!group.confirm_leadership(last).await, "what was led in that term died with its leader");
             assert!(group.propose(last, command(100 + round, b"")).await.is_err());
         }
-        let applied = grid.agreed(SET).await;
+        let applied = grid.converged_commands(SET).await;
         assert_eq!(applied[..3], [0, 1, 2]);
         grid.stop().await;
 
@@ -359,35 +364,35 @@ fn a_restarted_leader_does_not_lead_in_its_old_term() {
         grid.kill(leader).await;
         grid.restart(leader, &[(SET, element(1, leader))]).await;
         let group = grid.group(leader, SET);
-        assert!(!group.prove(term).await);
+        assert!(!group.confirm_leadership(term).await);
         let (_, next) = grid.leader(SET).await;
         assert!(next > term);
-        assert!(!grid.ledger(leader, SET).leaderships().contains(&term));
+        assert!(!grid.machine(leader, SET).leaderships().contains(&term));
         grid.stop().await;
     });
 }
 
 #[test]
-fn a_leader_is_told_before_it_applies_anything_of_its_term() {
+fn the_state_machine_learns_of_leadership_before_it_applies_entries_of_that_term() {
     simulate(async || {
         let grid = Grid::with_sets(1).await;
         let (leader, term) = grid.leader(SET).await;
-        assert_eq!(grid.ledger(leader, SET).leaderships(), [term]);
+        assert_eq!(grid.machine(leader, SET).leaderships(), [term]);
         for instance in (1..=3).filter(|i| *i != leader) {
-            assert!(grid.ledger(instance, SET).leaderships().is_empty());
+            assert!(grid.machine(instance, SET).leaderships().is_empty());
             assert_eq!(grid.group(instance, SET).term(), None);
-            assert!(!grid.group(instance, SET).prove(term).await, "a follower proves nothing");
+            assert!(!grid.group(instance, SET).confirm_leadership(term).await, "a follower proves nothing");
         }
         let group = grid.group(leader, SET);
         group.shut_down().await;
-        assert_eq!(grid.ledger(leader, SET).leaderships(), [term, 0], "told when it ends, too");
-        assert!(!group.prove(term).await);
+        assert_eq!(grid.machine(leader, SET).leaderships(), [term, 0], "told when it ends, too");
+        assert!(!group.confirm_leadership(term).await);
         grid.stop().await;
     });
 }
 
 #[test]
-fn a_follower_that_was_cut_off_disturbs_nobody_when_it_comes_back() {
+fn a_reconnected_follower_does_not_depose_the_leader() {
     simulate(async || {
         let grid = Grid::with_sets(1).await;
         let (leader, term) = grid.leader(SET).await;
@@ -398,7 +403,7 @@ fn a_follower_that_was_cut_off_disturbs_nobody_when_it_comes_back() {
         let began = tokio::time::Instant::now();
         eventually("time passes", async || (began.elapsed() > Duration::from_secs(4)).then_some(())).await;
         grid.isolate(away, Mode::Open);
-        until("it catches up", || grid.ledger(away, SET).contains(1)).await;
+        until("it catches up", || grid.machine(away, SET).contains(1)).await;
         assert_eq!(grid.leader(SET).await, (leader, term));
         grid.stop().await;
     });
@@ -413,20 +418,20 @@ async fn bulk_traffic_does_not_depose_a_leader() {
     // No service answers it, but it has to travel all the same.
     while began.elapsed() < Duration::from_secs(2) {
         let to = leader % 3 + 1;
-        let answer = grid.running(leader).peers.call(to, Class::Bulk, 200, message.clone()).await;
-        let answer = answer.unwrap_err().to_string();
-        assert!(answer.contains("no service 200"), "{answer}");
+        let response = grid.running(leader).peers.call(to, Class::Bulk, 200, message.clone()).await;
+        let response = response.unwrap_err().to_string();
+        assert!(response.contains("no service 200"), "{response}");
     }
     assert_eq!(grid.leader(SET).await, (leader, term));
     grid.stop().await;
 }
 
 #[test]
-fn a_leader_takes_proposals_although_every_fsync_outlasts_its_lease() {
+fn a_leader_accepts_proposals_although_every_fsync_outlasts_its_lease() {
     simulate(async || {
         let grid = Grid::with_sets(1).await;
         grid.propose(SET, 0).await;
-        grid.agreed(SET).await;
+        grid.converged_commands(SET).await;
         let (leader, term) = grid.leader(SET).await;
         Host::DRIVER.change(|host| host.disk_latency = 1200..=1200);
         let group = grid.group(leader, SET);
@@ -434,19 +439,19 @@ fn a_leader_takes_proposals_although_every_fsync_outlasts_its_lease() {
             tokio::time::sleep(Duration::from_millis(100 * number)).await;
             group.propose(term, command(number, b"")).await
         };
-        let answers = join_all((1..=30).map(propose)).await;
+        let responses = join_all((1..=30).map(propose)).await;
         Host::DRIVER.change(|host| host.disk_latency = 0..=0);
-        assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+        assert!(responses.iter().all(Result::is_ok), "{responses:?}");
         grid.stop().await;
     });
 }
 
 /// openraft sends a follower no further heartbeat while one is open, and the connection itself stays alive.
 #[test]
-fn heartbeats_go_on_after_one_has_got_no_answer() {
+fn heartbeats_continue_after_a_lost_response() {
     simulate(async || {
         let grid = Grid::with_sets(1).await;
-        grid.agreed(SET).await;
+        grid.converged_commands(SET).await;
         let (leader, term) = grid.leader(SET).await;
         let link = &grid.links[&(leader, leader % 3 + 1)];
         let heartbeats = async || {
@@ -454,7 +459,7 @@ fn heartbeats_go_on_after_one_has_got_no_answer() {
             until("heartbeats are sent", || link.requests(APPEND) >= before + 4).await;
         };
         heartbeats().await;
-        link.lose_next_answer(APPEND);
+        link.lose_next_response(APPEND);
         heartbeats().await;
         assert_eq!(grid.leader(SET).await, (leader, term));
         grid.stop().await;

@@ -12,14 +12,14 @@ use crate::simulate;
 use crate::support::{Grid, Mode, SET, command, element, until};
 
 /// Clients must be served within 5 s, and need some of that time to retry.
-const HANDOVER_MAX: Duration = Duration::from_secs(4);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(4);
 const LARGE: [u8; 4000] = [0; 4000];
 
 /// A grid whose leader is on host 1.
 async fn grid() -> (Grid, u64) {
     let grid = Grid::with_sets(1).await;
     let term = grid.move_leader(SET, 1).await;
-    grid.agreed(SET).await;
+    grid.converged_commands(SET).await;
     (grid, term)
 }
 
@@ -35,27 +35,27 @@ async fn connect_bulk(grid: &Grid) {
 }
 
 /// Gives host 1 a large entry to replicate, and requires that it soon finds itself impaired and another host leads.
-async fn hands_over(grid: &Grid, term: u64) {
+async fn assert_transfers_leadership(grid: &Grid, term: u64) {
     let _stalled = grid.group(1, SET).propose(term, command(1, &LARGE));
     let impaired = until("it is impaired", || grid.running(1).peers.is_impaired());
-    timeout(HANDOVER_MAX, join(impaired, grid.leader_but(SET, Some(1)))).await.expect("it has made way");
+    timeout(TRANSFER_TIMEOUT, join(impaired, grid.leader_other_than(SET, Some(1)))).await.expect("it has made way");
 }
 
 #[test]
-fn a_leader_with_one_lossy_and_one_silent_peer_hands_over() {
+fn a_leader_with_one_lossy_and_one_silent_peer_steps_down() {
     simulate(async || {
         let (grid, term) = grid().await;
         grid.isolate(1, Mode::Frozen);
-        grid.links[&(1, 2)].set(Mode::LargeLoss);
+        grid.links[&(1, 2)].set(Mode::LargePacketLoss);
         grid.links[&(2, 1)].set(Mode::Open);
-        hands_over(&grid, term).await;
+        assert_transfers_leadership(&grid, term).await;
         assert!(!grid.running(2).peers.is_impaired());
         grid.stop().await;
     });
 }
 
 #[test]
-fn connections_that_keep_breaking_do_not_hide_the_loss() {
+fn connection_resets_do_not_hide_large_packet_loss() {
     simulate(async || {
         let (grid, term) = grid().await;
         let set = |mode| [2, 3].into_iter().for_each(|peer| grid.links[&(1, peer)].set(mode));
@@ -65,12 +65,12 @@ fn connections_that_keep_breaking_do_not_hide_the_loss() {
                 sleep(Duration::from_millis(400)).await;
                 set(Mode::Cut);
                 sleep(Duration::from_millis(1)).await;
-                set(Mode::LargeLoss);
+                set(Mode::LargePacketLoss);
             }
         };
-        set(Mode::LargeLoss);
+        set(Mode::LargePacketLoss);
         tokio::select! {
-            () = hands_over(&grid, term) => {}
+            () = assert_transfers_leadership(&grid, term) => {}
             () = resets => {}
         }
         grid.stop().await;
@@ -78,21 +78,21 @@ fn connections_that_keep_breaking_do_not_hide_the_loss() {
 }
 
 #[test]
-fn a_witness_waits_for_the_sound_copy_to_catch_up_instead_of_handing_over_to_an_impaired_one() {
+fn a_leading_witness_waits_for_the_healthy_replica_to_catch_up() {
     simulate(async || {
         for (impaired, sound) in [(2, 3), (3, 2)] {
             let (grid, term) = grid().await;
             let witness = grid.group(1, SET);
-            grid.running(impaired).raft.set_unfit(true);
+            grid.running(impaired).raft.set_unhealthy(true);
             grid.links[&(1, sound)].set(Mode::Frozen);
             witness.propose(term, command(1, b"")).await.unwrap();
             // Only now, because a witness replies to no command.
-            grid.ledger(1, SET).is_witness.store(true, Ordering::Relaxed);
+            grid.machine(1, SET).is_witness.store(true, Ordering::Relaxed);
             let thaw = async {
                 sleep(Duration::from_millis(50)).await;
                 grid.links[&(1, sound)].set(Mode::Open);
             };
-            assert!(join(witness.abdicate(), thaw).await.0);
+            assert!(join(witness.step_down(), thaw).await.0);
             assert_eq!(*witness.watch_leader().borrow(), Some(element(1, sound)));
             grid.stop().await;
         }
@@ -100,47 +100,47 @@ fn a_witness_waits_for_the_sound_copy_to_catch_up_instead_of_handing_over_to_an_
 }
 
 #[test]
-fn a_leader_with_a_weak_disk_hands_over_only_when_its_commits_need_that_disk() {
+fn a_leader_with_a_degraded_disk_steps_down_only_when_commits_need_that_disk() {
     simulate(async || {
         let (grid, term) = grid().await;
-        grid.running(1).raft.set_unfit(true);
-        sleep(HANDOVER_MAX).await;
+        grid.running(1).raft.set_unhealthy(true);
+        sleep(TRANSFER_TIMEOUT).await;
         assert_eq!(grid.leader(SET).await, (1, term));
         set_both_ways(&grid, (1, 3), Mode::Cut);
-        assert_eq!(timeout(HANDOVER_MAX, grid.leader_but(SET, Some(1))).await.unwrap(), (2, term + 1));
+        assert_eq!(timeout(TRANSFER_TIMEOUT, grid.leader_other_than(SET, Some(1))).await.unwrap(), (2, term + 1));
         grid.stop().await;
     });
 }
 
 #[test]
-fn a_leader_with_a_weak_disk_stays_if_its_successor_would_need_that_disk_too() {
+fn a_leader_with_a_degraded_disk_stays_if_the_next_leader_would_need_that_disk() {
     simulate(async || {
         let (grid, term) = grid().await;
-        grid.running(1).raft.set_unfit(true);
+        grid.running(1).raft.set_unhealthy(true);
         grid.isolate(3, Mode::Cut);
-        sleep(2 * HANDOVER_MAX).await;
+        sleep(2 * TRANSFER_TIMEOUT).await;
         assert_eq!(grid.leader(SET).await, (1, term));
         grid.stop().await;
     });
 }
 
 #[test]
-fn an_impaired_leader_that_reaches_only_the_witness_hands_over_to_it() {
+fn an_impaired_leader_that_reaches_only_the_witness_transfers_leadership_to_it() {
     simulate(async || {
         let (grid, term) = grid().await;
         connect_bulk(&grid).await;
         grid.group(1, SET).set_witnesses(&[element(1, 2)]);
         set_both_ways(&grid, (1, 3), Mode::Frozen);
-        set_both_ways(&grid, (1, 2), Mode::LargeLoss);
+        set_both_ways(&grid, (1, 2), Mode::LargePacketLoss);
         // The log has nothing large, so heartbeats go on.
         let _stalled = grid.running(1).peers.send(2, Class::Bulk, 200, Bytes::from_static(&LARGE));
-        assert_eq!(timeout(HANDOVER_MAX, grid.leader_but(SET, Some(1))).await.unwrap(), (2, term + 1));
+        assert_eq!(timeout(TRANSFER_TIMEOUT, grid.leader_other_than(SET, Some(1))).await.unwrap(), (2, term + 1));
         grid.stop().await;
     });
 }
 
 #[test]
-fn a_leader_hands_over_when_its_links_fail_in_turn() {
+fn a_leader_with_flapping_links_steps_down() {
     for links in [[(1, 2), (1, 3)], [(2, 1), (3, 1)]] {
         simulate(async move || {
             let (grid, term) = grid().await;
@@ -152,14 +152,14 @@ fn a_leader_hands_over_when_its_links_fail_in_turn() {
                 grid.links[&(from, to)].set(Mode::Open);
                 until("it is back", || grid.running(from).peers.unreachable(to) == Some(false)).await;
             }
-            timeout(HANDOVER_MAX, grid.leader_but(SET, Some(1))).await.expect("it has made way");
+            timeout(TRANSFER_TIMEOUT, grid.leader_other_than(SET, Some(1))).await.expect("it has made way");
             grid.stop().await;
         });
     }
 }
 
 #[test]
-fn a_weak_disk_does_not_count_for_a_set_whose_members_are_all_in_reach() {
+fn a_degraded_disk_causes_no_transfer_while_all_members_are_reachable() {
     simulate(async || {
         let (grid, term) = grid().await;
         let (leader, nowhere) = (grid.running(1), &grid.links[&(3, 2)]);
@@ -168,15 +168,15 @@ fn a_weak_disk_does_not_count_for_a_set_whose_members_are_all_in_reach() {
         leader.peers.call(4, Class::Bulk, 200, Bytes::new()).await.unwrap_err();
         assert_eq!(leader.peers.unreachable(4), Some(true));
         nowhere.set(Mode::Open);
-        leader.raft.set_unfit(true);
-        sleep(2 * HANDOVER_MAX).await;
+        leader.raft.set_unhealthy(true);
+        sleep(2 * TRANSFER_TIMEOUT).await;
         assert_eq!(grid.leader(SET).await, (1, term));
         grid.stop().await;
     });
 }
 
 #[test]
-fn a_leadership_that_keeps_coming_back_is_handed_over_ever_more_rarely() {
+fn repeated_leadership_transfers_back_off() {
     simulate(async || {
         let (grid, term) = grid().await;
         connect_bulk(&grid).await;
@@ -185,13 +185,13 @@ fn a_leadership_that_keeps_coming_back_is_handed_over_ever_more_rarely() {
         let hand_back = async {
             loop {
                 until("host 2 leads", || grid.group(2, SET).term().is_some()).await;
-                grid.running(2).raft.set_unfit(true);
+                grid.running(2).raft.set_unhealthy(true);
                 drop(grid.group(2, SET).transfer_leader(element(1, 1)).await);
-                grid.running(2).raft.set_unfit(false);
+                grid.running(2).raft.set_unhealthy(false);
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        grid.running(1).raft.set_unfit(true);
+        grid.running(1).raft.set_unhealthy(true);
         drop(timeout(Duration::from_secs(20), hand_back).await);
         let transfers = grid.leader(SET).await.1 - term;
         assert!((4..=16).contains(&transfers), "{transfers} transfers");
@@ -200,27 +200,27 @@ fn a_leadership_that_keeps_coming_back_is_handed_over_ever_more_rarely() {
 }
 
 #[test]
-fn a_slow_leader_hands_over_unless_all_hosts_are_slow() {
+fn a_slow_leader_steps_down_unless_all_hosts_are_slow() {
     simulate(async || {
         let (grid, term) = grid().await;
         for (from, to) in grid.links.keys() {
             grid.running(*from).peers.call(*to, Class::Consensus, 200, Bytes::new()).await.unwrap_err();
         }
         grid.links.values().for_each(|link| link.set(Mode::Slow));
-        sleep(2 * HANDOVER_MAX).await;
+        sleep(2 * TRANSFER_TIMEOUT).await;
         assert_eq!(grid.leader(SET).await, (1, term));
         // Planned transfers still work.
         grid.group(1, SET).transfer_leader(element(1, 2)).await.unwrap();
-        assert_eq!(grid.leader_but(SET, Some(1)).await.0, 2);
+        assert_eq!(grid.leader_other_than(SET, Some(1)).await.0, 2);
         set_both_ways(&grid, (1, 3), Mode::Open);
-        let (successor, _) = grid.leader_but(SET, Some(2)).await;
+        let (successor, _) = grid.leader_other_than(SET, Some(2)).await;
         assert!(grid.running(2).raft.has_poor_links() && !grid.running(successor).raft.has_poor_links());
         grid.stop().await;
     });
 }
 
 #[test]
-fn a_slow_leader_hands_over_under_write_load_too() {
+fn a_slow_leader_steps_down_under_write_load() {
     simulate(async || {
         let (grid, term) = grid().await;
         [2, 3].into_iter().for_each(|peer| grid.links[&(1, peer)].set(Mode::Slow));
@@ -230,8 +230,8 @@ fn a_slow_leader_hands_over_under_write_load_too() {
                 number += 1;
             }
         };
-        timeout(2 * HANDOVER_MAX, writes).await.expect("it makes way");
-        grid.leader_but(SET, Some(1)).await;
+        timeout(2 * TRANSFER_TIMEOUT, writes).await.expect("it makes way");
+        grid.leader_other_than(SET, Some(1)).await;
         grid.stop().await;
     });
 }

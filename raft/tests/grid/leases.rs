@@ -12,29 +12,29 @@ use crate::simulate;
 use crate::support::{Grid, Mode, SET, command, element, eventually, until};
 
 /// Three elements, whose readers ask all the time whether they are current, and check it.
-struct Leased {
+struct LeaseGrid {
     grid: Grid,
     acknowledged: Arc<AtomicU64>,
     readers: JoinSet<()>,
 }
 
-impl Leased {
-    async fn start() -> Leased {
+impl LeaseGrid {
+    async fn start() -> LeaseGrid {
         let grid = Grid::with_leases().await;
         let (acknowledged, mut readers) = (Arc::new(AtomicU64::new(1)), JoinSet::new());
         grid.propose(SET, 1).await;
         for instance in 1..=3 {
-            let (group, ledger, acknowledged) =
-                (grid.group(instance, SET), grid.ledger(instance, SET), acknowledged.clone());
+            let (group, machine, acknowledged) =
+                (grid.group(instance, SET), grid.machine(instance, SET), acknowledged.clone());
             readers.spawn(async move {
                 loop {
                     let before = acknowledged.load(SeqCst);
-                    assert!(!group.is_current() || ledger.contains(before), "{instance} lacks {before}");
+                    assert!(!group.is_current() || machine.contains(before), "{instance} lacks {before}");
                     tokio::time::sleep(Duration::from_millis(1)).await;
                 }
             });
         }
-        Leased { grid, acknowledged, readers }
+        LeaseGrid { grid, acknowledged, readers }
     }
 
     async fn until_current(&self, instance: u32) {
@@ -45,7 +45,7 @@ impl Leased {
     async fn write_without(&self, absent: u32) {
         let number = self.acknowledged.load(SeqCst) + 1;
         eventually("it is committed", async || {
-            let (leader, term) = self.grid.leader_but(SET, Some(absent)).await;
+            let (leader, term) = self.grid.leader_other_than(SET, Some(absent)).await;
             self.grid.group(leader, SET).propose(term, command(number, b"")).await.ok()
         })
         .await;
@@ -65,7 +65,7 @@ impl Leased {
 #[test]
 fn nothing_is_committed_without_a_holder_while_its_lease_lasts() {
     simulate(async || {
-        let leased = Leased::start().await;
+        let leased = LeaseGrid::start().await;
         for mode in [Mode::Frozen, Mode::Cut, Mode::Frozen] {
             let follower = leased.grid.leader(SET).await.0 % 3 + 1;
             leased.until_current(follower).await;
@@ -78,9 +78,9 @@ fn nothing_is_committed_without_a_holder_while_its_lease_lasts() {
 }
 
 #[test]
-fn no_successor_is_elected_while_a_lease_lasts() {
+fn no_new_leader_is_elected_while_a_lease_lasts() {
     simulate(async || {
-        let leased = Leased::start().await;
+        let leased = LeaseGrid::start().await;
         for _ in 0..3 {
             let leader = leased.grid.leader(SET).await.0;
             let (holder, successor) = (leader % 3 + 1, (leader + 1) % 3 + 1);
@@ -100,7 +100,7 @@ fn no_successor_is_elected_while_a_lease_lasts() {
 }
 
 #[test]
-fn a_leader_s_lease_lasts_under_writes_and_ends_before_a_successor_leads() {
+fn a_leaders_lease_lasts_under_writes_and_ends_before_the_next_leader_serves() {
     simulate(async || {
         let grid = Grid::with_leases().await;
         for round in 0..4 {
@@ -136,14 +136,16 @@ fn a_leader_s_lease_lasts_under_writes_and_ends_before_a_successor_leads() {
 }
 
 #[test]
-fn who_is_no_voter_any_more_is_not_current() {
+fn a_removed_voter_is_not_current() {
     simulate(async || {
-        let leased = Leased::start().await;
+        let leased = LeaseGrid::start().await;
         leased.grid.move_leader(SET, 1).await;
         leased.until_current(2).await;
         let alone = BTreeMap::from([(element(1, 1), Member { instance: 1 })]);
-        eventually("one is left", async || leased.grid.group(1, SET).approach(&alone, true).await.ok()?.then_some(()))
-            .await;
+        eventually("one is left", async || {
+            leased.grid.group(1, SET).step_membership(&alone, true).await.ok()?.then_some(())
+        })
+        .await;
         leased.write_without(2).await;
         leased.until_current(1).await;
         leased.stop().await;
@@ -151,7 +153,7 @@ fn who_is_no_voter_any_more_is_not_current() {
 }
 
 #[test]
-fn without_the_option_nobody_is_current() {
+fn no_element_is_current_without_leases() {
     simulate(async || {
         let grid = Grid::with_sets(1).await;
         for number in 1..20 {

@@ -4,14 +4,14 @@
 
 #![allow(clippy::unwrap_used, reason = "in a test a panic is the report")]
 
-mod copies;
 mod elections;
+mod handshakes;
 mod impaired_hosts;
-mod introductions;
 mod leases;
 mod members;
 mod peers;
 mod replication;
+mod snapshots;
 mod stress;
 mod support;
 

@@ -7,7 +7,7 @@ use quorate_raft::Member;
 use crate::simulate;
 use crate::support::{Grid, SET, element, eventually};
 
-fn first(instances: u32) -> BTreeMap<u64, Member> {
+fn first_members(instances: u32) -> BTreeMap<u64, Member> {
     (1..=instances).map(|instance| (element(1, instance), Member { instance })).collect()
 }
 
@@ -18,16 +18,16 @@ fn no_voter_is_dropped_while_one_that_stays_lacks_a_commit() {
         for instance in 1..=5 {
             grid.start_element(instance, SET, element(1, instance)).await;
         }
-        grid.group(1, SET).initialize(first(5)).await.unwrap();
-        grid.agreed(SET).await;
+        grid.group(1, SET).initialize(first_members(5)).await.unwrap();
+        grid.converged_commands(SET).await;
         grid.kill(3).await;
         grid.propose(SET, 1).await;
         grid.move_leader(SET, 1).await;
-        assert!(!grid.group(1, SET).approach(&first(3), true).await.unwrap());
-        assert!(grid.group(1, SET).counts_on(element(1, 5)));
+        assert!(!grid.group(1, SET).step_membership(&first_members(3), true).await.unwrap());
+        assert!(grid.group(1, SET).is_target_voter(element(1, 5)));
         grid.restart(3, &[(SET, element(1, 3))]).await;
         eventually("three are left", async || {
-            grid.group(grid.leader(SET).await.0, SET).approach(&first(3), true).await.ok()?.then_some(())
+            grid.group(grid.leader(SET).await.0, SET).step_membership(&first_members(3), true).await.ok()?.then_some(())
         })
         .await;
         grid.stop().await;
@@ -35,24 +35,25 @@ fn no_voter_is_dropped_while_one_that_stays_lacks_a_commit() {
 }
 
 #[test]
-fn one_vote_proves_a_leader_only_where_two_are_a_quorum() {
+fn one_vote_confirms_a_leader_only_where_two_are_a_quorum() {
     simulate(async || {
         let mut grid = Grid::start(5).await;
         for instance in 1..=5 {
             grid.start_element(instance, SET, element(1, instance)).await;
         }
-        grid.group(1, SET).initialize(first(5)).await.unwrap();
-        grid.agreed(SET).await;
+        grid.group(1, SET).initialize(first_members(5)).await.unwrap();
+        grid.converged_commands(SET).await;
         let (leader, term) = grid.leader(SET).await;
-        assert!(!grid.group(leader, SET).is_proved_by(term, element(1, leader % 5 + 1)), "two of five");
+        assert!(!grid.group(leader, SET).is_confirmed_by(term, element(1, leader % 5 + 1)), "two of five");
         eventually("three are left, and another of them proves the leader", async || {
             let (leader, term) = grid.leader(SET).await;
             let group = grid.group(leader, SET);
-            (group.approach(&first(3), true).await.ok()? && group.is_proved_by(term, element(1, leader % 3 + 1)))
-                .then_some(())?;
-            assert!(!group.is_proved_by(term, element(1, leader)), "its own vote counts once");
-            assert!(!group.is_proved_by(term, element(1, 5)), "who has left has none");
-            assert!(!group.is_proved_by(term - 1, element(1, leader % 3 + 1)), "that term is over");
+            (group.step_membership(&first_members(3), true).await.ok()?
+                && group.is_confirmed_by(term, element(1, leader % 3 + 1)))
+            .then_some(())?;
+            assert!(!group.is_confirmed_by(term, element(1, leader)), "its own vote counts once");
+            assert!(!group.is_confirmed_by(term, element(1, 5)), "who has left has none");
+            assert!(!group.is_confirmed_by(term - 1, element(1, leader % 3 + 1)), "that term is over");
             Some(())
         })
         .await;

@@ -18,22 +18,22 @@ use uuid::Uuid;
 use crate::simulate;
 use crate::support::{Grid, Mode, Proxy, until};
 
-pub const NOTE: u8 = FIRST_FREE_SERVICE;
+pub const ECHO: u8 = FIRST_FREE_SERVICE;
 const SILENT: u8 = FIRST_FREE_SERVICE + 1;
 pub const OPEN: u8 = FIRST_FREE_SERVICE + 2;
 
 pub const GRID: Uuid = Uuid::from_u128(0xabcd);
 
-/// The number that [`Notes`] does not answer.
+/// The number that [`EchoService`] does not answer.
 const UNANSWERED: u64 = u64::MAX;
 
 /// Notes what arrives, and answers with it. Numbers that are divisible by three take a while.
 #[derive(Default)]
-pub struct Notes {
+pub struct EchoService {
     pub arrived: Mutex<Vec<u64>>,
 }
 
-impl Service for Notes {
+impl Service for EchoService {
     fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let number = u64::from_be_bytes(message[..].try_into().expect("a number"));
         self.arrived.lock().push(number);
@@ -52,22 +52,22 @@ impl Service for Notes {
     }
 }
 
-struct Never;
+struct SilentService;
 
-impl Service for Never {
+impl Service for SilentService {
     fn call(&self, _from: Identity, _message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         Box::pin(std::future::pending())
     }
 }
 
-struct ForAll;
+struct OpenService;
 
-impl Service for ForAll {
+impl Service for OpenService {
     fn call(&self, from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         Box::pin(async move { Ok(Bytes::from([&from.instance.to_be_bytes()[..], &message].concat())) })
     }
 
-    fn open_to_strangers(&self) -> bool {
+    fn allows_non_members(&self) -> bool {
         true
     }
 }
@@ -77,18 +77,18 @@ pub fn identity(instance: InstanceId) -> Identity {
 }
 
 /// Serves an instance on an address of its own.
-async fn serve(identity: Identity) -> (Peers, Arc<Notes>, std::net::SocketAddr) {
+async fn serve(identity: Identity) -> (Peers, Arc<EchoService>, std::net::SocketAddr) {
     let peers = Peers::new(identity);
     let (notes, address) = listen(&peers).await;
     (peers, notes, address)
 }
 
 /// Serves these connections on an address of their own.
-pub async fn listen(peers: &Peers) -> (Arc<Notes>, std::net::SocketAddr) {
-    let notes = Arc::new(Notes::default());
-    peers.register(NOTE, notes.clone());
-    peers.register(SILENT, Arc::new(Never));
-    peers.register(OPEN, Arc::new(ForAll));
+pub async fn listen(peers: &Peers) -> (Arc<EchoService>, std::net::SocketAddr) {
+    let notes = Arc::new(EchoService::default());
+    peers.register(ECHO, notes.clone());
+    peers.register(SILENT, Arc::new(SilentService));
+    peers.register(OPEN, Arc::new(OpenService));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let accepting = peers.clone();
@@ -106,21 +106,21 @@ pub fn number(number: u64) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn requests_arrive_in_order_and_answers_find_their_callers() {
+async fn requests_arrive_in_order_and_responses_reach_their_callers() {
     let (_called, notes, address) = serve(identity(2)).await;
     let caller = Peers::new(identity(1));
     caller.set_address(2, &address.to_string());
     let count = 20_000;
-    let calls: Vec<_> = (0..count).map(|n| caller.send(2, Class::Consensus, NOTE, number(n))).collect();
-    for (n, answer) in (0..count).zip(join_all(calls).await) {
+    let calls: Vec<_> = (0..count).map(|n| caller.send(2, Class::Consensus, ECHO, number(n))).collect();
+    for (n, response) in (0..count).zip(join_all(calls).await) {
         match n % 1000 {
-            999 => assert_eq!(answer, Err(CallError::Refused { to: 2, message: format!("{n} is refused") })),
-            _ => assert_eq!(answer, Ok(number(n))),
+            999 => assert_eq!(response, Err(CallError::Refused { to: 2, message: format!("{n} is refused") })),
+            _ => assert_eq!(response, Ok(number(n))),
         }
     }
     assert_eq!(*notes.arrived.lock(), (0..count).collect::<Vec<u64>>());
-    let answer = caller.call(2, Class::Bulk, 99, Bytes::new()).await;
-    assert!(answer.unwrap_err().to_string().contains("there is no service 99 here"));
+    let response = caller.call(2, Class::Bulk, 99, Bytes::new()).await;
+    assert!(response.unwrap_err().to_string().contains("there is no service 99 here"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -131,8 +131,8 @@ async fn a_pair_has_two_connections_in_each_direction() {
         for to in (1..=3).filter(|to| *to != from) {
             for class in [Class::Consensus, Class::Bulk] {
                 let calls = (0..50).map(|_| grid.running(from).peers.send(to, class, 200, Bytes::new()));
-                for answer in join_all(calls.collect::<Vec<_>>()).await {
-                    assert!(matches!(answer, Err(CallError::Refused { .. })), "{answer:?}");
+                for response in join_all(calls.collect::<Vec<_>>()).await {
+                    assert!(matches!(response, Err(CallError::Refused { .. })), "{response:?}");
                 }
             }
         }
@@ -166,7 +166,7 @@ async fn hello(address: std::net::SocketAddr, version: u16, grid: Uuid, to: Inst
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn strangers_are_refused_by_name() {
+async fn non_members_are_refused_with_a_reason() {
     let (called, _notes, address) = serve(identity(2)).await;
     let other = Uuid::from_u128(0x1234);
     assert_eq!(hello(address, WIRE_VERSION, GRID, 2).await, "");
@@ -185,8 +185,8 @@ async fn strangers_are_refused_by_name() {
     ] {
         let caller = Peers::new(caller);
         caller.set_address(to, &address.to_string());
-        let answer = caller.call(to, Class::Bulk, NOTE, number(1)).await;
-        assert!(matches!(&answer, Err(CallError::NotSent { reason: r, .. }) if r.contains(reason)), "{answer:?}");
+        let response = caller.call(to, Class::Bulk, ECHO, number(1)).await;
+        assert!(matches!(&response, Err(CallError::NotSent { reason: r, .. }) if r.contains(reason)), "{response:?}");
         assert_eq!(caller.unreachable(to), Some(true));
         caller.shut_down().await;
     }
@@ -194,13 +194,13 @@ async fn strangers_are_refused_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn before_the_grid_exists_only_open_services_answer() {
+async fn only_open_services_respond_before_the_grid_exists() {
     let (called, _notes, address) = serve(Identity { grid: Uuid::nil(), instance: 0, incarnation: 1 }).await;
-    let stranger = Peers::new(Identity { grid: Uuid::nil(), instance: 0, incarnation: 0 });
+    let non_member = Peers::new(Identity { grid: Uuid::nil(), instance: 0, incarnation: 0 });
     let address = address.to_string();
-    let answer = stranger.call_address(&address, OPEN, Bytes::from_static(b"hi")).await.unwrap();
-    assert_eq!(answer, &b"\0\0\0\0hi"[..]);
-    let error = stranger.call_address(&address, NOTE, number(1)).await.unwrap_err();
+    let response = non_member.call_address(&address, OPEN, Bytes::from_static(b"hi")).await.unwrap();
+    assert_eq!(response, &b"\0\0\0\0hi"[..]);
+    let error = non_member.call_address(&address, ECHO, number(1)).await.unwrap_err();
     assert!(error.to_string().contains("is for members of the grid"), "{error}");
     let member = Peers::new(identity(1));
     member.set_address(2, &address);
@@ -209,20 +209,20 @@ async fn before_the_grid_exists_only_open_services_answer() {
     // Once it has joined, members reach it, and strangers no more than before.
     called.set_identity(identity(2));
     until("it answers members", || member.unreachable(2) == Some(false)).await;
-    member.call(2, Class::Bulk, NOTE, number(1)).await.unwrap();
-    assert!(stranger.call_address(&address, NOTE, number(1)).await.is_err());
+    member.call(2, Class::Bulk, ECHO, number(1)).await.unwrap();
+    assert!(non_member.call_address(&address, ECHO, number(1)).await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_hung_peer_is_noticed_and_stalls_nobody_else() {
+async fn a_hung_peer_is_detected_and_does_not_stall_calls_to_other_peers() {
     let (hung, _, hung_address) = serve(identity(2)).await;
     let (_well, _, well_address) = serve(identity(3)).await;
     let proxy = Proxy::start().await;
-    proxy.lead_to(Some(hung_address));
+    proxy.set_target(Some(hung_address));
     let caller = Peers::new(identity(1));
     caller.set_address(2, &proxy.address);
     caller.set_address(3, &well_address.to_string());
-    caller.call(2, Class::Consensus, NOTE, number(1)).await.unwrap();
+    caller.call(2, Class::Consensus, ECHO, number(1)).await.unwrap();
     until("it is counted", || hung.incoming().borrow().get(&1) == Some(&1)).await;
     // A peer may take its time to answer, as long as it is there.
     let slow = caller.send(2, Class::Consensus, SILENT, Bytes::new());
@@ -231,55 +231,55 @@ async fn a_hung_peer_is_noticed_and_stalls_nobody_else() {
 
     proxy.set(Mode::Frozen);
     let began = Instant::now();
-    let call = tokio::spawn(caller.send(2, Class::Consensus, NOTE, number(2)));
+    let call = tokio::spawn(caller.send(2, Class::Consensus, ECHO, number(2)));
     let mut slowest = Duration::ZERO;
     while !call.is_finished() {
         let asked = Instant::now();
-        caller.call(3, Class::Consensus, NOTE, number(4)).await.unwrap();
+        caller.call(3, Class::Consensus, ECHO, number(4)).await.unwrap();
         slowest = slowest.max(asked.elapsed());
         assert!(began.elapsed() < 3 * SILENCE_MAX, "the hung peer is not noticed");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let answer = call.await.unwrap();
+    let response = call.await.unwrap();
     // Both sides look for silence, and whichever notices first ends the connection.
-    assert!(matches!(&answer, Err(CallError::Lost { to: 2, .. })), "{answer:?}");
+    assert!(matches!(&response, Err(CallError::Lost { to: 2, .. })), "{response:?}");
     assert!(began.elapsed() > SILENCE_MAX - Duration::from_secs(1), "it was given time");
     assert!(slowest < SILENCE_MAX / 2, "the other peer answered within {slowest:?}");
     assert_eq!(caller.unreachable(2), Some(true));
-    assert!(matches!(caller.call(2, Class::Consensus, NOTE, number(5)).await, Err(CallError::NotSent { .. })));
+    assert!(matches!(caller.call(2, Class::Consensus, ECHO, number(5)).await, Err(CallError::NotSent { .. })));
     // The hung one's side does not count on a connection that says nothing any more either.
     until("the called side notices", || hung.incoming().borrow().is_empty()).await;
     proxy.set(Mode::Open);
     until("it is back", || caller.unreachable(2) == Some(false)).await;
-    caller.call(2, Class::Consensus, NOTE, number(7)).await.unwrap();
+    caller.call(2, Class::Consensus, ECHO, number(7)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_peer_that_accepts_and_says_nothing_is_not_waited_for() {
+async fn a_call_to_a_peer_that_accepts_but_stays_silent_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let caller = Peers::new(identity(1));
     caller.set_address(2, &listener.local_addr().unwrap().to_string());
-    let answer = tokio::time::timeout(2 * SILENCE_MAX, caller.call(2, Class::Consensus, NOTE, number(1))).await;
-    assert!(matches!(answer, Ok(Err(CallError::NotSent { .. }))), "{answer:?}");
-    assert!(matches!(caller.call(9, Class::Bulk, NOTE, number(1)).await, Err(CallError::NotSent { to: 9, .. })));
+    let response = tokio::time::timeout(2 * SILENCE_MAX, caller.call(2, Class::Consensus, ECHO, number(1))).await;
+    assert!(matches!(response, Ok(Err(CallError::NotSent { .. }))), "{response:?}");
+    assert!(matches!(caller.call(9, Class::Bulk, ECHO, number(1)).await, Err(CallError::NotSent { to: 9, .. })));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_call_that_was_not_sent_never_arrives() {
     let (_called, notes, address) = serve(identity(2)).await;
     let proxy = Proxy::start().await;
-    proxy.lead_to(Some(address));
+    proxy.set_target(Some(address));
     let caller = Peers::new(identity(1));
     caller.set_address(2, &proxy.address);
     let stop = Arc::new(std::sync::atomic::AtomicBool::new(false));
     let callers: Vec<_> = (0..4u64)
-        .map(|lane| {
+        .map(|worker| {
             let (caller, stop) = (caller.clone(), stop.clone());
             tokio::spawn(async move {
-                let (mut n, mut not_sent, mut answered) = (lane << 32, Vec::new(), Vec::new());
+                let (mut n, mut not_sent, mut answered) = (worker << 32, Vec::new(), Vec::new());
                 while !stop.load(std::sync::atomic::Ordering::Relaxed) {
                     let calls: Vec<_> =
-                        (n..n + 20).map(|n| (n, caller.send(2, Class::Consensus, NOTE, number(n)))).collect();
+                        (n..n + 20).map(|n| (n, caller.send(2, Class::Consensus, ECHO, number(n)))).collect();
                     n += 20;
                     for (n, call) in calls {
                         match call.await {
@@ -326,70 +326,70 @@ async fn calls_end_with_the_connection_and_with_the_instance() {
     let caller = Peers::new(identity(1));
     caller.set_address(2, &address.to_string());
     let waiting: Vec<_> = (0..10).map(|_| caller.send(2, Class::Bulk, SILENT, Bytes::new())).collect();
-    caller.call(2, Class::Bulk, NOTE, number(1)).await.unwrap();
+    caller.call(2, Class::Bulk, ECHO, number(1)).await.unwrap();
     called.shut_down().await;
     for call in join_all(waiting).await {
         assert!(matches!(call, Err(CallError::Lost { to: 2, .. })), "{call:?}");
     }
     let (_other, _, address) = serve(Identity { incarnation: 2, ..identity(2) }).await;
     caller.set_address(2, &address.to_string());
-    caller.call(2, Class::Bulk, NOTE, number(2)).await.expect("another address is another connection");
+    caller.call(2, Class::Bulk, ECHO, number(2)).await.expect("another address is another connection");
     let waiting = caller.send(2, Class::Bulk, SILENT, Bytes::new());
     caller.shut_down().await;
     assert!(matches!(waiting.await, Err(CallError::Lost { .. })));
-    assert!(matches!(caller.call(2, Class::Bulk, NOTE, number(3)).await, Err(CallError::NotSent { .. })));
+    assert!(matches!(caller.call(2, Class::Bulk, ECHO, number(3)).await, Err(CallError::NotSent { .. })));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn messages_have_a_limit() {
+async fn messages_above_the_size_limit_are_refused() {
     let (_called, _, address) = serve(identity(2)).await;
     let caller = Peers::new(identity(1));
     caller.set_address(2, &address.to_string());
     let largest = Bytes::from(vec![3; MESSAGE_BYTES_MAX]);
-    let answer = caller.call(2, Class::Bulk, OPEN, largest.slice(4..)).await.unwrap();
-    assert_eq!(answer.len(), MESSAGE_BYTES_MAX);
-    let answer = caller.call(2, Class::Bulk, OPEN, largest.clone()).await;
+    let response = caller.call(2, Class::Bulk, OPEN, largest.slice(4..)).await.unwrap();
+    assert_eq!(response.len(), MESSAGE_BYTES_MAX);
+    let response = caller.call(2, Class::Bulk, OPEN, largest.clone()).await;
     assert!(
-        matches!(answer, Err(CallError::Refused { .. })),
+        matches!(response, Err(CallError::Refused { .. })),
         "an answer above the limit is an error, not a broken connection"
     );
-    let answer = caller.call(2, Class::Bulk, OPEN, Bytes::from(vec![0; MESSAGE_BYTES_MAX + 1])).await;
-    assert!(matches!(answer, Err(CallError::NotSent { .. })));
+    let response = caller.call(2, Class::Bulk, OPEN, Bytes::from(vec![0; MESSAGE_BYTES_MAX + 1])).await;
+    assert!(matches!(response, Err(CallError::NotSent { .. })));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_peer_without_a_connection_is_called_by_way_of_another_at_most_once() {
+async fn a_relayed_call_reaches_its_target_at_most_once() {
     let (target, notes, address) = serve(identity(2)).await;
     let (between, _, way) = serve(identity(3)).await;
     // Nobody listens at the address that the caller has for its peer.
     let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
     let caller = Peers::new(identity(1));
     caller.set_address(2, &closed);
-    let alone = caller.call_around(2, NOTE, number(1)).await;
+    let alone = caller.call_with_relay(2, ECHO, number(1)).await;
     assert!(matches!(alone, Err(CallError::NotSent { to: 2, .. })), "{alone:?}");
 
     caller.set_address(3, &way.to_string());
-    caller.call(3, Class::Bulk, NOTE, number(1)).await.unwrap();
-    let unknown = caller.call_around(2, NOTE, number(2)).await;
+    caller.call(3, Class::Bulk, ECHO, number(1)).await.unwrap();
+    let unknown = caller.call_with_relay(2, ECHO, number(2)).await;
     assert!(matches!(unknown, Err(CallError::NotSent { to: 2, .. })), "the other does not know it either: {unknown:?}");
     between.set_address(2, &address.to_string());
-    between.call(2, Class::Bulk, NOTE, number(0)).await.unwrap();
-    assert_eq!(caller.call_around(2, NOTE, number(3)).await, Ok(number(3)));
-    let refused = caller.call_around(2, NOTE, number(999)).await;
+    between.call(2, Class::Bulk, ECHO, number(0)).await.unwrap();
+    assert_eq!(caller.call_with_relay(2, ECHO, number(3)).await, Ok(number(3)));
+    let refused = caller.call_with_relay(2, ECHO, number(999)).await;
     assert_eq!(refused, Err(CallError::Refused { to: 2, message: "999 is refused".into() }));
     assert_eq!(*notes.arrived.lock(), [0, 3, 999]);
     // A long one finds the way as well.
     let long = Bytes::from(vec![7; 1 << 20]);
-    let answer = caller.call_around(2, OPEN, long.clone()).await.unwrap();
+    let response = caller.call_with_relay(2, OPEN, long.clone()).await.unwrap();
     assert!(
-        answer.ends_with(&long) && answer.starts_with(&3_u32.to_be_bytes()),
+        response.ends_with(&long) && response.starts_with(&3_u32.to_be_bytes()),
         "the third instance is the one that calls"
     );
 
     // What is under way when the target ends may have been seen.
     let waiting = tokio::spawn({
         let caller = caller.clone();
-        async move { caller.call_around(2, NOTE, number(UNANSWERED)).await }
+        async move { caller.call_with_relay(2, ECHO, number(UNANSWERED)).await }
     });
     until("it is passed on", || notes.arrived.lock().last() == Some(&UNANSWERED)).await;
     target.shut_down().await;
@@ -403,10 +403,10 @@ fn a_silent_link_is_bypassed_early_but_a_peer_that_pauses_is_waited_for() {
         let grid = Grid::start(3).await;
         let caller = &grid.running(1).peers;
         for instance in 1..=3 {
-            grid.running(instance).peers.register(NOTE, Arc::new(Notes::default()));
+            grid.running(instance).peers.register(ECHO, Arc::new(EchoService::default()));
         }
         for (from, to) in [(1, 2), (1, 3), (3, 2)] {
-            grid.running(from).peers.call(to, Class::Bulk, NOTE, number(1)).await.unwrap();
+            grid.running(from).peers.call(to, Class::Bulk, ECHO, number(1)).await.unwrap();
         }
         grid.isolate(2, Mode::Frozen);
         let resume = async {
@@ -415,7 +415,7 @@ fn a_silent_link_is_bypassed_early_but_a_peer_that_pauses_is_waited_for() {
             tokio::time::sleep(Duration::from_millis(100)).await;
             grid.isolate(2, Mode::Open);
         };
-        assert_eq!(tokio::join!(caller.call_around(2, NOTE, number(2)), resume).0, Ok(number(2)));
+        assert_eq!(tokio::join!(caller.call_with_relay(2, ECHO, number(2)), resume).0, Ok(number(2)));
 
         // On a slow link, a long message takes time to drain.
         grid.links[&(1, 2)].set(Mode::Frozen);
@@ -423,15 +423,15 @@ fn a_silent_link_is_bypassed_early_but_a_peer_that_pauses_is_waited_for() {
             tokio::time::sleep(SILENCE_MAX * 2 / 3).await;
             grid.links[&(1, 2)].set(Mode::Open);
         };
-        grid.running(2).peers.register(OPEN, Arc::new(ForAll));
-        assert!(tokio::join!(caller.call_around(2, OPEN, vec![0; 40 << 10].into()), drain).0.is_ok());
+        grid.running(2).peers.register(OPEN, Arc::new(OpenService));
+        assert!(tokio::join!(caller.call_with_relay(2, OPEN, vec![0; 40 << 10].into()), drain).0.is_ok());
         tokio::time::sleep(SILENCE_MAX).await;
 
         grid.links[&(1, 2)].set(Mode::Frozen);
         let began = Instant::now();
-        let lost = caller.call_around(2, NOTE, number(4)).await;
+        let lost = caller.call_with_relay(2, ECHO, number(4)).await;
         assert!(matches!(lost, Err(CallError::Lost { to: 2, .. })), "{lost:?}");
-        assert_eq!(caller.call_around(2, NOTE, number(5)).await, Ok(number(5)));
+        assert_eq!(caller.call_with_relay(2, ECHO, number(5)).await, Ok(number(5)));
         assert!(began.elapsed() < SILENCE_MAX * 2 / 3, "{:?}", began.elapsed());
         grid.stop().await;
     });

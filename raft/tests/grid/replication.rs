@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_raft::{GroupId, GroupOptions, Lost, RaftTimes};
+use quorate_raft::{GroupId, GroupOptions, OutcomeUnknown, RaftTimeouts};
 
-use crate::support::{APPEND, Grid, Ledger, Mode, PATIENCE, SET, command, element, until};
+use crate::support::{APPEND, Grid, Mode, RecordingMachine, SET, TIMEOUT, command, element, until};
 
 fn position(reply: &[u8]) -> u64 {
     u64::from_be_bytes(reply.try_into().expect("a reply is a position"))
@@ -22,7 +22,7 @@ async fn proposals_are_applied_in_the_order_of_the_calls_everywhere() {
         for (number, reply) in join_all(replies).await.into_iter().enumerate() {
             assert_eq!(position(&reply.expect("acknowledged")), number as u64 + 1);
         }
-        let applied = grid.agreed(id).await;
+        let applied = grid.converged_commands(id).await;
         assert_eq!(applied[..2000], (0..2000).collect::<Vec<u64>>());
         assert_eq!(applied.len(), 2001);
     }
@@ -53,14 +53,14 @@ async fn nothing_acknowledged_is_lost_with_the_leader_and_a_restarted_element_ca
     for number in 1000..1100 {
         grid.propose(SET, number).await;
     }
-    let applied = grid.agreed(SET).await;
+    let applied = grid.converged_commands(SET).await;
     for number in acknowledged.into_iter().chain(1000..1100) {
         assert!(applied.contains(&number), "command {number} was acknowledged");
     }
     grid.restart(first, &[(SET, element(1, first))]).await;
-    let applied = grid.agreed(SET).await;
-    assert_eq!(grid.ledger(first, SET).commands(), applied);
-    assert_eq!(grid.ledger(first, SET).installs(), 0, "the log was enough");
+    let applied = grid.converged_commands(SET).await;
+    assert_eq!(grid.machine(first, SET).commands(), applied);
+    assert_eq!(grid.machine(first, SET).installs(), 0, "the log was enough");
     grid.stop().await;
 }
 
@@ -82,7 +82,7 @@ async fn all_restart_at_once_and_nothing_is_lost() {
     for instance in 1..=3 {
         grid.restart(instance, &[(SET, element(1, instance))]).await;
     }
-    let applied = grid.agreed(SET).await;
+    let applied = grid.converged_commands(SET).await;
     let expected: Vec<u64> = (0..80).collect();
     assert_eq!(applied[..80], expected);
     grid.stop().await;
@@ -97,17 +97,33 @@ async fn a_proposal_of_another_term_is_lost_and_never_applied() {
     let term = grid.move_leader(SET, target).await;
     assert!(term > old_term);
     let group = grid.group(target, SET);
-    assert_eq!(group.propose(old_term, command(2, b"")).await, Err(Lost), "validated in a term that has passed");
-    assert_eq!(group.propose(term + 1, command(3, b"")).await, Err(Lost), "validated in a term that has not come");
-    assert_eq!(grid.group(old, SET).propose(old_term, command(4, b"")).await, Err(Lost), "not a leader any more");
-    assert_eq!(grid.group(old, SET).propose(term, command(5, b"")).await, Err(Lost), "not the leader of this term");
+    assert_eq!(
+        group.propose(old_term, command(2, b"")).await,
+        Err(OutcomeUnknown),
+        "validated in a term that has passed"
+    );
+    assert_eq!(
+        group.propose(term + 1, command(3, b"")).await,
+        Err(OutcomeUnknown),
+        "validated in a term that has not come"
+    );
+    assert_eq!(
+        grid.group(old, SET).propose(old_term, command(4, b"")).await,
+        Err(OutcomeUnknown),
+        "not a leader any more"
+    );
+    assert_eq!(
+        grid.group(old, SET).propose(term, command(5, b"")).await,
+        Err(OutcomeUnknown),
+        "not the leader of this term"
+    );
     // Proposals of both terms in one batch do not take each other along.
     let mixed: Vec<_> =
         (10..30).map(|n| group.propose(if n % 2 == 0 { term } else { old_term }, command(n, b""))).collect();
     for (number, reply) in (10..30).zip(join_all(mixed).await) {
         assert_eq!(reply.is_ok(), number % 2 == 0);
     }
-    let applied = grid.agreed(SET).await;
+    let applied = grid.converged_commands(SET).await;
     let mut expected = vec![1];
     expected.extend((10..30).step_by(2));
     assert_eq!(applied[..applied.len() - 1], expected);
@@ -128,29 +144,29 @@ async fn proposals_end_when_the_element_is_shut_down() {
     let waiting: Vec<_> = (0..100).map(|n| group.propose(term, command(n, b""))).collect();
     grid.kill(leader).await;
     let ends = tokio::time::timeout(Duration::from_secs(5), join_all(waiting)).await.expect("nobody waits for ever");
-    assert!(ends.iter().all(|end| *end == Err(Lost)));
-    assert_eq!(group.propose(term, command(1, b"")).await, Err(Lost));
+    assert!(ends.iter().all(|end| *end == Err(OutcomeUnknown)));
+    assert_eq!(group.propose(term, command(1, b"")).await, Err(OutcomeUnknown));
     grid.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn large_commands_travel_whole() {
+async fn large_commands_are_replicated_intact() {
     let grid = Grid::with_sets(1).await;
     let (leader, term) = grid.leader(SET).await;
     let group = grid.group(leader, SET);
     // Larger than an entry's usual bound, than a pipe's buffers and than one read of the log.
-    let ballast: Vec<u8> = (0..3_000_000u32).map(|i| (i % 251) as u8).collect();
-    let replies: Vec<_> = (0..6).map(|n| group.propose(term, command(n, &ballast))).collect();
+    let payload: Vec<u8> = (0..3_000_000u32).map(|i| (i % 251) as u8).collect();
+    let replies: Vec<_> = (0..6).map(|n| group.propose(term, command(n, &payload))).collect();
     assert!(join_all(replies).await.iter().all(Result::is_ok));
-    grid.agreed(SET).await;
+    grid.converged_commands(SET).await;
     for instance in 1..=3 {
-        assert!(grid.ledger(instance, SET).ballast() == ballast.repeat(6), "on instance {instance}");
+        assert!(grid.machine(instance, SET).payload() == payload.repeat(6), "on instance {instance}");
     }
     grid.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_group_runs_once_and_destroyed_ones_come_back_empty() {
+async fn a_group_cannot_start_twice_and_restarts_empty_after_removal() {
     let mut grid = Grid::start(1).await;
     let group = grid.start_element(1, SET, 7).await;
     group.initialize([(7, quorate_raft::Member { instance: 1 })].into()).await.unwrap();
@@ -159,7 +175,7 @@ async fn a_group_runs_once_and_destroyed_ones_come_back_empty() {
         id: SET,
         element: 8,
         scratch: grid.host(1).directory.join("again"),
-        machine: grid.ledger(1, SET),
+        machine: grid.machine(1, SET),
     };
     let error = grid.running(1).raft.start_group(again).await.err().expect("one element of a group on an instance");
     assert!(error.to_string().contains("runs here already"), "{error}");
@@ -187,7 +203,7 @@ async fn an_element_whose_store_is_older_than_its_log_does_not_start() {
     grid.kill(1).await;
     std::fs::remove_dir_all(grid.host(1).directory.join(format!("element{}/store", element(1, 1)))).unwrap();
     grid.start_host(1).await;
-    let machine = std::sync::Arc::new(Ledger::open(&grid.host(1).directory.join("empty")).unwrap());
+    let machine = std::sync::Arc::new(RecordingMachine::open(&grid.host(1).directory.join("empty")).unwrap());
     let options =
         GroupOptions { id: SET, element: element(1, 1), scratch: grid.host(1).directory.join("scratch"), machine };
     let error = grid.running(1).raft.start_group(options).await.err().expect("entries are missing");
@@ -198,21 +214,21 @@ async fn an_element_whose_store_is_older_than_its_log_does_not_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_follower_hears_of_a_commit_when_it_is_needed_there_or_with_the_next_entry() {
+async fn a_follower_gets_a_commit_update_on_request_or_with_a_later_entry() {
     let never = Duration::from_secs(86_400);
-    let times = RaftTimes { heartbeat: never, election_min: never * 2, election_max: never * 3 };
+    let times = RaftTimeouts { heartbeat: never, election_min: never * 2, election_max: never * 3 };
     let grid = Grid::with_sets_and_times(1, times).await;
     let (leader, _) = grid.leader(SET).await;
     let (group, asking, other) = (grid.group(leader, SET), leader % 3 + 1, (leader + 1) % 3 + 1);
-    let has = |instance, number| grid.ledger(instance, SET).contains(number);
+    let has = |instance, number| grid.machine(instance, SET).contains(number);
     let before = grid.links[&(leader, other)].requests(APPEND);
     for number in 1..=30 {
         grid.propose(SET, number).await;
-        group.tell_committed(asking, group.last_index());
+        group.request_commit_update(asking, group.last_index());
         until("the follower that needs it applies it", || has(asking, number)).await;
     }
     until("an unused one is not left far behind", || has(other, 10)).await;
-    group.keep_informed(other);
+    group.request_eager_commit_updates(other);
     grid.propose(SET, 31).await;
     until("the next entry says it", || has(other, 30)).await;
     // Some belong to the beginning of the term.
@@ -223,7 +239,7 @@ async fn a_follower_hears_of_a_commit_when_it_is_needed_there_or_with_the_next_e
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn an_entry_that_is_stuck_does_not_keep_the_next_from_the_log() {
+async fn a_stuck_entry_does_not_block_the_next_append() {
     let grid = Grid::with_sets(1).await;
     for number in 1..=20 {
         grid.propose(SET, number).await;
@@ -238,7 +254,7 @@ async fn an_entry_that_is_stuck_does_not_keep_the_next_from_the_log() {
     tokio::select! {
         () = until("the next is in the log too", || group.last_index() > before + 1) => {}
         // The machine stood still for as long as the leader's lease.
-        refused = tokio::time::timeout(PATIENCE, next) => assert_eq!(refused, Ok(Err(Lost))),
+        refused = tokio::time::timeout(TIMEOUT, next) => assert_eq!(refused, Ok(Err(OutcomeUnknown))),
     }
     drop(group);
     grid.stop().await;

@@ -11,10 +11,10 @@ use quorate_raft::{Group, GroupId};
 use crate::support::{Grid, Mode, command, element, until};
 
 /// A small generator, so that a run can be repeated from its seed as far as threads allow.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
-    fn roll(&mut self, sides: u64) -> u64 {
+impl Rng {
+    fn below(&mut self, sides: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % sides
     }
@@ -33,13 +33,13 @@ fn publish(grid: &Grid, directory: &Directory) {
 
 /// Proposes commands, each once, until told to stop; answers those that were acknowledged.
 async fn client(
-    lane: u64,
+    worker: u64,
     directory: Directory,
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
 ) -> Vec<(GroupId, u64)> {
     let mut done = Vec::new();
-    let mut number = lane << 32;
+    let mut number = worker << 32;
     while !stop.load(Ordering::Relaxed) {
         let id = GroupId { database: 1, set: 1 + (number as u32 % SETS) };
         let leader = directory
@@ -62,17 +62,18 @@ async fn client(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn acknowledged_commands_are_applied_exactly_once_through_kills_and_cuts() {
+async fn acknowledged_commands_are_applied_exactly_once_despite_kills_and_partitions() {
     let seed = std::env::var("QUORATE_SEED").ok().and_then(|s| s.parse().ok());
     let seed = seed.unwrap_or_else(|| uuid::Uuid::new_v4().as_u64_pair().0);
     println!("QUORATE_SEED={seed}");
-    let mut dice = Dice(seed);
+    let mut rng = Rng(seed);
     let mut grid = Grid::with_sets(SETS).await;
     let directory = Directory::default();
     publish(&grid, &directory);
     let (stop, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-    let clients: Vec<_> =
-        (1..=8).map(|lane| tokio::spawn(client(lane, directory.clone(), stop.clone(), acknowledged.clone()))).collect();
+    let clients: Vec<_> = (1..=8)
+        .map(|worker| tokio::spawn(client(worker, directory.clone(), stop.clone(), acknowledged.clone())))
+        .collect();
     let ids: Vec<GroupId> = (1..=SETS).map(|set| GroupId { database: 1, set }).collect();
     // Some seeds strike faster than an election takes. Such faults would never meet a command.
     let progress = async || {
@@ -83,14 +84,14 @@ async fn acknowledged_commands_are_applied_exactly_once_through_kills_and_cuts()
     let began = Instant::now();
     let (mut kills, mut cuts) = (0, 0);
     while began.elapsed() < Duration::from_secs(10) || kills + cuts == 0 {
-        let instance = dice.roll(3) as u32 + 1;
+        let instance = rng.below(3) as u32 + 1;
         let elements: Vec<_> = ids.iter().map(|id| (*id, element(id.set, instance))).collect();
-        match dice.roll(6) {
+        match rng.below(6) {
             0 | 1 => {
                 directory.write().retain(|(i, _), _| *i != instance);
                 grid.kill(instance).await;
                 kills += 1;
-                tokio::time::sleep(Duration::from_millis(dice.roll(300))).await;
+                tokio::time::sleep(Duration::from_millis(rng.below(300))).await;
                 grid.restart(instance, &elements).await;
                 publish(&grid, &directory);
             }
@@ -107,30 +108,30 @@ async fn acknowledged_commands_are_applied_exactly_once_through_kills_and_cuts()
                 publish(&grid, &directory);
             }
             3 => {
-                let mode = if dice.roll(2) == 0 { Mode::Cut } else { Mode::Frozen };
-                let both = dice.roll(2) == 0;
+                let mode = if rng.below(2) == 0 { Mode::Cut } else { Mode::Frozen };
+                let both = rng.below(2) == 0;
                 let links = || grid.links.iter().filter(|((f, t), _)| *f == instance || (both && *t == instance));
                 links().for_each(|(_, link)| link.set(mode));
                 cuts += 1;
-                tokio::time::sleep(Duration::from_millis(100 + dice.roll(900))).await;
+                tokio::time::sleep(Duration::from_millis(100 + rng.below(900))).await;
                 grid.links.values().for_each(|link| link.set(Mode::Open));
             }
             4 => {
                 for id in &ids {
-                    let keep = dice.roll(50);
+                    let keep = rng.below(50);
                     // It fails where nothing was applied yet, or no leader is known: fine.
                     drop(grid.group(instance, *id).flush_and_purge(keep).await);
                 }
             }
             _ => {
                 for id in &ids {
-                    let to = element(id.set, dice.roll(3) as u32 + 1);
+                    let to = element(id.set, rng.below(3) as u32 + 1);
                     drop(grid.group(instance, *id).transfer_leader(to).await);
                 }
             }
         }
-        tokio::time::sleep(Duration::from_millis(dice.roll(400))).await;
-        if dice.roll(4) == 0 {
+        tokio::time::sleep(Duration::from_millis(rng.below(400))).await;
+        if rng.below(4) == 0 {
             progress().await;
         }
     }
@@ -142,7 +143,7 @@ async fn acknowledged_commands_are_applied_exactly_once_through_kills_and_cuts()
     }
     directory.write().clear();
     for id in ids {
-        let applied = grid.agreed(id).await;
+        let applied = grid.converged_commands(id).await;
         let distinct: BTreeSet<u64> = applied.iter().copied().collect();
         assert_eq!(distinct.len(), applied.len(), "nothing is applied twice");
         for (_, number) in done.iter().filter(|(of, _)| *of == id) {

@@ -1,7 +1,7 @@
 //! The schemas, tables, sequences and types of a database, as one immutable value per version.
 //!
 //! A [`Catalog`] is shared by `Arc` and never changes. DDL derives a new one, which shares all unchanged parts, and
-//! hands it to the transaction. The server stores one row per object ([`Description`]).
+//! hands it to the transaction. The server stores one row per object ([`ObjectDescriptor`]).
 //!
 //! A table keeps its `id` for life. Its `storage_id`, with which its keys begin, is replaced by DROP, TRUNCATE and rewrites, so that
 //! these cost nothing and old rows can be collected later. Columns have ids that are never used again in their table.
@@ -10,8 +10,8 @@ mod acl;
 mod constraint;
 pub mod definition;
 mod dependency;
-mod description;
 mod edit;
+mod encoding;
 mod extension;
 mod index;
 mod inheritance;
@@ -31,8 +31,8 @@ mod routine;
 mod schema;
 mod search_path;
 mod sequence;
+mod shadow_table;
 mod staged_roles;
-mod successor;
 pub mod temporary;
 pub mod testing;
 mod trigger;
@@ -46,11 +46,11 @@ use rpds::{ListSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 use serde::{Deserialize, Serialize};
 
 pub use acl::DatabaseAcl;
-pub use acl::{Acl, Granted, system_table_acl};
+pub use acl::{Acl, AclItem, system_table_acl};
 pub use constraint::{Check, Constraint, ForeignKey, Link, Reference};
 pub use dependency::{Dependency, DependencyKind};
-pub use description::{Description, NameRow, TableStatistics};
-pub use edit::{ExpressionKind, admit_key};
+pub use edit::{ExpressionKind, check_key_types};
+pub use encoding::{NameRow, ObjectDescriptor, TableStatistics};
 pub use extension::{AVAILABLE_EXTENSIONS, AvailableExtension, Extension, PLPGSQL};
 pub use index::{
     ExclusionOperator, Index, IndexKey, IndexPlacement, OperatorClass, Role, Statistics, TermKind, entry_value,
@@ -66,18 +66,18 @@ pub use pinned::{PinnedColumn, PinnedLiteral, PinnedName, PinnedNames};
 pub use policy::{Policy, PolicyCondition};
 pub use publication::{Membership, Publication, PublishedActions, PublishedAs};
 pub use roles::{GridRole, Rights, Roles, RolesChange};
-pub use roles::{denied, no_role};
+pub use roles::{permission_denied, undefined_role};
 pub use routine::{
     AggregateDefinition, Composition, Estimate, Routine, RoutineParameter, SignatureType, SupportingFunction,
 };
-pub use schema::{SYSTEM_SCHEMAS, Schema, SchemaName, no_schema, system_schema};
+pub use schema::{SYSTEM_SCHEMAS, Schema, SchemaName, system_schema, undefined_schema};
 pub use search_path::SearchPath;
 pub use sequence::Sequence;
-pub use sequence::Steps;
+pub use sequence::SequenceParams;
+pub use shadow_table::{NewPlacement, ShadowTable};
 pub use staged_roles::StagedRoles;
-pub use successor::{NewPlacement, Successor};
 pub use trigger::{BuiltInTrigger, Trigger};
-pub use user_type::{CatalogType, TypeDefinition, TypeKind, no_type, text_in_new_version, user_type_of};
+pub use user_type::{CatalogType, TypeDefinition, TypeKind, text_in_new_version, undefined_type, user_type_of};
 pub use view::{Updatability, View, WritableEvents};
 
 use crate::corrections::Semantics;
@@ -165,7 +165,7 @@ pub struct Table {
     #[serde(skip)]
     pub references: Vec<Reference>,
     #[serde(skip)]
-    pub successor: Option<Successor>,
+    pub shadow_table: Option<ShadowTable>,
     #[serde(skip)]
     pub acl: Acl,
     #[serde(skip)]
@@ -282,7 +282,7 @@ impl Column {
     }
 
     /// Its default or generation expression as the catalog tells it: not that of an identity, nor a NULL that needs no fitting to its type.
-    pub fn shown_default(&self) -> Option<&str> {
+    pub fn displayed_default(&self) -> Option<&str> {
         let is_none = |text: &str| self.generated.is_none() && text == "NULL" && self.ty == self.ty.base();
         self.default.as_deref().filter(|text| !self.is_identity() && !is_none(text))
     }
@@ -292,7 +292,7 @@ impl Column {
         self.default.as_deref().filter(|_| self.generated == Some(Generated::Stored))
     }
 
-    pub fn draws_from(&self, sequence: &Sequence) -> bool {
+    pub fn uses_sequence(&self, sequence: &Sequence) -> bool {
         let is_named = |(schema, name): &(String, String)| *schema == *sequence.schema.name && *name == sequence.name;
         self.default.as_ref().is_some_and(|default| stored::relations(default).iter().any(is_named))
     }
@@ -314,7 +314,7 @@ impl Table {
     }
 
     /// The values of some columns of a whole row, by their ids.
-    pub fn pick(&self, ids: &[usize], row: &[Value]) -> Row {
+    pub fn column_values(&self, ids: &[usize], row: &[Value]) -> Row {
         ids.iter().map(|id| row[self.position(*id)].clone()).collect()
     }
 
@@ -395,7 +395,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_survives_its_stored_form() {
+    fn a_table_descriptor_round_trips() {
         let plain = table(7, "t");
         let mut constrained = plain.clone();
         constrained.indexes.extend(plain.row_index());
@@ -404,22 +404,23 @@ mod tests {
         (corrected.indexes[0].semantics, corrected.indexes[0].replaces) = (Semantics::CURRENT, Some(9));
         corrected.columns[1].semantics = Semantics::CURRENT;
         for (form, table) in [(1, plain), (2, constrained), (6, corrected)] {
-            let table = Description::Table(table);
+            let table = ObjectDescriptor::Table(table);
             assert_eq!(table.encode(2)[0], form);
-            assert_eq!(Description::decode(&table.encode(3)).as_ref(), Ok(&table));
-            assert_eq!(Description::decode(&table.encode(2)), Ok(table));
+            assert_eq!(ObjectDescriptor::decode(&table.encode(3)).as_ref(), Ok(&table));
+            assert_eq!(ObjectDescriptor::decode(&table.encode(2)), Ok(table));
         }
     }
 
     #[test]
-    fn a_damaged_description_is_refused() {
+    fn a_damaged_descriptor_is_refused() {
         let mut bad = table(7, "t");
         bad.distribution = Distribution::Hash(vec![1]);
         assert_eq!(
-            Description::decode(&Description::Table(bad).encode(3)).map_err(|error| error.code.as_str().to_owned()),
+            ObjectDescriptor::decode(&ObjectDescriptor::Table(bad).encode(3))
+                .map_err(|error| error.code.as_str().to_owned()),
             Err("XX001".to_owned())
         );
-        assert!(Description::decode(&[]).is_err());
-        assert!(Description::decode(&[9, 9]).is_err());
+        assert!(ObjectDescriptor::decode(&[]).is_err());
+        assert!(ObjectDescriptor::decode(&[9, 9]).is_err());
     }
 }

@@ -8,13 +8,13 @@ pub use routine_call::RoutineCall;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::board::{AdvisoryLock, Signal};
 use crate::catalog::{Catalog, OutdatedObject, Rights, SearchPath, Table};
 use crate::corrections::Semantics;
 use crate::databases::{Ctype, DatabaseInfo, Stemmers};
 use crate::error::Error;
 use crate::format::FormatSettings;
 use crate::replication::ReplicationCall;
+use crate::session_registry::{AdvisoryLock, Signal};
 use crate::settings::DEFAULT_SEARCH_PATH;
 use crate::types::Type;
 use crate::value::Value;
@@ -227,7 +227,7 @@ pub trait EvalContext: Send + Sync {
     ///
     /// # Errors
     /// 22023 and 54000.
-    fn coordinate(&self, call: SessionCall<'_>) -> Result<Value, Error> {
+    fn call_session(&self, call: SessionCall<'_>) -> Result<Value, Error> {
         Err(Error::internal(format!("{call:?} outside a session")))
     }
     /// Calls that wait for other instances.

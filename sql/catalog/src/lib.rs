@@ -20,7 +20,7 @@ pub mod row_identifiers;
 
 pub mod table_statistics;
 
-pub mod board;
+pub mod session_registry;
 
 pub mod settings;
 

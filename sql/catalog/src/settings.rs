@@ -4,8 +4,8 @@
 //! one are kept for the application. Settings of PostgreSQL that change nothing here are accepted and remembered, so that drivers and
 //! tools which set them at their start work.
 
-mod described;
-mod known;
+mod definitions;
+mod info;
 mod server;
 mod shared;
 mod units;
@@ -19,14 +19,14 @@ use crate::error::{Error, SqlState};
 use crate::format::{Charset, FormatSettings};
 use crate::parse::{MAX_NAME_BYTES, SetScope, SetValue, TransactionModes};
 
-pub use described::Described;
-use known::{KNOWN, Kind, LEVELS, find};
-pub use known::{SERVER_VERSION, needs_superuser};
+use definitions::{Kind, LEVELS, SESSION_SETTINGS, find};
+pub use definitions::{SERVER_VERSION, needs_superuser};
+pub use info::SettingInfo;
 pub use shared::{AppliedClauses, SharedSettings};
 use units::{kilobytes, milliseconds, print_milliseconds, seconds};
 
 /// What is said of the current transaction: it ends with that, however it is said, and RESET ALL leaves it alone.
-const OF_TRANSACTION: [&str; 3] = ["transaction_deferrable", "transaction_isolation", "transaction_read_only"];
+const TRANSACTION_SETTINGS: [&str; 3] = ["transaction_deferrable", "transaction_isolation", "transaction_read_only"];
 
 /// What a transaction is kept from seeing of those beside it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl Isolation {
 
 /// A setting's name as SHOW spells it.
 pub fn display_name(name: &str) -> String {
-    find(name).map_or_else(|| name.to_owned(), |known| known.name.to_owned())
+    find(name).map_or_else(|| name.to_owned(), |definition| definition.name.to_owned())
 }
 
 /// Checks that a user may change a setting.
@@ -114,9 +114,9 @@ pub const DEFAULT_SEARCH_PATH: &str = "\"$user\", public";
 
 /// The settings at one moment; cheap to copy.
 #[derive(Clone, Debug, Default)]
-pub struct View(Arc<Values>);
+pub struct SettingsSnapshot(Arc<Values>);
 
-impl View {
+impl SettingsSnapshot {
     /// The value of a setting as SHOW prints it.
     pub fn get(&self, name: &str) -> Option<String> {
         self.0.get(name)
@@ -124,11 +124,15 @@ impl View {
 
     /// Name, value and description of all settings, for SHOW ALL and `pg_settings`.
     pub fn all(&self) -> Vec<(String, String, String)> {
-        let known = known::all().map(|known| {
-            (known.name.to_owned(), self.get(known.name).unwrap_or_default(), known.description.to_owned())
+        let definition = definitions::all().map(|definition| {
+            (
+                definition.name.to_owned(),
+                self.get(definition.name).unwrap_or_default(),
+                definition.description.to_owned(),
+            )
         });
         let own = self.0.texts.iter().filter(|(name, _)| name.contains('.') && find(name).is_none());
-        known.chain(own.map(|(name, value)| (name.clone(), value.clone(), String::new()))).collect()
+        definition.chain(own.map(|(name, value)| (name.clone(), value.clone(), String::new()))).collect()
     }
 
     /// `max_slot_wal_keep_size` in bytes; `None` for no limit.
@@ -177,7 +181,7 @@ impl View {
     }
 
     /// Whether both are copies of one view.
-    pub fn is_same(&self, other: &View) -> bool {
+    pub fn is_same(&self, other: &SettingsSnapshot) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
@@ -250,39 +254,39 @@ impl View {
     }
 
     fn joined_as_default(&self, name: &str, value: &str) -> Result<String, Error> {
-        if OF_TRANSACTION.contains(&name)
+        if TRANSACTION_SETTINGS.contains(&name)
             || name == "session_authorization"
-            || find(name).is_some_and(|known| known.kind == Kind::Fixed)
+            || find(name).is_some_and(|definition| definition.kind == Kind::ReadOnly)
         {
             let error = Error::new(
                 SqlState::CANT_CHANGE_RUNTIME_PARAM,
                 format!("parameter \"{name}\" cannot be set with ALTER DATABASE or ALTER ROLE"),
             );
-            let is_of_transaction = OF_TRANSACTION.contains(&name);
+            let is_of_transaction = TRANSACTION_SETTINGS.contains(&name);
             return Err(if is_of_transaction {
                 error.with_hint(format!("Set default_{name} instead."))
             } else {
                 error
             });
         }
-        self.changed(name, value)
+        self.value_after_change(name, value)
     }
 
     /// These settings under the SET clauses of a routine.
     ///
     /// # Errors
     /// As [`Settings::set`].
-    pub fn with_clauses(&self, clauses: &[(String, String)]) -> Result<View, Error> {
+    pub fn with_clauses(&self, clauses: &[(String, String)]) -> Result<SettingsSnapshot, Error> {
         let mut values = Values::clone(&self.0);
         clauses.iter().try_for_each(|(name, value)| values.set(name, value))?;
-        Ok(View(Arc::new(values)))
+        Ok(SettingsSnapshot(Arc::new(values)))
     }
 
     /// What a setting would be after a change, as SHOW prints it.
     ///
     /// # Errors
     /// As [`Settings::set`].
-    pub fn changed(&self, name: &str, value: &str) -> Result<String, Error> {
+    pub fn value_after_change(&self, name: &str, value: &str) -> Result<String, Error> {
         let (mut values, name) = (Values::clone(&self.0), name.to_lowercase());
         values.set(&name, value)?;
         Ok(values.get(&name).unwrap_or_default())
@@ -309,8 +313,8 @@ pub struct Settings {
     /// In force now, SET LOCAL included.
     current: Arc<Values>,
     /// What the client was last told, and the values at that moment.
-    told: BTreeMap<&'static str, String>,
-    told_of: Arc<Values>,
+    last_reported: BTreeMap<&'static str, String>,
+    last_reported_values: Arc<Values>,
 }
 
 impl Settings {
@@ -344,10 +348,10 @@ impl Settings {
             committed: values.clone(),
             pending: values.clone(),
             current: values.clone(),
-            told: BTreeMap::new(),
-            told_of: values,
+            last_reported: BTreeMap::new(),
+            last_reported_values: values,
         };
-        settings.told = settings.reported().collect();
+        settings.last_reported = settings.reported().collect();
         Ok(settings)
     }
 
@@ -370,9 +374,9 @@ impl Settings {
 
     /// Updates `is_superuser` after a change of the session authorization or the role. `is_superuser` gives `None` to
     /// keep the value.
-    pub fn follow_role(&mut self, is_superuser: impl Fn(&View) -> Option<bool>) {
+    pub fn update_is_superuser(&mut self, is_superuser: impl Fn(&SettingsSnapshot) -> Option<bool>) {
         for values in [&mut self.pending, &mut self.current] {
-            let new = is_superuser(&View(values.clone())).map(on_off);
+            let new = is_superuser(&SettingsSnapshot(values.clone())).map(on_off);
             if let Some(new) = new.filter(|new| values.get("is_superuser").as_deref() != Some(new)) {
                 Arc::make_mut(values).texts.insert("is_superuser".to_owned(), new.to_owned());
             }
@@ -397,7 +401,7 @@ impl Settings {
             Some(text) => Arc::make_mut(values).set(name, text),
         };
         change(&mut self.current, &self.initial)?;
-        if scope == SetScope::Session && !OF_TRANSACTION.contains(&name) {
+        if scope == SetScope::Session && !TRANSACTION_SETTINGS.contains(&name) {
             change(&mut self.pending, &self.initial)?;
         }
         Ok(())
@@ -412,7 +416,7 @@ impl Settings {
             Some(name) => self.set(SetScope::Session, name, &SetValue::Default),
             None => {
                 let mut values = Values::clone(&self.initial);
-                let kept = OF_TRANSACTION.iter().filter_map(|name| self.current.texts.get_key_value(*name));
+                let kept = TRANSACTION_SETTINGS.iter().filter_map(|name| self.current.texts.get_key_value(*name));
                 values.texts.extend(kept.map(|(name, value)| (name.clone(), value.clone())));
                 (values.read_only, values.isolation) = (self.current.read_only, self.current.isolation);
                 let mut pending = Values::clone(&self.initial);
@@ -438,8 +442,8 @@ impl Settings {
     }
 
     /// The settings as they are now.
-    pub fn view(&self) -> View {
-        View(self.current.clone())
+    pub fn snapshot(&self) -> SettingsSnapshot {
+        SettingsSnapshot(self.current.clone())
     }
 
     /// How values are read and printed.
@@ -576,7 +580,10 @@ impl Settings {
     }
 
     fn reported(&self) -> impl Iterator<Item = (&'static str, String)> + '_ {
-        KNOWN.iter().filter(|known| known.reported).map(|known| (known.name, self.get(known.name).unwrap_or_default()))
+        SESSION_SETTINGS
+            .iter()
+            .filter(|definition| definition.reported)
+            .map(|definition| (definition.name, self.get(definition.name).unwrap_or_default()))
     }
 
     /// What ParameterStatus tells at the start.
@@ -587,20 +594,20 @@ impl Settings {
     /// What ParameterStatus has to tell since the last call.
     pub fn changes(&mut self) -> Vec<(String, String)> {
         // Asked after every statement, and mostly nothing was set. Whoever changes values makes new ones, since these are held here.
-        if Arc::ptr_eq(&self.current, &self.told_of) {
+        if Arc::ptr_eq(&self.current, &self.last_reported_values) {
             return Vec::new();
         }
-        self.told_of = self.current.clone();
+        self.last_reported_values = self.current.clone();
         let news: Vec<(&'static str, String)> =
-            self.reported().filter(|(name, value)| self.told.get(name) != Some(value)).collect();
-        self.told.extend(news.iter().cloned());
+            self.reported().filter(|(name, value)| self.last_reported.get(name) != Some(value)).collect();
+        self.last_reported.extend(news.iter().cloned());
         news.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
     }
 }
 
 /// A name that applications give themselves, as lists and logs can show it: cut like every name, and with a question mark for each byte that is no printable
 /// ASCII, as PostgreSQL does.
-pub fn shown_name(name: &str) -> String {
+pub fn sanitize_name(name: &str) -> String {
     let cut = &name[..name.floor_char_boundary(MAX_NAME_BYTES)];
     cut.bytes().map(|byte| if matches!(byte, b' '..=b'~') { char::from(byte) } else { '?' }).collect()
 }
@@ -624,8 +631,8 @@ impl Values {
         let lower = name.to_lowercase();
         match lower.as_str() {
             "datestyle" => return Some(self.format.date_style().to_owned()),
-            "server_version" if self.reports_18() => return Some(known::VERSION_18[0].to_owned()),
-            "server_version_num" if self.reports_18() => return Some(known::VERSION_18[1].to_owned()),
+            "server_version" if self.reports_18() => return Some(definitions::VERSION_18[0].to_owned()),
+            "server_version_num" if self.reports_18() => return Some(definitions::VERSION_18[1].to_owned()),
             "intervalstyle" => return Some(self.format.interval_style_name().to_owned()),
             "transaction_read_only" => {
                 return Some(on_off(self.read_only.unwrap_or(self.read_only_default)).to_owned());
@@ -638,11 +645,11 @@ impl Values {
         if let Some(text) = self.texts.get(&lower) {
             return Some(text.clone());
         }
-        find(name).map(|known| known.default.to_owned())
+        find(name).map(|definition| definition.default.to_owned())
     }
 
     fn set(&mut self, name: &str, value: &str) -> Result<(), Error> {
-        let Some(known) = find(name) else {
+        let Some(definition) = find(name) else {
             if name.contains('.') {
                 self.texts.insert(name.to_owned(), value.to_owned());
                 return Ok(());
@@ -652,20 +659,20 @@ impl Values {
         let invalid = || {
             Error::new(
                 SqlState::INVALID_PARAMETER_VALUE,
-                format!("invalid value for parameter \"{}\": \"{value}\"", known.name),
+                format!("invalid value for parameter \"{}\": \"{value}\"", definition.name),
             )
         };
         let within = |number: i64, least: i64, most: i64| {
             if (least..=most).contains(&number) {
                 return Ok(number.to_string());
             }
-            let name = known.name;
+            let name = definition.name;
             let message = format!("{number} is outside the valid range for parameter \"{name}\" ({least} .. {most})");
             Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
         };
-        let text = match known.kind {
+        let text = match definition.kind {
             Kind::Text => value.to_owned(),
-            Kind::Name => shown_name(value),
+            Kind::Name => sanitize_name(value),
             Kind::TextSearchConfig => {
                 let config = quorate_sql_types::extended::text_search::Config::named(value);
                 format!("pg_catalog.{}", config.map_err(|error| invalid().with_detail(format!("{error}.")))?.name())
@@ -673,7 +680,7 @@ impl Values {
             Kind::Bool => on_off(boolean(value).ok_or_else(|| {
                 Error::new(
                     SqlState::INVALID_PARAMETER_VALUE,
-                    format!("parameter \"{}\" requires a Boolean value", known.name),
+                    format!("parameter \"{}\" requires a Boolean value", definition.name),
                 )
             })?)
             .to_owned(),
@@ -690,19 +697,19 @@ impl Values {
             }
             Kind::Milliseconds => print_milliseconds(milliseconds(value).ok_or_else(invalid)?),
             Kind::Seconds => seconds(value).ok_or_else(invalid)?.to_string(),
-            Kind::Word(words) => {
+            Kind::Enum(words) => {
                 let lower = value.to_lowercase();
                 (*words.iter().find(|word| **word == lower).ok_or_else(invalid)?).to_owned()
             }
             Kind::Encoding => Charset::named(value)?.ok_or_else(invalid)?.name().to_owned(),
-            Kind::Format => self.set_format(known.name, value)?,
-            Kind::Fixed if name == "server_version" || self.get(name).as_deref() != Some(value) => {
+            Kind::Format => self.set_format(definition.name, value)?,
+            Kind::ReadOnly if name == "server_version" || self.get(name).as_deref() != Some(value) => {
                 return Err(Error::new(
                     SqlState::CANT_CHANGE_RUNTIME_PARAM,
-                    format!("parameter \"{}\" cannot be changed", known.name),
+                    format!("parameter \"{}\" cannot be changed", definition.name),
                 ));
             }
-            Kind::Fixed => value.to_owned(),
+            Kind::ReadOnly => value.to_owned(),
         };
         self.texts.insert(name.to_owned(), text.clone());
         self.derive(name, &text);
@@ -777,15 +784,17 @@ impl Values {
             return Err(unknown_setting(name));
         }
         match initial.texts.get(name) {
-            Some(text) if find(name).is_some_and(|known| known.kind != Kind::Fixed) => self.set(name, &text.clone())?,
+            Some(text) if find(name).is_some_and(|definition| definition.kind != Kind::ReadOnly) => {
+                self.set(name, &text.clone())?
+            }
             Some(_) => {}
             None => {
                 self.texts.remove(name);
-                let Some(known) = find(name) else { return Ok(()) };
-                if known.kind == Kind::Format {
-                    self.set_format(known.name, known.default)?;
+                let Some(definition) = find(name) else { return Ok(()) };
+                if definition.kind == Kind::Format {
+                    self.set_format(definition.name, definition.default)?;
                 }
-                self.derive(name, known.default);
+                self.derive(name, definition.default);
             }
         }
         Ok(())

@@ -31,7 +31,7 @@ pub enum State {
 }
 
 impl State {
-    pub fn words(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             State::Idle => "idle",
             State::Active => "active",
@@ -42,11 +42,11 @@ impl State {
 }
 
 /// A statement that is running, or ran last.
-struct Current {
+struct CurrentStatement {
     source: Arc<Source>,
     began: Instant,
     /// Where it is counted; taken when it has been.
-    sums: Option<Arc<Counters>>,
+    counters: Option<Arc<Counters>>,
     /// More of its rows were asked for: that is no further call.
     is_resumed: bool,
 }
@@ -56,18 +56,18 @@ pub struct Activity {
     pub client: Option<SocketAddr>,
     pub application_name: String,
     /// By the ids of tables, and of indexes, of which only scans are counted.
-    pub tables: BTreeMap<u32, TableUse>,
-    pub database: DatabaseUse,
+    pub tables: BTreeMap<u32, TableCounters>,
+    pub database: DatabaseCounters,
     account: Charge,
     began: Instant,
     state: (State, Instant),
     transaction_began: Option<Instant>,
-    statement: Option<Current>,
+    statement: Option<CurrentStatement>,
 }
 
 /// The same as others are told it. Times are those of `timestamptz`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Shown {
+pub struct SessionActivity {
     pub process_id: i32,
     pub user: String,
     pub client: Option<SocketAddr>,
@@ -79,7 +79,7 @@ pub struct Shown {
     pub text: String,
     pub memory: u64,
     pub spilled: u64,
-    pub processor: Duration,
+    pub cpu_time: Duration,
 }
 
 /// A statement that has taken long.
@@ -104,7 +104,7 @@ impl Activity {
             client: None,
             application_name: String::new(),
             tables: BTreeMap::new(),
-            database: DatabaseUse { sessions: 1, ..DatabaseUse::default() },
+            database: DatabaseCounters { sessions: 1, ..DatabaseCounters::default() },
             account: Charge::current(),
             began: now,
             state: (State::Idle, now),
@@ -113,39 +113,44 @@ impl Activity {
         }
     }
 
-    pub fn begin_statement(&mut self, source: Arc<Source>, sums: Arc<Counters>, is_resumed: bool) {
+    pub fn begin_statement(&mut self, source: Arc<Source>, counters: Arc<Counters>, is_resumed: bool) {
         let began = Instant::now();
         self.account.begin_statement();
         self.state = (State::Active, began);
         self.transaction_began.get_or_insert(began);
-        self.statement = Some(Current { source, began, sums: Some(sums), is_resumed });
+        self.statement = Some(CurrentStatement { source, began, counters: Some(counters), is_resumed });
     }
 
     /// Counts the statement, unless that was done. Without `rows` it has failed.
     pub fn end_statement(&mut self, rows: Option<u64>, slow: Duration) -> Option<SlowStatement> {
         let statement = self.statement.as_mut()?;
-        let (sums, now, usage) = (statement.sums.take()?, Instant::now(), self.account.usage());
+        let (counters, now, usage) = (statement.counters.take()?, Instant::now(), self.account.usage());
         let duration = now - statement.began;
         self.state.1 = now;
-        sums.add(duration, rows, usage, statement.is_resumed);
+        counters.add(duration, rows, usage, statement.is_resumed);
         self.database.spilled += usage.spilled;
         self.database.active += duration;
-        (duration >= slow).then(|| SlowStatement { text: sums.text.clone(), duration, rows: rows.unwrap_or(0), usage })
+        (duration >= slow).then(|| SlowStatement {
+            text: counters.text.clone(),
+            duration,
+            rows: rows.unwrap_or(0),
+            usage,
+        })
     }
 
     /// It is its client's turn.
-    pub fn rest(&mut self, state: State) {
+    pub fn set_idle(&mut self, state: State) {
         self.state.0 = state;
         if state == State::Idle {
             self.transaction_began = None;
-            self.account.rest();
+            self.account.end_transaction();
         }
     }
 
-    pub fn shown(&self, process_id: i32, user: &str) -> Shown {
+    pub fn snapshot(&self, process_id: i32, user: &str) -> SessionActivity {
         let (now, usage) = (SystemTime::now(), self.account.usage());
         let moment = |at: Instant| timestamp_from_system(now - at.elapsed());
-        Shown {
+        SessionActivity {
             process_id,
             user: user.to_owned(),
             client: self.client,
@@ -157,7 +162,7 @@ impl Activity {
             text: self.text().unwrap_or_default().to_owned(),
             memory: usage.memory,
             spilled: usage.spilled,
-            processor: usage.processor,
+            cpu_time: usage.cpu_time,
         }
     }
 
@@ -174,7 +179,7 @@ impl Activity {
 
 /// The counters of `pg_stat_database`.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct DatabaseUse {
+pub struct DatabaseCounters {
     pub sessions: u64,
     pub commits: u64,
     pub rollbacks: u64,
@@ -184,8 +189,8 @@ pub struct DatabaseUse {
     pub active: Duration,
 }
 
-impl std::ops::AddAssign for DatabaseUse {
-    fn add_assign(&mut self, more: DatabaseUse) {
+impl std::ops::AddAssign for DatabaseCounters {
+    fn add_assign(&mut self, more: DatabaseCounters) {
         self.sessions += more.sessions;
         self.commits += more.commits;
         self.rollbacks += more.rollbacks;
@@ -196,19 +201,19 @@ impl std::ops::AddAssign for DatabaseUse {
 
 /// What statements did with a table, whether or not their transactions were committed.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub struct TableUse {
+pub struct TableCounters {
     pub scans: u64,
     /// Readings by keys, by a range of them, or by an index.
-    pub look_ups: u64,
+    pub lookups: u64,
     pub inserted: u64,
     pub updated: u64,
     pub deleted: u64,
 }
 
-impl std::ops::AddAssign for TableUse {
-    fn add_assign(&mut self, more: TableUse) {
+impl std::ops::AddAssign for TableCounters {
+    fn add_assign(&mut self, more: TableCounters) {
         self.scans += more.scans;
-        self.look_ups += more.look_ups;
+        self.lookups += more.lookups;
         self.inserted += more.inserted;
         self.updated += more.updated;
         self.deleted += more.deleted;
@@ -223,8 +228,8 @@ pub struct Counters {
     failures: AtomicU64,
     rows: AtomicU64,
     time: AtomicU64,
-    longest: AtomicU64,
-    processor: AtomicU64,
+    max_time: AtomicU64,
+    cpu_time: AtomicU64,
     spilled: AtomicU64,
     requests: AtomicU64,
     two_phase_commits: AtomicU64,
@@ -239,31 +244,31 @@ pub struct RequestCounts {
 
 /// The same as others are told it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct StatementUse {
+pub struct StatementStats {
     pub user: String,
     pub text: String,
     /// Those that have succeeded, and their time; as in PostgreSQL.
     pub calls: u64,
     pub time: Duration,
-    pub longest: Duration,
+    pub max_time: Duration,
     pub rows: u64,
     pub failures: u64,
     /// Of all.
-    pub processor: Duration,
+    pub cpu_time: Duration,
     pub spilled: u64,
     /// `None` below feature level 4. It is sent beside the rest, whose format older releases read.
     #[serde(skip)]
     pub requests: Option<RequestCounts>,
 }
 
-impl StatementUse {
-    pub fn add(&mut self, more: &StatementUse) {
+impl StatementStats {
+    pub fn add(&mut self, more: &StatementStats) {
         self.calls += more.calls;
         self.time += more.time;
-        self.longest = self.longest.max(more.longest);
+        self.max_time = self.max_time.max(more.max_time);
         self.rows += more.rows;
         self.failures += more.failures;
-        self.processor += more.processor;
+        self.cpu_time += more.cpu_time;
         self.spilled += more.spilled;
         if let (Some(sum), Some(more)) = (&mut self.requests, more.requests) {
             sum.requests += more.requests;
@@ -280,7 +285,7 @@ impl Counters {
             }
         };
         let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(0);
-        add(&self.processor, nanos(usage.processor));
+        add(&self.cpu_time, nanos(usage.cpu_time));
         add(&self.spilled, usage.spilled);
         add(&self.requests, usage.requests.into());
         add(&self.two_phase_commits, usage.two_phase_commits.into());
@@ -288,26 +293,26 @@ impl Counters {
         add(&self.calls, (!is_resumed).into());
         add(&self.rows, rows);
         add(&self.time, nanos(duration));
-        if nanos(duration) > self.longest.load(Relaxed) {
-            self.longest.fetch_max(nanos(duration), Relaxed);
+        if nanos(duration) > self.max_time.load(Relaxed) {
+            self.max_time.fetch_max(nanos(duration), Relaxed);
         }
     }
 }
 
 /// By user and fingerprint.
-type Sums = HashMap<(Arc<str>, u64), Arc<Counters>>;
+type CountersByStatement = HashMap<(Arc<str>, u64), Arc<Counters>>;
 
 /// The sums of a gateway.
 #[derive(Default)]
-pub struct Statements(Mutex<Sums>);
+pub struct Statements(Mutex<CountersByStatement>);
 
 impl Statements {
-    fn all(&self) -> std::sync::MutexGuard<'_, Sums> {
+    fn all(&self) -> std::sync::MutexGuard<'_, CountersByStatement> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Where a statement is counted.
-    pub fn of(&self, user: &Arc<str>, source: &Source) -> Arc<Counters> {
+    pub fn counters_for(&self, user: &Arc<str>, source: &Source) -> Arc<Counters> {
         let key = (user.clone(), source.fingerprint);
         if let Some(known) = self.all().get(&key) {
             return known.clone();
@@ -316,48 +321,48 @@ impl Statements {
         let mut all = self.all();
         if all.len() >= STATEMENTS_MAX {
             // A quarter at once, so that this is rare; last those that some session has at hand.
-            let worth = |sums: &Arc<Counters>| (Arc::strong_count(sums) > 1, sums.calls.load(Relaxed));
-            let mut keys: Vec<_> = all.iter().map(|(key, sums)| (worth(sums), key.clone())).collect();
+            let worth = |counters: &Arc<Counters>| (Arc::strong_count(counters) > 1, counters.calls.load(Relaxed));
+            let mut keys: Vec<_> = all.iter().map(|(key, counters)| (worth(counters), key.clone())).collect();
             keys.select_nth_unstable(STATEMENTS_MAX / 4).0.iter().for_each(|(_, key)| drop(all.remove(key)));
         }
         all.entry(key).or_insert(new).clone()
     }
 
-    pub fn shown(&self) -> Vec<StatementUse> {
+    pub fn snapshot(&self) -> Vec<StatementStats> {
         let time = |nanos: &AtomicU64| Duration::from_nanos(nanos.load(Relaxed));
-        let shown = |((user, _), sums): (&(Arc<str>, u64), &Arc<Counters>)| StatementUse {
+        let shown = |((user, _), counters): (&(Arc<str>, u64), &Arc<Counters>)| StatementStats {
             user: user.to_string(),
-            text: sums.text.clone(),
-            calls: sums.calls.load(Relaxed),
-            time: time(&sums.time),
-            longest: time(&sums.longest),
-            rows: sums.rows.load(Relaxed),
-            failures: sums.failures.load(Relaxed),
-            processor: time(&sums.processor),
-            spilled: sums.spilled.load(Relaxed),
+            text: counters.text.clone(),
+            calls: counters.calls.load(Relaxed),
+            time: time(&counters.time),
+            max_time: time(&counters.max_time),
+            rows: counters.rows.load(Relaxed),
+            failures: counters.failures.load(Relaxed),
+            cpu_time: time(&counters.cpu_time),
+            spilled: counters.spilled.load(Relaxed),
             requests: Some(RequestCounts {
-                requests: sums.requests.load(Relaxed),
-                two_phase_commits: sums.two_phase_commits.load(Relaxed),
+                requests: counters.requests.load(Relaxed),
+                two_phase_commits: counters.two_phase_commits.load(Relaxed),
             }),
         };
-        self.all().iter().map(shown).filter(|sums| sums.calls + sums.failures > 0).collect()
+        self.all().iter().map(shown).filter(|counters| counters.calls + counters.failures > 0).collect()
     }
 
     /// In place, since sessions keep the counters of their statements.
     pub fn reset(&self) {
-        for sums in self.all().values() {
+        for counters in self.all().values() {
             let Counters {
                 text: _,
                 calls,
                 failures,
                 rows,
                 time,
-                longest,
-                processor,
+                max_time: longest,
+                cpu_time: processor,
                 spilled,
                 requests,
                 two_phase_commits,
-            } = &**sums;
+            } = &**counters;
             [calls, failures, rows, time, longest, processor, spilled, requests, two_phase_commits]
                 .iter()
                 .for_each(|sum| sum.store(0, Relaxed));
@@ -371,18 +376,21 @@ mod tests {
     use crate::parse::parse;
 
     #[test]
-    fn sums_are_bounded_and_those_of_frequent_statements_stay() {
+    fn statement_counters_are_bounded_and_frequent_statements_stay() {
         let (statements, user) = (Statements::default(), Arc::from("ann"));
         let run = |text: &str| {
-            let sums = statements.of(&user, &parse(text).expect("parses")[0].source);
-            sums.add(Duration::from_millis(1), Some(1), Usage::default(), false);
+            let counters = statements.counters_for(&user, &parse(text).expect("parses")[0].source);
+            counters.add(Duration::from_millis(1), Some(1), Usage::default(), false);
         };
         for n in 0..2 * STATEMENTS_MAX {
             run(&format!("SELECT {n}"));
             run(&format!("SELECT column{n}"));
         }
-        let shown = statements.shown();
+        let shown = statements.snapshot();
         assert!(shown.len() <= STATEMENTS_MAX);
-        assert_eq!(shown.iter().find(|sums| sums.text == "SELECT $1").map(|sums| sums.calls), Some(4000));
+        assert_eq!(
+            shown.iter().find(|counters| counters.text == "SELECT $1").map(|counters| counters.calls),
+            Some(4000)
+        );
     }
 }

@@ -3,16 +3,16 @@
 //! The engine knows nothing of networking, Raft or replica sets: it names rows by a [`Placement`] and a key, and the
 //! implementation finds the replica set. Keys are order-preserving and begin with the table's storage id (see `key`).
 
-mod blocks;
 pub mod changes;
 pub mod databases;
 mod extents;
 mod gateways;
+mod history;
 mod isolation;
 mod marks;
 mod pages;
-mod past;
 mod ranges;
+mod sequence_ranges;
 pub mod system_rows;
 
 use std::any::Any;
@@ -23,16 +23,16 @@ use std::sync::atomic::AtomicU64;
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
 
-pub use blocks::{Block, BoundRequest, SequenceBlocks};
 pub use extents::{Extent, Extents};
-pub use gateways::{Gateways, HeldTable, LockWait};
+pub use gateways::{Gateways, LockWait, TableLockInfo};
+pub use history::{AsOfTarget, Durability, Epoch, HistoricalSnapshot};
 pub use isolation::{
-    DetachedView, ExcludedReaders, IfLocked, LockStrength, ReadMode, RowLock, StatementOptions, TableUse,
+    DetachedReadView, ExcludedReaders, IfLocked, LockStrength, ReadMode, RowLock, StatementOptions, TableAccess,
 };
 pub use marks::WriteMark;
 pub use pages::Pages;
-pub use past::{Durability, Epoch, Moment, Past};
 pub use ranges::{RangeRows, RangeScan, ReadCounters};
+pub use sequence_ranges::{BoundRequest, SequenceRange, SequenceRanges};
 
 use crate::catalog::{Catalog, Distribution, Index, IndexPlacement, Roles, RolesChange, Sequence, Table};
 use crate::error::Error;
@@ -70,10 +70,10 @@ impl Placement {
             _ if table.home.is_some() => None,
             _ if index.is_global(table) => match index.placement {
                 Some(IndexPlacement::Home(slot)) => return Ok(Placement::Slot(slot)),
-                _ => index.hashed(values).map(Vec::from_iter),
+                _ => index.hashed_values(values).map(Vec::from_iter),
             },
             Distribution::Hash(hash) => {
-                hash.iter().map(|column| values.get(index.part_of(table.columns[*column].id)?)).collect()
+                hash.iter().map(|column| values.get(index.key_position(table.columns[*column].id)?)).collect()
             }
             Distribution::RowId | Distribution::Duplicate => None,
         };
@@ -141,8 +141,8 @@ pub struct Scan {
     pub reverse: bool,
     /// A hint how many rows are wanted in all.
     pub limit: Option<u64>,
-    /// The pushdown plan (`quorate_sql_plan::program`). Each page says whether the implementation applied it.
-    pub program: Option<Bytes>,
+    /// The pushdown plan (`quorate_sql_plan::pushdown`). Each page says whether the implementation applied it.
+    pub pushdown: Option<Bytes>,
     /// A program whose filter a row has to pass to matter to the statement. Changes of other rows need not be conflicts.
     pub condition: Option<Bytes>,
     /// Few rows are expected: it is validated like a read by key, and worth no snapshot of all replica sets.
@@ -157,14 +157,14 @@ pub struct TransactionOptions {
     /// Declared READ ONLY: writes are refused with 25006 by the engine.
     pub read_only: bool,
     /// The transaction that this one repeats, by its age; keeps its place in lock queues.
-    pub age_of: Option<u64>,
+    pub retry_age: Option<u64>,
     /// Where the transaction says its id, as `txid_current()` gives it, as soon as it has one.
     pub id: Option<Arc<AtomicU64>>,
 }
 
 /// How much a transaction reads that does nothing else.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadExtent {
+pub enum ReadOnlyScope {
     /// What one statement reads.
     Statement,
     /// What the statements of a READ ONLY block read; their client decides when it ends.
@@ -179,7 +179,7 @@ pub trait Database: Send + Sync {
     /// The newest catalog this gateway knows, perhaps outdated; answers that depend on it are checked by the transaction.
     fn cached_catalog(&self) -> Arc<Catalog>;
     /// Numbers and names of all databases that the host has, for lists of them; none where there is only this one.
-    fn all(&self) -> Vec<(u32, String)> {
+    fn database_names(&self) -> Vec<(u32, String)> {
         Vec::new()
     }
     /// The databases of the grid; `None` where there is only this one.
@@ -212,12 +212,12 @@ pub trait Database: Send + Sync {
     }
     /// The epochs that can be read, the oldest first.
     async fn epochs(&self) -> Result<Vec<Epoch>, Error>;
-    /// The database as it was; [`Moment::is_not_kept`] if that is no longer known.
-    async fn past(&self, moment: Moment) -> Result<Arc<dyn Past>, Error>;
+    /// The database as it was; [`AsOfTarget::not_retained_error`] if that is no longer known.
+    async fn historical_snapshot(&self, moment: AsOfTarget) -> Result<Arc<dyn HistoricalSnapshot>, Error>;
     /// The database at a recent epoch with a number above `after`. `None` if nothing was written since that epoch.
-    async fn past_after(&self, after: u64) -> Result<Option<Arc<dyn Past>>, Error> {
+    async fn historical_snapshot_after(&self, after: u64) -> Result<Option<Arc<dyn HistoricalSnapshot>>, Error> {
         let _ = after;
-        self.past(Moment::Epoch(self.create_epoch().await?)).await.map(Some)
+        self.historical_snapshot(AsOfTarget::Epoch(self.create_epoch().await?)).await.map(Some)
     }
     /// Differs between two catalogs if rows were lost or replaced between them without change records.
     ///
@@ -230,7 +230,7 @@ pub trait Database: Send + Sync {
     /// This gateway and the others.
     fn gateways(&self) -> &dyn Gateways;
     /// 0A000 while an instance of the grid may not know a feature that came with the weaker isolation levels.
-    fn require(&self, feature: &str) -> Result<(), Error> {
+    fn require_feature(&self, feature: &str) -> Result<(), Error> {
         let _ = feature;
         Ok(())
     }
@@ -241,7 +241,7 @@ pub trait Database: Send + Sync {
         0
     }
     /// The settings that the database was created with.
-    fn first_settings(&self) -> Vec<(String, String)> {
+    fn initial_settings(&self) -> Vec<(String, String)> {
         Vec::new()
     }
     /// The roles of the grid, as far as this gateway has heard. The same `Arc` as long as they are the same.
@@ -251,7 +251,7 @@ pub trait Database: Send + Sync {
     /// This gateway's estimates for a table, if it has any. Never waits: missing or stale ones are refreshed in the
     /// background.
     fn table_statistics(&self, table: &Table) -> Option<Arc<TableStatistics>> {
-        self.gateways().board().estimates.get(table.storage_id, Purpose::Planning)
+        self.gateways().session_registry().table_statistics.get(table.storage_id, Purpose::Planning)
     }
     /// Whether the values of sequences with `CACHE 1` increase across gateways.
     fn has_ordered_sequences(&self) -> bool {
@@ -266,7 +266,7 @@ pub trait Database: Send + Sync {
         vec![0; key::SLOTS.into()]
     }
     /// The numbers of sequences that this gateway holds.
-    fn sequence_blocks(&self) -> &SequenceBlocks;
+    fn sequence_ranges(&self) -> &SequenceRanges;
     /// Raises the bound that every replica set keeps for a counter. Sets that are down or slow get it later.
     async fn raise_sequence_bound(&self, counter: u128, request: BoundRequest) {
         let _ = (counter, request);
@@ -299,7 +299,7 @@ pub async fn locked_catalog(transaction: &mut dyn Transaction, objects: &[u32]) 
 }
 
 /// Runs a small transaction of SQL's own, and again while it loses races. Those wait for locks, so there is no pause between attempts.
-pub async fn repeated<T, F: Future<Output = Result<T, Error>>>(mut attempt: impl FnMut() -> F) -> Result<T, Error> {
+pub async fn with_retries<T, F: Future<Output = Result<T, Error>>>(mut attempt: impl FnMut() -> F) -> Result<T, Error> {
     const ATTEMPTS_MAX: usize = 50;
     for _ in 1..ATTEMPTS_MAX {
         match attempt().await {
@@ -324,12 +324,12 @@ pub trait Transaction: Send {
     async fn restart_statement(&mut self) -> Result<(), Error>;
     /// At READ COMMITTED, before a statement is answered that is not complete: takes out the moment that it sees, since others may run meanwhile.
     /// 40001 if it had better be repeated.
-    async fn detach_view(&mut self) -> Result<Option<DetachedView>, Error>;
-    /// Exchanges what [`Self::detach_view`] gave with the moment that the transaction sees.
-    fn swap_view(&mut self, view: &mut dyn Any);
+    async fn detach_read_view(&mut self) -> Result<Option<DetachedReadView>, Error>;
+    /// Exchanges what [`Self::detach_read_view`] gave with the moment that the transaction sees.
+    fn swap_read_view(&mut self, view: &mut dyn Any);
     /// At READ COMMITTED, before a statement inside a routine: begins a new read view, and returns the previous one
-    /// for [`Self::swap_view`]. `None` at the other levels.
-    fn renew_view(&mut self) -> Option<DetachedView> {
+    /// for [`Self::swap_read_view`]. `None` at the other levels.
+    fn renew_read_view(&mut self) -> Option<DetachedReadView> {
         None
     }
     /// Replaces [`StatementOptions::lock_timeout`] for the rest of the statement.
@@ -354,15 +354,15 @@ pub trait Transaction: Send {
         Ok(0)
     }
     /// For a foreign key check: holds parent `rows` as FOR KEY SHARE does, and then reads `entries` as
-    /// [`ReadMode::Snapshot`]. Each entry has the placement of the row at its position. Without entries, it fails with
+    /// [`ReadMode::Validated`]. Each entry has the placement of the row at its position. Without entries, it fails with
     /// 40001 if the rows have changed together with something that was read before.
-    async fn hold_parents(
+    async fn lock_parents(
         &mut self,
         rows: &[(Placement, Bytes)],
         entries: &[(Placement, Bytes)],
     ) -> Result<Vec<Option<Bytes>>, Error> {
         let _ = rows;
-        self.get(entries, ReadMode::Snapshot).await
+        self.get(entries, ReadMode::Validated).await
     }
     /// At READ COMMITTED, keeps transactions that have read these removed index entries from committing until this one
     /// ends. A view that begins afterwards shows all children that will ever rely on them. Returns whether it did.
@@ -372,7 +372,7 @@ pub trait Transaction: Send {
     }
     /// At READ COMMITTED, waits for those who may be deleting these keys, and reads the newest values without locking
     /// or validating them. `None` if the transaction cannot.
-    async fn await_removals(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
+    async fn wait_for_deletes(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
         let _ = keys;
         Ok(None)
     }
@@ -380,14 +380,14 @@ pub trait Transaction: Send {
     async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error>;
     /// Declares, before anything is read, that the transaction will only read. Then it may get a snapshot that no writer can spoil.
     /// A declaration that comes too late, or proves wrong, does no harm.
-    fn only_reads(&mut self, extent: ReadExtent) {
+    fn declare_read_only(&mut self, extent: ReadOnlyScope) {
         let _ = extent;
     }
     /// Declares that the running statement reads no table besides those of [`Self::uses_table`]. Then a snapshot for
     /// it need not involve all replica sets.
-    fn only_planned_tables(&mut self) {}
+    fn declare_planned_tables_only(&mut self) {}
     /// Declares that the running statement locks rows only to change them. If it is repeated unseen when it loses, it may be tried without waiting for those locks.
-    fn only_changes(&mut self) {}
+    fn declare_plain_change(&mut self) {}
     /// Whether the running statement is retried unseen instead of waiting for locks, so that their order does not
     /// matter. A call before its first read by key may make it so.
     fn is_optimistic(&mut self) -> bool {
@@ -403,7 +403,7 @@ pub trait Transaction: Send {
         let _ = allowed;
     }
     /// The replica sets, by the numbers that operators know, whose rows were left out since the last call; 0 for one that was evicted.
-    fn left_out(&mut self) -> Vec<u32> {
+    fn take_skipped_sets(&mut self) -> Vec<u32> {
         Vec::new()
     }
     /// The catalog of the transaction's snapshot with the transaction's own DDL on top. The first call may return a cached
@@ -429,15 +429,15 @@ pub trait Transaction: Send {
     async fn new_storage_id(&mut self) -> Result<u32, Error>;
     /// Says, before anything of it is read or written, that a statement relies on this table as [`Self::catalog`] has it. If it is another by now, a
     /// later read fails with 40001, or at the latest `validate` or `commit`, whether or not any key of the table is touched. DDL need not say it:
-    /// [`Self::alter_catalog`] and [`Self::hold_writers`] cover what it relies on.
+    /// [`Self::alter_catalog`] and [`Self::block_writers`] cover what it relies on.
     fn uses_table(&mut self, table: &Table);
     /// As [`Self::uses_table`].
     fn uses_sequence(&mut self, sequence: &Sequence);
-    /// Includes the table of this id in the next [`Self::await_tables`]. The statement will check foreign keys to it.
+    /// Includes the table of this id in the next [`Self::acquire_tables`]. The statement will check foreign keys to it.
     fn uses_parent(&mut self, id: u32) {
         let _ = id;
     }
-    /// Declares, for the next [`Self::await_tables`], that the statement may reach tables beyond its plan when it can
+    /// Declares, for the next [`Self::acquire_tables`], that the statement may reach tables beyond its plan when it can
     /// no longer be retried. At READ COMMITTED, automatic moves then wait for the end of the transaction, or for
     /// [`Self::release_unplanned_tables`]. A rollback to a savepoint does not end that.
     fn uses_unplanned_tables(&mut self) {}
@@ -446,21 +446,21 @@ pub trait Transaction: Send {
     /// As [`Self::uses_table`], for a catalog row that decided how a name was resolved. The row may be absent.
     fn uses_catalog_row(&mut self, id: u32);
     /// As [`Self::uses_table`], for another row that every replica set has: the statement relies on its having this value.
-    fn expects(&mut self, key: Bytes, value: Option<Bytes>);
+    fn expect_row(&mut self, key: Bytes, value: Option<Bytes>);
     /// From now until the end of this transaction no other that uses the table commits a change, and all that did are seen. For DDL that goes through
     /// the rows, which would else never get past busy writers; nothing but that progress rests on it.
-    async fn hold_writers(&mut self, table: &Table) -> Result<(), Error> {
+    async fn block_writers(&mut self, table: &Table) -> Result<(), Error> {
         let _ = table;
         Ok(())
     }
     /// Whether the transaction has DDL, or other DDL may make it wait. Costs nothing.
-    fn meets_ddl(&self) -> bool {
+    fn involves_ddl(&self) -> bool {
         false
     }
-    /// Does the work of [`Self::await_tables`] if that needs no wait, and returns whether it did.
-    fn try_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> bool {
+    /// Does the work of [`Self::acquire_tables`] if that needs no wait, and returns whether it did.
+    fn try_acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> bool {
         let _ = (tables, how);
-        !self.meets_ddl()
+        !self.involves_ddl()
     }
     /// LOCK TABLE, as far as it concerns DDL and the writers below SERIALIZABLE. 55P03 if it would have to wait and may
     /// not `wait`; 40001 if the table was changed meanwhile.
@@ -481,20 +481,20 @@ pub trait Transaction: Send {
         let _ = readers;
     }
     /// Waits until the transactions that now hold any lock on a table have ended, without blocking others.
-    async fn outlast_users(&mut self, table: &Table) -> Result<(), Error> {
+    async fn wait_for_lockers(&mut self, table: &Table) -> Result<(), Error> {
         let _ = table;
         Ok(())
     }
     /// Before a statement that uses these tables. Holds the writers of those that this transaction has altered. If the
     /// statement writes or locks, waits for other DDL on them, and below SERIALIZABLE makes later DDL wait in turn. The
     /// same applies to the sequences declared so far. `Ok(true)`: call `catalog` and plan again.
-    async fn await_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> Result<bool, Error> {
+    async fn acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> Result<bool, Error> {
         let _ = (tables, how);
         Ok(false)
     }
     /// Ends a statement that is answered before the commit. If it came to no row, the tables that it used may be looked at now: 40001 here lets the
     /// statement be repeated, where at the commit its client would have been answered from an outdated catalog.
-    async fn confirm_tables(&mut self) -> Result<(), Error> {
+    async fn validate_tables(&mut self) -> Result<(), Error> {
         Ok(())
     }
     /// Reads rows by key, own writes included. The answer has one element per key.
@@ -505,7 +505,7 @@ pub trait Transaction: Send {
     /// Reads the beginning of each range, own writes included, with one result per range. The spans read are
     /// remembered for validation, empty ones too.
     async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
-        scan.one_by_one(self).await
+        scan.scan_sequentially(self).await
     }
     /// For EXPLAIN ANALYZE: the reads since the last call.
     fn take_read_counters(&mut self) -> ReadCounters {
@@ -518,7 +518,7 @@ pub trait Transaction: Send {
     /// The entries that the commit will write as its change record. Savepoints apply to them as to writes.
     fn change_log(&mut self) -> &mut changes::ChangeLog;
     /// Whether a replica set was lost, and the repairs are not complete.
-    fn awaits_repair(&self) -> bool {
+    fn needs_repair(&self) -> bool {
         false
     }
     /// Whether [`Self::backfill`] can write entries of this table's indexes.
@@ -589,6 +589,6 @@ pub trait Transaction: Send {
     fn replace(&mut self, _next: Box<dyn Transaction>) -> Result<Box<dyn Transaction>, Error> {
         Err(Error::internal("this transaction cannot be replaced"))
     }
-    /// The age to hand to [`TransactionOptions::age_of`] when this transaction is repeated.
+    /// The age to hand to [`TransactionOptions::retry_age`] when this transaction is repeated.
     fn age(&self) -> u64;
 }

@@ -88,7 +88,7 @@ impl TableStatistics {
 
     /// The size of one uncompressed copy of an index. A primary key that is the key of the rows takes no space.
     pub fn index_bytes(&self, index: &Index) -> i64 {
-        if index.is_of_rows() || index.stores_nothing() {
+        if index.is_row_index() || index.stores_nothing() {
             return 0;
         }
         let width = |id: Option<usize>| {

@@ -98,7 +98,7 @@ pub use records::{ROW_CONSTRUCTOR, field_selector, record_null_test, row_constru
 pub use reg::{SUPPORT_TYPES, SupportFunction, io_function, regproc, support_function, support_functions};
 pub use regexp::{is_postgres_regex, regex_is_unchanged, rust_regex};
 pub use registry::{
-    Argument, Bindings, Call, Chosen, Declared, Overload, OverloadParameter, Parameter, Procedure, Pseudo,
+    Argument, Bindings, Call, ChosenOverload, Declared, Overload, OverloadParameter, Parameter, Procedure, Pseudo,
     choose_routine, listed, overloads, procedure_by_oid, undefined_function,
 };
 pub use replication::changes_replication;
@@ -381,7 +381,7 @@ pub struct FunctionSig {
     /// Whether NULL for any argument gives NULL without a call.
     pub strict: bool,
     /// Whether it may wait for other instances, so that the executor has to await it.
-    pub waits: bool,
+    pub may_wait: bool,
     /// Whether the last argument is an array whose elements are the variadic arguments.
     pub spreads_array: bool,
     /// The first feature level whose binaries have it.
@@ -416,7 +416,17 @@ impl FunctionSig {
     pub fn new(name: &str, arguments: Vec<Type>, result: Type, body: Body) -> FunctionSig {
         let (name, volatility) = (name.to_owned(), Volatility::Immutable);
         let (strict, waits, spreads_array) = (true, false, false);
-        FunctionSig { name, arguments, result, volatility, strict, waits, spreads_array, feature_level: 3, body }
+        FunctionSig {
+            name,
+            arguments,
+            result,
+            volatility,
+            strict,
+            may_wait: waits,
+            spreads_array,
+            feature_level: 3,
+            body,
+        }
     }
 
     /// The result of a set-returning function with these values as its rows.

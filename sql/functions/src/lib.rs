@@ -3,7 +3,7 @@
 //! Evaluation is synchronous and never reads storage. A function reaches its session only through
 //! [`context::EvalContext`].
 
-use quorate_sql_catalog::{board, catalog, collation, context, databases, settings, table_statistics};
+use quorate_sql_catalog::{catalog, collation, context, databases, session_registry, settings, table_statistics};
 use quorate_sql_parse::parse;
 use quorate_sql_types::{cancel, error, extended, format, keywords, row, types, value};
 

@@ -19,20 +19,20 @@ use tokio::time::Instant;
 
 use crate::message::{self, violation};
 use crate::scram::{self, Exchange};
-use crate::startup::{Client, Refusal};
+use crate::startup::{Client, StartupError};
 use crate::{Config, reply};
 
 /// What a wrong password costs all later attempts for the same role from the same address, and how long one waits at most.
 const PENALTY: Duration = Duration::from_millis(250);
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Above so many entries those are forgotten that are over.
-const REMEMBERED: usize = 1000;
+const TRACKED_FAILURES_MAX: usize = 1000;
 /// As real verifiers have them.
 const ITERATIONS: u32 = 4096;
 const SALT_BYTES: usize = 16;
 
 /// The result of a successful authentication.
-pub(crate) struct Proof {
+pub(crate) struct Authenticated {
     /// The OID of the role.
     pub role: u32,
     /// The method and the identity, as `SYSTEM_USER` shows them.
@@ -44,13 +44,13 @@ pub(crate) struct Proof {
 pub(crate) struct Failures(Mutex<HashMap<(IpAddr, String), Instant>>);
 
 impl Failures {
-    fn answer_at(&self, address: IpAddr, user: &str, has_failed: bool) -> Option<Instant> {
+    fn respond_at(&self, address: IpAddr, user: &str, has_failed: bool) -> Option<Instant> {
         let (mut all, now, key) = (self.0.lock(), Instant::now(), (address, user.to_owned()));
         let free = all.get(&key).copied().filter(|free| *free > now);
         if !has_failed {
             return free;
         }
-        if all.len() > REMEMBERED {
+        if all.len() > TRACKED_FAILURES_MAX {
             all.retain(|_, free| *free > now);
         }
         let at = (free.unwrap_or(now) + PENALTY).min(now + WAIT_MAX);
@@ -60,7 +60,7 @@ impl Failures {
 }
 
 /// For a role that has no password: it takes the same time, and fits none.
-fn made_up(seed: &[u8], user: &str) -> Verifier {
+fn mock_verifier(seed: &[u8], user: &str) -> Verifier {
     let salt = scram::sign(seed, user.as_bytes())[..SALT_BYTES].to_vec();
     Verifier { iterations: ITERATIONS, salt, stored_key: rand::random(), server_key: rand::random() }
 }
@@ -70,26 +70,27 @@ pub(crate) async fn has_password(roles: &Roles, user: &str, password: &str, from
     let Some(seed) = &roles.seed else { return false };
     let (role, now) = (roles.all.get(user), timestamp_from_system(SystemTime::now()));
     let (verifier, password) = (role.and_then(|role| role.verifier.clone()), password.to_owned());
-    let verifier = verifier.unwrap_or_else(|| made_up(seed, user));
-    let fits = quorate_platform::spawn_blocking(move || scram::is_of(&verifier, &password)).await.unwrap_or(false);
+    let verifier = verifier.unwrap_or_else(|| mock_verifier(seed, user));
+    let fits =
+        quorate_platform::spawn_blocking(move || scram::matches_password(&verifier, &password)).await.unwrap_or(false);
     let is_in = fits && role.is_some_and(|role| role.login && role.valid_until.is_none_or(|end| now < end));
-    if let Some(at) = failures.answer_at(from, user, !is_in) {
+    if let Some(at) = failures.respond_at(from, user, !is_in) {
         tokio::time::sleep_until(at).await;
     }
     is_in
 }
 
-fn refused(message: impl Into<String>, hint: &str) -> Error {
+fn authentication_failed(message: impl Into<String>, hint: &str) -> Error {
     Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).with_hint(hint)
 }
 
 impl Client {
     /// 28000 for a connection without TLS where that is needed.
-    pub(crate) fn admit_channel(&self, config: &Config) -> Result<(), Error> {
+    pub(crate) fn require_tls(&self, config: &Config) -> Result<(), Error> {
         if self.is_encrypted() || self.is_local() || config.without_tls {
             return Ok(());
         }
-        Err(refused("connections from other machines require TLS", "Connect with sslmode=verify-full."))
+        Err(authentication_failed("connections from other machines require TLS", "Connect with sslmode=verify-full."))
     }
 
     /// The role that it has proved to be; `None` where it need not.
@@ -99,27 +100,27 @@ impl Client {
         roles: &Roles,
         config: &Config,
         failures: &Failures,
-    ) -> Result<Option<Proof>, Refusal> {
+    ) -> Result<Option<Authenticated>, StartupError> {
         let Some(seed) = &roles.seed else {
             if self.is_local() || config.without_passwords {
                 return Ok(None);
             }
             let message =
                 "password authentication is not enabled in this grid yet, so only local connections are accepted";
-            return Err(refused(message, "quorate-admin gridSecure").into());
+            return Err(authentication_failed(message, "quorate-admin gridSecure").into());
         };
         let role = roles.all.get(user);
         // Only now: whoever knows the roles knows the keys too.
         let certificate =
-            self.certificate.take().filter(|shown| config.credentials.iter().all(|own| !own.refuses(&shown.key)));
+            self.certificate.take().filter(|shown| config.credentials.iter().all(|own| !own.is_revoked(&shown.key)));
         let has_certificate = certificate.is_some_and(|shown| shown.kind == Some(Kind::Client) && shown.name == user);
         if !has_certificate {
-            let made_up = made_up(seed, user);
+            let made_up = mock_verifier(seed, user);
             let server_final = self.exchange(role.and_then(|role| role.verifier.as_ref()).unwrap_or(&made_up)).await?;
             let now = timestamp_from_system(SystemTime::now());
             let server_final =
                 server_final.filter(|_| role.is_some_and(|role| role.valid_until.is_none_or(|end| now < end)));
-            if let Some(at) = failures.answer_at(self.address.ip(), user, server_final.is_none()) {
+            if let Some(at) = failures.respond_at(self.address.ip(), user, server_final.is_none()) {
                 tokio::time::sleep_until(at).await;
             }
             let Some(server_final) = server_final else {
@@ -128,36 +129,40 @@ impl Client {
                 let message = format!("password authentication failed for user \"{user}\"");
                 return Err(Error::new(SqlState::INVALID_PASSWORD, message).into());
             };
-            self.ask(reply::SASL_FINAL, server_final.as_bytes()).await?;
+            self.send_challenge(reply::SASL_FINAL, server_final.as_bytes()).await?;
         }
         let role = role.filter(|role| role.login).ok_or_else(|| {
-            refused(format!("role \"{user}\" is not permitted to log in"), "The role needs the LOGIN attribute.")
+            authentication_failed(
+                format!("role \"{user}\" is not permitted to log in"),
+                "The role needs the LOGIN attribute.",
+            )
         })?;
         let system_user = if has_certificate { format!("cert:CN={user}") } else { format!("scram-sha-256:{user}") };
-        Ok(Some(Proof { role: role.oid, system_user }))
+        Ok(Some(Authenticated { role: role.oid, system_user }))
     }
 
-    async fn exchange(&mut self, verifier: &Verifier) -> Result<Option<String>, Refusal> {
+    async fn exchange(&mut self, verifier: &Verifier) -> Result<Option<String>, StartupError> {
         let offer = self.end_point.iter().map(|_| scram::BOUND).chain([scram::PLAIN, ""]);
-        self.ask(reply::SASL, offer.flat_map(|mechanism| [mechanism, "\0"]).collect::<String>().as_bytes()).await?;
+        self.send_challenge(reply::SASL, offer.flat_map(|mechanism| [mechanism, "\0"]).collect::<String>().as_bytes())
+            .await?;
         // The mechanism, a zero, the length of the rest, and the rest.
-        let first = self.answer().await?;
+        let first = self.read_response().await?;
         let end = first.iter().position(|byte| *byte == 0).unwrap_or(first.len());
         let first = (text(&first[..end])?, text(first.get(end + 5..).unwrap_or_default())?);
         let nonce = BASE64_STANDARD.encode(rand::random::<[u8; 18]>());
         let exchange = Exchange::begin(verifier, first, self.end_point.as_deref(), &nonce)?;
-        self.ask(reply::SASL_CONTINUE, exchange.server_first.as_bytes()).await?;
-        Ok(exchange.finish(text(&self.answer().await?)?)?)
+        self.send_challenge(reply::SASL_CONTINUE, exchange.server_first.as_bytes()).await?;
+        Ok(exchange.finish(text(&self.read_response().await?)?)?)
     }
 
-    async fn ask(&mut self, step: i32, data: &[u8]) -> std::io::Result<()> {
+    async fn send_challenge(&mut self, step: i32, data: &[u8]) -> std::io::Result<()> {
         let mut output = BytesMut::new();
         reply::authentication(step, data, &mut output);
         self.stream.write_all(&output).await?;
         self.stream.flush().await
     }
 
-    async fn answer(&mut self) -> Result<Bytes, Refusal> {
+    async fn read_response(&mut self) -> Result<Bytes, StartupError> {
         loop {
             // Before room is made for it.
             if self.input.first().is_some_and(|kind| *kind != b'p') {
@@ -183,10 +188,10 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn guesses_slow_down_only_those_for_the_same_role_from_the_same_address() {
+    async fn failed_logins_delay_only_the_same_role_and_address() {
         let (failures, here, there) = (Failures::default(), IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
         let waits =
-            |address, user, has_failed| failures.answer_at(address, user, has_failed).map(|at| at - Instant::now());
+            |address, user, has_failed| failures.respond_at(address, user, has_failed).map(|at| at - Instant::now());
         assert_eq!([waits(here, "ann", true), waits(here, "ann", true)], [Some(PENALTY), Some(2 * PENALTY)]);
         assert_eq!(
             [waits(here, "ann", false), waits(here, "bob", false), waits(there, "ann", false)],

@@ -2,16 +2,16 @@
 
 use quorate_sql::session::{CopyIn, CopyOut};
 
-use crate::conversation::{Conversation, Trouble};
+use crate::connection::{Connection, ConnectionError};
 use crate::io::Close;
 use crate::message::{self, violation};
 use crate::reply;
 
-impl Conversation {
+impl Connection {
     /// Takes data until CopyDone or CopyFail.
     ///
     /// After an error the client may still send data that it had under way; the session's loop ignores it.
-    pub(crate) async fn copy_in(&mut self, mut copy: CopyIn) -> Result<(), Trouble> {
+    pub(crate) async fn copy_in(&mut self, mut copy: CopyIn) -> Result<(), ConnectionError> {
         reply::copy_in(copy.format(), copy.columns(), &mut self.io.output);
         self.io.flush_wanted = true;
         loop {
@@ -29,7 +29,7 @@ impl Conversation {
                 }
                 // The protocol wants both ignored here.
                 b'H' | b'S' => {}
-                b'X' => return Err(Close::Gone.into()),
+                b'X' => return Err(Close::Disconnected.into()),
                 kind => {
                     let error = violation(format!("unexpected message type 0x{kind:02X} during COPY from stdin"));
                     return Err(Close::Fatal(error).into());
@@ -42,7 +42,7 @@ impl Conversation {
     }
 
     /// Sends data to its end, each row in a message of its own, as the protocol promises.
-    pub(crate) async fn copy_out(&mut self, mut copy: CopyOut) -> Result<(), Trouble> {
+    pub(crate) async fn copy_out(&mut self, mut copy: CopyOut) -> Result<(), ConnectionError> {
         reply::copy_out(copy.format(), copy.columns(), &mut self.io.output);
         while let Some(lines) = self.io.drive(copy.next(&mut self.session)).await? {
             for line in lines.iter() {

@@ -13,7 +13,7 @@ use quorate_sql::session::{CommandTag, Execution, Prepared, RowStream, Session, 
 use quorate_sql::types::Type;
 use quorate_sql::value::Value;
 
-use crate::conversation::{Conversation, Progress, Trouble};
+use crate::connection::{Connection, ConnectionError, Progress};
 use crate::message::{self, Bind, Formats, Parse, Target, violation};
 use crate::{reply, values};
 
@@ -37,7 +37,7 @@ enum PortalState {
     /// All rows of a command are sent.
     Exhausted(&'static str),
     /// A statement without rows, which runs once, or one that failed.
-    Spent,
+    Done,
 }
 
 /// The portals there are.
@@ -94,8 +94,8 @@ fn missing(name: &str) -> Error {
     Error::new(SqlState::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
 }
 
-impl Conversation {
-    pub(crate) async fn parse(&mut self, body: &Bytes) -> Result<(), Trouble> {
+impl Connection {
+    pub(crate) async fn parse(&mut self, body: &Bytes) -> Result<(), ConnectionError> {
         let body = message::in_utf8(body, 2, self.charset())?;
         let parse = Parse::decode(&body)?;
         let types = parse.type_oids.iter().map(|oid| parameter_type(*oid)).collect::<Result<Vec<_>, Error>>()?;
@@ -105,7 +105,7 @@ impl Conversation {
         Ok(())
     }
 
-    pub(crate) fn bind(&mut self, body: &Bytes) -> Result<(), Trouble> {
+    pub(crate) fn bind(&mut self, body: &Bytes) -> Result<(), ConnectionError> {
         let body = message::in_utf8(body, 2, self.charset())?;
         let mut bind = Bind::decode(&body)?;
         let statement = self.session.statement_to_bind(bind.statement)?;
@@ -125,13 +125,13 @@ impl Conversation {
                     .into());
             }
         }
-        let savepoints = self.session.savepoints_made();
+        let savepoints = self.session.savepoint_count();
         self.portals.put(portal, Portal { statement, formats, state: PortalState::Bound(parameters), savepoints });
         reply::bind_complete(&mut self.io.output);
         Ok(())
     }
 
-    pub(crate) fn describe(&mut self, body: &Bytes) -> Result<(), Trouble> {
+    pub(crate) fn describe(&mut self, body: &Bytes) -> Result<(), ConnectionError> {
         let charset = self.charset();
         let output = &mut self.io.output;
         match Target::decode(&message::in_utf8(body, 1, charset)?)? {
@@ -158,7 +158,7 @@ impl Conversation {
         Ok(())
     }
 
-    pub(crate) async fn execute(&mut self, body: &Bytes) -> Result<(), Trouble> {
+    pub(crate) async fn execute(&mut self, body: &Bytes) -> Result<(), ConnectionError> {
         let body = message::in_utf8(body, 1, self.charset())?;
         let (name, limit) = message::decode_execute(&body)?;
         let began = matches!(self.portals.get(name)?.state, PortalState::Rows(_) | PortalState::Exhausted(_));
@@ -168,7 +168,7 @@ impl Conversation {
         }
         let mut portal = self.portals.take(name)?;
         // On an error the portal is gone, like everything else of the failed transaction.
-        let state = std::mem::replace(&mut portal.state, PortalState::Spent);
+        let state = std::mem::replace(&mut portal.state, PortalState::Done);
         // Exclusive, since a shared reference may cross an await only if rows under way could be shared between threads.
         if portal.statement.is_query() {
             self.begin_query();
@@ -184,12 +184,12 @@ impl Conversation {
         portal: &mut Portal,
         state: PortalState,
         limit: Option<usize>,
-    ) -> Result<PortalState, Trouble> {
+    ) -> Result<PortalState, ConnectionError> {
         let mut rows = match state {
             PortalState::Bound(parameters) => {
                 if portal.statement.may_change() {
-                    self.session.forget_cancel();
-                    self.settle_portals().await?;
+                    self.session.clear_cancel();
+                    self.spool_portals().await?;
                 }
                 // A client that wants no rows may say so by a limit; what gives none is complete all the same.
                 let complete = limit.is_none() || portal.statement.columns().is_none();
@@ -209,32 +209,32 @@ impl Conversation {
                     }
                     Execution::Done(tag) => {
                         self.complete(&tag);
-                        return Ok(PortalState::Spent);
+                        return Ok(PortalState::Done);
                     }
                     Execution::CopyIn(copy) => {
                         self.copy_in(copy).await?;
-                        return Ok(PortalState::Spent);
+                        return Ok(PortalState::Done);
                     }
                     Execution::CopyOut(copy) => {
                         self.copy_out(copy).await?;
-                        return Ok(PortalState::Spent);
+                        return Ok(PortalState::Done);
                     }
                     Execution::Empty => {
                         reply::empty_query(&mut self.io.output);
-                        return Ok(PortalState::Spent);
+                        return Ok(PortalState::Done);
                     }
                 }
             }
             PortalState::Rows(mut rows) => {
                 self.session.resume_statement(&portal.statement);
-                rows.go_on(&self.session);
+                rows.resume(&self.session);
                 rows
             }
             PortalState::Exhausted(command) => {
                 self.complete(&CommandTag::counted(command, 0));
                 return Ok(PortalState::Exhausted(command));
             }
-            PortalState::Spent => {
+            PortalState::Done => {
                 let error =
                     Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("portal \"{name}\" cannot be run"));
                 return Err(error.into());
@@ -255,23 +255,23 @@ impl Conversation {
     }
 
     /// Reads what is left of all portals under way.
-    pub(crate) async fn settle_portals(&mut self) -> Result<(), Trouble> {
+    pub(crate) async fn spool_portals(&mut self) -> Result<(), ConnectionError> {
         if self.session.status() == TransactionStatus::Failed {
             return Ok(());
         }
         for portal in self.portals.named.values_mut().chain(&mut self.portals.unnamed) {
             let PortalState::Rows(rows) = &mut portal.state else { continue };
-            let read = self.io.drive(rows.read_rest(&mut self.session)).await;
+            let read = self.io.drive(rows.spool_remaining(&mut self.session)).await;
             if let Err(error) = read {
                 // What it would still give has a gap.
-                portal.state = PortalState::Spent;
+                portal.state = PortalState::Done;
                 return Err(error.into());
             }
         }
         Ok(())
     }
 
-    pub(crate) fn close(&mut self, body: &Bytes) -> Result<(), Trouble> {
+    pub(crate) fn close(&mut self, body: &Bytes) -> Result<(), ConnectionError> {
         match Target::decode(&message::in_utf8(body, 1, self.charset())?)? {
             Target::Statement(name) => self.session.close_statement(name),
             Target::Portal(name) => self.portals.close(name),

@@ -18,20 +18,20 @@ use quorate_sql::settings::KeepAlive;
 use quorate_tls::Encryption;
 
 use crate::message::{self, Frame};
-use crate::registry::{Ending, Member};
+use crate::registry::{EndReason, SessionHandle};
 
 /// Answers are written out above this size even while more are made.
 pub const OUTPUT_BYTES_MAX: usize = 64 * 1024;
 /// Room made for one read.
 const READ_BYTES: usize = 8 * 1024;
 /// A buffer that has grown beyond this is given back when it is empty.
-const KEPT_BYTES_MAX: usize = 256 * 1024;
+const RETAINED_BYTES_MAX: usize = 256 * 1024;
 
 /// Why a session ends.
 #[derive(Debug)]
 pub enum Close {
     /// The client left: Terminate, the end of its stream, or an error of the socket.
-    Gone,
+    Disconnected,
     /// The gateway ends it; the client is told why.
     Fatal(Error),
 }
@@ -39,13 +39,13 @@ pub enum Close {
 impl From<io::Error> for Close {
     fn from(error: io::Error) -> Close {
         tracing::debug!(%error, "client connection failed");
-        Close::Gone
+        Close::Disconnected
     }
 }
 
-impl From<Ending> for Close {
-    fn from(ending: Ending) -> Close {
-        Close::Fatal(ending.error())
+impl From<EndReason> for Close {
+    fn from(end_reason: EndReason) -> Close {
+        Close::Fatal(end_reason.error())
     }
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn set_keep_alive(stream: &Socket, wanted: KeepAlive) -> io::Result<(
 pub struct Io {
     stream: Arc<Socket>,
     encryption: Option<Box<Encryption>>,
-    member: Arc<Member>,
+    handle: Arc<SessionHandle>,
     input: BytesMut,
     /// Where answers are written.
     pub output: BytesMut,
@@ -77,14 +77,14 @@ impl Io {
     /// Wraps a socket; `input` is what was already read from it.
     pub fn new(
         (stream, encryption): (Arc<Socket>, Option<Box<Encryption>>),
-        member: Arc<Member>,
+        handle: Arc<SessionHandle>,
         input: BytesMut,
         message_bytes_max: usize,
     ) -> Io {
         Io {
             stream,
             encryption,
-            member,
+            handle,
             input,
             output: BytesMut::with_capacity(READ_BYTES),
             flush_wanted: false,
@@ -110,7 +110,7 @@ impl Io {
     /// The next message. Before it waits for the client, everything it waits for is written. May be dropped at any point.
     pub async fn next(&mut self) -> Result<Frame, Close> {
         loop {
-            self.member.check()?;
+            self.handle.check()?;
             if let Some(frame) = self.next_buffered()? {
                 return Ok(frame);
             }
@@ -192,13 +192,13 @@ impl Io {
     fn poll_flush(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Close>> {
         loop {
             if self.write_some()? {
-                if self.output.capacity() > KEPT_BYTES_MAX {
+                if self.output.capacity() > RETAINED_BYTES_MAX {
                     self.output = BytesMut::with_capacity(READ_BYTES);
                 }
                 return Poll::Ready(Ok(()));
             }
-            if let Poll::Ready(ending) = self.member.poll_ending(context) {
-                return Poll::Ready(Err(ending.into()));
+            if let Poll::Ready(end_reason) = self.handle.poll_end_reason(context) {
+                return Poll::Ready(Err(end_reason.into()));
             }
             ready!(self.stream.poll_write_ready(context))?;
         }
@@ -223,7 +223,7 @@ impl Io {
 
     /// Waits for bytes from the client.
     async fn fill(&mut self) -> Result<(), Close> {
-        if self.input.is_empty() && self.input.capacity() > KEPT_BYTES_MAX {
+        if self.input.is_empty() && self.input.capacity() > RETAINED_BYTES_MAX {
             self.input = BytesMut::new();
         }
         self.input.reserve(READ_BYTES);
@@ -231,18 +231,18 @@ impl Io {
         struct Waiting<'a>(&'a mut Io);
         impl Drop for Waiting<'_> {
             fn drop(&mut self) {
-                self.0.member.busy();
+                self.0.handle.busy();
             }
         }
-        self.member.idle();
+        self.handle.idle();
         let waiting = Waiting(self);
         std::future::poll_fn(|context| waiting.0.poll_fill(context)).await
     }
 
     fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Close>> {
         loop {
-            if let Poll::Ready(ending) = self.member.poll_ending(context) {
-                return Poll::Ready(Err(ending.into()));
+            if let Poll::Ready(end_reason) = self.handle.poll_end_reason(context) {
+                return Poll::Ready(Err(end_reason.into()));
             }
             // What TLS has decrypted does not make the socket ready.
             if let Some(encryption) = &mut self.encryption
@@ -256,7 +256,7 @@ impl Io {
                 None => self.stream.try_read_buf(&mut self.input),
             };
             match read {
-                Ok(0) => return Poll::Ready(Err(Close::Gone)),
+                Ok(0) => return Poll::Ready(Err(Close::Disconnected)),
                 Ok(_) if self.encryption.is_some() => {}
                 Ok(_) => return Poll::Ready(Ok(())),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}

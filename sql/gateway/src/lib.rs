@@ -16,7 +16,7 @@
 //!
 //! Left out: physical replication, the function-call protocol, binary COPY, other passwords than SCRAM.
 
-use crate::authentication::Proof;
+use crate::authentication::Authenticated;
 use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -39,44 +39,44 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 mod authentication;
-mod bunching;
-pub mod conversation;
+pub mod connection;
 mod copy;
 mod extended;
-mod giving_way;
 pub mod io;
 pub mod message;
 pub mod metrics;
 mod operators;
 mod pipeline;
+mod priority_demotion;
 pub mod registry;
 mod replication;
 pub mod reply;
+mod response_batching;
 mod scram;
 pub mod startup;
 mod values;
 
 use authentication::Failures;
-use conversation::Conversation;
-use giving_way::Pace;
+use connection::Connection;
 use io::Io;
 use metrics::Metrics;
 pub use operators::Operator;
-use registry::{Applicant, Ending, Member, Registry, Ticket};
+use priority_demotion::QueryPriority;
+use registry::{EndReason, NewSession, Registration, Registry, SessionHandle};
 use reply::Severity;
-use startup::{Client, Opening, Parameters, Refusal};
+use startup::{Client, Parameters, StartupError, StartupRequest};
 
 pub use registry::{ConnectionInfo, TransactionInfo};
 
 /// How often abandoned statements are looked for.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long [`Gateway::disconnect_all`] waits for sessions before it cancels their statements again.
-const CANCEL_AGAIN: Duration = Duration::from_millis(200);
+const CANCEL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the last message to a client may take.
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
+const FINAL_MESSAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A session is not drained before it is so old: who connects for one piece of work gets it done, and leaves by itself.
-const YOUNG: Duration = Duration::from_secs(1);
+const DRAIN_MIN_AGE: Duration = Duration::from_secs(1);
 
 /// Limits of a gateway.
 #[derive(Clone, Debug)]
@@ -156,11 +156,11 @@ pub trait Databases: Send + Sync {
 
 /// What the clients of ended sessions hear.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Farewell {
+pub enum TerminationReason {
     /// 57P01.
-    Told,
+    AdminShutdown,
     /// Nothing: the connection is cut.
-    Cut,
+    ConnectionCut,
 }
 
 /// A PostgreSQL wire server.
@@ -194,7 +194,7 @@ impl Gateway {
 
     /// Has all sessions end with 57P01, and does not wait for that.
     pub fn end_all(&self) {
-        self.registry.end(Ending::Disconnected, |_| true);
+        self.registry.end(EndReason::Disconnected, |_| true);
     }
 
     /// Accepts connections until `shutdown`, then tells all sessions 57P01, waits for them up to the grace, and drops the rest. All tasks
@@ -217,9 +217,9 @@ impl Gateway {
                     Ok((stream, client)) => {
                         let crowded = sessions.len() >= self.config.max_connections + self.config.opening_connections_max;
                         let (gateway, sent_away) = (self.clone(), openings.enter(client.ip(), |_| crowded));
-                        let pace = Arc::<Pace>::default();
-                        let connection = gateway.connection(stream, client, sent_away, shutdown.clone(), pace.clone());
-                        sessions.spawn(giving_way::run(connection, pace, self.config.background.clone()));
+                        let priority = Arc::<QueryPriority>::default();
+                        let connection = gateway.connection(stream, client, sent_away, shutdown.clone(), priority.clone());
+                        sessions.spawn(priority_demotion::run(connection, priority, self.config.background.clone()));
                     }
                     Err(error) => {
                         // Out of file descriptors, most likely: without a pause this would spin.
@@ -247,7 +247,7 @@ impl Gateway {
     /// Sends new clients away with 57P03, and has sessions end with 57P01 once they are in no transaction. To be repeated until it says that none
     /// is left.
     pub fn drain(&self) -> bool {
-        self.registry.drain(YOUNG) == 0
+        self.registry.drain(DRAIN_MIN_AGE) == 0
     }
 
     /// The sessions there are, by number.
@@ -272,19 +272,19 @@ impl Gateway {
 
     /// Ends all sessions of a database and waits until they are gone; returns how many there were. New ones are not hindered: close the
     /// database first, so that [`Databases::open`] refuses them.
-    pub async fn disconnect_all(&self, database: &str, farewell: Farewell) -> usize {
+    pub async fn disconnect_all(&self, database: &str, farewell: TerminationReason) -> usize {
         let connections = self.registry.connections();
         let present: HashSet<i32> =
             connections.iter().filter(|info| info.database == database).map(|info| info.process_id).collect();
         // Numbers are given anew only after a million others.
         let chosen = |info: &ConnectionInfo| present.contains(&info.process_id);
         let end = || match farewell {
-            Farewell::Told => self.registry.end(Ending::Disconnected, chosen),
-            Farewell::Cut => self.registry.cut(chosen),
+            TerminationReason::AdminShutdown => self.registry.end(EndReason::Disconnected, chosen),
+            TerminationReason::ConnectionCut => self.registry.force_disconnect(chosen),
         };
         let count = end();
         // A statement that was just beginning may have missed the first request to cancel it.
-        while tokio::time::timeout(CANCEL_AGAIN, self.registry.wait_until_gone(chosen)).await.is_err() {
+        while tokio::time::timeout(CANCEL_RETRY_INTERVAL, self.registry.wait_until_gone(chosen)).await.is_err() {
             end();
         }
         count
@@ -306,13 +306,13 @@ impl Gateway {
                 && info.database == database
                 && info.transaction.is_some_and(|open| open.number == transaction)
         };
-        if self.registry.end(Ending::TransactionEnded, chosen) == 0 {
+        if self.registry.end(EndReason::TransactionEnded, chosen) == 0 {
             return false;
         }
         // Its next statement may have begun meanwhile, and missed the request to cancel it.
         let same = |info: &ConnectionInfo| info.process_id == process_id;
-        while tokio::time::timeout(CANCEL_AGAIN, self.registry.wait_until_gone(same)).await.is_err() {
-            self.registry.end(Ending::TransactionEnded, same);
+        while tokio::time::timeout(CANCEL_RETRY_INTERVAL, self.registry.wait_until_gone(same)).await.is_err() {
+            self.registry.end(EndReason::TransactionEnded, same);
         }
         true
     }
@@ -324,7 +324,7 @@ impl Gateway {
         address: SocketAddr,
         sent_away: oneshot::Receiver<()>,
         shutdown: CancellationToken,
-        pace: Arc<Pace>,
+        priority: Arc<QueryPriority>,
     ) {
         if let Err(error) = prepare_socket(&socket) {
             tracing::debug!(%error, client = %address, "prepare socket");
@@ -336,12 +336,12 @@ impl Gateway {
                 Err(message::violation("no complete startup packet and authentication within the startup timeout").into())
             }),
             _ = sent_away => Err(self.too_many().into()),
-            () = shutdown.cancelled() => Err(Ending::Shutdown.error().into()),
+            () = shutdown.cancelled() => Err(EndReason::Shutdown.error().into()),
         };
-        let (parameters, proved, client) = match (opened, client) {
-            (Ok(Some((parameters, proved))), Some(client)) => (parameters, proved, client),
-            (Err(Refusal::Error(error)), Some(client)) => return self.refuse(client, &error).await,
-            (Err(Refusal::Io(error)), _) => {
+        let (parameters, authenticated, client) = match (opened, client) {
+            (Ok(Some((parameters, authenticated))), Some(client)) => (parameters, authenticated, client),
+            (Err(StartupError::Error(error)), Some(client)) => return self.refuse(client, &error).await,
+            (Err(StartupError::Io(error)), _) => {
                 return tracing::debug!(%error, client = %address, "connection failed during startup");
             }
             _ => return,
@@ -350,7 +350,7 @@ impl Gateway {
         let endpoints =
             socket.local_addr().ok().map(|server| Endpoints { client: address, server, server_started: self.started });
         let socket = Arc::new(socket);
-        let applicant = Applicant {
+        let new_session = NewSession {
             gateway: (self.databases.gateway_number() % 2048) as u16,
             user: parameters.user.clone(),
             database: parameters.database.clone(),
@@ -358,65 +358,71 @@ impl Gateway {
             client: address,
         };
         // Entered before the database is asked for: whoever closes a database and then disconnects its sessions misses none.
-        let entered = self.registry.enter(applicant, &socket, self.config.max_connections);
-        let ticket = entered.and_then(|ticket| ticket.ok_or_else(|| self.too_many()));
-        let member =
-            ticket.as_ref().map_or_else(|_| Arc::new(Member::new(String::new())), |ticket| ticket.member.clone());
-        let mut io = Io::new((socket, encryption), member.clone(), client.input, self.config.message_bytes_max);
+        let entered = self.registry.register(new_session, &socket, self.config.max_connections);
+        let registration = entered.and_then(|registration| registration.ok_or_else(|| self.too_many()));
+        let handle = registration
+            .as_ref()
+            .map_or_else(|_| Arc::new(SessionHandle::new(String::new())), |registration| registration.handle.clone());
+        let mut io = Io::new((socket, encryption), handle.clone(), client.input, self.config.message_bytes_max);
         let replicates = parameters.replicates;
-        let session = match &ticket {
-            Ok(ticket) => self.session(parameters, proved, ticket).await,
+        let session = match &registration {
+            Ok(registration) => self.session(parameters, authenticated, registration).await,
             Err(error) => Err(error.clone()),
         };
-        let session = session.and_then(|it| if replicates { it.0.admit_replication().map(|()| it) } else { Ok(it) });
+        let session =
+            session.and_then(|it| if replicates { it.0.check_replication_allowed().map(|()| it) } else { Ok(it) });
         match session {
             Ok((mut session, greeting)) => {
                 io.output.extend_from_slice(&greeting);
                 let port = endpoints.map_or(0, |endpoints| endpoints.server.port());
                 session.describe_instance(self.config.max_connections, port, self.config.credentials.is_some());
-                session.introduce(endpoints);
-                Conversation::new(io, session, member, self.metrics.clone(), pace, replicates)
-                    .run(FAREWELL_TIMEOUT)
+                session.set_client_info(endpoints);
+                Connection::new(io, session, handle, self.metrics.clone(), priority, replicates)
+                    .run(FINAL_MESSAGE_TIMEOUT)
                     .await;
             }
             Err(error) => {
-                io.output = self.refusal(&error);
-                farewell(io.flush_at_end()).await;
+                io.output = self.rejection_error(&error);
+                send_final_message(io.flush_at_end()).await;
             }
         }
     }
 
     /// The parameters of the session that a client wants, and the role that it has proved to be; `None` if it wants
     /// no session. The client is away during its handshake.
-    async fn open(&self, client: &mut Option<Client>) -> Result<Option<(Parameters, Option<Proof>)>, Refusal> {
+    async fn open(
+        &self,
+        client: &mut Option<Client>,
+    ) -> Result<Option<(Parameters, Option<Authenticated>)>, StartupError> {
         while let Some(opening) = client {
             match startup::open(opening, self.config.credentials.is_some()).await? {
-                Opening::Session(parameters) => {
-                    opening.admit_channel(&self.config)?;
+                StartupRequest::Session(parameters) => {
+                    opening.require_tls(&self.config)?;
                     self.databases.admit_client(&parameters.database)?;
                     let roles = self.databases.roles()?;
-                    let proved = opening.authenticate(&parameters.user, &roles, &self.config, &self.failures).await?;
-                    return Ok(Some((parameters, proved)));
+                    let authenticated =
+                        opening.authenticate(&parameters.user, &roles, &self.config, &self.failures).await?;
+                    return Ok(Some((parameters, authenticated)));
                 }
-                Opening::Tls { is_direct } => {
+                StartupRequest::Tls { is_direct } => {
                     if let Some((plain, credentials)) = client.take().zip(self.config.credentials.as_ref()) {
                         *client = Some(plain.encrypt(credentials, is_direct).await?);
                     }
                 }
-                Opening::Cancel { process_id, secret } => {
+                StartupRequest::Cancel { process_id, secret } => {
                     self.registry.cancel(process_id, secret);
                     // Its client waits for the end, and takes one without TLS's last word for a failure.
                     opening.stream.shutdown().await?;
                     break;
                 }
-                Opening::Nothing => break,
+                StartupRequest::Closed => break,
             }
         }
         Ok(None)
     }
 
     /// What a client is told that gets no session.
-    fn refusal(&self, error: &Error) -> BytesMut {
+    fn rejection_error(&self, error: &Error) -> BytesMut {
         tracing::debug!(code = %error.code, "connection refused");
         self.metrics.note_refusal(error.code);
         let mut output = BytesMut::new();
@@ -425,8 +431,8 @@ impl Gateway {
     }
 
     async fn refuse(&self, mut client: Client, error: &Error) {
-        farewell(async {
-            client.stream.write_all(&self.refusal(error)).await?;
+        send_final_message(async {
+            client.stream.write_all(&self.rejection_error(error)).await?;
             client.stream.shutdown().await
         })
         .await;
@@ -443,24 +449,24 @@ impl Gateway {
     async fn session(
         &self,
         parameters: Parameters,
-        proved: Option<Proof>,
-        ticket: &Ticket,
+        authenticated: Option<Authenticated>,
+        registration: &Registration,
     ) -> Result<(Session, BytesMut), Error> {
         let database = self.databases.open(&parameters.database)?;
         let environment = Environment {
             timer: self.timer.clone(),
-            process_id: ticket.process_id,
+            process_id: registration.process_id,
             startup_parameters: parameters.settings,
             work_memory: self.config.work_memory,
             scratch: self.scratch.clone(),
         };
         let mut session = Session::new(database, parameters.user, parameters.database, environment)?;
-        if let Some(Proof { role, system_user }) = proved {
+        if let Some(Authenticated { role, system_user }) = authenticated {
             session.authenticated_as(role);
             session.set_system_user(system_user);
         }
         session.start().await?;
-        ticket.member.set_session(&session);
+        registration.handle.set_session(&session);
         let mut greeting = BytesMut::with_capacity(1024);
         if let Some(unknown) = &parameters.negotiate {
             let unknown: Vec<&str> = unknown.iter().map(String::as_str).collect();
@@ -470,7 +476,7 @@ impl Gateway {
         for (name, value) in session.parameter_status() {
             reply::parameter_status(name, &value, session.format_settings().client_encoding, &mut greeting);
         }
-        reply::backend_key(ticket.process_id, ticket.secret, &mut greeting);
+        reply::backend_key(registration.process_id, registration.secret, &mut greeting);
         reply::ready(session.status(), &mut greeting);
         Ok((session, greeting))
     }
@@ -483,8 +489,8 @@ fn prepare_socket(stream: &Socket) -> std::io::Result<()> {
 }
 
 /// Waits a moment for last words to be sent.
-async fn farewell(sending: impl Future<Output = std::io::Result<()>>) {
-    if let Ok(Err(error)) = tokio::time::timeout(FAREWELL_TIMEOUT, sending).await {
+async fn send_final_message(sending: impl Future<Output = std::io::Result<()>>) {
+    if let Ok(Err(error)) = tokio::time::timeout(FINAL_MESSAGE_TIMEOUT, sending).await {
         tracing::debug!(%error, "refusal not sent");
     }
 }

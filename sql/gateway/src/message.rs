@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_cut_off_only_when_whole() {
+    fn a_frame_is_returned_only_when_complete() {
         let mut input = BytesMut::from(&b"Q\0\0\0\x06a\0S\0\0\0\x04"[..]);
         let first = next_frame(&mut input, 100).expect("valid").expect("whole");
         assert_eq!((first.kind, first.body.as_ref()), (b'Q', b"a\0".as_slice()));
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_no_utf8_is_named() {
+    fn invalid_utf8_is_reported() {
         let error = decode_text(b"select '\xff'\0").expect_err("no UTF-8");
         assert_eq!(error.code, SqlState::CHARACTER_NOT_IN_REPERTOIRE);
         assert!(error.message.ends_with(": 0xff"), "{}", error.message);

@@ -13,11 +13,11 @@ pub const BOUNDS: [u64; 12] =
     [100, 250, 500, 1000, 2500, 5000, 10_000, 25_000, 100_000, 500_000, 2_500_000, 10_000_000];
 
 /// So many slow statements are remembered.
-const SLOW_KEPT: usize = 50;
+const SLOW_HISTORY_MAX: usize = 50;
 
 /// A slow statement, and whose it was.
 #[derive(Clone, Debug)]
-pub struct Slow {
+pub struct SlowStatementRecord {
     /// When it ended.
     pub at: SystemTime,
     /// Of its session.
@@ -40,24 +40,24 @@ pub struct Metrics {
     errors: Mutex<BTreeMap<String, u64>>,
     refusals: Mutex<BTreeMap<String, u64>>,
     /// From this time on a statement is slow.
-    pub(crate) slow: Duration,
+    pub(crate) slow_threshold: Duration,
     /// How many there were, and the last ones.
-    slow_ones: Mutex<(u64, VecDeque<Slow>)>,
+    slow_history: Mutex<(u64, VecDeque<SlowStatementRecord>)>,
 }
 
 impl Metrics {
     pub(crate) fn new(slow: Duration) -> Metrics {
-        Metrics { slow, ..Metrics::default() }
+        Metrics { slow_threshold: slow, ..Metrics::default() }
     }
 
-    pub(crate) fn note_slow(&self, slow: Slow) {
+    pub(crate) fn note_slow(&self, slow: SlowStatementRecord) {
         let SlowStatement { text, duration, rows, usage } = &slow.statement;
         tracing::info!(
             database = slow.database,
             user = slow.user,
             pid = slow.process_id,
             ms = duration.as_millis(),
-            cpu_ms = usage.processor.as_millis(),
+            cpu_ms = usage.cpu_time.as_millis(),
             memory_bytes = usage.memory,
             temp_bytes = usage.spilled,
             rows,
@@ -65,15 +65,15 @@ impl Metrics {
             statement = text,
             "slow statement"
         );
-        let (count, last) = &mut *self.slow_ones.lock();
+        let (count, last) = &mut *self.slow_history.lock();
         *count += 1;
-        last.truncate(SLOW_KEPT - 1);
+        last.truncate(SLOW_HISTORY_MAX - 1);
         last.push_front(slow);
     }
 
     /// How many statements were slow, and the last of them, the newest first.
-    pub fn slow_statements(&self) -> (u64, Vec<Slow>) {
-        let (count, last) = &*self.slow_ones.lock();
+    pub fn slow_statements(&self) -> (u64, Vec<SlowStatementRecord>) {
+        let (count, last) = &*self.slow_history.lock();
         (*count, last.iter().cloned().collect())
     }
 

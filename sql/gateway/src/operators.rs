@@ -8,7 +8,7 @@ use quorate_sql::session::TransactionStatus;
 use quorate_tls::{Accepted, Kind, Stream};
 use tokio::io::AsyncWriteExt as _;
 
-use crate::startup::{self, Client, Opening, Refusal};
+use crate::startup::{self, Client, StartupError, StartupRequest};
 use crate::{Gateway, message, reply};
 
 /// The role whose members may look at the grid.
@@ -43,11 +43,11 @@ impl Gateway {
                 client.stream.flush().await?;
                 Ok(Some((operator, client.stream)))
             }
-            Err(Refusal::Error(error)) => {
+            Err(StartupError::Error(error)) => {
                 self.refuse(client, &error).await;
                 Ok(None)
             }
-            Err(Refusal::Io(error)) => Err(error),
+            Err(StartupError::Io(error)) => Err(error),
         }
     }
 
@@ -55,14 +55,15 @@ impl Gateway {
     pub async fn is_viewer(&self, user: &str, password: &str, from: std::net::IpAddr) -> bool {
         let Ok(roles) = self.databases.roles() else { return false };
         crate::authentication::has_password(&roles, user, password, from, &self.failures).await
-            && (roles.all.get(user).is_some_and(|role| role.superuser) || roles.above(user, false).contains(VIEWERS))
+            && (roles.all.get(user).is_some_and(|role| role.superuser)
+                || roles.memberships_of(user, false).contains(VIEWERS))
     }
 
-    async fn operator(&self, client: &mut Client) -> Result<Operator, Refusal> {
+    async fn operator(&self, client: &mut Client) -> Result<Operator, StartupError> {
         let refused = |message: String, hint: &str| {
             Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).with_hint(hint)
         };
-        let Opening::Session(startup::Parameters { user, .. }) = startup::open(client, false).await? else {
+        let StartupRequest::Session(startup::Parameters { user, .. }) = startup::open(client, false).await? else {
             return Err(message::violation("expected a startup packet").into());
         };
         let roles = self.databases.roles().ok().filter(|roles| roles.seed.is_some());
@@ -75,7 +76,7 @@ impl Gateway {
         client.authenticate(&user, &roles, &self.config, &self.failures).await?;
         if roles.all.get(&user).is_some_and(|role| role.superuser) {
             Ok(Operator { role: user, version: roles.version, kind: Kind::Operator })
-        } else if roles.above(&user, false).contains(VIEWERS) {
+        } else if roles.memberships_of(&user, false).contains(VIEWERS) {
             Ok(Operator { role: user, version: roles.version, kind: Kind::Viewer })
         } else {
             let hint = format!("The role must be a superuser or a member of {VIEWERS}.");

@@ -6,7 +6,7 @@
 use quorate_sql::format::Charset;
 use quorate_sql::session::{PipelinedStatement, Prepared, Session, TransactionStatus};
 
-use crate::conversation::Conversation;
+use crate::connection::Connection;
 use crate::extended::decode_parameters;
 use crate::message::{self, Bind};
 
@@ -15,7 +15,7 @@ const FOLLOWING_MAX: usize = 63;
 /// Parameters are decoded twice, so longer Bind messages are not looked at.
 const BIND_BYTES_MAX: usize = 16 << 10;
 
-impl Conversation {
+impl Connection {
     /// The statements whose rows are to be locked together with that of `statement`, which is about to run.
     pub(crate) fn look_ahead(&mut self, statement: &Prepared) -> Vec<PipelinedStatement> {
         if self.looked_ahead > 0 {

@@ -1,7 +1,7 @@
 //! The sessions of a gateway: who is there, how to cancel a statement, and how to end a session from outside.
 //!
-//! A [`Member`] is shared between its session and the gateway. The session polls [`Member::poll_ending`] wherever it waits for its client; while a statement
-//! runs, ending it also cancels the statement. An entry lives exactly as long as its [`Ticket`].
+//! A [`SessionHandle`] is shared between its session and the gateway. The session polls [`SessionHandle::poll_end_reason`] wherever it waits for its client; while a statement
+//! runs, ending it also cancels the statement. An entry lives exactly as long as its [`Registration`].
 
 use std::collections::HashMap;
 use std::net::{Shutdown, SocketAddr};
@@ -14,7 +14,7 @@ use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use quorate_platform::Socket;
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::session::{CancelHandle, Session, Termination, TransactionStatus, Watcher};
+use quorate_sql::session::{ActivityHandle, CancelHandle, Session, Termination, TransactionStatus};
 use tokio::sync::Notify;
 
 /// Process ids of one gateway: the millions of an id are its gateway's number, so that it is unique in the grid.
@@ -22,7 +22,7 @@ const PROCESS_IDS: i32 = 1_000_000;
 
 /// Why the gateway ends a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum EndReason {
     /// The instance stops.
     Shutdown,
     /// An operator disconnects the database's sessions, or unloads it.
@@ -35,18 +35,18 @@ pub enum Ending {
     LockLost,
 }
 
-impl Ending {
+impl EndReason {
     /// What the client is told.
     pub fn error(self) -> Error {
         let error = Error::new(SqlState::ADMIN_SHUTDOWN, "terminating connection due to administrator command");
         match self {
-            Ending::Shutdown => {
+            EndReason::Shutdown => {
                 error.with_detail("The instance is shutting down.").with_hint("Connect to another instance.")
             }
-            Ending::Disconnected => error.with_detail("The database's sessions were disconnected."),
-            Ending::TransactionEnded => error.with_detail("An operator rolled its transaction back."),
-            Ending::Terminated => error,
-            Ending::LockLost => {
+            EndReason::Disconnected => error.with_detail("The database's sessions were disconnected."),
+            EndReason::TransactionEnded => error.with_detail("An operator rolled its transaction back."),
+            EndReason::Terminated => error,
+            EndReason::LockLost => {
                 Error::new(SqlState::ADMIN_SHUTDOWN, "terminating connection: an advisory lock was lost")
                     .with_detail(
                         "This instance was unreachable for several seconds, and another session has acquired the lock.",
@@ -95,7 +95,7 @@ pub struct TransactionInfo {
 
 /// Where a session stands between two ReadyForQuery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stand {
+enum TransactionPhase {
     /// In no transaction.
     Idle = 0,
     /// A message came that may have begun one, and ReadyForQuery has not been said since.
@@ -110,21 +110,21 @@ enum Stand {
 struct Handles {
     cancel: CancelHandle,
     transaction_id: Arc<AtomicU64>,
-    watcher: Watcher,
+    watcher: ActivityHandle,
 }
 
 /// What a session and its gateway share.
-pub struct Member {
-    /// 0: goes on; else 1 + [`Ending`].
-    ending: AtomicU8,
+pub struct SessionHandle {
+    /// 0: goes on; else 1 + [`EndReason`].
+    end_reason: AtomicU8,
     waker: AtomicWaker,
     /// Odd while the session works, even while it waits for its client.
-    turn: AtomicU64,
+    activity_counter: AtomicU64,
     /// Set once the session exists.
     session: Mutex<Option<Handles>>,
     application_name: Mutex<String>,
-    /// A [`Stand`]. Only the session changes it.
-    stand: AtomicU8,
+    /// A [`TransactionPhase`]. Only the session changes it.
+    phase: AtomicU8,
     /// Transactions so far, and when the newest began, in microseconds since 1970-01-01 UTC.
     transactions: AtomicU64,
     began: AtomicU64,
@@ -134,16 +134,16 @@ pub struct Member {
     draining: AtomicBool,
 }
 
-impl Member {
-    pub(crate) fn new(application_name: String) -> Member {
+impl SessionHandle {
+    pub(crate) fn new(application_name: String) -> SessionHandle {
         // A session starts working: with its startup message.
-        Member {
-            ending: AtomicU8::new(0),
+        SessionHandle {
+            end_reason: AtomicU8::new(0),
             waker: AtomicWaker::new(),
-            turn: AtomicU64::new(1),
+            activity_counter: AtomicU64::new(1),
             session: Mutex::new(None),
             application_name: Mutex::new(application_name),
-            stand: AtomicU8::new(Stand::Idle as u8),
+            phase: AtomicU8::new(TransactionPhase::Idle as u8),
             transactions: AtomicU64::new(0),
             began: AtomicU64::new(0),
             leaving: AtomicBool::new(false),
@@ -152,74 +152,76 @@ impl Member {
     }
 
     /// A message came that may begin a transaction.
-    pub fn message(&self) {
-        if self.stand.load(Ordering::Relaxed) == Stand::Idle as u8 {
+    pub fn note_message(&self) {
+        if self.phase.load(Ordering::Relaxed) == TransactionPhase::Idle as u8 {
             let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
             self.began.store(u64::try_from(since.as_micros()).unwrap_or(0), Ordering::Relaxed);
             self.transactions.fetch_add(1, Ordering::Relaxed);
-            self.stand.store(Stand::Begun as u8, Ordering::SeqCst);
+            self.phase.store(TransactionPhase::Begun as u8, Ordering::SeqCst);
         }
     }
 
     /// Follows what the client is told with ReadyForQuery. When it has to leave after its transaction, this ends it.
     pub fn set_status(&self, status: TransactionStatus) {
-        let stand = match status {
-            TransactionStatus::Idle => Stand::Idle,
-            TransactionStatus::InBlock => Stand::Block,
-            TransactionStatus::Failed => Stand::Failed,
+        let phase = match status {
+            TransactionStatus::Idle => TransactionPhase::Idle,
+            TransactionStatus::InBlock => TransactionPhase::Block,
+            TransactionStatus::Failed => TransactionPhase::Failed,
         };
         // Both orders are total: either this sees that it is to leave, or the one who asks sees that it is in no transaction.
-        self.stand.store(stand as u8, Ordering::SeqCst);
-        if stand == Stand::Idle && self.leaving.load(Ordering::SeqCst) {
-            self.end(Ending::Disconnected);
+        self.phase.store(phase as u8, Ordering::SeqCst);
+        if phase == TransactionPhase::Idle && self.leaving.load(Ordering::SeqCst) {
+            self.end(EndReason::Disconnected);
         }
     }
 
     fn transaction(&self) -> Option<TransactionInfo> {
-        let stand = self.stand.load(Ordering::SeqCst);
+        let phase = self.phase.load(Ordering::SeqCst);
         let began = Duration::from_micros(self.began.load(Ordering::Relaxed));
-        (stand != Stand::Idle as u8).then(|| TransactionInfo {
+        (phase != TransactionPhase::Idle as u8).then(|| TransactionInfo {
             number: self.transactions.load(Ordering::Relaxed),
             id: self.session.lock().as_ref().map_or(0, |session| session.transaction_id.load(Ordering::Relaxed)),
             since: SystemTime::UNIX_EPOCH + began,
-            failed: stand == Stand::Failed as u8,
+            failed: phase == TransactionPhase::Failed as u8,
         })
     }
 
     /// Ends the session with its transaction; one that is in none goes on.
-    fn leave(&self) -> bool {
+    fn end_after_transaction(&self) -> bool {
         self.leaving.store(true, Ordering::SeqCst);
-        let leaves = self.stand.load(Ordering::SeqCst) != Stand::Idle as u8;
+        let leaves = self.phase.load(Ordering::SeqCst) != TransactionPhase::Idle as u8;
         if !leaves {
             self.leaving.store(false, Ordering::SeqCst);
         }
         leaves
     }
 
-    fn ending(&self) -> Option<Ending> {
-        match self.ending.load(Ordering::Acquire) {
-            0 if self.draining.load(Ordering::Acquire) && self.stand.load(Ordering::Relaxed) == Stand::Idle as u8 => {
-                Some(Ending::Shutdown)
+    fn end_reason(&self) -> Option<EndReason> {
+        match self.end_reason.load(Ordering::Acquire) {
+            0 if self.draining.load(Ordering::Acquire)
+                && self.phase.load(Ordering::Relaxed) == TransactionPhase::Idle as u8 =>
+            {
+                Some(EndReason::Shutdown)
             }
             0 => None,
-            1 => Some(Ending::Shutdown),
-            2 => Some(Ending::Disconnected),
-            3 => Some(Ending::TransactionEnded),
-            4 => Some(Ending::Terminated),
-            _ => Some(Ending::LockLost),
+            1 => Some(EndReason::Shutdown),
+            2 => Some(EndReason::Disconnected),
+            3 => Some(EndReason::TransactionEnded),
+            4 => Some(EndReason::Terminated),
+            _ => Some(EndReason::LockLost),
         }
     }
 
     /// Ready when the session has to end.
-    pub fn poll_ending(&self, context: &Context<'_>) -> Poll<Ending> {
+    pub fn poll_end_reason(&self, context: &Context<'_>) -> Poll<EndReason> {
         // Register before looking, else an end between the two would be lost.
         self.waker.register(context.waker());
-        self.ending().map_or(Poll::Pending, Poll::Ready)
+        self.end_reason().map_or(Poll::Pending, Poll::Ready)
     }
 
     /// The reason if the session has to end.
-    pub fn check(&self) -> Result<(), Ending> {
-        self.ending().map_or(Ok(()), Err)
+    pub fn check(&self) -> Result<(), EndReason> {
+        self.end_reason().map_or(Ok(()), Err)
     }
 
     /// Follows a change of the session's setting.
@@ -229,14 +231,14 @@ impl Member {
 
     /// Makes the session's statements cancellable, its transactions visible, and lets others end it.
     pub fn set_session(self: &Arc<Self>, session: &Session) {
-        let member = Arc::clone(self);
+        let handle = Arc::clone(self);
         session.on_termination(move |why| {
-            member.end(if why == Termination::Asked { Ending::Terminated } else { Ending::LockLost });
+            handle.end(if why == Termination::Requested { EndReason::Terminated } else { EndReason::LockLost });
         });
         let handles = Handles {
-            cancel: session.cancellation(),
+            cancel: session.cancel_handle(),
             transaction_id: session.transaction_id(),
-            watcher: session.watcher(),
+            watcher: session.activity_handle(),
         };
         *self.session.lock() = Some(handles);
     }
@@ -247,43 +249,43 @@ impl Member {
         }
     }
 
-    fn end(&self, ending: Ending) {
-        let value = match ending {
-            Ending::Shutdown => 1,
-            Ending::Disconnected => 2,
-            Ending::TransactionEnded => 3,
-            Ending::Terminated => 4,
-            Ending::LockLost => 5,
+    fn end(&self, end_reason: EndReason) {
+        let value = match end_reason {
+            EndReason::Shutdown => 1,
+            EndReason::Disconnected => 2,
+            EndReason::TransactionEnded => 3,
+            EndReason::Terminated => 4,
+            EndReason::LockLost => 5,
         };
         // The first reason stays.
-        let _ = self.ending.compare_exchange(0, value, Ordering::AcqRel, Ordering::Relaxed);
+        let _ = self.end_reason.compare_exchange(0, value, Ordering::AcqRel, Ordering::Relaxed);
         self.waker.wake();
         self.cancel();
     }
 
     /// The session waits for its client.
     pub fn idle(&self) {
-        self.turn.fetch_add(1, Ordering::Relaxed);
+        self.activity_counter.fetch_add(1, Ordering::Relaxed);
         debug_assert!(!self.is_busy());
     }
 
     /// The session works.
     pub fn busy(&self) {
-        self.turn.fetch_add(1, Ordering::Relaxed);
+        self.activity_counter.fetch_add(1, Ordering::Relaxed);
         debug_assert!(self.is_busy());
     }
 
     fn is_busy(&self) -> bool {
-        self.turn.load(Ordering::Relaxed) % 2 == 1
+        self.activity_counter.load(Ordering::Relaxed) % 2 == 1
     }
 }
 
 struct Entry {
-    member: Arc<Member>,
+    handle: Arc<SessionHandle>,
     stream: Arc<Socket>,
     secret: i32,
-    /// `turn` at the last look of the watch.
-    turn_seen: u64,
+    /// `activity_counter` at the last look of the watch.
+    last_activity_counter: u64,
     /// All but what the member knows better.
     info: ConnectionInfo,
 }
@@ -291,10 +293,10 @@ struct Entry {
 impl Entry {
     fn info(&self) -> ConnectionInfo {
         ConnectionInfo {
-            busy: self.member.is_busy(),
-            application_name: self.member.application_name.lock().clone(),
-            transaction: self.member.transaction(),
-            leaving: self.member.leaving.load(Ordering::SeqCst),
+            busy: self.handle.is_busy(),
+            application_name: self.handle.application_name.lock().clone(),
+            transaction: self.handle.transaction(),
+            leaving: self.handle.leaving.load(Ordering::SeqCst),
             ..self.info.clone()
         }
     }
@@ -316,24 +318,24 @@ pub struct Registry {
 }
 
 /// A session's place in the registry, given back when dropped.
-pub struct Ticket {
+pub struct Registration {
     registry: Arc<Registry>,
     /// The session's number.
     pub process_id: i32,
     /// What proves the right to cancel its statements.
     pub secret: i32,
     /// What it shares with the gateway.
-    pub member: Arc<Member>,
+    pub handle: Arc<SessionHandle>,
 }
 
-impl std::fmt::Debug for Ticket {
+impl std::fmt::Debug for Registration {
     /// Without the secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Ticket").field("process_id", &self.process_id).finish_non_exhaustive()
     }
 }
 
-impl Drop for Ticket {
+impl Drop for Registration {
     fn drop(&mut self) {
         self.registry.table.lock().entries.remove(&self.process_id);
         self.registry.left.notify_waiters();
@@ -341,7 +343,7 @@ impl Drop for Ticket {
 }
 
 /// Who wants in.
-pub struct Applicant {
+pub struct NewSession {
     /// The number of this gateway in its grid, below 2048.
     pub gateway: u16,
     /// User.
@@ -355,10 +357,10 @@ pub struct Applicant {
 }
 
 impl Registry {
-    /// See [`Watcher::statement`]; empty if there is no such session.
+    /// See [`ActivityHandle::statement`]; empty if there is no such session.
     pub fn statement_of(&self, process_id: i32) -> String {
-        let member = self.table.lock().entries.get(&process_id).map(|entry| entry.member.clone());
-        let watcher = member.and_then(|member| Some(member.session.lock().as_ref()?.watcher.clone()));
+        let handle = self.table.lock().entries.get(&process_id).map(|entry| entry.handle.clone());
+        let watcher = handle.and_then(|handle| Some(handle.session.lock().as_ref()?.watcher.clone()));
         watcher.map(|watcher| watcher.statement()).unwrap_or_default()
     }
 
@@ -366,12 +368,12 @@ impl Registry {
     ///
     /// # Errors
     /// 57P03 once the registry is closed.
-    pub fn enter(
+    pub fn register(
         self: &Arc<Self>,
-        applicant: Applicant,
+        new_session: NewSession,
         stream: &Arc<Socket>,
         connections_max: usize,
-    ) -> Result<Option<Ticket>, Error> {
+    ) -> Result<Option<Registration>, Error> {
         let mut table = self.table.lock();
         if table.closed {
             return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the instance is shutting down")
@@ -382,39 +384,39 @@ impl Registry {
         }
         let process_id = loop {
             table.last_process_id = table.last_process_id % (PROCESS_IDS - 1) + 1;
-            let process_id = i32::from(applicant.gateway) * PROCESS_IDS + table.last_process_id;
+            let process_id = i32::from(new_session.gateway) * PROCESS_IDS + table.last_process_id;
             if !table.entries.contains_key(&process_id) {
                 break process_id;
             }
         };
-        let (secret, member) = (rand::random(), Arc::new(Member::new(applicant.application_name)));
+        let (secret, handle) = (rand::random(), Arc::new(SessionHandle::new(new_session.application_name)));
         let info = ConnectionInfo {
             process_id,
-            user: applicant.user,
-            database: applicant.database,
+            user: new_session.user,
+            database: new_session.database,
             application_name: String::new(),
-            client: applicant.client,
+            client: new_session.client,
             since: SystemTime::now(),
             busy: false,
             transaction: None,
             leaving: false,
         };
-        let entry = Entry { member: member.clone(), stream: stream.clone(), secret, turn_seen: 0, info };
+        let entry = Entry { handle: handle.clone(), stream: stream.clone(), secret, last_activity_counter: 0, info };
         table.entries.insert(process_id, entry);
-        Ok(Some(Ticket { registry: self.clone(), process_id, secret, member }))
+        Ok(Some(Registration { registry: self.clone(), process_id, secret, handle }))
     }
 
     /// Cancels the statement of the session with this number, if the secret is right. Says nothing either way, as the protocol wants.
     pub fn cancel(&self, process_id: i32, secret: i32) {
-        let member = self
+        let handle = self
             .table
             .lock()
             .entries
             .get(&process_id)
             .filter(|entry| entry.secret == secret)
-            .map(|entry| entry.member.clone());
-        match member {
-            Some(member) => member.cancel(),
+            .map(|entry| entry.handle.clone());
+        match handle {
+            Some(handle) => handle.cancel(),
             None => tracing::debug!(process_id, "cancel request for an unknown session or with a wrong key"),
         }
     }
@@ -428,8 +430,8 @@ impl Registry {
     }
 
     /// Ends the sessions that `choose` picks and cuts their connections, for clients that take nothing any more. Returns how many.
-    pub fn cut(&self, choose: impl Fn(&ConnectionInfo) -> bool) -> usize {
-        let count = self.end(Ending::Disconnected, &choose);
+    pub fn force_disconnect(&self, choose: impl Fn(&ConnectionInfo) -> bool) -> usize {
+        let count = self.end(EndReason::Disconnected, &choose);
         for entry in self.table.lock().entries.values().filter(|entry| choose(&entry.info())) {
             if let Err(error) = entry.stream.shut_down(Shutdown::Both) {
                 tracing::debug!(process_id = entry.info.process_id, %error, "cut connection");
@@ -441,7 +443,12 @@ impl Registry {
     /// Ends the sessions that `choose` picks once their transactions have ended; those in none go on. Returns how many it concerns.
     pub fn end_after_transactions(&self, choose: impl Fn(&ConnectionInfo) -> bool) -> usize {
         let table = self.table.lock();
-        table.entries.values().filter(|entry| choose(&entry.info)).filter(|entry| entry.member.leave()).count()
+        table
+            .entries
+            .values()
+            .filter(|entry| choose(&entry.info))
+            .filter(|entry| entry.handle.end_after_transaction())
+            .count()
     }
 
     /// Number of sessions.
@@ -450,16 +457,16 @@ impl Registry {
     }
 
     /// Ends the sessions that `choose` picks; returns how many.
-    pub fn end(&self, ending: Ending, choose: impl Fn(&ConnectionInfo) -> bool) -> usize {
+    pub fn end(&self, end_reason: EndReason, choose: impl Fn(&ConnectionInfo) -> bool) -> usize {
         let members: Vec<_> = self
             .table
             .lock()
             .entries
             .values()
             .filter(|entry| choose(&entry.info()))
-            .map(|entry| entry.member.clone())
+            .map(|entry| entry.handle.clone())
             .collect();
-        members.iter().for_each(|member| member.end(ending));
+        members.iter().for_each(|handle| handle.end(end_reason));
         members.len()
     }
 
@@ -468,8 +475,8 @@ impl Registry {
         let mut table = self.table.lock();
         table.closed = true;
         for entry in table.entries.values().filter(|entry| !entry.info.since.elapsed().is_ok_and(|age| age < spared)) {
-            entry.member.draining.store(true, Ordering::Release);
-            entry.member.waker.wake();
+            entry.handle.draining.store(true, Ordering::Release);
+            entry.handle.waker.wake();
         }
         table.entries.len()
     }
@@ -477,7 +484,7 @@ impl Registry {
     /// Refuses sessions from now on and ends those there are.
     pub fn close(&self) -> usize {
         self.table.lock().closed = true;
-        self.end(Ending::Shutdown, |_| true)
+        self.end(EndReason::Shutdown, |_| true)
     }
 
     /// Waits until no session is left that `choose` picks.
@@ -499,14 +506,14 @@ impl Registry {
     pub fn cancel_abandoned(&self) {
         let mut table = self.table.lock();
         for entry in table.entries.values_mut() {
-            let turn = entry.member.turn.load(Ordering::Relaxed);
-            let unchanged = std::mem::replace(&mut entry.turn_seen, turn) == turn;
+            let turn = entry.handle.activity_counter.load(Ordering::Relaxed);
+            let unchanged = std::mem::replace(&mut entry.last_activity_counter, turn) == turn;
             if !unchanged || turn % 2 == 0 {
                 continue;
             }
             if entry.stream.is_read_closed() {
                 tracing::debug!(process_id = entry.info.process_id, "client disconnected; cancelling its statement");
-                entry.member.cancel();
+                entry.handle.cancel();
             }
         }
     }
@@ -524,8 +531,8 @@ mod tests {
         (Arc::new(listener.accept().await.expect("accepts").0.into()), client)
     }
 
-    fn applicant(database: &str) -> Applicant {
-        Applicant {
+    fn new_session(database: &str) -> NewSession {
+        NewSession {
             gateway: 0,
             user: "ann".into(),
             database: database.into(),
@@ -535,10 +542,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_limit_holds_and_a_dropped_ticket_makes_room() {
+    async fn the_session_limit_holds_until_a_registration_is_dropped() {
         let registry = Arc::new(Registry::default());
         let (stream, _client) = stream().await;
-        let enter = || registry.enter(applicant("a"), &stream, 1).expect("it is open");
+        let enter = || registry.register(new_session("a"), &stream, 1).expect("it is open");
         let first = enter().expect("room for one");
         assert!(enter().is_none());
         drop(first);
@@ -549,40 +556,40 @@ mod tests {
     async fn a_session_leaves_with_its_transaction_and_idle_ones_stay() {
         let registry = Arc::new(Registry::default());
         let (stream, _client) = stream().await;
-        let idle = registry.enter(applicant("a"), &stream, 9).expect("open").expect("room");
-        idle.member.idle();
-        let working = registry.enter(applicant("a"), &stream, 9).expect("open").expect("room");
-        working.member.message();
-        working.member.set_status(TransactionStatus::InBlock);
-        working.member.idle();
-        let of = |ticket: &Ticket| {
-            let info = registry.connections().into_iter().find(|info| info.process_id == ticket.process_id);
+        let idle = registry.register(new_session("a"), &stream, 9).expect("open").expect("room");
+        idle.handle.idle();
+        let working = registry.register(new_session("a"), &stream, 9).expect("open").expect("room");
+        working.handle.note_message();
+        working.handle.set_status(TransactionStatus::InBlock);
+        working.handle.idle();
+        let of = |registration: &Registration| {
+            let info = registry.connections().into_iter().find(|info| info.process_id == registration.process_id);
             info.expect("it is there").transaction.map(|transaction| (transaction.number, transaction.failed))
         };
         assert_eq!((of(&idle), of(&working)), (None, Some((1, false))));
         assert_eq!(registry.end_after_transactions(|info| info.database == "a"), 1);
-        working.member.set_status(TransactionStatus::Failed);
-        assert_eq!((of(&working), working.member.check()), (Some((1, true)), Ok(())), "its transaction is not over");
-        working.member.set_status(TransactionStatus::Idle);
-        assert_eq!(working.member.check(), Err(Ending::Disconnected));
-        idle.member.set_status(TransactionStatus::Idle);
-        assert_eq!(idle.member.check(), Ok(()));
+        working.handle.set_status(TransactionStatus::Failed);
+        assert_eq!((of(&working), working.handle.check()), (Some((1, true)), Ok(())), "its transaction is not over");
+        working.handle.set_status(TransactionStatus::Idle);
+        assert_eq!(working.handle.check(), Err(EndReason::Disconnected));
+        idle.handle.set_status(TransactionStatus::Idle);
+        assert_eq!(idle.handle.check(), Ok(()));
     }
 
     #[tokio::test]
     async fn ending_a_databases_sessions_leaves_the_others() {
         let registry = Arc::new(Registry::default());
         let (stream, _client) = stream().await;
-        let one = registry.enter(applicant("a"), &stream, 9).expect("open").expect("room");
-        let other = registry.enter(applicant("b"), &stream, 9).expect("open").expect("room");
-        assert_eq!(registry.end(Ending::Disconnected, |info| info.database == "a"), 1);
-        assert_eq!(one.member.check(), Err(Ending::Disconnected));
-        assert_eq!(other.member.check(), Ok(()));
+        let one = registry.register(new_session("a"), &stream, 9).expect("open").expect("room");
+        let other = registry.register(new_session("b"), &stream, 9).expect("open").expect("room");
+        assert_eq!(registry.end(EndReason::Disconnected, |info| info.database == "a"), 1);
+        assert_eq!(one.handle.check(), Err(EndReason::Disconnected));
+        assert_eq!(other.handle.check(), Ok(()));
         drop(one);
         registry.wait_until_gone(|info| info.database == "a").await;
         assert_eq!(registry.connections().len(), 1);
         // Nobody enters a closed registry.
         assert_eq!(registry.close(), 1);
-        assert!(registry.enter(applicant("b"), &stream, 9).is_err());
+        assert!(registry.register(new_session("b"), &stream, 9).is_err());
     }
 }

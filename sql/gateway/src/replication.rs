@@ -10,11 +10,11 @@ use quorate_replication::Lsn;
 use quorate_replication::stream::{Downstream, Status};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::replication::{Consumer, Streaming};
-use quorate_sql::session::{CommandTag, Execution, Replicated};
+use quorate_sql::session::{CommandTag, Execution, ReplicationResult};
 use quorate_sql::value::timestamp_from_system;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::conversation::{Conversation, Trouble};
+use crate::connection::{Connection, ConnectionError};
 use crate::io::Close;
 use crate::message::{Formats, Frame, violation};
 use crate::reply;
@@ -27,9 +27,9 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 struct Liveness {
     /// `wal_sender_timeout`.
     limit: Option<Duration>,
-    heard: Instant,
+    last_received: Instant,
     /// When a reply was requested since then.
-    asked: Option<Instant>,
+    reply_requested: Option<Instant>,
     /// When the next keepalive is due.
     due: Instant,
 }
@@ -38,8 +38,9 @@ impl Liveness {
     /// Whether a keepalive is due, and then whether it should request a reply.
     fn keepalive(&mut self) -> Result<Option<bool>, Close> {
         // Half of the time passes before a reply is requested, and half after, so that a stall here ends no consumer.
-        let is_overdue = self.limit.is_some_and(|limit| self.asked.unwrap_or(self.heard).elapsed() > limit / 2);
-        if is_overdue && self.asked.is_some() {
+        let is_overdue =
+            self.limit.is_some_and(|limit| self.reply_requested.unwrap_or(self.last_received).elapsed() > limit / 2);
+        if is_overdue && self.reply_requested.is_some() {
             let error = Error::new(SqlState::CONNECTION_FAILURE, "terminating connection due to replication timeout");
             return Err(Close::Fatal(error.with_hint("Report progress more often, or raise wal_sender_timeout.")));
         }
@@ -47,17 +48,18 @@ impl Liveness {
         if !is_overdue && now < self.due {
             return Ok(None);
         }
-        (self.asked, self.due) = (self.asked.or(is_overdue.then_some(now)), now + KEEPALIVE_INTERVAL);
+        (self.reply_requested, self.due) =
+            (self.reply_requested.or(is_overdue.then_some(now)), now + KEEPALIVE_INTERVAL);
         Ok(Some(is_overdue))
     }
 }
 
-impl Conversation {
+impl Connection {
     /// Answers a simple query if it is a replication command, and returns whether it was.
-    pub(crate) async fn replication_command(&mut self, text: &str) -> Result<bool, Trouble> {
+    pub(crate) async fn replication_command(&mut self, text: &str) -> Result<bool, ConnectionError> {
         match self.io.drive(self.session.replication_command(text)).await? {
             None => return Ok(false),
-            Some(Replicated::Executed(execution)) => match *execution {
+            Some(ReplicationResult::Executed(execution)) => match *execution {
                 Execution::Rows(mut rows) => {
                     reply::row_description(rows.columns(), &Formats::Text, self.charset(), &mut self.io.output)?;
                     self.send_rows(&mut rows, &Formats::Text, None).await?;
@@ -66,7 +68,7 @@ impl Conversation {
                 Execution::Done(tag) => self.complete(&tag),
                 _ => return Err(Error::internal("a replication command has the result of a statement").into()),
             },
-            Some(Replicated::Streaming(streaming)) => {
+            Some(ReplicationResult::Streaming(streaming)) => {
                 let consumer = streaming.consumer.clone();
                 reply::copy_both(&mut self.io.output);
                 let result = tokio::select! {
@@ -85,9 +87,14 @@ impl Conversation {
     }
 
     /// Streams until the consumer sends CopyDone.
-    async fn stream(&mut self, Streaming { mut batches, consumer }: Streaming) -> Result<(), Trouble> {
-        let (now, cancel, mut sent) = (Instant::now(), self.session.cancellation(), Lsn(0));
-        let mut liveness = Liveness { limit: self.session.sender_timeout(), heard: now, asked: None, due: now + TICK };
+    async fn stream(&mut self, Streaming { mut batches, consumer }: Streaming) -> Result<(), ConnectionError> {
+        let (now, cancel, mut sent) = (Instant::now(), self.session.cancel_handle(), Lsn(0));
+        let mut liveness = Liveness {
+            limit: self.session.sender_timeout(),
+            last_received: now,
+            reply_requested: None,
+            due: now + TICK,
+        };
         let mut announced = sent;
         self.io.flush_wanted = false;
         loop {
@@ -110,7 +117,7 @@ impl Conversation {
                 }
             }
             if let Some(frame) = frame {
-                (liveness.heard, liveness.asked) = (Instant::now(), None);
+                (liveness.last_received, liveness.reply_requested) = (Instant::now(), None);
                 match report(&frame, &consumer)? {
                     Report::Done => return Ok(()),
                     Report::WantsReply => liveness.due = Instant::now(),
@@ -118,7 +125,7 @@ impl Conversation {
                 }
             }
             if cancel.is_cancelled() {
-                self.member.check().map_err(Close::from)?;
+                self.handle.check().map_err(Close::from)?;
                 return Err(Error::new(SqlState::QUERY_CANCELED, "canceling statement due to user request").into());
             }
             if let Some(wants_reply) = liveness.keepalive()? {
@@ -146,7 +153,7 @@ fn report(frame: &Frame, consumer: &Consumer) -> Result<Report, Close> {
     let status = match frame.kind {
         b'd' => Status::decode(&frame.body).map_err(|error| Close::Fatal(violation(error.to_string())))?,
         b'c' => return Ok(Report::Done),
-        b'X' => return Err(Close::Gone),
+        b'X' => return Err(Close::Disconnected),
         b'H' | b'S' => None,
         kind => {
             return Err(Close::Fatal(violation(format!("unexpected message type 0x{kind:02X} during replication"))));

@@ -19,7 +19,7 @@ pub(crate) fn sign(key: &[u8], message: &[u8]) -> [u8; 32] {
 }
 
 /// Whether a verifier is that of a cleartext password.
-pub(crate) fn is_of(verifier: &Verifier, password: &str) -> bool {
+pub(crate) fn matches_password(verifier: &Verifier, password: &str) -> bool {
     let Some(iterations) = std::num::NonZeroU32::new(verifier.iterations) else { return false };
     let [_, server_key] = quorate_password::keys(password, &verifier.salt, iterations);
     server_key.ct_eq(&verifier.server_key).into()
@@ -92,17 +92,17 @@ mod tests {
 
     use super::*;
 
-    /// Whether a driver gets in, and believes the server; `spoil` has its two messages first.
-    fn gets_in(
+    /// Whether a driver gets in, and believes the server; `corrupt` has its two messages first.
+    fn authenticates(
         verifier: &Verifier,
         password: &str,
         binding: ChannelBinding,
-        mut spoil: impl FnMut(&mut Vec<u8>),
+        mut corrupt: impl FnMut(&mut Vec<u8>),
     ) -> Result<bool, Error> {
         let mut client = ScramSha256::new(&quorate_password::for_scram_client(password.as_bytes()), binding);
         let mut next = |client: &ScramSha256| {
             let mut message = client.message().to_vec();
-            spoil(&mut message);
+            corrupt(&mut message);
             String::from_utf8_lossy(&message).into_owned()
         };
         let first = next(&client);
@@ -113,10 +113,10 @@ mod tests {
     }
 
     #[test]
-    fn only_the_password_on_the_same_channel_gets_in() {
+    fn scram_needs_the_right_password_and_channel() {
         let (verifier, bound) =
             (Verifier::of("sé\u{ad}cret"), |to: &[u8]| ChannelBinding::tls_server_end_point(to.to_vec()));
-        let tried = |password, binding| gets_in(&verifier, password, binding, |_| {}).ok();
+        let tried = |password, binding| authenticates(&verifier, password, binding, |_| {}).ok();
         assert_eq!(tried("sécret", bound(b"server")), Some(true));
         assert_eq!(tried("sécret", ChannelBinding::unsupported()), Some(true));
         assert_eq!(tried("secret", bound(b"server")), Some(false));
@@ -128,17 +128,17 @@ mod tests {
     fn a_password_works_alike_in_cleartext_and_by_scram() {
         for password in ["m²", "a\u{308}", "น้ำ", "xᵃ", "\u{ad}", &"xᵃ".repeat(20)] {
             let verifier = Verifier::of(password);
-            assert!(is_of(&verifier, password) && !is_of(&verifier, "xa"), "{password}");
-            assert!(gets_in(&verifier, password, ChannelBinding::unsupported(), |_| {}).unwrap(), "{password}");
+            assert!(matches_password(&verifier, password) && !matches_password(&verifier, "xa"), "{password}");
+            assert!(authenticates(&verifier, password, ChannelBinding::unsupported(), |_| {}).unwrap(), "{password}");
         }
     }
 
     #[test]
-    fn no_damaged_message_gets_in() {
+    fn damaged_scram_messages_are_refused() {
         let (verifier, mut rng) = (Verifier::of("secret"), rand::rngs::StdRng::seed_from_u64(1));
         for _ in 0..100 {
             let mut whole = rng.random_range(0..2);
-            let spoil = |message: &mut Vec<u8>| {
+            let corrupt = |message: &mut Vec<u8>| {
                 let at = rng.random_range(0..message.len());
                 match (std::mem::replace(&mut whole, 0), rng.random()) {
                     (0, true) => message.truncate(at),
@@ -146,7 +146,7 @@ mod tests {
                     _ => {}
                 }
             };
-            assert!(!gets_in(&verifier, "secret", ChannelBinding::unsupported(), spoil).unwrap_or(false));
+            assert!(!authenticates(&verifier, "secret", ChannelBinding::unsupported(), corrupt).unwrap_or(false));
         }
     }
 }

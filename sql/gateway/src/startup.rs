@@ -9,7 +9,7 @@ use bytes::{Buf, BytesMut};
 use quorate_platform::Socket;
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::parse::MAX_NAME_BYTES;
-use quorate_sql::settings::shown_name;
+use quorate_sql::settings::sanitize_name;
 use quorate_tls::{Accepted, Credentials, Protocol, Stream, Subject};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -26,7 +26,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 
 /// What a new connection wants.
 #[derive(Debug)]
-pub enum Opening {
+pub enum StartupRequest {
     /// A session.
     Session(Parameters),
     /// To cancel a statement of another session.
@@ -42,7 +42,7 @@ pub enum Opening {
         is_direct: bool,
     },
     /// Nothing: it closed.
-    Nothing,
+    Closed,
 }
 
 /// The startup message. Names are cut as everywhere ([`MAX_NAME_BYTES`]), and `application_name` is as the session will show it.
@@ -69,22 +69,22 @@ impl Parameters {
 
 /// Why a connection gets no session.
 #[derive(Debug)]
-pub enum Refusal {
+pub enum StartupError {
     /// The socket failed.
     Io(std::io::Error),
     /// The client is told why.
     Error(Error),
 }
 
-impl From<std::io::Error> for Refusal {
-    fn from(error: std::io::Error) -> Refusal {
-        Refusal::Io(error)
+impl From<std::io::Error> for StartupError {
+    fn from(error: std::io::Error) -> StartupError {
+        StartupError::Io(error)
     }
 }
 
-impl From<Error> for Refusal {
-    fn from(error: Error) -> Refusal {
-        Refusal::Error(error)
+impl From<Error> for StartupError {
+    fn from(error: Error) -> StartupError {
+        StartupError::Error(error)
     }
 }
 
@@ -120,7 +120,7 @@ impl Client {
         self.address.ip().to_canonical().is_loopback()
     }
 
-    /// The handshake, after [`Opening::Tls`].
+    /// The handshake, after [`StartupRequest::Tls`].
     pub(crate) async fn encrypt(self, credentials: &Credentials, is_direct: bool) -> std::io::Result<Client> {
         let Accepted { stream, caller, end_point, protocol } =
             credentials.accept_client(self.stream.into_parts().0).await?;
@@ -133,20 +133,20 @@ impl Client {
 }
 
 /// Reads the first messages of a connection. Bytes after them stay in its input.
-pub(crate) async fn open(client: &mut Client, offers_tls: bool) -> Result<Opening, Refusal> {
+pub(crate) async fn open(client: &mut Client, offers_tls: bool) -> Result<StartupRequest, StartupError> {
     let is_encrypted = client.is_encrypted();
     let Client { stream, input, .. } = client;
     if offers_tls && !is_encrypted {
         let mut first = [0];
         stream.socket().peek(&mut first).await?;
         if first == [TLS_HANDSHAKE] {
-            return Ok(Opening::Tls { is_direct: true });
+            return Ok(StartupRequest::Tls { is_direct: true });
         }
     }
     // Each kind of encryption may be asked for once.
     let (mut ssl_asked, mut gss_asked) = (is_encrypted, is_encrypted);
     loop {
-        let Some(mut packet) = packet(stream, input).await? else { return Ok(Opening::Nothing) };
+        let Some(mut packet) = packet(stream, input).await? else { return Ok(StartupRequest::Closed) };
         let code = u32::from_be_bytes(packet[4..8].try_into().expect("a packet has eight bytes"));
         let asked = match code {
             SSL_REQUEST => &mut ssl_asked,
@@ -154,12 +154,12 @@ pub(crate) async fn open(client: &mut Client, offers_tls: bool) -> Result<Openin
             CANCEL_REQUEST => {
                 // Newer clients may have longer keys; this server never gave one out.
                 if packet.len() != 16 {
-                    return Ok(Opening::Nothing);
+                    return Ok(StartupRequest::Closed);
                 }
                 packet.advance(8);
-                return Ok(Opening::Cancel { process_id: packet.get_i32(), secret: packet.get_i32() });
+                return Ok(StartupRequest::Cancel { process_id: packet.get_i32(), secret: packet.get_i32() });
             }
-            _ => return Ok(Opening::Session(parameters(packet, code)?)),
+            _ => return Ok(StartupRequest::Session(parameters(packet, code)?)),
         };
         if std::mem::replace(asked, true) || packet.len() != 8 {
             return Err(violation("invalid startup packet").into());
@@ -170,14 +170,14 @@ pub(crate) async fn open(client: &mut Client, offers_tls: bool) -> Result<Openin
         }
         if code == SSL_REQUEST && offers_tls {
             stream.write_all(b"S").await?;
-            return Ok(Opening::Tls { is_direct: false });
+            return Ok(StartupRequest::Tls { is_direct: false });
         }
         stream.write_all(b"N").await?;
     }
 }
 
 /// The next packet with its length; `None` at the end of the stream.
-async fn packet(stream: &mut Stream, input: &mut BytesMut) -> Result<Option<BytesMut>, Refusal> {
+async fn packet(stream: &mut Stream, input: &mut BytesMut) -> Result<Option<BytesMut>, StartupError> {
     loop {
         if let Some(length) = input.get(..4) {
             let length = u32::from_be_bytes(length.try_into().expect("four bytes")) as usize;
@@ -242,7 +242,7 @@ fn parameters(packet: BytesMut, code: u32) -> Result<Parameters, Error> {
     settings.extend(named);
     for (name, value) in &mut settings {
         if name.eq_ignore_ascii_case("application_name") {
-            *value = shown_name(value);
+            *value = sanitize_name(value);
         }
     }
     let negotiate = (minor > 0 || !options.is_empty()).then_some(options);
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn user_database_and_settings_are_told_apart() {
+    fn the_startup_message_yields_user_database_and_settings() {
         let body = b"user\0ann\0database\0bank\0application_name\0test\0options\0-c statement_timeout=5 --search-path=a\\ b\0\0";
         let parameters = decode(3 << 16, body).expect("valid");
         assert_eq!((parameters.user.as_str(), parameters.database.as_str()), ("ann", "bank"));
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_a_session_is_refused() {
+    fn invalid_startup_packets_are_refused() {
         for (code, body, state) in [
             (2 << 16, &b"user\0ann\0\0"[..], SqlState::FEATURE_NOT_SUPPORTED),
             (3 << 16, b"database\0bank\0\0", SqlState::INVALID_AUTHORIZATION_SPECIFICATION),
@@ -372,12 +372,14 @@ mod tests {
             let accept = async {
                 let (socket, address) = listener.accept().await.expect("accepted");
                 let mut client = Client::new(socket.into(), address);
-                let Ok(Opening::Tls { is_direct }) = open(&mut client, true).await else { panic!("{negotiation}") };
+                let Ok(StartupRequest::Tls { is_direct }) = open(&mut client, true).await else {
+                    panic!("{negotiation}")
+                };
                 assert_eq!(is_direct, negotiation == "direct");
                 open(&mut client.encrypt(&credentials, is_direct).await.expect("a handshake"), true).await
             };
             let (_stream, opening) = tokio::join!(connect, accept);
-            assert!(matches!(opening, Ok(Opening::Session(parameters)) if parameters.user == "ann"));
+            assert!(matches!(opening, Ok(StartupRequest::Session(parameters)) if parameters.user == "ann"));
         }
     }
 }

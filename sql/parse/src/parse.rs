@@ -10,7 +10,6 @@
 mod aggregate_and_operator;
 mod alter;
 mod as_of;
-mod check;
 mod clause;
 mod collation;
 mod column_name;
@@ -40,7 +39,6 @@ pub mod plpgsql;
 pub mod privileges;
 pub mod qualified;
 pub mod qualify;
-mod refuse;
 mod returning;
 pub mod roles;
 mod routine;
@@ -55,12 +53,14 @@ mod strings;
 pub mod syntax;
 mod table;
 mod target_subscripts;
+mod token_checks;
 pub mod type_references;
 pub mod unicode_escapes;
+mod unsupported;
 
 use std::sync::Arc;
 
-use quorate_budget::Kept;
+use quorate_budget::RetainedMemory;
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
@@ -130,7 +130,7 @@ impl Positions {
         let Some(((first, text), start)) = self.definition.as_ref().zip(start) else { return String::new() };
         let rest = text.chars().skip(start.saturating_sub(*first) as usize);
         let part = rest.take(end.map_or(usize::MAX, |end| end.saturating_sub(start) as usize));
-        part.filter(|character| *character != strings::BLOT).collect::<String>().trim_end().to_owned()
+        part.filter(|character| *character != strings::GAP_FILLER).collect::<String>().trim_end().to_owned()
     }
 
     /// The statement's clauses AS OF SYSTEM TIME.
@@ -177,7 +177,7 @@ pub fn parse(text: &str) -> Result<Vec<Parsed>, Error> {
 /// As [`parse`].
 pub fn parse_in(text: &str, database: Option<&str>) -> Result<Vec<Parsed>, Error> {
     let text = strings::join_lines(text)?;
-    let mut cutter = source::Cutter::new(&text);
+    let mut slicer = source::TextSlicer::new(&text);
     let positions = Arc::new(Positions::new(&text));
     let mut tokens = long_list::tokens(&text, &positions, database)?;
     if let Some(database) = database {
@@ -200,8 +200,8 @@ pub fn parse_in(text: &str, database: Option<&str>) -> Result<Vec<Parsed>, Error
         .into_iter()
         .filter(|(piece, _)| !piece.is_empty())
         .map(|(piece, semicolon)| {
-            cutter.up_to(positions.at(piece[0].span.start));
-            let written = cutter.up_to(semicolon.as_ref().and_then(|end| positions.at(end.span.start)));
+            slicer.up_to(positions.at(piece[0].span.start));
+            let written = slicer.up_to(semicolon.as_ref().and_then(|end| positions.at(end.span.start)));
             let mut source = Source::new(written.trim_end(), &piece);
             let with_text = is_word(&piece[0], "CREATE").then(|| Positions {
                 line_starts: positions.line_starts.clone(),
@@ -209,12 +209,12 @@ pub fn parse_in(text: &str, database: Option<&str>) -> Result<Vec<Parsed>, Error
                 as_of: Vec::new(),
                 definition: positions.at(piece[0].span.start).map(|start| (start, written.into())),
             });
-            let (parsed, kept) = Kept::of(|| {
+            let (parsed, kept) = RetainedMemory::of(|| {
                 parse_statement(piece, with_text.as_ref().unwrap_or(&positions))
                     .map(|(tree, as_of)| (Arc::new(tree), as_of))
             });
-            let (statement, as_of) = parsed.map_err(|error| ended(error, semicolon, &positions))?;
-            source.kept = kept;
+            let (statement, as_of) = parsed.map_err(|error| locate_end_of_input(error, semicolon, &positions))?;
+            source.memory_charge = kept;
             quorate_budget::check()?;
             let positions = match as_of.is_empty() {
                 true => positions.clone(),
@@ -236,7 +236,7 @@ fn tokenize(text: &str, start: Location, positions: &Positions) -> Result<Vec<To
     let is_long = text.len() * size_of::<TokenWithSpan>() > quorate_budget::SMALL;
     if is_long {
         // The tokenizer cannot be interrupted, so its memory is checked in advance.
-        let most = strings::tokens_at_most(text);
+        let most = strings::token_count_bound(text);
         quorate_budget::admit(most * size_of::<TokenWithSpan>())?;
         tokens.reserve_exact(most);
     }
@@ -285,7 +285,7 @@ fn refuse_misread(text: &str, tokens: &[TokenWithSpan]) -> Result<(), Error> {
 }
 
 /// Gives an error at the end of a statement its place: at the semicolon, else behind the last character.
-fn ended(error: Error, semicolon: Option<TokenWithSpan>, positions: &Positions) -> Error {
+fn locate_end_of_input(error: Error, semicolon: Option<TokenWithSpan>, positions: &Positions) -> Error {
     if error.message != END_OF_INPUT {
         return error;
     }
@@ -322,27 +322,27 @@ pub fn parse_expression(text: &str) -> Result<sqlparser::ast::Expr, Error> {
 }
 
 /// Why the reading of a statement stopped.
-pub(crate) enum Stop {
+pub(crate) enum ParseError {
     /// The grammar did not fit.
     Grammar(ParserError),
     /// A refusal of our own, complete.
-    Refusal(Error),
+    Rejected(Error),
 }
 
-impl From<ParserError> for Stop {
-    fn from(error: ParserError) -> Stop {
-        Stop::Grammar(error)
+impl From<ParserError> for ParseError {
+    fn from(error: ParserError) -> ParseError {
+        ParseError::Grammar(error)
     }
 }
 
-impl From<Error> for Stop {
-    fn from(error: Error) -> Stop {
-        Stop::Refusal(error)
+impl From<Error> for ParseError {
+    fn from(error: Error) -> ParseError {
+        ParseError::Rejected(error)
     }
 }
 
 /// Makes tokens fit for the library: rewrites what it rejects, and refuses what would exhaust its stack or time.
-fn prepare(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
+fn preprocess(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
     cte_clauses::rewrite(tokens);
     cursor::rewrite(tokens);
     json_members::rewrite(tokens);
@@ -351,19 +351,19 @@ fn prepare(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
     nested_clauses::rewrite(tokens);
     returning::rewrite(tokens);
     target_subscripts::rewrite(tokens);
-    check::refuse_long_chains(tokens)?;
+    token_checks::refuse_long_chains(tokens)?;
     depth::refuse_deep_trees(tokens)?;
-    check::refuse_repeated_reading(tokens)
+    token_checks::refuse_excessive_reparsing(tokens)
 }
 
 /// Reads one statement's tokens. Used by the grammar's own files through [`statement`].
 fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Result<(Statement, Vec<AsOf>), Error> {
-    if let Some(refusal) = refuse::by_first_words(&tokens) {
+    if let Some(refusal) = unsupported::by_first_words(&tokens) {
         return Err(at(refusal, tokens.first(), positions));
     }
-    prepare(&mut tokens)?;
+    preprocess(&mut tokens)?;
     let as_of = as_of::take(&mut tokens, positions)?;
-    if let Some(word) = check::misplaced_word(&tokens) {
+    if let Some(word) = token_checks::misplaced_word(&tokens) {
         return Err(unexpected(word, positions));
     }
     // Statements that hold another one are cut up; only they need their tokens twice.
@@ -376,7 +376,7 @@ fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Res
         Token::EOF => Ok((statement, as_of)),
         _ => {
             let found = reader.parser.peek_token();
-            Err(Stop::Refusal(unexpected(&found, positions)))
+            Err(ParseError::Rejected(unexpected(&found, positions)))
         }
     });
     if let Some(exhausted) = dialect.exhausted.get() {
@@ -385,10 +385,10 @@ fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Res
     result.map_err(|stop| {
         let tokens = reader.parser.into_tokens();
         let error = match stop {
-            Stop::Refusal(error) => error,
-            Stop::Grammar(error) => grammar_error(&error, &tokens, positions),
+            ParseError::Rejected(error) => error,
+            ParseError::Grammar(error) => grammar_error(&error, &tokens, positions),
         };
-        refuse::name_feature(error, &tokens, positions)
+        unsupported::name_feature(error, &tokens, positions)
     })
 }
 
@@ -412,20 +412,20 @@ pub(crate) struct Reader<'a> {
 
 impl Reader<'_> {
     /// A refusal that points at the next token.
-    pub(crate) fn unexpected<T>(&self) -> Result<T, Stop> {
-        Err(Stop::Refusal(unexpected(self.parser.peek_token_ref(), self.positions)))
+    pub(crate) fn unexpected<T>(&self) -> Result<T, ParseError> {
+        Err(ParseError::Rejected(unexpected(self.parser.peek_token_ref(), self.positions)))
     }
 
     /// Whether `word` comes next.
-    fn sees(&self, word: &str) -> bool {
+    fn peek_word(&self, word: &str) -> bool {
         is_word(self.parser.peek_token_ref(), word)
     }
 
-    fn sees_parenthesis(&self) -> bool {
+    fn peek_parenthesis(&self) -> bool {
         self.parser.peek_token_ref().token == Token::LParen
     }
 
-    fn in_parentheses<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, Stop>) -> Result<T, Stop> {
+    fn in_parentheses<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T, ParseError>) -> Result<T, ParseError> {
         self.parser.expect_token(&Token::LParen)?;
         let inside = read(self)?;
         self.parser.expect_token(&Token::RParen)?;
@@ -433,7 +433,7 @@ impl Reader<'_> {
     }
 
     /// One or more, with commas between them.
-    fn list<T>(&mut self, mut read: impl FnMut(&mut Self) -> Result<T, Stop>) -> Result<Vec<T>, Stop> {
+    fn list<T>(&mut self, mut read: impl FnMut(&mut Self) -> Result<T, ParseError>) -> Result<Vec<T>, ParseError> {
         let mut items = vec![read(self)?];
         while self.parser.consume_token(&Token::Comma) {
             items.push(read(self)?);
@@ -449,7 +449,7 @@ impl Reader<'_> {
 
     /// Consumes `word` in any case if it comes next; for words that need not be keywords of the library.
     pub fn word(&mut self, word: &str) -> bool {
-        let found = self.sees(word);
+        let found = self.peek_word(word);
         if found {
             self.parser.next_token();
         }
@@ -470,7 +470,7 @@ impl Reader<'_> {
     }
 
     /// Like [`Reader::word`], but its absence is a syntax error.
-    pub(crate) fn expect_word(&mut self, word: &str) -> Result<(), Stop> {
+    pub(crate) fn expect_word(&mut self, word: &str) -> Result<(), ParseError> {
         if self.word(word) { Ok(()) } else { self.unexpected() }
     }
 
@@ -490,12 +490,12 @@ impl Reader<'_> {
     }
 
     /// An identifier, folded.
-    pub fn identifier(&mut self) -> Result<String, Stop> {
+    pub fn identifier(&mut self) -> Result<String, ParseError> {
         Ok(fold(&self.parser.parse_identifier()?))
     }
 
     /// The value of an option: a word, as it is written, or a string.
-    pub fn text(&mut self) -> Result<String, Stop> {
+    pub fn text(&mut self) -> Result<String, ParseError> {
         let text = match &self.parser.peek_token_ref().token {
             Token::Word(word) => Some(word.value.clone()),
             token => strings::text_of(token).map(str::to_owned),
@@ -506,7 +506,7 @@ impl Reader<'_> {
     }
 
     /// The truth value of an option in parentheses; nothing is true.
-    pub fn boolean(&mut self) -> Result<bool, Stop> {
+    pub fn boolean(&mut self) -> Result<bool, ParseError> {
         let text = match &self.parser.peek_token_ref().token {
             Token::Comma | Token::RParen => return Ok(true),
             Token::Number(text, _) => text.clone(),
@@ -612,7 +612,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_is_refused_by_name() {
+    fn unsupported_features_are_named_in_the_error() {
         for (text, name) in
             [("create foreign table t (a int)", "CREATE FOREIGN TABLE"), ("create or replace rule r", "CREATE RULE")]
         {
@@ -624,14 +624,14 @@ mod tests {
     }
 
     #[test]
-    fn depth_has_bounds_and_long_lists_do_not_count() {
+    fn nesting_depth_is_limited_but_list_length_is_not() {
         let nested = |depth: usize| format!("select {}1{}", "(".repeat(depth), ")".repeat(depth));
         assert!(parse(&nested(100)).is_ok());
         assert_eq!(error(&nested(200)).0, "54001");
         assert_eq!(error(&nested(100_000)).0, "54001");
         let chain = |length: usize| format!("select 1{}", " + 1".repeat(length));
-        assert!(parse(&chain(check::MAX_OPERATORS)).is_ok());
-        assert_eq!(error(&chain(check::MAX_OPERATORS + 1)).0, "54001");
+        assert!(parse(&chain(token_checks::MAX_OPERATORS)).is_ok());
+        assert_eq!(error(&chain(token_checks::MAX_OPERATORS + 1)).0, "54001");
         assert_eq!(error(&chain(1_000_000)).0, "54001");
         // What the library reads several times at each level: some with an error at the end, which it tries to get around.
         for level in [
@@ -668,13 +668,13 @@ mod tests {
     }
 
     #[test]
-    fn empty_statements_are_left_out() {
+    fn empty_statements_are_skipped() {
         assert!(parse("; -- nothing\n ;").expect("parses").is_empty());
         assert_eq!(parse("select 1;; select 2;").expect("parses").len(), 2);
     }
 
     #[test]
-    fn long_names_are_cut_at_a_character() {
+    fn long_names_are_truncated_at_a_character_boundary() {
         let ident = sqlparser::ast::Ident::new("ä".repeat(40));
         assert_eq!(fold(&ident).len(), 62);
     }

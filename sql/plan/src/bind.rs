@@ -13,12 +13,12 @@ pub mod variables;
 pub mod views;
 
 pub(crate) mod level;
-pub(crate) mod needs;
+pub(crate) mod privileges;
 pub(crate) mod row_security;
 pub(crate) mod statement;
 pub(crate) mod writes;
 
 mod chains;
 mod init_calls;
-mod similar;
+mod name_hints;
 mod stored;

@@ -12,11 +12,12 @@
 #![allow(missing_docs, reason = "many fields and accessors are public only for the crates above")]
 
 use quorate_sql_catalog::{
-    board, catalog, collation, context, databases, name_pattern, settings, statistics, storage, table_statistics,
+    catalog, collation, context, databases, name_pattern, session_registry, settings, statistics, storage,
+    table_statistics,
 };
 use quorate_sql_functions::{cast, functions};
 use quorate_sql_parse::parse;
-use quorate_sql_types::{answer, cancel, corrections, error, extended, format, key, keywords, row, types, value};
+use quorate_sql_types::{cancel, corrections, error, extended, format, key, keywords, response, row, types, value};
 
 pub mod virtual_tables;
 
@@ -25,7 +26,7 @@ pub mod logical;
 pub mod bind;
 pub mod physical;
 
-pub mod program;
+pub mod pushdown_plan;
 
 mod optimize;
 

@@ -25,5 +25,5 @@ pub(crate) mod limits;
 pub(crate) mod volatile;
 
 mod feature_level;
-mod outer;
+mod outer_references;
 mod row_order;

@@ -46,7 +46,7 @@ use crate::physical::estimate::{Estimate, Estimates};
 use crate::physical::select::{LockedRows, LockedTable, SelectPlan, Source};
 
 /// An input that is expected to take more memory is not materialized where there is a good alternative.
-const HELD_BYTES_MAX: f64 = 8e6;
+const MATERIALIZE_BYTES_MAX: f64 = 8e6;
 /// The values assumed for a LIMIT and an OFFSET that are parameters.
 const UNKNOWN_LIMIT: f64 = 50.0;
 
@@ -63,7 +63,7 @@ pub(crate) struct Optimizer<'b, 'a> {
     /// The last number given to a plan, a subplan or a materialization.
     last_id: usize,
     /// The alternatives costed so far.
-    effort: usize,
+    operators_planned: usize,
     /// The deepest nesting of `Materialize` operators in the input that is being planned for one.
     materialize_depth: usize,
     /// The ids of the leaf partitions that a scan was planned for.
@@ -84,7 +84,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
             arguments,
             ctes: HashMap::new(),
             last_id: 0,
-            effort: 0,
+            operators_planned: 0,
             materialize_depth: 0,
             scanned_partitions: HashSet::new(),
             used_statistics: Vec::new(),
@@ -95,14 +95,14 @@ impl<'b, 'a> Optimizer<'b, 'a> {
     /// Optimizes an uncorrelated query of which `goal` rows are expected to be read.
     fn query(&mut self, query: BoundQuery, goal: Option<f64>) -> Result<SelectPlan, Error> {
         let locks = matches!(&query.source, BoundSource::Table(scan) if scan.lock.is_some());
-        if is_simple(&query) && (locks || !self.stages_call(&query)) {
+        if is_simple(&query) && (locks || !self.stages_must_await(&query)) {
             return self.simple_query(query, goal);
         }
-        Ok(self.searched_query(&query, goal)?.0)
+        Ok(self.search_query(&query, goal)?.0)
     }
 
     /// The cheapest plan of a query, and its result columns.
-    fn searched_query(&mut self, query: &BoundQuery, goal: Option<f64>) -> Result<(SelectPlan, Vec<Id>), Error> {
+    fn search_query(&mut self, query: &BoundQuery, goal: Option<f64>) -> Result<(SelectPlan, Vec<Id>), Error> {
         let (rel, output) = self.lower_query(query, &mut lower::Scopes::default())?;
         let physical = self.plan_branch(&Branch { rel, output }, goal, None)?;
         Ok((SelectPlan { columns: query.columns.clone(), ..physical.plan }, physical.layout))
@@ -111,9 +111,11 @@ impl<'b, 'a> Optimizer<'b, 'a> {
     /// Chooses the access path of a query whose stages stay as they are.
     fn simple_query(&mut self, mut query: BoundQuery, goal: Option<f64>) -> Result<SelectPlan, Error> {
         if calls::project_after_lock(&mut query) {
-            return Ok(self.searched_query(&query, goal)?.0);
+            return Ok(self.search_query(&query, goal)?.0);
         }
-        if self.stages_call(&query) || matches!(&query.source, BoundSource::Table(it) if it.policies_need_subplans()) {
+        if self.stages_must_await(&query)
+            || matches!(&query.source, BoundSource::Table(it) if it.policies_need_subplans())
+        {
             calls::lock_after_calls(&mut query);
         }
         let BoundQuery { mut source, mut filter, grouping, output, columns, hidden, distinct, order_by, limit, offset } =
@@ -140,7 +142,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
         let mut result = match &plan.grouping {
             Some(grouping) if grouping.keys.is_empty() => source.blocking(source.rows * ROW, 1.0),
             Some(_) => source.blocking(source.rows * HASH_BUILD, source.rows.min(200.0)),
-            None if plan.streams() => source,
+            None if plan.is_streaming() => source,
             None => source.blocking(source.sort_cost(goal), source.rows),
         };
         if plan.limit.is_some() {
@@ -158,12 +160,15 @@ impl<'b, 'a> Optimizer<'b, 'a> {
             BoundSource::Series(series) => Source::Series(series),
             BoundSource::Unnest(array, element) => Source::Unnest(array, element),
             BoundSource::Table(scan) => Source::Table(Box::new(Access::of_scan(*scan))),
-            BoundSource::Kept(slot) => Source::Kept(slot),
+            BoundSource::InitPlanRows(init_plan_id) => Source::InitPlanRows(init_plan_id),
             BoundSource::Cte(scan) => Source::Cte(scan),
             BoundSource::Virtual(table, wanted) => Source::Virtual(table, wanted),
             BoundSource::Locked(locks) => {
-                let table =
-                    |TableToLock { table, lock, place }| LockedTable { access: Access::whole_rows(table), lock, place };
+                let table = |TableToLock { table, lock, ordinal }| LockedTable {
+                    access: Access::whole_rows(table),
+                    lock,
+                    ordinal,
+                };
                 let (rows, tables) = (self.query(locks.rows, goal)?, locks.tables.into_iter().map(table).collect());
                 Source::Locked(Box::new(LockedRows { rows, tables, with_keys: false }))
             }
@@ -189,7 +194,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
                     plan.hidden.clear();
                 }
                 if goal.is_some() && is_plain && plan.order_by.is_empty() {
-                    access.limit_reading(&filter);
+                    access.apply_limit(&filter);
                 }
                 plan.filter = conjunction(filter);
                 estimate
@@ -209,7 +214,7 @@ impl<'b, 'a> Optimizer<'b, 'a> {
 
 /// Whether a query has no better plan than its own stages over the best access path.
 fn is_simple(plan: &BoundQuery) -> bool {
-    let postpones_output = || !plan.streams() && !plan.distinct && plan.output.iter().any(Expr::is_volatile);
+    let postpones_output = || !plan.is_streaming() && !plan.distinct && plan.output.iter().any(Expr::is_volatile);
     match &plan.source {
         BoundSource::Subquery(..) | BoundSource::Relational(_) => false,
         BoundSource::Locked(_) => true,
@@ -222,9 +227,9 @@ fn is_simple(plan: &BoundQuery) -> bool {
             false
         }
         BoundSource::Table(_) => {
-            let may_stop_early = plan.limit.is_some() && !plan.streams();
+            let may_stop_early = plan.limit.is_some() && !plan.is_streaming();
             let is_extreme = plan.grouping.as_ref().is_some_and(|grouping| {
-                grouping.keys.is_empty() && grouping.aggregates.iter().any(rewrite::is_extreme)
+                grouping.keys.is_empty() && grouping.aggregates.iter().any(rewrite::is_min_max)
             });
             !(may_stop_early || is_extreme || postpones_output())
         }
@@ -243,6 +248,6 @@ fn limit_goal(limit: Option<&Expr>, offset: Option<&Expr>, goal: Option<f64>) ->
 }
 
 /// Runs a recursive step with enough stack: plans are as deep as their queries.
-fn deeper<T>(step: impl FnOnce() -> T) -> T {
+fn grow_stack<T>(step: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(256 << 10, 2 << 20, step)
 }

@@ -1,21 +1,20 @@
 //! A statement that is ready to run, and the conditions under which it may be reused.
 //!
 //! A plan is made once for a statement's text and run many times. It holds no values but constants, so prepared
-//! statements, the simple protocol's cache and retries share it. It is valid while [`Plan::fits`] holds.
+//! statements, the simple protocol's cache and retries share it. It is valid while [`Plan::is_valid_for`] holds.
 
 pub(crate) mod effects;
 
-mod past_policies;
+mod as_of_policies;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use effects::Effects;
 
-use crate::answer::Column;
 use crate::bind::expressions::domains::{ParameterDomains, declared_types};
 use crate::bind::names::NameLookups;
-use crate::bind::needs::Need;
+use crate::bind::privileges::RequiredPrivilege;
 use crate::bind::variables::NestedPlan;
 use crate::catalog::{Catalog, SearchPath, Sequence, Table};
 use crate::context::{EvalContext, RoutineCall};
@@ -26,7 +25,8 @@ use crate::logical::expression::Expr;
 use crate::optimize::access_paths::UsedStatistics;
 use crate::parse::ExplainOptions;
 use crate::physical::select::{Cte, SelectPlan};
-use crate::physical::statement::{Body, Prerequisite};
+use crate::physical::statement::{Body, PlannedInitPlan};
+use crate::response::Column;
 use crate::types::Type;
 use crate::value::{Row, Value};
 
@@ -49,7 +49,7 @@ pub struct Plan {
     /// The columns of its result; `None` if it has none.
     pub columns: Option<Arc<[Column]>>,
     /// The InitPlans, in the order of their slots.
-    pub prerequisites: Vec<Prerequisite>,
+    pub init_plans: Vec<PlannedInitPlan>,
     /// Its uncorrelated materialized CTEs. Each runs when a reference first needs its rows.
     pub ctes: Vec<Cte>,
     /// Tables used.
@@ -74,7 +74,7 @@ pub struct Plan {
     /// which its parts must not see each other's writes.
     pub shared_storage: Option<Vec<u32>>,
     /// The privileges that it takes.
-    pub needs: Vec<Need>,
+    pub required_privileges: Vec<RequiredPrivilege>,
     /// The statistics that the optimizer chose it with.
     pub(crate) statistics: Vec<UsedStatistics>,
 }
@@ -86,21 +86,22 @@ impl Plan {
     }
 
     /// Whether the plan holds under `catalog` and `path`: its names mean the same objects, and those are unchanged.
-    pub fn fits(&self, catalog: &Catalog, path: &SearchPath<'_>) -> bool {
+    pub fn is_valid_for(&self, catalog: &Catalog, path: &SearchPath<'_>) -> bool {
         let is_unchanged = || {
             // Its effects include the triggers of the tables that referential actions change.
             let may_cascade = self.effects.writers > 0 && self.tables.iter().any(|it| !it.references.is_empty());
             !(may_cascade && catalog.has_routines())
                 && self.sequences.iter().all(|used| catalog.sequence_by_id(used.id) == Some(used))
                 && self.tables.iter().all(|used| catalog.table_by_id(used.id) == Some(used))
-                && self.names.fit_catalog(catalog, path)
+                && self.names.is_valid_for_catalog(catalog, path)
         };
-        self.names.fit_session(path) && (self.stamp == catalog.stamp() || (!self.uses_catalog() && is_unchanged()))
+        self.names.is_valid_for_session(path)
+            && (self.stamp == catalog.stamp() || (!self.uses_catalog() && is_unchanged()))
     }
 
     /// Whether the optimizer would still choose it: its statistics have not changed materially.
     /// A plan that applies policies also needs `row_security` to be on, and one with patterns the same syntax.
-    pub fn is_current(&self, context: &dyn EvalContext) -> bool {
+    pub fn has_current_statistics(&self, context: &dyn EvalContext) -> bool {
         self.names.policies.is_allowed(context)
             && self
                 .names

@@ -5,7 +5,6 @@ pub mod sql_routine;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::answer::Column;
 use crate::bind::binder::Binder;
 use crate::bind::expressions::domains::declared_types;
 use crate::bind::expressions::text_results::or_with_text_results;
@@ -23,7 +22,8 @@ use crate::parse::{ExplainOptions, Parsed, Statement};
 use crate::physical::statement::Body;
 use crate::plan::effects::Effects;
 use crate::plan::{Explanation, Plan};
-use crate::storage::Past;
+use crate::response::Column;
+use crate::storage::HistoricalSnapshot;
 use crate::types::Type;
 
 fn build(
@@ -31,19 +31,20 @@ fn build(
     catalog: &Arc<Catalog>,
     context: &dyn EvalContext,
     parameters: &[Option<Type>],
-    pasts: &[Arc<dyn Past>],
+    as_of_snapshots: &[Arc<dyn HistoricalSnapshot>],
     literal_format: Option<&FormatSettings>,
     scope: Option<RoutineScope<'_>>,
 ) -> Result<Plan, Error> {
     if let Statement::Explain(explain) = &*parsed.statement {
         let (inner, began) = (Parsed::inner(explain.statement.clone(), parsed.positions.clone()), Instant::now());
         let scope = scope.map(|scope| RoutineScope { result: None, ..scope });
-        let plan = build(&inner, catalog, context, parameters, pasts, literal_format, scope)?;
+        let plan = build(&inner, catalog, context, parameters, as_of_snapshots, literal_format, scope)?;
         return Ok(plan.explained(explain.options, began.elapsed(), context));
     }
     let bind = |reads_xmin| {
         let mut binder = Binder::new(catalog, context, &parsed.positions, parameters);
-        (binder.pasts, binder.literal_format, binder.reads_xmin) = (pasts, literal_format, reads_xmin);
+        (binder.as_of_snapshots, binder.literal_format, binder.reads_xmin) =
+            (as_of_snapshots, literal_format, reads_xmin);
         binder.variables = scope.map(|scope| scope.variables);
         binder.views.pinned = scope.and_then(|scope| scope.variables.pinned_names().cloned());
         binder.command(parsed).map(|command| (binder, command))
@@ -55,7 +56,7 @@ fn build(
     }
     if binder.has_retyped_parameters {
         let declared = declared_types(binder.parameters, &binder.parameter_domains);
-        return build(parsed, catalog, context, &declared, pasts, literal_format, scope);
+        return build(parsed, catalog, context, &declared, as_of_snapshots, literal_format, scope);
     }
     let nested = scope.map(|scope| binder.nested_plan(&command.statement, scope).map(Box::new)).transpose()?;
     Ok(Plan { nested, ..optimized(binder, command)? })
@@ -68,16 +69,15 @@ fn optimized(mut binder: Binder<'_>, command: BoundCommand) -> Result<Plan, Erro
         (Some(query), BoundStatement::Utility(utility)) => (BoundStatement::Select(query), Some(utility)),
         (_, statement) => (statement, None),
     };
-    let (prerequisites, ctes) = (std::mem::take(&mut binder.prerequisites), std::mem::take(&mut binder.ctes));
+    let (init_plans, ctes) = (std::mem::take(&mut binder.init_plans), std::mem::take(&mut binder.ctes));
     let mut optimizer = Optimizer::new(&binder);
-    let PlannedStatement { body, prerequisites, ctes } = optimizer.statement(statement, prerequisites, ctes)?;
+    let PlannedStatement { body, init_plans, ctes } = optimizer.statement(statement, init_plans, ctes)?;
     let Optimizer { scanned_partitions: mut used_partitions, used_statistics, checks_read_target, .. } = optimizer;
     let (body, table_query) = match (utility, body) {
         (Some(utility), Body::Select(query)) => (Body::Utility(utility), Some(Box::new(query))),
         (_, body) => (body, None),
     };
-    let parts =
-        prerequisites.iter().filter_map(|it| if let InitPlan::Part(part) = it { Some(&part.body) } else { None });
+    let parts = init_plans.iter().filter_map(|it| if let InitPlan::Part(part) = it { Some(&part.body) } else { None });
     let bodies = Vec::from_iter(parts.chain([&body]));
     let (effects, shares_storage) = (Effects::of(&body, &bodies, &binder), bodies.len() > 1 || checks_read_target);
     let defers_partitions = !shares_storage && may_defer_partitions(&body, effects);
@@ -97,7 +97,7 @@ fn optimized(mut binder: Binder<'_>, command: BoundCommand) -> Result<Plan, Erro
         call,
         nested: None,
         parameter_domains: binder.parameter_domains,
-        prerequisites,
+        init_plans,
         ctes,
         tables: binder.tables,
         sequences: binder.sequences,
@@ -106,7 +106,7 @@ fn optimized(mut binder: Binder<'_>, command: BoundCommand) -> Result<Plan, Erro
         shows_catalog: binder.shows_catalog,
         reads_literals_at_run: binder.literal_format.is_none(),
         reads_xmin: binder.reads_xmin,
-        needs: binder.needs,
+        required_privileges: binder.required_privileges,
         statistics: used_statistics,
     })
 }
@@ -122,12 +122,12 @@ fn may_defer_partitions(body: &Body, effects: Effects) -> bool {
 /// Whether it is an UPDATE or DELETE that changes rows only in the partitions where its query finds them.
 fn writes_only_scanned_partitions(body: &Body) -> bool {
     let Body::Change(change) = body else { return false };
-    change.found_by.is_some()
+    change.source_query.is_some()
         && change.target.routing.as_ref().is_some_and(|it| !it.tree.nodes.is_empty() && !it.may_move_rows())
 }
 
 impl Plan {
-    /// Plans a statement. `pasts` has an entry for each AS OF SYSTEM TIME clause. Without them, the plan can only
+    /// Plans a statement. `as_of_snapshots` has an entry for each AS OF SYSTEM TIME clause. Without them, the plan can only
     /// describe the statement. Date and time literals are read with `literal_format`, or else by the session at each run.
     ///
     /// # Errors
@@ -137,10 +137,10 @@ impl Plan {
         catalog: &Arc<Catalog>,
         context: &dyn EvalContext,
         parameters: &[Option<Type>],
-        pasts: &[Arc<dyn Past>],
+        as_of_snapshots: &[Arc<dyn HistoricalSnapshot>],
         literal_format: Option<&FormatSettings>,
     ) -> Result<Plan, Error> {
-        or_with_text_results(|| build(parsed, catalog, context, parameters, pasts, literal_format, None))
+        or_with_text_results(|| build(parsed, catalog, context, parameters, as_of_snapshots, literal_format, None))
     }
 
     /// Plans a statement inside a routine. Its parameters are the variables that it uses.
@@ -167,7 +167,7 @@ impl Plan {
         Plan {
             body: Body::Explain(explanation.rows(&self, None, context)),
             columns,
-            prerequisites: Vec::new(),
+            init_plans: Vec::new(),
             ctes: Vec::new(),
             sequences: Vec::new(),
             effects: Effects::of_explain(),

@@ -54,14 +54,14 @@ pub use selection::Selection;
 pub use server::operator_class_name;
 pub use types::declared_type;
 
-use crate::board::{Lock, SessionDefault};
 use crate::catalog::{Acl, Catalog, Column, DatabaseAcl, PUBLIC, Rights, Table, oids};
 use crate::context::EvalContext;
 use crate::error::Error;
 use crate::parse::privileges::ObjectKind;
-use crate::settings::View;
+use crate::session_registry::{Lock, SessionDefault};
+use crate::settings::SettingsSnapshot;
 use crate::statistics::advice::PlacementAdvice;
-use crate::statistics::{DatabaseUse, Shown, StatementUse, TableUse};
+use crate::statistics::{DatabaseCounters, SessionActivity, StatementStats, TableCounters};
 use crate::storage::Epoch;
 use crate::types::Type;
 use crate::value::{Row, Value};
@@ -80,7 +80,7 @@ pub struct Definition {
 }
 
 /// Gets a flag for each column, and leaves NULL in those that are not wanted.
-type MakeRows = fn(&Sources<'_>, &[bool]) -> Result<Vec<Row>, Error>;
+type MakeRows = fn(&TableContext<'_>, &[bool]) -> Result<Vec<Row>, Error>;
 
 #[derive(Clone, Copy)]
 struct Builder {
@@ -124,13 +124,13 @@ impl std::fmt::Debug for VirtualTable {
 }
 
 /// What the rows are worked out from.
-pub struct Sources<'a> {
+pub struct TableContext<'a> {
     /// The tables.
     pub catalog: &'a Catalog,
     /// The objects that a lookup has found; `None` for all.
     pub selection: Option<&'a Selection>,
     /// The session's settings.
-    pub settings: &'a View,
+    pub settings: &'a SettingsSnapshot,
     /// The database's name.
     pub database: &'a str,
     /// The roles, and the session's.
@@ -138,38 +138,38 @@ pub struct Sources<'a> {
     /// Prints expressions, and reads sequences.
     pub context: &'a dyn EvalContext,
     /// Reads the builds of indexes.
-    pub builds: &'a dyn Fn() -> Result<Vec<Progress>, Error>,
+    pub builds: &'a dyn Fn() -> Result<Vec<IndexBuildProgress>, Error>,
     /// Reads the epochs.
     pub epochs: &'a dyn Fn() -> Result<Vec<Epoch>, Error>,
-    pub others: &'a dyn Gateways,
+    pub gateways: &'a dyn Gateways,
 }
 
 /// Asks all gateways of the database.
 pub trait Gateways {
-    fn sessions(&self) -> Result<Vec<Shown>, Error>;
+    fn sessions(&self) -> Result<Vec<SessionActivity>, Error>;
     /// The settings of ALTER DATABASE and ALTER ROLE.
     fn session_defaults(&self) -> Result<Vec<SessionDefault>, Error>;
     fn locks(&self) -> Result<Vec<Lock>, Error>;
-    fn statements(&self) -> Result<Vec<StatementUse>, Error>;
-    fn database_use(&self) -> Result<DatabaseUse, Error>;
+    fn statements(&self) -> Result<Vec<StatementStats>, Error>;
+    fn database_usage(&self) -> Result<DatabaseCounters, Error>;
     fn placement_advice(&self) -> Result<Vec<PlacementAdvice>, Error>;
     fn replication_slots(&self) -> Result<Vec<SlotStatus>, Error>;
     /// By the ids of tables and indexes.
-    fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error>;
+    fn tables(&self) -> Result<BTreeMap<u32, TableCounters>, Error>;
 }
 
 /// The build of an index.
-pub struct Progress {
+pub struct IndexBuildProgress {
     pub table: u32,
     pub index: u32,
     pub process_id: i32,
     pub rows_done: u64,
 }
 
-impl Sources<'_> {
+impl TableContext<'_> {
     /// OID and name.
     fn owner(&self, acl: Option<&Acl>) -> (u32, &str) {
-        self.rights.shown(acl.and_then(|acl| acl.owner.as_deref()))
+        self.rights.displayed_owner(acl.and_then(|acl| acl.owner.as_deref()))
     }
 
     /// See [`Acl::items`]; NULL if nothing was granted.
@@ -203,7 +203,7 @@ impl Sources<'_> {
     }
 
     fn default_of(&self, table: &Table, column: &Column) -> Option<String> {
-        Some(self.context.deparse(table, column.shown_default()?, Some(&column.ty), false))
+        Some(self.context.deparse(table, column.displayed_default()?, Some(&column.ty), false))
     }
 }
 
@@ -354,7 +354,7 @@ impl VirtualTable {
     }
 
     /// The `wanted` columns of the rows of the selected objects.
-    pub fn rows(&self, sources: &Sources<'_>, wanted: &[usize]) -> Result<Vec<Row>, Error> {
+    pub fn rows(&self, sources: &TableContext<'_>, wanted: &[usize]) -> Result<Vec<Row>, Error> {
         let Some(builder) = &self.0.rows else { return Ok(Vec::new()) };
         let flags: Vec<bool> = (0..builder.keys.len()).map(|column| wanted.contains(&column)).collect();
         let rows = (builder.build)(sources, &flags)?;
@@ -380,10 +380,10 @@ fn array(element: Type, values: impl IntoIterator<Item = Value>) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::board::LockTarget;
-    use crate::catalog::Description;
+    use crate::catalog::ObjectDescriptor;
     use crate::catalog::testing::table;
     use crate::context::testing::test_context;
+    use crate::session_registry::LockTarget;
 
     /// Whether a value is one that a column of this type holds.
     fn fits(value: &Value, ty: &Type) -> bool {
@@ -408,8 +408,8 @@ mod tests {
     struct OneSession;
 
     impl Gateways for OneSession {
-        fn sessions(&self) -> Result<Vec<Shown>, Error> {
-            Ok(vec![crate::statistics::Activity::new().shown(1, "ann")])
+        fn sessions(&self) -> Result<Vec<SessionActivity>, Error> {
+            Ok(vec![crate::statistics::Activity::new().snapshot(1, "ann")])
         }
 
         fn session_defaults(&self) -> Result<Vec<SessionDefault>, Error> {
@@ -417,19 +417,22 @@ mod tests {
         }
 
         fn locks(&self) -> Result<Vec<Lock>, Error> {
-            let advisory =
-                LockTarget::Advisory(crate::board::AdvisoryLock { number: -1, is_pair: false, shared: true });
+            let advisory = LockTarget::Advisory(crate::session_registry::AdvisoryLock {
+                number: -1,
+                is_pair: false,
+                shared: true,
+            });
             Ok([advisory, LockTarget::Transaction(7)]
                 .map(|target| Lock { process_id: 1, target, is_granted: false })
                 .into())
         }
 
-        fn statements(&self) -> Result<Vec<StatementUse>, Error> {
-            Ok(vec![StatementUse::default()])
+        fn statements(&self) -> Result<Vec<StatementStats>, Error> {
+            Ok(vec![StatementStats::default()])
         }
 
-        fn database_use(&self) -> Result<DatabaseUse, Error> {
-            Ok(DatabaseUse::default())
+        fn database_usage(&self) -> Result<DatabaseCounters, Error> {
+            Ok(DatabaseCounters::default())
         }
 
         fn placement_advice(&self) -> Result<Vec<PlacementAdvice>, Error> {
@@ -440,25 +443,25 @@ mod tests {
             Ok(Vec::new())
         }
 
-        fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error> {
+        fn tables(&self) -> Result<BTreeMap<u32, TableCounters>, Error> {
             Ok(BTreeMap::new())
         }
     }
 
     #[test]
-    fn rows_have_the_columns_that_are_announced() {
-        let catalog = Catalog::new(1, [Description::Table(table(7, "t"))]);
-        let settings = View::default();
-        let sources = Sources {
+    fn rows_match_the_declared_columns() {
+        let catalog = Catalog::new(1, [ObjectDescriptor::Table(table(7, "t"))]);
+        let settings = SettingsSnapshot::default();
+        let sources = TableContext {
             catalog: &catalog,
             selection: None,
             settings: &settings,
             database: "test",
             rights: &Rights::of_session(Default::default(), "ann", None, None).expect("the grid is open"),
             context: &test_context(),
-            builds: &|| Ok(vec![Progress { table: 7, index: 8, process_id: 1, rows_done: 2 }]),
+            builds: &|| Ok(vec![IndexBuildProgress { table: 7, index: 8, process_id: 1, rows_done: 2 }]),
             epochs: &|| Ok(vec![Epoch { number: 1, time: 0 }]),
-            others: &OneSession,
+            gateways: &OneSession,
         };
         for table in definitions() {
             let columns: Vec<(&str, Type)> = table.columns().collect();
@@ -485,7 +488,7 @@ mod tests {
 
     #[test]
     fn relations_are_found_by_name_and_named_by_oid() {
-        let catalog = Catalog::new(1, [Description::Table(table(7, "t"))]);
+        let catalog = Catalog::new(1, [ObjectDescriptor::Table(table(7, "t"))]);
         let context = test_context();
         let path = context.search_path().expect("the grid is open");
         let relation_oid = |catalog, schema, name| resolve(catalog, &path, schema, name).map(Resolved::oid);
@@ -499,7 +502,7 @@ mod tests {
 
     #[test]
     fn an_old_table_keeps_the_oid_of_a_system_catalog() {
-        let catalog = Catalog::new(1, [Description::Table(table(1259, "t"))]);
+        let catalog = Catalog::new(1, [ObjectDescriptor::Table(table(1259, "t"))]);
         let context = test_context();
         let path = context.search_path().expect("the grid is open");
         let system = resolve(&catalog, &path, None, "pg_class").expect("it is built in");

@@ -68,7 +68,7 @@ impl Load {
     }
 
     /// The work that this load adds to the busiest instance, if the work of `others` fills the sets evenly around it.
-    pub(super) fn burden(&self, others: f64) -> f64 {
+    pub(super) fn peak_load(&self, others: f64) -> f64 {
         let (own, others) = (self.total() / self.work.len() as f64, others / self.work.len() as f64);
         self.busiest().max(own + others) - others + SHARED_WORK * own
     }
@@ -126,7 +126,8 @@ impl Targets {
 /// The number of a table's indexes whose entries would lie apart from their rows, without those that the group lists.
 /// Compare [`Index::is_global`].
 fn global_indexes(table: &Table, layout: &Layout) -> usize {
-    let has_part = |index: &Index, part: usize| index.part_of(table.columns[table.key_columns()[part]].id).is_some();
+    let has_part =
+        |index: &Index, part: usize| index.key_position(table.columns[table.key_columns()[part]].id).is_some();
     let is_global = |index: &&Index| match layout {
         Layout::Home(_) | Layout::Duplicate => false,
         _ if index.placement.is_some() => true,

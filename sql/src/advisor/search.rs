@@ -53,8 +53,8 @@ impl<'a> Search<'a> {
         Search { group, sets, others, load: cost::of_group(group, &layouts, sets), layouts }
     }
 
-    fn burden(&self) -> f64 {
-        self.load.burden(self.others)
+    fn peak_load(&self) -> f64 {
+        self.load.peak_load(self.others)
     }
 
     /// Makes a change if the burden is then below `limit`. Returns whether it did.
@@ -67,7 +67,7 @@ impl<'a> Search<'a> {
         let old = cost::of_member(self.group, member, &self.layouts, self.sets);
         change.swap_with(&mut self.layouts);
         let load = self.load.replacing(&old, &cost::of_member(self.group, member, &self.layouts, self.sets));
-        let is_kept = load.burden(self.others) < limit;
+        let is_kept = load.peak_load(self.others) < limit;
         if is_kept {
             self.load = load;
         } else {
@@ -88,7 +88,7 @@ impl<'a> Search<'a> {
                 });
                 let layouts = member.choices.iter().map(|layout| Change::Table(at, layout.clone()));
                 for change in Vec::from_iter(indexes.chain(layouts)) {
-                    has_changed |= self.try_change(change, self.burden() / TOLERANCE);
+                    has_changed |= self.try_change(change, self.peak_load() / TOLERANCE);
                 }
                 yield_now().await;
             }
@@ -100,7 +100,7 @@ impl<'a> Search<'a> {
 
     /// Takes back the changes that gain almost nothing.
     fn prune(&mut self) {
-        let limit = self.burden() * TOLERANCE;
+        let limit = self.peak_load() * TOLERANCE;
         for (at, member) in self.group.members.iter().enumerate() {
             self.try_change(Change::Table(at, member.present.clone()), limit);
         }
@@ -152,7 +152,7 @@ fn by_common_column(group: &Group) -> Vec<Layout> {
 
 async fn best_layouts(group: &Group, sets: &ReplicaSets, others: f64) -> Assignment {
     let mut best = Search::new(group, group.present(), sets, others);
-    let mut limit = best.burden() * GAIN;
+    let mut limit = best.peak_load() * GAIN;
     let with_tables = |tables| Assignment { tables, ..group.present() };
     let spread = with_tables(by_common_column(group));
     let indexes = group.indexes.iter().map(|it| it.choices.first().copied().or(it.index.placement)).collect();
@@ -162,8 +162,8 @@ async fn best_layouts(group: &Group, sets: &ReplicaSets, others: f64) -> Assignm
         let mut search = Search::new(group, start, sets, others);
         search.descend().await;
         search.prune();
-        if search.burden() < limit {
-            limit = search.burden() / TOLERANCE;
+        if search.peak_load() < limit {
+            limit = search.peak_load() / TOLERANCE;
             best = search;
         }
     }

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn chance_in_the_sample_of_an_even_load_moves_nothing() {
+    fn sampling_noise_under_an_even_load_moves_nothing() {
         for seed in 0..200 {
             let mut rng = StdRng::seed_from_u64(seed);
             let (values, samples) = (4 << rng.random_range(0..8), rng.random_range(100..3000));

@@ -12,70 +12,70 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::Coordination;
-use crate::board::{AdvisoryLock, Answer, Question, Termination, Token};
-use crate::cancel::within;
+use crate::cancel::with_timeout;
 use crate::error::{Error, SqlState};
+use crate::session_registry::{AdvisoryLock, RegistryRequest, RegistryResponse, SessionToken, Termination};
 use crate::storage::system_rows::{LOCK_NAME_BYTES, SystemRow, decode, encode};
-use crate::storage::{Durability, ReadMode, Scan, StoredRow, Transaction, repeated};
+use crate::storage::{Durability, ReadMode, Scan, StoredRow, Transaction, with_retries};
 
 /// Advisory locks of one session.
 const LOCKS_MAX: usize = 10_000;
 /// Who waits looks so often for a deadlock, and for a holder that has gone.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a session that only reads waits to hear that it still has its locks.
-const LOOK_PATIENCE: Duration = Duration::from_millis(300);
+const LOCK_CHECK_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// How often a session has taken its locks.
 #[derive(Default)]
 pub(super) struct Locks {
-    of_session: BTreeMap<AdvisoryLock, u64>,
+    session_counts: BTreeMap<AdvisoryLock, u64>,
     /// In the order in which they were first taken.
-    of_transaction: Vec<AdvisoryLock>,
-    /// What the running statement has found in `of_session` before it changed that.
-    before: BTreeMap<AdvisoryLock, u64>,
+    transaction_locks: Vec<AdvisoryLock>,
+    /// What the running statement has found in `session_counts` before it changed that.
+    counts_before_statement: BTreeMap<AdvisoryLock, u64>,
     /// Claims that may have no use any more.
-    loose: BTreeSet<AdvisoryLock>,
+    release_candidates: BTreeSet<AdvisoryLock>,
     /// When their rows were last looked at, in seconds of the wall clock.
     checked_at: i64,
 }
 
 impl Locks {
     fn count(&self, lock: AdvisoryLock) -> u64 {
-        self.of_session.get(&lock).copied().unwrap_or(0)
+        self.session_counts.get(&lock).copied().unwrap_or(0)
     }
 
     fn change(&mut self, lock: AdvisoryLock, count: u64) {
         let before = self.count(lock);
-        self.before.entry(lock).or_insert(before);
+        self.counts_before_statement.entry(lock).or_insert(before);
         self.set(lock, count);
     }
 
     fn set(&mut self, lock: AdvisoryLock, count: u64) {
         if count > 0 {
-            self.of_session.insert(lock, count);
+            self.session_counts.insert(lock, count);
         } else {
-            self.of_session.remove(&lock);
-            self.loose.insert(lock);
+            self.session_counts.remove(&lock);
+            self.release_candidates.insert(lock);
         }
     }
 
     pub(super) fn mark(&self) -> usize {
-        self.of_transaction.len()
+        self.transaction_locks.len()
     }
 
     pub(super) fn restore(&mut self, mark: usize) {
-        self.loose.extend(self.of_transaction.drain(mark.min(self.of_transaction.len())..));
+        self.release_candidates.extend(self.transaction_locks.drain(mark.min(self.transaction_locks.len())..));
     }
 
     pub(super) fn undo_statement(&mut self) {
-        std::mem::take(&mut self.before).into_iter().for_each(|(lock, count)| self.set(lock, count));
+        std::mem::take(&mut self.counts_before_statement).into_iter().for_each(|(lock, count)| self.set(lock, count));
     }
 
     fn take_unused(&mut self) -> Vec<AdvisoryLock> {
-        self.before.clear();
-        let mut loose = std::mem::take(&mut self.loose);
-        loose.retain(|lock| !self.of_session.contains_key(lock) && !self.of_transaction.contains(lock));
-        loose.into_iter().collect()
+        self.counts_before_statement.clear();
+        let mut candidates = std::mem::take(&mut self.release_candidates);
+        candidates.retain(|lock| !self.session_counts.contains_key(lock) && !self.transaction_locks.contains(lock));
+        candidates.into_iter().collect()
     }
 }
 
@@ -83,7 +83,7 @@ impl Locks {
 #[derive(Clone, Copy)]
 struct Holder {
     gateway: u32,
-    token: Token,
+    token: SessionToken,
     lock: AdvisoryLock,
 }
 
@@ -101,25 +101,25 @@ fn name(lock: AdvisoryLock) -> [u8; LOCK_NAME_BYTES] {
 }
 
 /// Never written: those who change the holders of a lock take turns by locking it.
-fn head(lock: AdvisoryLock) -> SystemRow {
+fn mutex_row(lock: AdvisoryLock) -> SystemRow {
     SystemRow::lock(&name(lock), &[])
 }
 
 impl Coordination {
     fn own_row(&self, lock: AdvisoryLock) -> SystemRow {
-        SystemRow::lock(&name(lock), &[&self.member.token.to_be_bytes()[..], &[u8::from(lock.shared)]].concat())
+        SystemRow::lock(&name(lock), &[&self.registry_entry.token.to_be_bytes()[..], &[u8::from(lock.shared)]].concat())
     }
 
-    /// Whether it is held now. 55P03 instead of `false` if it `waits`: then it is [`Coordination::wanted`].
+    /// Whether it is held now. 55P03 instead of `false` if it `waits`: then it is [`Coordination::awaited_lock`].
     pub(super) async fn lock(&self, lock: AdvisoryLock, for_transaction: bool, waits: bool) -> Result<bool, Error> {
         // From here on the session has something to give up.
         drop(self.state());
-        let is_held = self.member.posted().claims.get(&lock) == Some(&true);
-        if !is_held && self.take(lock).await?.is_some() {
+        let is_held = self.registry_entry.shared().advisory_locks.get(&lock) == Some(&true);
+        if !is_held && self.try_acquire(lock).await?.is_some() {
             if !waits {
                 return Ok(false);
             }
-            self.member.posted().wanted = Some(lock);
+            self.registry_entry.shared().waiting_for = Some(lock);
             return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, "could not obtain an advisory lock").with_hint(
                 "A statement cannot wait for an advisory lock after it has started returning rows. Take the lock \
                  in a separate statement.",
@@ -128,8 +128,8 @@ impl Coordination {
         let locks = &mut self.state().locks;
         if !for_transaction {
             locks.change(lock, locks.count(lock) + 1);
-        } else if !locks.of_transaction.contains(&lock) {
-            locks.of_transaction.push(lock);
+        } else if !locks.transaction_locks.contains(&lock) {
+            locks.transaction_locks.push(lock);
         }
         Ok(true)
     }
@@ -149,107 +149,107 @@ impl Coordination {
     /// Gives up those that were taken for the session.
     pub(crate) fn unlock_all(&self) {
         let Some(mut state) = self.state_if_used() else { return };
-        for lock in state.locks.of_session.keys().copied().collect::<Vec<_>>() {
+        for lock in state.locks.session_counts.keys().copied().collect::<Vec<_>>() {
             state.locks.change(lock, 0);
         }
     }
 
     /// The lock that the statement has failed for.
-    pub(crate) fn wanted(&self) -> Option<AdvisoryLock> {
-        self.is_used().then(|| self.member.posted().wanted).flatten()
+    pub(crate) fn awaited_lock(&self) -> Option<AdvisoryLock> {
+        self.is_used().then(|| self.registry_entry.shared().waiting_for).flatten()
     }
 
     /// Waits for a lock inside a statement that is never retried.
-    pub(super) async fn await_in_place(&self, lock: AdvisoryLock, timeout: Option<Duration>) -> Result<(), Error> {
-        if self.member.posted().claims.get(&lock) == Some(&true) {
+    pub(super) async fn await_inline(&self, lock: AdvisoryLock, timeout: Option<Duration>) -> Result<(), Error> {
+        if self.registry_entry.shared().advisory_locks.get(&lock) == Some(&true) {
             return Ok(());
         }
         // The holder may be waiting for a lock that this statement has already unlocked.
         self.release_unused().await;
-        self.member.posted().wanted = Some(lock);
+        self.registry_entry.shared().waiting_for = Some(lock);
         let ended = self.await_lock(lock, timeout).await;
         // An exception handler may catch the error and continue.
-        self.member.posted().wanted = None;
+        self.registry_entry.shared().waiting_for = None;
         ended
     }
 
     /// Waits until it has a lock. 40P01 if those who hold it wait for this session, and 55P03 after `timeout`.
     pub(crate) async fn await_lock(&self, lock: AdvisoryLock, timeout: Option<Duration>) -> Result<(), Error> {
-        let waiting = self.take_when_free(lock);
+        let waiting = self.acquire_when_free(lock);
         let Some(limit) = timeout else { return waiting.await };
         let timed_out = || Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
-        within(&*self.timer, limit, waiting).await.unwrap_or_else(timed_out)
+        with_timeout(&*self.timer, limit, waiting).await.unwrap_or_else(timed_out)
     }
 
-    async fn take_when_free(&self, lock: AdvisoryLock) -> Result<(), Error> {
-        while let Some(holder) = self.take(lock).await? {
-            let question = Question::AwaitRelease(holder.token, holder.lock);
+    async fn acquire_when_free(&self, lock: AdvisoryLock) -> Result<(), Error> {
+        while let Some(holder) = self.try_acquire(lock).await? {
+            let request = RegistryRequest::AwaitRelease(holder.token, holder.lock);
             let released = async {
-                if self.ask(holder.gateway, &question).await.is_none() {
+                if self.request(holder.gateway, &request).await.is_none() {
                     std::future::pending::<()>().await;
                 }
             };
-            if within(&*self.timer, LOOK_AGAIN, released).await.is_none()
-                && let Some(other) = self.waiting().await.deadlock_of(self.member.token)
+            if with_timeout(&*self.timer, RECHECK_INTERVAL, released).await.is_none()
+                && let Some(other) = self.wait_graph().await.find_deadlock(self.registry_entry.token)
             {
                 return Err(Error::new(SqlState::DEADLOCK_DETECTED, "deadlock detected").with_detail(format!(
                     "Process {} waits for an advisory lock of process {other}, which waits for it in turn.",
-                    self.member.process_id
+                    self.registry_entry.process_id
                 )));
             }
         }
-        self.member.posted().wanted = None;
+        self.registry_entry.shared().waiting_for = None;
         Ok(())
     }
 
     /// One attempt to take a lock; who is in the way if it fails.
-    async fn take(&self, lock: AdvisoryLock) -> Result<Option<Holder>, Error> {
-        self.database.require("an advisory lock")?;
+    async fn try_acquire(&self, lock: AdvisoryLock) -> Result<Option<Holder>, Error> {
+        self.database.require_feature("an advisory lock")?;
         if self.database.durability() == Durability::ReadOnly {
-            return Err(Durability::refusal("pg_advisory_lock()"));
+            return Err(Durability::read_only_error("pg_advisory_lock()"));
         }
-        if self.member.posted().claims.len() >= LOCKS_MAX {
+        if self.registry_entry.shared().advisory_locks.len() >= LOCKS_MAX {
             let message = format!("a session may hold at most {LOCKS_MAX} advisory locks");
             return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
         }
-        let holder = repeated(|| self.write_row(lock)).await?;
+        let holder = with_retries(|| self.write_row(lock)).await?;
         match holder {
-            None => drop(self.member.posted().claims.insert(lock, true)),
-            Some(_) => self.member.drop_claim(lock),
+            None => drop(self.registry_entry.shared().advisory_locks.insert(lock, true)),
+            Some(_) => self.registry_entry.unregister_lock(lock),
         }
         Ok(holder)
     }
 
     async fn write_row(&self, lock: AdvisoryLock) -> Result<Option<Holder>, Error> {
-        let (mut transaction, head, gateways) = (self.begin()?, head(lock), self.database.gateways());
-        head.read::<()>(ReadMode::EXCLUSIVE, &mut *transaction).await?;
-        let mut pages = Scan::of_prefix(head.placement, head.key.to_vec()).pages();
+        let (mut transaction, mutex, gateways) = (self.begin()?, mutex_row(lock), self.database.gateways());
+        mutex.read::<()>(ReadMode::EXCLUSIVE, &mut *transaction).await?;
+        let mut pages = Scan::of_prefix(mutex.placement, mutex.key.to_vec()).pages();
         while let Some(rows) = pages.next(&mut *transaction).await? {
             for row in rows {
                 let holder = Holder::of(&row, lock)?;
-                if holder.token == self.member.token || !holder.lock.excludes(lock) {
+                if holder.token == self.registry_entry.token || !holder.lock.conflicts_with(lock) {
                     continue;
                 }
-                match self.ask(holder.gateway, &Question::Holds(holder.token, holder.lock)).await {
-                    Some(Answer::No) => {}
-                    None if gateways.is_gone(holder.gateway).await => {}
+                match self.request(holder.gateway, &RegistryRequest::HoldsLock(holder.token, holder.lock)).await {
+                    Some(RegistryResponse::No) => {}
+                    None if gateways.is_presumed_dead(holder.gateway).await => {}
                     _ => return Ok(Some(holder)),
                 }
-                transaction.put(head.placement, row.key, None, false).await?;
+                transaction.put(mutex.placement, row.key, None, false).await?;
             }
         }
-        self.state().locks.loose.insert(lock);
-        self.member.posted().claims.insert(lock, false);
-        let value = encode(&(gateways.own(), self.member.token, lock.shared));
+        self.state().locks.release_candidates.insert(lock);
+        self.registry_entry.shared().advisory_locks.insert(lock, false);
+        let value = encode(&(gateways.own_number(), self.registry_entry.token, lock.shared));
         self.own_row(lock).write(Some(value), &mut *transaction).await?;
         transaction.commit().await.map(|()| None)
     }
 
     /// Between statements: gives up the locks that have no use any more.
     pub(crate) async fn release_unused(&self) {
-        self.member.posted().wanted = None;
+        self.registry_entry.shared().waiting_for = None;
         let mut unused = self.state().locks.take_unused();
-        unused.retain(|lock| self.member.posted().claims.contains_key(lock));
+        unused.retain(|lock| self.registry_entry.shared().advisory_locks.contains_key(lock));
         if unused.is_empty() {
             return;
         }
@@ -262,8 +262,8 @@ impl Coordination {
             transaction.commit().await
         };
         // A row that stays is deleted by the next who wants the lock.
-        drop(repeated(delete).await);
-        unused.into_iter().for_each(|lock| self.member.drop_claim(lock));
+        drop(with_retries(delete).await);
+        unused.into_iter().for_each(|lock| self.registry_entry.unregister_lock(lock));
     }
 
     /// Makes the commit of a transaction depend on the session's having its locks. If one was taken away, the session is ended.
@@ -272,28 +272,30 @@ impl Coordination {
     }
 
     /// The same for sessions that only read, so that they learn of it too. Not being able to look is no error.
-    pub(super) async fn check_locks_now_and_then(&self) -> Result<(), Error> {
+    pub(super) async fn check_locks_periodically(&self) -> Result<(), Error> {
         let now = self.timer.now().timestamp();
         if std::mem::replace(&mut self.state().locks.checked_at, now) == now {
             return Ok(());
         }
         let mut transaction = self.begin()?;
-        let checked = within(&*self.timer, LOOK_PATIENCE, self.check_rows(ReadMode::Snapshot, &mut *transaction));
+        let checked =
+            with_timeout(&*self.timer, LOCK_CHECK_TIMEOUT, self.check_rows(ReadMode::Validated, &mut *transaction));
         let checked = checked.await.unwrap_or(Ok(()));
         checked.or_else(|error| if error.code == SqlState::ADMIN_SHUTDOWN { Err(error) } else { Ok(()) })
     }
 
     async fn check_rows(&self, mode: ReadMode, transaction: &mut dyn Transaction) -> Result<(), Error> {
         let keys: Vec<_> = {
-            let posted = self.member.posted();
-            let rows = posted.claims.iter().filter(|(_, is_held)| **is_held).map(|(lock, _)| self.own_row(*lock));
+            let shared = self.registry_entry.shared();
+            let rows =
+                shared.advisory_locks.iter().filter(|(_, is_held)| **is_held).map(|(lock, _)| self.own_row(*lock));
             rows.map(|row| (row.placement, row.key)).collect()
         };
         if keys.is_empty() || !transaction.get(&keys, mode).await?.contains(&None) {
             return Ok(());
         }
         transaction.validate().await?;
-        self.member.end(Termination::LockLost);
+        self.registry_entry.request_termination(Termination::LockLost);
         Err(Error::new(SqlState::ADMIN_SHUTDOWN, "this session has lost an advisory lock that it held"))
     }
 }

@@ -5,30 +5,32 @@
 use std::time::Duration;
 
 use super::Coordination;
-use crate::board::SessionDefault;
-use crate::cancel::within;
+use crate::cancel::with_timeout;
 use crate::error::{Error, SqlState};
+use crate::session_registry::SessionDefault;
 use crate::settings::needs_superuser;
 use crate::storage::system_rows::{SystemRow, encode};
-use crate::storage::{ReadMode, Transaction, repeated};
+use crate::storage::{ReadMode, Transaction, with_retries};
 
-const KEPT_SECONDS: i64 = 5;
+const CACHE_SECONDS: i64 = 5;
 /// How long a new session waits for them.
-const PATIENCE: Duration = Duration::from_millis(1500);
+const READ_TIMEOUT: Duration = Duration::from_millis(1500);
 const BYTES_MAX: usize = 512 << 10;
 
 impl Coordination {
     /// Those for a user, in the order in which they apply.
     pub(crate) async fn defaults(&self, user: &str) -> Vec<(String, String)> {
-        let (board, now) = (self.database.gateways().board(), self.timer.now().timestamp());
+        let (registry, now) = (self.database.gateways().session_registry(), self.timer.now().timestamp());
         let (read_at, changes) = {
-            let known = board.defaults();
+            let known = registry.defaults();
             (known.read_at, known.changes)
         };
-        let is_old = read_at.is_none_or(|at| !(at..at + KEPT_SECONDS).contains(&now));
-        if is_old && self.database.require("a default").is_ok() {
-            let read = within(&*self.timer, PATIENCE, repeated(|| self.read_defaults())).await.and_then(Result::ok);
-            let mut known = board.defaults();
+        let is_old = read_at.is_none_or(|at| !(at..at + CACHE_SECONDS).contains(&now));
+        if is_old && self.database.require_feature("a default").is_ok() {
+            let read = with_timeout(&*self.timer, READ_TIMEOUT, with_retries(|| self.read_defaults()))
+                .await
+                .and_then(Result::ok);
+            let mut known = registry.defaults();
             if known.changes == changes && (read.is_some() || read_at.is_some()) {
                 known.read_at = Some(now);
             }
@@ -37,16 +39,16 @@ impl Coordination {
                 known.all = read;
             }
         }
-        let known = board.defaults();
+        let known = registry.defaults();
         let of = |role| known.all.iter().filter(move |default| default.role.as_deref() == role);
         let chosen = of(None).chain(of(Some(user))).map(|default| (default.name.clone(), default.value.clone()));
-        self.database.first_settings().into_iter().chain(chosen).collect()
+        self.database.initial_settings().into_iter().chain(chosen).collect()
     }
 
     /// All committed defaults, not from the cache.
     pub(crate) async fn stored_defaults(&self) -> Result<Vec<SessionDefault>, Error> {
-        match self.database.require("a default") {
-            Ok(()) => repeated(|| self.read_defaults()).await,
+        match self.database.require_feature("a default") {
+            Ok(()) => with_retries(|| self.read_defaults()).await,
             Err(_) => Ok(Vec::new()),
         }
     }
@@ -55,7 +57,7 @@ impl Coordination {
         let mut transaction = self.begin()?;
         // Any set that answers has them.
         transaction.allow_partial(true);
-        let all = SystemRow::defaults().read(ReadMode::Snapshot, &mut *transaction).await?;
+        let all = SystemRow::defaults().read(ReadMode::Validated, &mut *transaction).await?;
         transaction.commit().await.map(|()| all.unwrap_or_default())
     }
 
@@ -68,7 +70,7 @@ impl Coordination {
         is_superuser: bool,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        self.database.require("SET in ALTER DATABASE or ALTER ROLE")?;
+        self.database.require_feature("SET in ALTER DATABASE or ALTER ROLE")?;
         let row = SystemRow::defaults();
         let mut all: Vec<SessionDefault> = row.read(ReadMode::EXCLUSIVE, transaction).await?.unwrap_or_default();
         let is_changed = |known: &str| name.map_or(is_superuser || !needs_superuser(known), |name| known == name);

@@ -13,15 +13,15 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::Coordination;
-use crate::board::Question;
 use crate::error::{Error, SqlState};
 use crate::parse::MAX_NAME_BYTES;
+use crate::session_registry::RegistryRequest;
 use crate::storage::changes::Entry;
 use crate::storage::system_rows::{SystemRow, decode, encode};
-use crate::storage::{ReadMode, Transaction, repeated};
+use crate::storage::{ReadMode, Transaction, with_retries};
 
 /// Batches in the ring.
-const RING: u64 = 16_384;
+const RING_BATCHES: u64 = 16_384;
 /// A batch ends once it has so many bytes.
 const BATCH_BYTES: usize = 32 << 10;
 /// Batches that a listener reads at once.
@@ -31,9 +31,9 @@ const PAYLOAD_BYTES_MAX: usize = 7999;
 /// Bytes of the notifications of one transaction: a small part of the ring.
 const OUTBOX_BYTES_MAX: usize = 64 << 20;
 /// Channels that a sender names when it wakes listeners, and that one session listens on.
-const NAMED_MAX: usize = 100;
+const NAMED_CHANNELS_MAX: usize = 100;
 const CHANNELS_MAX: usize = 100_000;
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What NOTIFY has sent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -63,7 +63,7 @@ enum Subscription {
 pub(super) struct Outbox {
     notifications: Vec<Notification>,
     /// The same: each is sent once.
-    known: HashSet<Notification>,
+    seen: HashSet<Notification>,
     bytes: usize,
     subscriptions: Vec<Subscription>,
     /// The transactional messages for replication slots.
@@ -77,7 +77,7 @@ impl Outbox {
 
     pub(super) fn restore(&mut self, (notifications, subscriptions, messages): (usize, usize, usize)) {
         for notification in self.notifications.drain(notifications.min(self.notifications.len())..) {
-            self.known.remove(&notification);
+            self.seen.remove(&notification);
             self.bytes -= notification.bytes();
         }
         self.subscriptions.truncate(subscriptions);
@@ -88,12 +88,12 @@ impl Outbox {
 /// Where a session stands that listens.
 pub(super) struct Listener {
     /// Batches that it has been through.
-    passed: u64,
-    next_look: BoxFuture<'static, ()>,
+    batches_read: u64,
+    next_poll: BoxFuture<'static, ()>,
 }
 
-fn place_of(batch: u64) -> SystemRow {
-    SystemRow::notifications((batch % RING) as u16)
+fn ring_row(batch: u64) -> SystemRow {
+    SystemRow::notifications((batch % RING_BATCHES) as u16)
 }
 
 async fn batches_sent(mode: ReadMode, transaction: &mut dyn Transaction) -> Result<u64, Error> {
@@ -103,7 +103,7 @@ async fn batches_sent(mode: ReadMode, transaction: &mut dyn Transaction) -> Resu
 impl Coordination {
     /// NOTIFY. Errors: 22023, 54000.
     pub(crate) fn notify(&self, channel: &str, payload: &str) -> Result<(), Error> {
-        self.database.require("NOTIFY")?;
+        self.database.require_feature("NOTIFY")?;
         let invalid = |message| Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         match (channel.len(), payload.len()) {
             (0, _) => return invalid("channel name cannot be empty"),
@@ -111,14 +111,14 @@ impl Coordination {
             (_, bytes) if bytes > PAYLOAD_BYTES_MAX => return invalid("payload string too long"),
             _ => {}
         }
-        let (process_id, channel, payload) = (self.member.process_id, channel.to_owned(), payload.to_owned());
+        let (process_id, channel, payload) = (self.registry_entry.process_id, channel.to_owned(), payload.to_owned());
         let (notification, outbox) = (Notification { process_id, channel, payload }, &mut self.state().outbox);
         if outbox.bytes > OUTBOX_BYTES_MAX {
             let message = format!("a transaction may send at most {} MiB of notifications", OUTBOX_BYTES_MAX >> 20);
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
                 .with_hint("Split the notifications across several transactions."));
         }
-        if outbox.known.insert(notification.clone()) {
+        if outbox.seen.insert(notification.clone()) {
             outbox.bytes += notification.bytes();
             outbox.notifications.push(notification);
         }
@@ -127,9 +127,9 @@ impl Coordination {
 
     /// LISTEN. Errors: 53400.
     pub(crate) fn listen(&self, channel: &str) -> Result<(), Error> {
-        self.database.require("LISTEN")?;
+        self.database.require_feature("LISTEN")?;
         let subscriptions = &mut self.state().outbox.subscriptions;
-        if subscriptions.len() + self.member.posted().channels.len() >= CHANNELS_MAX {
+        if subscriptions.len() + self.registry_entry.shared().channels.len() >= CHANNELS_MAX {
             let message = format!("a session may listen on at most {CHANNELS_MAX} channels");
             return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
         }
@@ -148,12 +148,12 @@ impl Coordination {
         if !listens || self.is_listening() {
             return Ok(None);
         }
-        let passed = repeated(|| async {
+        let batches_read = with_retries(|| async {
             let mut transaction = self.begin()?;
-            let sent = batches_sent(ReadMode::Snapshot, &mut *transaction).await?;
+            let sent = batches_sent(ReadMode::Validated, &mut *transaction).await?;
             transaction.commit().await.map(|()| sent)
         });
-        Ok(Some(Listener { passed: passed.await?, next_look: self.timer.sleep(LOOK_AGAIN) }))
+        Ok(Some(Listener { batches_read: batches_read.await?, next_poll: self.timer.sleep(POLL_INTERVAL) }))
     }
 
     pub(super) async fn send(&self, outbox: &Outbox, transaction: &mut dyn Transaction) -> Result<(), Error> {
@@ -169,17 +169,17 @@ impl Coordination {
                 bytes <= BATCH_BYTES
             });
             let (batch, rest) = left.split_at(fitting.count());
-            place_of(sent).write(Some(encode(&(sent, batch))), transaction).await?;
+            ring_row(sent).write(Some(encode(&(sent, batch))), transaction).await?;
             (sent, left) = (sent + 1, rest);
         }
         SystemRow::notifications_sent().write(Some(encode(&sent)), transaction).await
     }
 
-    pub(super) async fn send_alone(&self, outbox: &Outbox) -> Result<(), Error> {
+    pub(super) async fn send_in_own_transaction(&self, outbox: &Outbox) -> Result<(), Error> {
         if outbox.notifications.is_empty() {
             return Ok(());
         }
-        repeated(|| async {
+        with_retries(|| async {
             let mut transaction = self.begin()?;
             self.send(outbox, &mut *transaction).await?;
             transaction.commit().await
@@ -188,10 +188,10 @@ impl Coordination {
     }
 
     /// After the commit.
-    pub(super) async fn committed(&self, outbox: Outbox, listener: Option<Listener>) {
+    pub(super) async fn after_commit(&self, outbox: Outbox, listener: Option<Listener>) {
         if !outbox.subscriptions.is_empty() {
             let mut state = self.state();
-            let channels = &mut self.member.posted().channels;
+            let channels = &mut self.registry_entry.shared().channels;
             for change in outbox.subscriptions {
                 match change {
                     Subscription::Listen(channel) => drop(channels.insert(channel)),
@@ -203,7 +203,8 @@ impl Coordination {
         }
         let channels: BTreeSet<String> = outbox.notifications.into_iter().map(|sent| sent.channel).collect();
         if !channels.is_empty() {
-            self.tell_all(&Question::Notified((channels.len() <= NAMED_MAX).then_some(channels))).await;
+            self.broadcast(&RegistryRequest::Notified((channels.len() <= NAMED_CHANNELS_MAX).then_some(channels)))
+                .await;
         }
     }
 
@@ -213,19 +214,19 @@ impl Coordination {
 
     /// Whether a sender has said that there is something.
     pub(crate) fn is_notified(&self) -> bool {
-        self.member.is_due.load(Ordering::SeqCst) && self.is_listening()
+        self.registry_entry.notification_pending.load(Ordering::SeqCst) && self.is_listening()
     }
 
     /// Completes when the ring should be read.
-    pub(crate) async fn due(&self) {
+    pub(crate) async fn wait_for_notifications(&self) {
         std::future::poll_fn(|context| {
             // Register before looking, else a sender between the two would be missed.
-            self.member.waker.register(context.waker());
+            self.registry_entry.waker.register(context.waker());
             if let Some(listener) = &mut self.state().listener
-                && listener.next_look.as_mut().poll(context).is_ready()
+                && listener.next_poll.as_mut().poll(context).is_ready()
             {
-                listener.next_look = self.timer.sleep(LOOK_AGAIN);
-                self.member.is_due.store(true, Ordering::SeqCst);
+                listener.next_poll = self.timer.sleep(POLL_INTERVAL);
+                self.registry_entry.notification_pending.store(true, Ordering::SeqCst);
             }
             if self.is_notified() { Poll::Ready(()) } else { Poll::Pending }
         })
@@ -235,28 +236,28 @@ impl Coordination {
     /// The next notifications for this session; none if they cannot be read now. May be dropped at any point. Errors: 54000 if some are lost.
     pub(crate) async fn receive(&self) -> Result<Vec<Notification>, Error> {
         /// Who is interrupted has to read again.
-        struct Again<'a>(Option<&'a Coordination>);
-        impl Drop for Again<'_> {
+        struct RearmOnDrop<'a>(Option<&'a Coordination>);
+        impl Drop for RearmOnDrop<'_> {
             fn drop(&mut self) {
                 if let Some(coordination) = self.0 {
-                    coordination.member.is_due.store(true, Ordering::SeqCst);
+                    coordination.registry_entry.notification_pending.store(true, Ordering::SeqCst);
                 }
             }
         }
 
-        let Some(passed) = self.state().listener.as_ref().map(|listener| listener.passed) else {
+        let Some(batches_read) = self.state().listener.as_ref().map(|listener| listener.batches_read) else {
             return Ok(Vec::new());
         };
-        self.member.is_due.store(false, Ordering::SeqCst);
-        let mut again = Again(Some(self));
-        let read = self.read_ring(passed).await;
-        again.0 = None;
+        self.registry_entry.notification_pending.store(false, Ordering::SeqCst);
+        let mut rearm = RearmOnDrop(Some(self));
+        let read = self.read_ring(batches_read).await;
+        rearm.0 = None;
         let Ok((sent, batches)) = read else { return Ok(Vec::new()) };
         let is_whole = |(batch, number): (&Option<Batch>, u64)| batch.as_ref().is_some_and(|(is, _)| *is == number);
-        if sent < passed || !batches.iter().zip(passed..).all(is_whole) {
+        if sent < batches_read || !batches.iter().zip(batches_read..).all(is_whole) {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "notifications for this session were lost")
                 .with_detail(format!(
-                    "Only the notifications of the last {RING} notifying transactions are retained, and they do \
+                    "Only the notifications of the last {RING_BATCHES} notifying transactions are retained, and they do \
                      not survive the loss of their replica set."
                 ))
                 .with_hint(
@@ -264,23 +265,25 @@ impl Coordination {
                      notifications are delivered only between transactions.",
                 ));
         }
-        let passed = passed + batches.len() as u64;
-        again.0 = (passed < sent).then_some(self);
+        let batches_read = batches_read + batches.len() as u64;
+        rearm.0 = (batches_read < sent).then_some(self);
         if let Some(listener) = &mut self.state().listener {
-            listener.passed = passed;
+            listener.batches_read = batches_read;
         }
-        let channels = &self.member.posted().channels;
+        let channels = &self.registry_entry.shared().channels;
         let all = batches.into_iter().flatten().flat_map(|(_, notifications)| notifications);
         Ok(all.filter(|notification| channels.contains(&notification.channel)).collect())
     }
 
-    /// How many batches were sent, and what is in the places of those after `passed`.
-    async fn read_ring(&self, passed: u64) -> Result<(u64, Vec<Option<Batch>>), Error> {
+    /// How many batches were sent, and what is in the places of those after `batches_read`.
+    async fn read_ring(&self, batches_read: u64) -> Result<(u64, Vec<Option<Batch>>), Error> {
         let mut transaction = self.begin()?;
-        let sent = batches_sent(ReadMode::Snapshot, &mut *transaction).await?;
-        let keys: Vec<_> =
-            (passed..sent.min(passed + BATCHES_AT_ONCE)).map(place_of).map(|row| (row.placement, row.key)).collect();
-        let rows = transaction.get(&keys, ReadMode::Snapshot).await?;
+        let sent = batches_sent(ReadMode::Validated, &mut *transaction).await?;
+        let keys: Vec<_> = (batches_read..sent.min(batches_read + BATCHES_AT_ONCE))
+            .map(ring_row)
+            .map(|row| (row.placement, row.key))
+            .collect();
+        let rows = transaction.get(&keys, ReadMode::Validated).await?;
         transaction.commit().await?;
         let batches = rows.into_iter().map(|row| row.map(|row| decode(&row)).transpose());
         Ok((sent, batches.collect::<Result<_, _>>()?))

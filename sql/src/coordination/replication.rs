@@ -10,12 +10,12 @@ use std::time::Duration;
 use quorate_replication::Lsn;
 
 use super::Coordination;
-use crate::cancel::within;
-use crate::catalog::{Rights, denied};
+use crate::cancel::with_timeout;
+use crate::catalog::{Rights, permission_denied};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::replication::{Feed, Holder, NewSlot, ReplicationCall};
-use crate::storage::Past;
+use crate::storage::HistoricalSnapshot;
 use crate::storage::changes::Entry;
 use crate::value::{Row, Value};
 
@@ -23,7 +23,7 @@ use crate::value::{Row, Value};
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
-pub(super) struct SlotUse {
+pub(super) struct SlotState {
     /// The lasting calls of the running attempt, and those of earlier attempts that it has not repeated yet.
     done: Vec<(ReplicationCall, Vec<Row>)>,
     to_replay: VecDeque<(ReplicationCall, Vec<Row>)>,
@@ -32,7 +32,7 @@ pub(super) struct SlotUse {
     has_temporary: bool,
 }
 
-impl SlotUse {
+impl SlotState {
     pub(super) fn undo_statement(&mut self) {
         self.done.drain(..).rev().for_each(|call| self.to_replay.push_front(call));
     }
@@ -43,7 +43,7 @@ pub(crate) fn require_replication(rights: &Rights) -> Result<(), Error> {
     if rights.replicates() {
         Ok(())
     } else {
-        Err(denied("must be superuser or replication role to use replication slots"))
+        Err(permission_denied("must be superuser or replication role to use replication slots"))
     }
 }
 
@@ -53,7 +53,11 @@ impl Coordination {
     }
 
     pub(crate) fn as_holder(&self) -> Holder {
-        Holder { gateway: self.database.gateways().own(), token: self.member.token, process_id: self.member.process_id }
+        Holder {
+            gateway: self.database.gateways().own_number(),
+            token: self.registry_entry.token,
+            process_id: self.registry_entry.process_id,
+        }
     }
 
     /// Creates a slot, and returns its start and the database at that point. `has_written` is about the session's open
@@ -64,7 +68,7 @@ impl Coordination {
         plugin: &str,
         is_temporary: bool,
         has_written: bool,
-    ) -> Result<(Lsn, Arc<dyn Past>), Error> {
+    ) -> Result<(Lsn, Arc<dyn HistoricalSnapshot>), Error> {
         if has_written {
             let message =
                 "cannot create logical replication slot in transaction that has written or locked rows or tables";
@@ -118,7 +122,7 @@ impl Coordination {
             (ReplicationCall::Emit { prefix, content, .. }, _) => {
                 let message =
                     Entry::Message { is_transactional: false, prefix: prefix.clone(), content: content.clone() };
-                feed.log_alone(&[message]).await?;
+                feed.log_in_own_transaction(&[message]).await?;
                 position(feed.current_position().await?)
             }
             (ReplicationCall::CurrentPosition, _) => position(feed.current_position().await?),
@@ -132,11 +136,12 @@ impl Coordination {
     pub(crate) async fn clean_up_slots(&self, is_ending: bool) {
         let has_work = {
             let slots = &mut self.state().slots;
-            let old = std::mem::replace(slots, SlotUse { has_temporary: slots.has_temporary, ..SlotUse::default() });
+            let old =
+                std::mem::replace(slots, SlotState { has_temporary: slots.has_temporary, ..SlotState::default() });
             old.is_creating || (is_ending && old.has_temporary)
         };
         if has_work {
-            within(&*self.timer, CLEANUP_TIMEOUT, self.feed().drop_own(self.as_holder(), is_ending)).await;
+            with_timeout(&*self.timer, CLEANUP_TIMEOUT, self.feed().drop_own(self.as_holder(), is_ending)).await;
         }
     }
 }

@@ -13,7 +13,7 @@ use super::key_index::PREFETCH_ROWS;
 use crate::error::Error;
 use crate::logical::expression::Expr;
 use crate::logical::query::Grouping;
-use crate::program;
+use crate::pushdown_plan;
 use crate::value::{Row, Value};
 
 pub(super) struct Groups {
@@ -70,7 +70,7 @@ impl Groups {
     /// Adds the partial groups of a replica.
     pub(super) fn merge(&mut self, output: &[u8], grouping: &Grouping, frame: &Frame<'_>) -> Result<(), Error> {
         self.is_merged = true;
-        let partials = program::groups(output, grouping.keys.len(), &grouping.aggregates)?;
+        let partials = pushdown_plan::groups(output, grouping.keys.len(), &grouping.aggregates)?;
         partials.into_iter().try_for_each(|partial| self.aggregation.merge(partial, &grouping.aggregates, frame))
     }
 

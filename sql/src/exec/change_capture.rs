@@ -100,7 +100,7 @@ impl ChangeCapture {
         if !self.keys.must_hold() {
             return append(transaction, &change.entry(table.id)).await;
         }
-        self.held.get_or_insert_with(|| context.remembered.cursor_spool()).push(change.to_row())
+        self.held.get_or_insert_with(|| context.session_state.cursor_spool()).push(change.to_row())
     }
 
     pub(super) fn holds_changes(&self) -> bool {

@@ -8,9 +8,9 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 
-use super::index_reader::{Entries, rows_named};
-use super::integrity::{admit_kept, first_parts, parent_entries, whole_rows};
-use super::source::{Found, KEYS_AT_ONCE, fetch};
+use super::index_reader::{Entries, row_keys_of};
+use super::integrity::{check_pending_limit, first_parts, parent_entries, whole_rows};
+use super::source::{FoundRow, KEYS_AT_ONCE, fetch};
 use super::{Reader, StatementContext};
 use crate::catalog::{Index, Link, Role};
 use crate::error::Error;
@@ -29,7 +29,7 @@ pub(super) enum Purpose {
     /// All of them are about to be deleted or updated.
     Change { deletes: bool },
     /// So many are an error. `of_parent`: the transaction has removed the parents; otherwise there never were any.
-    Refuse { enough: usize, of_parent: bool },
+    Restrict { enough: usize, of_parent: bool },
 }
 
 /// A child's key, and the position of its parent.
@@ -60,26 +60,26 @@ pub(super) async fn children(
         parents,
         purpose,
         index,
-        access: whole_rows(table, context)?.wanting(columns.iter().map(|id| table.position(*id)).collect()),
+        access: whole_rows(table, context)?.with_columns(columns.iter().map(|id| table.position(*id)).collect()),
         positions: parents.iter().zip(0..).map(position).collect::<Result<_, Error>>()?,
     };
     let isolation = context.settings.isolation();
     let found = if !is_exact && are_few && isolation == Isolation::ReadCommitted && search.guard(transaction).await? {
-        Box::pin(search.in_view(transaction)).await?
+        Box::pin(search.search_in_read_view(transaction)).await?
     } else {
         let mode = match purpose {
             // A child that is read and then waited for would end the transaction by having changed.
             Purpose::Change { deletes } if is_exact || isolation != Isolation::Serializable => {
-                ReadMode::Lock(RowLock { only_rows: false, ..RowLock::for_change(deletes) })
+                ReadMode::Lock(RowLock { only_existing_rows: false, ..RowLock::for_change(deletes) })
             }
-            _ => ReadMode::Snapshot,
+            _ => ReadMode::Validated,
         };
         search.scan(mode, transaction).await?
     };
     // A child that another transaction is deleting is waited for.
-    if matches!(purpose, Purpose::Refuse { .. })
+    if matches!(purpose, Purpose::Restrict { .. })
         && !found.is_empty()
-        && let Some(newest) = transaction.await_removals(&search.keys_of(&found[..1])?).await?
+        && let Some(newest) = transaction.wait_for_deletes(&search.keys_of(&found[..1])?).await?
         && newest.contains(&None)
     {
         return Err(concurrent_delete());
@@ -89,7 +89,7 @@ pub(super) async fn children(
 
 /// The row may have got another key, under which the statement's retry will find it.
 fn concurrent_delete() -> Error {
-    Error::retry("could not serialize access due to concurrent delete")
+    Error::serialization_failure("could not serialize access due to concurrent delete")
 }
 
 struct ChildSearch<'a> {
@@ -109,15 +109,15 @@ impl ChildSearch<'_> {
     /// Whether no further child can commit from now on, without the search being validated.
     async fn guard(&self, transaction: &mut dyn Transaction) -> Result<bool, Error> {
         // Others cannot add children to parents that do not exist.
-        let has_entries = !matches!(self.purpose, Purpose::Refuse { of_parent: false, .. });
+        let has_entries = !matches!(self.purpose, Purpose::Restrict { of_parent: false, .. });
         transaction
             .guard_entries(&parent_entries(self.catalog, self.link, if has_entries { self.parents } else { &[] })?)
             .await
     }
 
     /// Searches in a new view, and then locks the children that are to change.
-    async fn in_view(&self, transaction: &mut dyn Transaction) -> Result<Vec<Child>, Error> {
-        let mut outer = transaction.renew_view().ok_or_else(|| Error::internal("guards need READ COMMITTED"))?;
+    async fn search_in_read_view(&self, transaction: &mut dyn Transaction) -> Result<Vec<Child>, Error> {
+        let mut outer = transaction.renew_read_view().ok_or_else(|| Error::internal("guards need READ COMMITTED"))?;
         let mark = transaction.read_mark();
         transaction.read_as_of(None);
         transaction.uses_table(self.link.child);
@@ -126,7 +126,7 @@ impl ChildSearch<'_> {
             failed => failed,
         };
         transaction.read_as_of(mark);
-        transaction.swap_view(&mut *outer);
+        transaction.swap_read_view(&mut *outer);
         let Purpose::Change { deletes } = self.purpose else { return seen };
         let mut found = Vec::new();
         for chunk in seen?.chunks(KEYS_AT_ONCE) {
@@ -151,14 +151,14 @@ impl ChildSearch<'_> {
             Some(index) => self.parents.iter().map(|values| span(index, values)).collect::<Result<_, _>>()?,
             None => vec![Span { placement: scan.placement, range: scan.range.clone(), single: false }],
         };
-        Span::put_in_order(&mut spans);
+        Span::sort_and_dedup(&mut spans);
         let (mut entries, mut found) = (Entries::new(spans, scan), Vec::new());
-        while !matches!(self.purpose, Purpose::Refuse { enough, .. } if found.len() >= enough)
+        while !matches!(self.purpose, Purpose::Restrict { enough, .. } if found.len() >= enough)
             && let Some(page) = entries.next(&mut Reader::Direct(transaction)).await?
         {
-            let rows = match self.index.filter(|index| !index.is_of_rows()) {
-                Some(index) => fetch(&self.access, &rows_named(table, index, &page)?, mode, transaction).await?,
-                None => page.into_iter().map(|stored| Found::new(&self.access, stored)).collect::<Result<_, _>>()?,
+            let rows = match self.index.filter(|index| !index.is_row_index()) {
+                Some(index) => fetch(&self.access, &row_keys_of(table, index, &page)?, mode, transaction).await?,
+                None => page.into_iter().map(|stored| FoundRow::new(&self.access, stored)).collect::<Result<_, _>>()?,
             };
             self.add_children(rows, &mut found)?;
         }
@@ -166,12 +166,12 @@ impl ChildSearch<'_> {
     }
 
     /// Adds those of the rows that refer to one of the parents.
-    fn add_children(&self, rows: Vec<Found>, found: &mut Vec<Child>) -> Result<(), Error> {
+    fn add_children(&self, rows: Vec<FoundRow>, found: &mut Vec<Child>) -> Result<(), Error> {
         for row in rows {
             let position = self.positions.get(&key::encode_key(0, &row.row)?);
             found.extend(position.map(|at| (Bytes::copy_from_slice(&row.key), *at)));
         }
-        admit_kept(found.len())
+        check_pending_limit(found.len())
     }
 
     fn keys_of(&self, children: &[Child]) -> Result<Vec<(Placement, Bytes)>, Error> {

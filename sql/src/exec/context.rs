@@ -14,10 +14,9 @@ use super::routines::{Nesting, RoutineState, TopLevel};
 use super::spill::{Spool, SpoolSpace};
 use super::waits::{Request, Waits};
 use crate::bind::binder::Binder;
-use crate::board::Lock;
 use crate::cancel::CancelHandle;
 use crate::catalog::definition::qualified_name;
-use crate::catalog::{Catalog, OutdatedObject, Rights, SearchPath, Table, denied, oids};
+use crate::catalog::{Catalog, OutdatedObject, Rights, SearchPath, Table, oids, permission_denied};
 use crate::context::{Endpoints, EvalContext, GridCall, SequenceCall, SessionCall};
 use crate::coordination::{Coordination, Mark};
 use crate::corrections::Semantics;
@@ -30,15 +29,16 @@ use crate::parse::qualified::without_database;
 use crate::parse::{Positions, SetScope, stored};
 use crate::replication::{ReplicationCall, SlotStatus};
 use crate::scratch::Scratch;
-use crate::sequences::Numbers;
-use crate::settings::{DEFAULT_SEARCH_PATH, Settings, View, check_privilege};
+use crate::sequences::SessionSequences;
+use crate::session_registry::Lock;
+use crate::settings::{DEFAULT_SEARCH_PATH, Settings, SettingsSnapshot, check_privilege};
 use crate::statistics::advice::PlacementAdvice;
-use crate::statistics::{DatabaseUse, Shown, StatementUse, TableUse};
-use crate::storage::{Database, repeated};
+use crate::statistics::{DatabaseCounters, SessionActivity, StatementStats, TableCounters};
+use crate::storage::{Database, with_retries};
 use crate::table_statistics::{Purpose, TableStatistics};
 use crate::types::{EnumLabel, Type};
 use crate::value::Value;
-use crate::virtual_tables::{self, Progress, Resolved, Selection, VirtualTable};
+use crate::virtual_tables::{self, IndexBuildProgress, Resolved, Selection, VirtualTable};
 use quorate_sql_catalog::row_identifiers::next_xmin;
 use quorate_sql_types::extended::xid::Xid;
 
@@ -52,7 +52,7 @@ pub struct StatementContext {
     /// How values are read and printed, with the transaction's `now`.
     pub format: FormatSettings,
     /// All settings.
-    pub settings: View,
+    pub settings: SettingsSnapshot,
     /// Who and where.
     pub identity: Arc<Identity>,
     /// The tables, for `regclass`.
@@ -61,7 +61,7 @@ pub struct StatementContext {
     pub database: Arc<dyn Database>,
     pub(crate) read_only: bool,
     pub(crate) cancel: CancelHandle,
-    pub(crate) remembered: Arc<Remembered>,
+    pub(crate) session_state: Arc<SessionState>,
     pub(crate) top_level: Arc<TopLevel>,
     pub(crate) nesting: Nesting,
     /// Set only while an [attempt](super::waits) is repeated.
@@ -69,8 +69,8 @@ pub struct StatementContext {
 }
 
 /// What statements leave to the later ones of their session.
-pub(crate) struct Remembered {
-    pub numbers: Numbers,
+pub(crate) struct SessionState {
+    pub sequences: SessionSequences,
     pub coordination: Coordination,
     pub temporary: Arc<crate::temporary::TemporaryStore>,
     pub cursor_rows: CursorRows,
@@ -94,11 +94,11 @@ pub(crate) struct Remembered {
     new_labels: Mutex<BTreeSet<(u32, Vec<u8>)>>,
 }
 
-impl Remembered {
-    pub(crate) fn new(coordination: Coordination, scratch: Arc<Scratch>, work_memory: usize) -> Remembered {
+impl SessionState {
+    pub(crate) fn new(coordination: Coordination, scratch: Arc<Scratch>, work_memory: usize) -> SessionState {
         let (numbers, temporary, cursor_rows, deferred, new_labels) = Default::default();
-        Remembered {
-            numbers,
+        SessionState {
+            sequences: numbers,
             coordination,
             temporary,
             cursor_rows,
@@ -143,14 +143,14 @@ impl Remembered {
 
     /// Whether the commit must check deferred constraints or fire deferred triggers.
     pub(crate) fn has_deferred_work(&self) -> bool {
-        self.has_transaction_state.load(Ordering::Relaxed) && self.deferred().has_doubts()
+        self.has_transaction_state.load(Ordering::Relaxed) && self.deferred().has_pending_checks()
     }
 
     /// Forgets what holds for one transaction.
-    pub(crate) fn forget_transaction(&self) {
-        self.numbers.forget_epochs();
+    pub(crate) fn reset_transaction_state(&self) {
+        self.sequences.invalidate_epochs();
         self.coordination.restore(Mark::default());
-        self.routines.forget_transaction();
+        self.routines.reset_transaction_state();
         self.xmin.store(0, Ordering::Relaxed);
         self.holds_tables.store(false, Ordering::Relaxed);
         if !self.has_transaction_state.load(Ordering::Relaxed) {
@@ -162,7 +162,7 @@ impl Remembered {
         if !labels.is_empty() {
             labels.clear();
         }
-        crate::board::locked(&self.row_identifiers).clear();
+        crate::session_registry::locked(&self.row_identifiers).clear();
         self.has_transaction_state.store(false, Ordering::Relaxed);
     }
 }
@@ -176,15 +176,15 @@ pub struct Identity {
     /// `pg_backend_pid()`.
     pub process_id: i32,
     /// The OID of the role that its client has proved to be.
-    pub(crate) proved: OnceLock<u32>,
+    pub(crate) authenticated_role: OnceLock<u32>,
     pub(crate) system_user: OnceLock<String>,
     pub(crate) endpoints: OnceLock<Endpoints>,
     /// Those that were asked for last, with the role that was set.
-    rights: Mutex<Option<KeptRights>>,
+    rights: Mutex<Option<CachedRights>>,
 }
 
 /// The session authorization and the role that were set, and the rights that follow from them.
-type KeptRights = ([Option<String>; 2], Arc<Rights>);
+type CachedRights = ([Option<String>; 2], Arc<Rights>);
 
 impl Identity {
     pub(crate) fn new(user: String, database: String, process_id: i32) -> Identity {
@@ -192,7 +192,7 @@ impl Identity {
             user,
             database,
             process_id,
-            proved: OnceLock::new(),
+            authenticated_role: OnceLock::new(),
             system_user: OnceLock::new(),
             endpoints: OnceLock::new(),
             rights: Mutex::default(),
@@ -205,12 +205,20 @@ impl Identity {
     }
 
     /// The same under the session authorization and role in `settings`.
-    pub(crate) fn current_rights(&self, database: &dyn Database, settings: &View) -> Result<Arc<Rights>, Error> {
+    pub(crate) fn current_rights(
+        &self,
+        database: &dyn Database,
+        settings: &SettingsSnapshot,
+    ) -> Result<Arc<Rights>, Error> {
         let Some(staged) = settings.staged_roles() else {
             return self.rights_as(database, settings.authorization(), settings.role());
         };
-        let rights =
-            Rights::of_session(Arc::new(staged.over(&database.roles())), &self.user, self.proved.get().copied(), None)?;
+        let rights = Rights::of_session(
+            Arc::new(staged.applied_to(&database.roles())),
+            &self.user,
+            self.authenticated_role.get().copied(),
+            None,
+        )?;
         Ok(Arc::new(rights.with_authorization(settings.authorization())?.with_role(settings.role())?))
     }
 
@@ -221,7 +229,7 @@ impl Identity {
         }) {
             return Ok(rights.clone());
         }
-        let rights = Rights::of_session(roles, &self.user, self.proved.get().copied(), None)?;
+        let rights = Rights::of_session(roles, &self.user, self.authenticated_role.get().copied(), None)?;
         let rights = Arc::new(rights.with_authorization(user)?.with_role(role)?);
         *kept = Some(([user, role].map(|name| name.map(str::to_owned)), rights.clone()));
         Ok(rights)
@@ -247,7 +255,7 @@ impl EvalContext for StatementContext {
     }
 
     fn setting(&self, name: &str) -> Option<String> {
-        self.top_level.settings.changed_view().as_ref().unwrap_or(&self.settings).get(name)
+        self.top_level.settings.changed_snapshot().as_ref().unwrap_or(&self.settings).get(name)
     }
 
     fn change_setting(&self, name: &str, value: &str, local: bool) -> Result<String, Error> {
@@ -265,7 +273,7 @@ impl EvalContext for StatementContext {
     }
 
     fn database_oid(&self) -> u32 {
-        let own = self.database.all().into_iter().find(|(_, name)| *name == self.identity.database);
+        let own = self.database.database_names().into_iter().find(|(_, name)| *name == self.identity.database);
         own.map_or(oids::DATABASE, |(number, _)| oids::database(number))
     }
 
@@ -328,10 +336,10 @@ impl EvalContext for StatementContext {
     }
 
     fn written_xmin(&self) -> Option<Xid> {
-        Some(Xid(match self.remembered.xmin.load(Ordering::Relaxed) {
+        Some(Xid(match self.session_state.xmin.load(Ordering::Relaxed) {
             0 => {
                 let xmin = next_xmin();
-                self.remembered.xmin.store(xmin, Ordering::Relaxed);
+                self.session_state.xmin.store(xmin, Ordering::Relaxed);
                 xmin
             }
             xmin => xmin,
@@ -339,16 +347,16 @@ impl EvalContext for StatementContext {
     }
 
     fn cursor_key(&self, cursor: &str, table: &crate::catalog::Table) -> Result<Arc<[u8]>, Error> {
-        self.remembered.routines.cursor_key(cursor, table, &self.catalog)
+        self.session_state.routines.cursor_key(cursor, table, &self.catalog)
     }
 
     fn row_identifiers(&self) -> Option<&Mutex<RowIdentifiers>> {
-        self.remembered.has_transaction_state.store(true, Ordering::Relaxed);
-        Some(&self.remembered.row_identifiers)
+        self.session_state.has_transaction_state.store(true, Ordering::Relaxed);
+        Some(&self.session_state.row_identifiers)
     }
 
     fn exported_snapshot(&self) -> Option<String> {
-        crate::board::locked(&self.remembered.exported_snapshot).clone()
+        crate::session_registry::locked(&self.session_state.exported_snapshot).clone()
     }
 
     fn backend_pid(&self) -> i32 {
@@ -377,7 +385,7 @@ impl EvalContext for StatementContext {
     }
 
     fn current_query(&self) -> Option<String> {
-        self.remembered.coordination.member.activity().text().map(str::to_owned)
+        self.session_state.coordination.registry_entry.activity().text().map(str::to_owned)
     }
 
     fn trigger_depth(&self) -> u32 {
@@ -410,14 +418,14 @@ impl EvalContext for StatementContext {
     }
 
     fn sequence(&self, call: SequenceCall) -> Result<Value, Error> {
-        let (numbers, database) = (&self.remembered.numbers, &*self.database);
+        let (numbers, database) = (&self.session_state.sequences, &*self.database);
         let find = |oid| {
             self.catalog.sequence_by_id(oid).ok_or_else(|| {
                 let name = self.relation_name(oid).unwrap_or_else(|| oid.to_string());
                 Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence"))
             })
         };
-        self.admit_sequence(&call)?;
+        self.check_sequence_privilege(&call)?;
         let number = match call {
             SequenceCall::Next(oid) if self.read_only && !find(oid)?.is_temporary() => {
                 return Err(Error::read_only("nextval()"));
@@ -428,25 +436,27 @@ impl EvalContext for StatementContext {
             SequenceCall::Next(oid) => {
                 let sequence = find(oid)?;
                 // A repeated attempt has its number already, or has asked for it.
-                if !self.is_repeated_attempt()
+                if !self.is_retry()
                     && let Some(number) = numbers.try_next(database, sequence)?
                 {
                     return Ok(number.into());
                 }
                 let sequence = sequence.clone();
-                self.awaited(Request::Call, async move |it| it.remembered.numbers.next(&*it.database, &sequence).await)?
+                self.awaited(Request::Call, async move |it| {
+                    it.session_state.sequences.next(&*it.database, &sequence).await
+                })?
             }
             SequenceCall::Set(oid, value, called) => {
                 let sequence = find(oid)?.clone();
                 let set =
-                    async move |it: Self| it.remembered.numbers.set(&*it.database, &sequence, value, called).await;
+                    async move |it: Self| it.session_state.sequences.set(&*it.database, &sequence, value, called).await;
                 self.awaited(Request::Call, set)?.map(|()| value)
             }
             SequenceCall::Current(oid) => Some(numbers.current(find(oid)?)?),
             SequenceCall::Last => Some(numbers.last(&self.catalog)?),
             SequenceCall::Position(oid, anyway) => {
                 let sequence = find(oid)?.clone();
-                let read = async move |it: Self| it.remembered.numbers.position(&*it.database, &sequence).await;
+                let read = async move |it: Self| it.session_state.sequences.position(&*it.database, &sequence).await;
                 let position = self.awaited(Request::SequencePosition(oid), read)?;
                 position.and_then(|(last, called)| (called || anyway).then_some(last))
             }
@@ -458,22 +468,22 @@ impl EvalContext for StatementContext {
         super::routines::call_without_tables(call, arguments, self)
     }
 
-    fn coordinate(&self, call: SessionCall<'_>) -> Result<Value, Error> {
-        self.remembered.coordination.call_local(call)
+    fn call_session(&self, call: SessionCall<'_>) -> Result<Value, Error> {
+        self.session_state.coordination.call_local(call)
     }
 
     fn call_grid(&self, call: GridCall) -> Result<Value, Error> {
         let rights = self.rights()?;
         let run =
-            async move |it: Self| it.remembered.coordination.call(call, &rights, it.settings.lock_timeout()).await;
+            async move |it: Self| it.session_state.coordination.call(call, &rights, it.settings.lock_timeout()).await;
         Ok(self.awaited(Request::Call, run)?.into())
     }
 
     fn call_replication(&self, call: ReplicationCall) -> Result<Vec<crate::value::Row>, Error> {
-        let Remembered { holds_tables, xmin, .. } = &*self.remembered;
+        let SessionState { holds_tables, xmin, .. } = &*self.session_state;
         let has_written = holds_tables.load(Ordering::Relaxed) || xmin.load(Ordering::Relaxed) != 0;
         let run = async move |it: Self| {
-            it.remembered.coordination.call_replication(call, has_written, Arc::new(it.clone())).await
+            it.session_state.coordination.call_replication(call, has_written, Arc::new(it.clone())).await
         };
         self.awaited(Request::Call, run).map(Option::unwrap_or_default)
     }
@@ -493,7 +503,7 @@ impl EvalContext for StatementContext {
     }
 
     fn routine_body(&self, routine: &crate::catalog::Routine) -> Result<crate::parse::ddl::RoutineBody, Error> {
-        crate::planner::sql_routine::definition::Definition::new(routine, &self.catalog, self).present_body()
+        crate::planner::sql_routine::definition::Definition::new(routine, &self.catalog, self).current_body()
     }
 
     fn policy_definition(&self, table: &Table, condition: &crate::catalog::PolicyCondition) -> Option<String> {
@@ -502,16 +512,16 @@ impl EvalContext for StatementContext {
 
     fn table_statistics(&self, table: &Table) -> Option<Arc<TableStatistics>> {
         if table.is_temporary() {
-            return self.remembered.temporary.statistics(table);
+            return self.session_state.temporary.statistics(table);
         }
         self.database.table_statistics(table)
     }
 
     fn displayed_statistics(&self, table: &Table) -> Option<Arc<TableStatistics>> {
         if table.is_temporary() {
-            return self.remembered.temporary.statistics(table);
+            return self.session_state.temporary.statistics(table);
         }
-        self.database.gateways().board().estimates.get(table.storage_id, Purpose::Display)
+        self.database.gateways().session_registry().table_statistics.get(table.storage_id, Purpose::Display)
     }
 
     fn sampled_statistics(&self, table: &Table) -> Result<Arc<TableStatistics>, Error> {
@@ -519,7 +529,7 @@ impl EvalContext for StatementContext {
             self.catalog.table_by_id(table.id).ok_or_else(|| Error::internal("a sampled table is missing"))?.clone();
         let sample = self.awaited(Request::TableSample(table.id), async move |it| {
             if table.is_temporary() {
-                it.remembered.temporary.sample(&table).await
+                it.session_state.temporary.sample(&table).await
             } else {
                 crate::sampling::recent_statistics(&*it.database, &table).await
             }
@@ -536,7 +546,7 @@ impl EvalContext for StatementContext {
     }
 
     fn is_uncommitted_label(&self, oid: u32, label: &EnumLabel) -> bool {
-        let labels = self.remembered.new_labels();
+        let labels = self.session_state.new_labels();
         !labels.is_empty() && labels.contains(&(oid, label.sort_key.clone()))
     }
 
@@ -546,33 +556,33 @@ impl EvalContext for StatementContext {
 }
 
 impl virtual_tables::Gateways for StatementContext {
-    fn sessions(&self) -> Result<Vec<Shown>, Error> {
-        self.awaited(Request::Sessions, async |it| Ok(it.remembered.coordination.sessions().await))
+    fn sessions(&self) -> Result<Vec<SessionActivity>, Error> {
+        self.awaited(Request::Sessions, async |it| Ok(it.session_state.coordination.sessions().await))
             .map(Option::unwrap_or_default)
     }
 
-    fn session_defaults(&self) -> Result<Vec<crate::board::SessionDefault>, Error> {
-        self.awaited(Request::SessionDefaults, async |it| it.remembered.coordination.stored_defaults().await)
+    fn session_defaults(&self) -> Result<Vec<crate::session_registry::SessionDefault>, Error> {
+        self.awaited(Request::SessionDefaults, async |it| it.session_state.coordination.stored_defaults().await)
             .map(Option::unwrap_or_default)
     }
 
     fn replication_slots(&self) -> Result<Vec<SlotStatus>, Error> {
-        self.awaited(Request::ReplicationSlots, async |it| it.remembered.coordination.feed().list_slots().await)
+        self.awaited(Request::ReplicationSlots, async |it| it.session_state.coordination.feed().list_slots().await)
             .map(Option::unwrap_or_default)
     }
 
     fn locks(&self) -> Result<Vec<Lock>, Error> {
-        self.awaited(Request::Locks, async |it| Ok(it.remembered.coordination.locks().await))
+        self.awaited(Request::Locks, async |it| Ok(it.session_state.coordination.locks().await))
             .map(Option::unwrap_or_default)
     }
 
-    fn statements(&self) -> Result<Vec<StatementUse>, Error> {
-        self.awaited(Request::Statements, async |it| Ok(it.remembered.coordination.statements().await))
+    fn statements(&self) -> Result<Vec<StatementStats>, Error> {
+        self.awaited(Request::Statements, async |it| Ok(it.session_state.coordination.statements().await))
             .map(Option::unwrap_or_default)
     }
 
-    fn database_use(&self) -> Result<DatabaseUse, Error> {
-        self.awaited(Request::DatabaseUse, async |it| Ok(it.remembered.coordination.database_use().await))
+    fn database_usage(&self) -> Result<DatabaseCounters, Error> {
+        self.awaited(Request::DatabaseCounters, async |it| Ok(it.session_state.coordination.database_counters().await))
             .map(Option::unwrap_or_default)
     }
 
@@ -581,7 +591,7 @@ impl virtual_tables::Gateways for StatementContext {
             crate::advisor::advise(
                 &*it.database,
                 &it.catalog,
-                &it.remembered.coordination,
+                &it.session_state.coordination,
                 &crate::advisor::Constraints::NONE,
             )
             .await
@@ -589,8 +599,8 @@ impl virtual_tables::Gateways for StatementContext {
         self.awaited(Request::PlacementAdvice, advise).map(Option::unwrap_or_default)
     }
 
-    fn tables(&self) -> Result<BTreeMap<u32, TableUse>, Error> {
-        self.awaited(Request::TableUse, async |it| Ok(it.remembered.coordination.tables().await))
+    fn tables(&self) -> Result<BTreeMap<u32, TableCounters>, Error> {
+        self.awaited(Request::TableCounters, async |it| Ok(it.session_state.coordination.table_counters().await))
             .map(Option::unwrap_or_default)
     }
 }
@@ -605,7 +615,7 @@ impl StatementContext {
     pub(super) fn change_settings(
         &self,
         change: impl FnOnce(&mut Settings) -> Result<(), Error>,
-    ) -> Result<View, Error> {
+    ) -> Result<SettingsSnapshot, Error> {
         let change = |settings: &mut Settings| {
             let was_deferrable = settings.modes().deferrable;
             change(settings)?;
@@ -631,28 +641,28 @@ impl StatementContext {
     /// 42501 within a SECURITY DEFINER routine for a setting that chooses the user, even if it keeps its value.
     pub(super) fn refuse_identity_change(&self, name: &str) -> Result<(), Error> {
         if self.nesting.definer.is_some() && matches!(name, "role" | "session_authorization") {
-            return Err(denied(format!("cannot set parameter \"{name}\" within security-definer function")));
+            return Err(permission_denied(format!("cannot set parameter \"{name}\" within security-definer function")));
         }
         Ok(())
     }
 
     /// Counts what the statement does with a table.
-    pub(super) fn count(&self, table: &Table, used: TableUse) {
+    pub(super) fn count(&self, table: &Table, used: TableCounters) {
         if table.is_temporary() {
             return;
         }
-        *self.remembered.coordination.member.activity().tables.entry(table.id).or_default() += used;
+        *self.session_state.coordination.registry_entry.activity().tables.entry(table.id).or_default() += used;
     }
 
     /// Counts a scan of an index of the table.
     pub(super) fn count_index_scan(&self, table: &Table, index: u32) {
         if !table.is_temporary() {
-            self.remembered.coordination.member.activity().tables.entry(index).or_default().scans += 1;
+            self.session_state.coordination.registry_entry.activity().tables.entry(index).or_default().scans += 1;
         }
     }
 
     /// 42501 unless the user may do this with a sequence.
-    fn admit_sequence(&self, call: &SequenceCall) -> Result<(), Error> {
+    fn check_sequence_privilege(&self, call: &SequenceCall) -> Result<(), Error> {
         let (oid, privileges) = match *call {
             SequenceCall::Next(oid) => (oid, Privileges::USAGE | Privileges::UPDATE),
             SequenceCall::Set(oid, ..) => (oid, Privileges::UPDATE),
@@ -660,7 +670,7 @@ impl StatementContext {
             SequenceCall::Current(oid) | SequenceCall::Position(oid, false) => {
                 (oid, Privileges::USAGE | Privileges::SELECT)
             }
-            SequenceCall::Last => match self.remembered.numbers.last_sequence() {
+            SequenceCall::Last => match self.session_state.sequences.last_sequence() {
                 Some(oid) => (oid, Privileges::USAGE | Privileges::SELECT),
                 None => return Ok(()),
             },
@@ -684,7 +694,7 @@ impl StatementContext {
     pub(crate) fn require_own_database(&self, name: &str) -> Result<(), Error> {
         if name == self.identity.database {
             Ok(())
-        } else if self.database.all().iter().any(|(_, known)| known == name) {
+        } else if self.database.database_names().iter().any(|(_, known)| known == name) {
             Err(Error::unsupported(
                 "changing another database",
                 format!("Connect to database \"{name}\" and run the statement there."),
@@ -700,7 +710,7 @@ impl StatementContext {
     }
 
     pub(super) fn deferred(&self) -> MutexGuard<'_, Deferred> {
-        self.remembered.deferred()
+        self.session_state.deferred()
     }
 
     /// The `wanted` columns of a system table, for the selected objects or for all. Some tables [wait](super::waits).
@@ -711,11 +721,12 @@ impl StatementContext {
         selection: Option<&Selection>,
     ) -> Result<Vec<crate::value::Row>, Error> {
         let builds = || {
-            let all = self.awaited(Request::IndexBuilds, async |it| repeated(|| Build::all(&*it.database)).await)?;
+            let all =
+                self.awaited(Request::IndexBuilds, async |it| with_retries(|| Build::all(&*it.database)).await)?;
             Ok(all
                 .unwrap_or_default()
                 .into_iter()
-                .map(|Build { table, index, process_id, rows_done, .. }| Progress {
+                .map(|Build { table, index, process_id, rows_done, .. }| IndexBuildProgress {
                     table,
                     index,
                     process_id: process_id.max(0),
@@ -723,10 +734,10 @@ impl StatementContext {
                 })
                 .collect())
         };
-        let sources = virtual_tables::Sources {
+        let sources = virtual_tables::TableContext {
             context: self,
             builds: &builds,
-            others: self,
+            gateways: self,
             epochs: &|| {
                 self.awaited(Request::Epochs, async |it| it.database.epochs().await).map(Option::unwrap_or_default)
             },

@@ -9,7 +9,6 @@ use super::partition_writer::PartitionWriter;
 use super::row_writer::{KeyCheck, RowWriter};
 use super::triggers::Triggers;
 use super::{Run, SelectStream, StatementContext, StatementEnd, evaluate};
-use crate::answer::Column;
 use crate::cast::with_object_names;
 use crate::error::Error;
 use crate::format::copy::{CopyOptions, write_record};
@@ -19,6 +18,7 @@ use crate::logical::routine_call::Calls as _;
 use crate::logical::statement::CopyInPlan;
 use crate::parse::ddl::TriggerEvent;
 use crate::physical::select::SelectPlan;
+use crate::response::Column;
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
 
@@ -176,7 +176,7 @@ impl CopyInState {
             Box::pin(self.writer.complete(None, row, &run.context, transaction)).await?;
         }
         if self.has_effects {
-            Box::pin(self.writer.write_held(transaction)).await?;
+            Box::pin(self.writer.write_buffered(transaction)).await?;
         }
         if let Some(triggers) = &mut self.triggers {
             Box::pin(triggers.after_row(None, Some(&row[..]), run, transaction)).await?;

@@ -8,7 +8,6 @@ pub(crate) use materialized::Restricted;
 pub(super) use materialized::{become_view_owner, fill_view};
 
 use super::{Run, StatementContext, ddl, insert};
-use crate::answer::{CommandTag, Notice};
 use crate::bind::expressions::collation::stored_collation;
 use crate::catalog::Table;
 use crate::context::EvalContext as _;
@@ -18,6 +17,7 @@ use crate::parse::ddl::{Change, ColumnDefinition, ConstraintDefinition, CreateTa
 use crate::parse::{Ddl, TableName, type_references};
 use crate::physical::select::SelectPlan;
 use crate::physical::statement::{InsertPlan, InsertSource};
+use crate::response::{CommandTag, Notice};
 use crate::storage::Transaction;
 
 const TAG: &str = "CREATE TABLE AS";
@@ -51,7 +51,7 @@ pub(super) async fn run(
 fn require_same_tables(run: &Run, after: &StatementContext, except: Option<u32>) -> Result<(), Error> {
     let mut used = run.plan.tables.iter().filter(|used| Some(used.id) != except);
     if used.any(|used| after.catalog.table_by_id(used.id) != run.context.catalog.table_by_id(used.id)) {
-        return Err(Error::retry("a table of the query was changed by a concurrent transaction"));
+        return Err(Error::serialization_failure("a table of the query was changed by a concurrent transaction"));
     }
     Ok(())
 }
@@ -75,7 +75,7 @@ async fn insert_all(
     let mut target = context.binder().target(table.clone())?;
     // The values have their domains already, although an outer join or a NOT VALID check may let them violate those.
     Arc::get_mut(&mut target).ok_or_else(|| Error::internal("a new target is shared"))?.domain_checks.clear();
-    let plan = InsertPlan { target, source, reads_itself: false, upsert: None, checks: Vec::new(), returning: None };
+    let plan = InsertPlan { target, source, reads_target: false, upsert: None, checks: Vec::new(), returning: None };
     Ok(insert(&plan, run, transaction, None).await?.count)
 }
 
@@ -96,7 +96,7 @@ fn definition(create: &CreateTable, query: &SelectPlan, context: &StatementConte
             ty: domain.map_or_else(|| column.ty.clone(), type_references::by_oid),
             collation: stored_collation(column, context)?,
             not_null: false,
-            filling: None,
+            value_source: None,
         });
     }
     // Only key columns can be hashed, and this statement has no other way to declare a key.

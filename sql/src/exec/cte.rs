@@ -122,12 +122,12 @@ pub(super) struct WithState {
 pub(super) struct LocalCtes<'a> {
     ctes: &'a [Cte],
     runs: &'a [Mutex<CteRun>],
-    around: Frame<'a>,
+    outer: Frame<'a>,
 }
 
 impl LocalCtes<'_> {
     fn frame(&self) -> Frame<'_> {
-        let mut frame = self.around;
+        let mut frame = self.outer;
         frame.ctes = Some(self);
         frame
     }
@@ -145,7 +145,7 @@ impl WithState {
         reader: &mut Reader<'_>,
         demand: usize,
     ) -> Result<Option<Vec<Row>>, Error> {
-        let scope = LocalCtes { ctes: &plan.ctes, runs: &self.runs, around: *frame };
+        let scope = LocalCtes { ctes: &plan.ctes, runs: &self.runs, outer: *frame };
         self.input.pull(&plan.input, &scope.frame(), reader, demand).await
     }
 }
@@ -164,7 +164,7 @@ async fn advanced<'a>(
         }
         return Ok(run);
     }
-    let (scope, index) = std::iter::successors(frame.ctes, |scope| scope.around.ctes)
+    let (scope, index) = std::iter::successors(frame.ctes, |scope| scope.outer.ctes)
         .find_map(|scope| Some((scope, scope.ctes.iter().position(|cte| cte.header.id == id)?)))
         .ok_or_else(|| Error::internal("a CTE was read outside its query"))?;
     scope.runs[index].lock().await.advance(&scope.ctes[index], request, &scope.frame(), reader).await;

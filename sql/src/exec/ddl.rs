@@ -1,6 +1,6 @@
 //! Statements that change the catalog. Each edits a copy, which replaces the transaction's catalog.
 //!
-//! What has to go through the rows of a table first holds its writers ([`Transaction::hold_writers`]). A statement that is a transaction by itself
+//! What has to go through the rows of a table first holds its writers ([`Transaction::block_writers`]). A statement that is a transaction by itself
 //! spares them that where it can: it builds indexes and converts columns afterwards ([`Build`]), and validates and analyzes at a snapshot of its own.
 //!
 //! After an error the transaction has to be rolled back, at least to a savepoint.
@@ -43,38 +43,47 @@ pub(super) use views::is_promoted_to_temporary;
 
 use super::source::TableRows;
 use super::{Build, StatementContext};
-use crate::answer::Notice;
-use crate::catalog::{Catalog, Description, Object, Rights, Sequence, Table, TypeDefinition};
+use crate::catalog::{Catalog, Object, ObjectDescriptor, Rights, Sequence, Table, TypeDefinition};
 use crate::context::EvalContext as _;
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::parse::Ddl;
 use crate::parse::ddl::Change;
 use crate::physical::access::Access;
-use crate::storage::{ReadExtent, Transaction, TransactionOptions, current_catalog, locked_catalog};
+use crate::response::Notice;
+use crate::storage::{ReadOnlyScope, Transaction, TransactionOptions, current_catalog, locked_catalog};
 
-/// Runs a statement, which is `alone` if it is all of its transaction. What it gives back is to be done after the commit.
+/// Runs a statement, which is `single_statement` if it is all of its transaction. What it gives back is to be done after the commit.
 pub(crate) async fn run(
     ddl: &Ddl,
-    alone: bool,
+    single_statement: bool,
     context: &StatementContext,
     transaction: &mut dyn Transaction,
     notices: &mut Vec<Notice>,
 ) -> Result<Option<Build>, Error> {
-    if context.remembered.has_deferred_work() {
-        Box::pin(super::deferred::narrow_doubts(context, transaction)).await?;
+    if context.session_state.has_deferred_work() {
+        Box::pin(super::deferred::narrow_checks(context, transaction)).await?;
     }
     // Whether a table exists is no matter for a catalog that may be outdated.
     let is_read_only = context.read_only;
     let catalog =
         if is_read_only { current_catalog(transaction).await? } else { locked_catalog(transaction, &[]).await? };
-    context.remembered.numbers.forget_epochs();
+    context.session_state.sequences.invalidate_epochs();
     let published = catalog.stamp();
     let context = StatementContext { catalog, ..context.clone() };
     let rights = context.rights()?;
     let semantics = context.grid_semantics();
-    let mut editor =
-        Editor { context, rights, semantics, transaction, notices, published, alone, created: None, build: None };
+    let mut editor = Editor {
+        context,
+        rights,
+        semantics,
+        transaction,
+        notices,
+        published,
+        single_statement,
+        created: None,
+        build: None,
+    };
     editor.lock_targets(ddl).await?;
     let before = editor.catalog();
     if let Some(kind) = ddl.altered_view_kind() {
@@ -145,7 +154,7 @@ struct Editor<'a> {
     /// The stamp of the catalog that the transaction has.
     published: u64,
     /// What is being done is all that the transaction does.
-    alone: bool,
+    single_statement: bool,
     /// The table that this statement makes, which has no rows.
     created: Option<u32>,
     build: Option<Build>,
@@ -170,9 +179,9 @@ impl Editor<'_> {
         if let Some(old) = old.filter(|old| self.cancels_move(old)) {
             // Cancelling waits for the writers, which a change of privileges or comments must not do.
             if **old != (Table { acl: old.acl.clone(), comments: old.comments.clone(), ..table.clone() }) {
-                table.successor.take_if(|successor| successor.is_automatic());
+                table.shadow_table.take_if(|shadow_table| shadow_table.is_automatic());
             }
-        } else if let Some(change) = old.and_then(|old| old.successor.as_ref()) {
+        } else if let Some(change) = old.and_then(|old| old.shadow_table.as_ref()) {
             let message =
                 format!("table \"{}\" cannot be altered while {} is in progress", table.name, change.description());
             return Err(Error::new(SqlState::OBJECT_IN_USE, message)
@@ -185,8 +194,8 @@ impl Editor<'_> {
         table.prune_comments();
         let is_captured = self.context.catalog.captures_changes() && table.is_publishable();
         self.store(match self.context.catalog.type_definition(table.id) {
-            Some(old) => Description::Type(TypeDefinition { shape: table, kind: old.kind.clone() }),
-            None => Description::Table(Table { is_captured, ..table }),
+            Some(old) => ObjectDescriptor::Type(TypeDefinition { shape: table, kind: old.kind.clone() }),
+            None => ObjectDescriptor::Table(Table { is_captured, ..table }),
         });
         Ok(())
     }
@@ -205,7 +214,7 @@ impl Editor<'_> {
 
     fn save_sequence(&mut self, mut sequence: Sequence) {
         self.place_counter(&mut sequence);
-        self.store(Description::Sequence(sequence));
+        self.store(ObjectDescriptor::Sequence(sequence));
     }
 
     fn edit_sequence(&mut self, id: u32, change: impl FnOnce(&mut Sequence)) {
@@ -215,8 +224,8 @@ impl Editor<'_> {
         self.save_sequence(sequence);
     }
 
-    fn store(&mut self, description: Description) {
-        self.context.catalog = Arc::new(self.context.catalog.with(description));
+    fn store(&mut self, descriptor: ObjectDescriptor) {
+        self.context.catalog = Arc::new(self.context.catalog.with(descriptor));
     }
 
     /// Whether every instance of the grid can read schemas and comments.
@@ -256,33 +265,33 @@ impl Editor<'_> {
     }
 
     /// All rows of a table, which nobody else changes any more.
-    async fn held_rows(&mut self, table: &Table) -> Result<TableRows, Error> {
-        self.hold_rows(table).await?;
+    async fn rows_with_writers_blocked(&mut self, table: &Table) -> Result<TableRows, Error> {
+        self.block_writers(table).await?;
         Ok(TableRows::new(Access::whole_rows(Arc::new(table.clone()))))
     }
 
     /// Keeps others from changing the rows of a table.
-    async fn hold_rows(&mut self, table: &Table) -> Result<(), Error> {
+    async fn block_writers(&mut self, table: &Table) -> Result<(), Error> {
         // First, so that the transaction can name a duplicate among new keys, and refuse early what the grid cannot store.
         self.publish().await?;
-        self.transaction.hold_writers(table).await
+        self.transaction.block_writers(table).await
     }
 
     /// A transaction that sees what is committed and that no writer spoils, if that is as good as the own one.
     fn snapshot(&self) -> Result<Option<Box<dyn Transaction>>, Error> {
         let mut snapshot =
-            self.alone.then(|| self.context.database.begin(&TransactionOptions::default())).transpose()?;
-        snapshot.iter_mut().for_each(|snapshot| snapshot.only_reads(ReadExtent::Block));
+            self.single_statement.then(|| self.context.database.begin(&TransactionOptions::default())).transpose()?;
+        snapshot.iter_mut().for_each(|snapshot| snapshot.declare_read_only(ReadOnlyScope::Block));
         Ok(snapshot)
     }
 
     /// As [`Self::snapshot`], but also in a block that has changed neither rows nor this table so far.
     async fn snapshot_of(&mut self, table: u32) -> Result<Option<Box<dyn Transaction>>, Error> {
-        if self.alone || self.transaction.has_written() {
+        if self.single_statement || self.transaction.has_written() {
             return self.snapshot();
         }
         let mut snapshot = self.context.database.begin(&TransactionOptions::default())?;
-        snapshot.only_reads(ReadExtent::Block);
+        snapshot.declare_read_only(ReadOnlyScope::Block);
         let committed = current_catalog(&mut *snapshot).await?;
         Ok((committed.table_by_id(table) == self.context.catalog.table_by_id(table)).then_some(snapshot))
     }

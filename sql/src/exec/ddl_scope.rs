@@ -3,16 +3,16 @@
 
 use super::triggers::truncate::Truncation;
 use super::{Build, Run, StatementContext, create_as, ddl};
-use crate::answer::{CommandTag, Notice};
-use crate::catalog::temporary::{SCHEMA_ID, moved_across};
+use crate::catalog::temporary::{SCHEMA_ID, cross_schema_move_error};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{
-    AlterOperation, Change, CommentTarget, CreateTable, Filling, RoutineStatement, TriggerAction, TypeStatement,
+    AlterOperation, Change, CommentTarget, CreateTable, RoutineStatement, TriggerAction, TypeStatement, ValueSource,
     is_temporary_schema,
 };
 use crate::parse::privileges::Privileges;
 use crate::parse::{Ddl, TableName, stored, type_references};
+use crate::response::{CommandTag, Notice};
 use crate::storage::Transaction;
 use crate::temporary::DdlScope;
 use crate::virtual_tables::resolve;
@@ -30,12 +30,12 @@ fn is_background_work(change: &Change) -> bool {
 /// Runs a statement as [`ddl::run`] does, and also gives its tag.
 pub(crate) async fn run(
     statement: &Ddl,
-    alone: bool,
+    single_statement: bool,
     run: &Run,
     transaction: &mut dyn Transaction,
     notices: &mut Vec<Notice>,
 ) -> Result<(CommandTag, Option<Build>), Error> {
-    let (context, store) = (&run.context, &run.context.remembered.temporary);
+    let (context, store) = (&run.context, &run.context.session_state.temporary);
     let scope = if creates_temporary(&statement.change, context)? {
         require_temporary_privilege(context, transaction).await?;
         store.create_schema();
@@ -52,7 +52,7 @@ pub(crate) async fn run(
         _ => None,
     };
     let is_concurrent = statement.concurrently || statement.change.detaches_concurrently().is_some();
-    if alone && (is_concurrent || is_background_work(&statement.change)) {
+    if single_statement && (is_concurrent || is_background_work(&statement.change)) {
         transaction.yield_to_writers();
     }
     store.set_scope(scope);
@@ -64,7 +64,7 @@ pub(crate) async fn run(
             Box::pin(create_as::fill_view(statement, query, run, transaction, notices)).await.map(|tag| (tag, None))
         }
         // Online builds and side snapshots cannot see temporary tables.
-        _ => ddl::run(statement, alone && !scope.temporary_ids, context, transaction, notices)
+        _ => ddl::run(statement, single_statement && !scope.temporary_ids, context, transaction, notices)
             .await
             .map(|build| (CommandTag::plain(statement.tag), build)),
     };
@@ -91,10 +91,10 @@ pub(crate) fn creates_temporary(change: &Change, context: &StatementContext) -> 
 }
 
 fn names_other_objects(create: &CreateTable) -> bool {
-    let mut fillings = create.columns.iter().filter_map(|column| column.filling.as_ref());
+    let mut fillings = create.columns.iter().filter_map(|column| column.value_source.as_ref());
     !create.likes.is_empty()
         || create.columns.iter().any(|column| type_references::name_of(&column.ty).is_some())
-        || fillings.any(|filling| matches!(filling, Filling::Default(text) if !stored::relations(text).is_empty()))
+        || fillings.any(|filling| matches!(filling, ValueSource::Default(text) if !stored::relations(text).is_empty()))
 }
 
 async fn require_temporary_privilege(
@@ -130,7 +130,7 @@ fn scope_of_existing(change: &Change, context: &StatementContext) -> Result<DdlS
         }
         Change::Trigger { table, .. } | Change::Refresh { name: table, .. } => is_temporary(table),
         Change::SetSchema { name, to, .. } if is_temporary(name) || is_temporary_schema(to) => {
-            return Err(moved_across());
+            return Err(cross_schema_move_error());
         }
         Change::CreateIndex { table: name, .. }
         | Change::AlterTable { name, .. }

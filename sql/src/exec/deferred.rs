@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::StatementContext;
 use super::evaluate::execution_in;
-use super::integrity::{Doubt, admit_kept};
+use super::integrity::{ConstraintCheck, check_pending_limit};
 use super::triggers::DeferredEvent;
 use crate::cancel::{check_interrupt, yield_now};
 use crate::catalog::{Catalog, Trigger};
@@ -34,7 +34,7 @@ impl Modes {
 
 #[derive(Debug)]
 enum Pending {
-    Doubt(Doubt),
+    Check(ConstraintCheck),
     Event(DeferredEvent),
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct Deferred {
     /// Cleared ones stay, since going back to a savepoint may take back what cleared them.
     pending: Vec<Pending>,
     /// The number of its events and of the values in its doubts.
-    kept: usize,
+    size: usize,
     /// Places in `pending`: each is either open, or among those that were cleared, in that order.
     open: BTreeSet<usize>,
     cleared: Vec<usize>,
@@ -54,35 +54,36 @@ pub(crate) struct Deferred {
 pub(crate) struct DeferredMark {
     modes: Modes,
     pending: usize,
-    kept: usize,
+    size: usize,
     cleared: usize,
 }
 
 impl Deferred {
-    pub(super) fn defers(&self, doubt: &Doubt, catalog: &Catalog) -> bool {
-        let timing = doubt.constraint(catalog).map(|(_, constraint)| constraint.timing()).unwrap_or_default();
-        self.modes.defers(doubt.constraint, timing)
+    pub(super) fn defers(&self, constraint_check: &ConstraintCheck, catalog: &Catalog) -> bool {
+        let timing =
+            constraint_check.constraint(catalog).map(|(_, constraint)| constraint.timing()).unwrap_or_default();
+        self.modes.defers(constraint_check.constraint, timing)
     }
 
     /// Whether a doubt may wait, and can be kept whole.
-    pub(super) fn has_room_for_unchecked(&self, doubt: &Doubt, catalog: &Catalog) -> bool {
-        self.defers(doubt, catalog) && self.kept + doubt.values.len() <= UNCHECKED_MAX
+    pub(super) fn can_queue_unchecked(&self, constraint_check: &ConstraintCheck, catalog: &Catalog) -> bool {
+        self.defers(constraint_check, catalog) && self.size + constraint_check.values.len() <= UNCHECKED_MAX
     }
 
     pub(super) fn defers_trigger(&self, trigger: &Trigger) -> bool {
         trigger.constraint.is_some_and(|timing| self.modes.defers(trigger.id, timing))
     }
 
-    pub(super) fn keep(&mut self, doubt: Doubt) -> Result<(), Error> {
-        self.kept += doubt.values.len();
-        self.push(Pending::Doubt(doubt));
-        admit_kept(self.kept)
+    pub(super) fn queue_check(&mut self, constraint_check: ConstraintCheck) -> Result<(), Error> {
+        self.size += constraint_check.values.len();
+        self.push(Pending::Check(constraint_check));
+        check_pending_limit(self.size)
     }
 
-    pub(super) fn keep_event(&mut self, event: DeferredEvent) -> Result<(), Error> {
-        self.kept += 1;
+    pub(super) fn queue_event(&mut self, event: DeferredEvent) -> Result<(), Error> {
+        self.size += 1;
         self.push(Pending::Event(event));
-        admit_kept(self.kept)
+        check_pending_limit(self.size)
     }
 
     fn push(&mut self, pending: Pending) {
@@ -90,10 +91,10 @@ impl Deferred {
         self.pending.push(pending);
     }
 
-    fn open_doubts(&self) -> impl Iterator<Item = (usize, &Doubt)> {
+    fn open_checks(&self) -> impl Iterator<Item = (usize, &ConstraintCheck)> {
         self.open
             .iter()
-            .filter_map(|at| if let Pending::Doubt(it) = &self.pending[*at] { Some((*at, it)) } else { None })
+            .filter_map(|at| if let Pending::Check(it) = &self.pending[*at] { Some((*at, it)) } else { None })
     }
 
     /// The open events from a place on.
@@ -118,20 +119,20 @@ impl Deferred {
 
     /// Returns to the state at the start of a transaction. Most transactions never leave it.
     pub(crate) fn reset(&mut self) {
-        let Deferred { modes: Modes { all, by_id }, pending, kept: _, open: _, cleared: _ } = self;
+        let Deferred { modes: Modes { all, by_id }, pending, size: _, open: _, cleared: _ } = self;
         // The other fields describe `pending`, whose memory a rollback to a savepoint keeps.
         if all.is_some() || !by_id.is_empty() || pending.capacity() > 0 {
             *self = Deferred::default();
         }
     }
 
-    pub(crate) fn has_doubts(&self) -> bool {
+    pub(crate) fn has_pending_checks(&self) -> bool {
         !self.open.is_empty()
     }
 
     /// Whether a constraint is still to be checked.
-    pub(super) fn doubts(&self, constraint: u32) -> bool {
-        self.open_doubts().any(|(_, doubt)| doubt.constraint == constraint)
+    pub(super) fn is_pending(&self, constraint: u32) -> bool {
+        self.open_checks().any(|(_, constraint_check)| constraint_check.constraint == constraint)
     }
 
     fn clear(&mut self, places: Vec<usize>) {
@@ -142,7 +143,7 @@ impl Deferred {
         DeferredMark {
             modes: self.modes.clone(),
             pending: self.pending.len(),
-            kept: self.kept,
+            size: self.size,
             cleared: self.cleared.len(),
         }
     }
@@ -151,7 +152,7 @@ impl Deferred {
         self.pending.truncate(mark.pending);
         self.open.extend(self.cleared.drain(mark.cleared.min(self.cleared.len())..));
         drop(self.open.split_off(&mark.pending));
-        (self.modes, self.kept) = (mark.modes.clone(), mark.kept);
+        (self.modes, self.size) = (mark.modes.clone(), mark.size);
     }
 }
 
@@ -181,30 +182,31 @@ pub(crate) async fn set_constraints(
         let ids = named.iter().flat_map(|constraint| catalog.with_inherited_constraints(constraint.id()));
         context.deferred().modes.by_id.extend(ids.map(|id| (id, deferred)));
     }
-    clear_doubts(false, context, transaction).await
+    run_deferred(false, context, transaction).await
 }
 
 /// Checks the pending values of children, and keeps those without a parent. DDL may change what they refer to.
-pub(super) async fn narrow_doubts(context: &StatementContext, transaction: &mut dyn Transaction) -> Result<(), Error> {
-    let open: Vec<(usize, Doubt)> =
-        context.deferred().open_doubts().filter(|(_, it)| !it.of_parent).map(|(at, it)| (at, it.clone())).collect();
-    let (mut places, mut joined) = (Vec::new(), BTreeMap::<u32, Doubt>::new());
-    for (at, mut doubt) in open {
+pub(super) async fn narrow_checks(context: &StatementContext, transaction: &mut dyn Transaction) -> Result<(), Error> {
+    let open: Vec<(usize, ConstraintCheck)> =
+        context.deferred().open_checks().filter(|(_, it)| !it.of_parent).map(|(at, it)| (at, it.clone())).collect();
+    let (mut places, mut joined) = (Vec::new(), BTreeMap::<u32, ConstraintCheck>::new());
+    for (at, mut constraint_check) in open {
         places.push(at);
-        let values = std::mem::take(&mut doubt.values);
-        joined.entry(doubt.constraint).or_insert(doubt).values.extend(values);
+        let values = std::mem::take(&mut constraint_check.values);
+        joined.entry(constraint_check.constraint).or_insert(constraint_check).values.extend(values);
     }
-    let (before, mut left) = (joined.values().map(|doubt| doubt.values.len()).sum::<usize>(), Vec::new());
-    for mut doubt in joined.into_values() {
-        doubt.narrow(context, transaction).await?;
-        left.extend((!doubt.values.is_empty()).then_some(doubt));
+    let (before, mut left) =
+        (joined.values().map(|constraint_check| constraint_check.values.len()).sum::<usize>(), Vec::new());
+    for mut constraint_check in joined.into_values() {
+        constraint_check.narrow(context, transaction).await?;
+        left.extend((!constraint_check.values.is_empty()).then_some(constraint_check));
     }
-    if left.iter().map(|doubt| doubt.values.len()).sum::<usize>() == before {
+    if left.iter().map(|constraint_check| constraint_check.values.len()).sum::<usize>() == before {
         return Ok(());
     }
     let mut deferred = context.deferred();
     deferred.clear(places);
-    left.into_iter().try_for_each(|doubt| deferred.keep(doubt))
+    left.into_iter().try_for_each(|constraint_check| deferred.queue_check(constraint_check))
 }
 
 /// Fires `all` pending triggers or those that may not wait, including the ones that they queue in turn.
@@ -228,30 +230,31 @@ async fn fire_events(all: bool, context: &StatementContext, transaction: &mut dy
 }
 
 /// Clears `all` events and doubts, or those that may not wait. Errors: 23503, 23505, and those of triggers.
-pub(crate) async fn clear_doubts(
+pub(crate) async fn run_deferred(
     all: bool,
     context: &StatementContext,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
     Box::pin(fire_events(all, context, transaction)).await?;
     // Those about one constraint together, since looking for children may take a scan.
-    let mut due: BTreeMap<(u32, bool), Doubt> = BTreeMap::new();
+    let mut due: BTreeMap<(u32, bool), ConstraintCheck> = BTreeMap::new();
     let mut places = Vec::new();
     {
         let deferred = context.deferred();
-        for (at, doubt) in deferred.open_doubts() {
-            if !all && deferred.defers(doubt, &context.catalog) {
+        for (at, constraint_check) in deferred.open_checks() {
+            if !all && deferred.defers(constraint_check, &context.catalog) {
                 continue;
             }
             places.push(at);
-            let joined =
-                due.entry((doubt.constraint, doubt.of_parent)).or_insert(Doubt { values: Vec::new(), ..*doubt });
-            joined.values.extend_from_slice(&doubt.values);
+            let joined = due
+                .entry((constraint_check.constraint, constraint_check.of_parent))
+                .or_insert(ConstraintCheck { values: Vec::new(), ..*constraint_check });
+            joined.values.extend_from_slice(&constraint_check.values);
         }
     }
-    for mut doubt in due.into_values() {
-        doubt.narrow(context, transaction).await?;
-        doubt.refuse(false, context, transaction).await?;
+    for mut constraint_check in due.into_values() {
+        constraint_check.narrow(context, transaction).await?;
+        constraint_check.report_violation(false, context, transaction).await?;
     }
     context.deferred().clear(places);
     Ok(())

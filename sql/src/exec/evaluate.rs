@@ -9,16 +9,16 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
-use super::source::polled_deeper;
+use super::source::poll_with_stack;
 use super::{Frame, Reader, Run, StatementContext, routines};
 use crate::error::Error;
 use crate::functions::{Volatility, domain_violation, logic};
 use crate::logical::domains::DomainCondition;
-use crate::logical::expression::{Expr, Scope, Slot};
+use crate::logical::expression::{ExecParam, Expr, Scope};
 use crate::logical::init_plan::Timing;
 use crate::logical::routine_call::{Callee, call_result};
 use crate::parse::parse_in;
-use crate::physical::statement::{Calling, Prerequisite};
+use crate::physical::statement::{PlannedInitPlan, PlannedTimedInitPlan};
 use crate::plan::Plan;
 use crate::storage::Transaction;
 use crate::value::{Row, Value};
@@ -57,7 +57,7 @@ pub(super) async fn value(
     let (mut has_calls, mut waiting, mut has_other_effects) = (false, 0, false);
     expr.walk(&mut |part| match part {
         Expr::Call(..) => has_calls = true,
-        Expr::Function(function, _) if function.waits => waiting += 1,
+        Expr::Function(function, _) if function.may_wait => waiting += 1,
         Expr::Function(function, _) => has_other_effects |= function.volatility == Volatility::Volatile,
         _ => {}
     });
@@ -65,7 +65,7 @@ pub(super) async fn value(
         (false, 0) => expr.eval(&frame.scope(), row),
         // The usual case, such as the default of a serial column.
         (false, 1) if !has_other_effects => attempt(expr, row, frame, reader).await,
-        _ => polled_deeper(form(expr, row, frame, reader)).await,
+        _ => poll_with_stack(form(expr, row, frame, reader)).await,
     }
 }
 
@@ -191,18 +191,19 @@ pub(super) fn call<'a>(
                 }
                 value(&fold.finish, &[folding.state], &frame, reader).await
             }
-            Callee::Subquery { slots, .. } => {
+            Callee::Subquery { init_plans: slots, .. } => {
                 for slot in slots {
-                    if let (Slot::Lazy(cell), Prerequisite::Calling(calling)) =
-                        (&run.slots[*slot], &run.plan.prerequisites[*slot])
+                    if let (ExecParam::Lazy(cell), PlannedInitPlan::Timed(calling)) =
+                        (&run.init_plan_results[*slot], &run.plan.init_plans[*slot])
                         && cell.get().is_none()
                     {
-                        let filled = run.slot(&calling.prerequisite, &*run.context.database, transaction).await?;
+                        let filled =
+                            run.init_plan_result(&calling.init_plan, &*run.context.database, transaction).await?;
                         cell.get_or_init(|| filled);
                     }
                 }
                 let last = slots.last().ok_or_else(|| Error::internal("a subquery has no slot"))?;
-                Expr::Slot(*last).eval(&run.scope(), &[])
+                Expr::InitPlan(*last).eval(&run.scope(), &[])
             }
         }
     }
@@ -210,20 +211,20 @@ pub(super) fn call<'a>(
 }
 
 /// The slot of a prerequisite that calls routines.
-pub(super) fn slot<'a>(
-    calling: &'a Calling,
+pub(super) fn init_plan_result<'a>(
+    calling: &'a PlannedTimedInitPlan,
     run: &'a Run,
     transaction: &'a mut dyn Transaction,
-) -> BoxFuture<'a, Result<Slot, Error>> {
+) -> BoxFuture<'a, Result<ExecParam, Error>> {
     async move {
         if calling.timing == Timing::Lazy {
-            return Ok(Slot::Lazy(Arc::default()));
+            return Ok(ExecParam::Lazy(Arc::default()));
         }
         // Errors of the transaction, the connection or the system end the statement whether or not the value is read.
         let is_fatal =
             |error: &Error| matches!(error.code.class(), "08" | "40" | "53" | "55" | "57" | "58" | "72" | "XX");
-        match run.prerequisite(&calling.prerequisite, &*run.context.database, transaction).await {
-            Err(error) if calling.timing == Timing::Speculative && !is_fatal(&error) => Ok(Slot::Failed(error)),
+        match run.run_init_plan(&calling.init_plan, &*run.context.database, transaction).await {
+            Err(error) if calling.timing == Timing::Speculative && !is_fatal(&error) => Ok(ExecParam::Failed(error)),
             result => result,
         }
     }

@@ -93,7 +93,7 @@ impl<'a> Exclusion<'a> {
         let locks = all.iter().map(|values| group_lock(self.table, self.index, values).map(|(at, key)| (key, at)));
         let sorted: BTreeMap<Bytes, Placement> = locks.collect::<Result<_, _>>()?;
         for keys in Vec::from_iter(sorted.into_iter().map(|(key, at)| (at, key))).chunks(KEYS_AT_ONCE) {
-            transaction.get(keys, ReadMode::Claim).await?;
+            transaction.get(keys, ReadMode::UniqueCheck).await?;
         }
         Ok(())
     }
@@ -204,7 +204,7 @@ impl<'a> Exclusion<'a> {
         while let Some(page) = pages.next(transaction).await? {
             for entry in page {
                 let values = self.index.values(&entry.key)?;
-                if !self.index.is_whole(&values) {
+                if !self.index.is_full_key(&values) {
                     continue;
                 }
                 crate::cancel::check_interrupt()?;

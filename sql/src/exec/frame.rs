@@ -6,14 +6,14 @@ use super::Run;
 use super::cte::LocalCtes;
 use super::spill::Spool;
 use crate::error::Error;
-use crate::logical::expression::{Scope, Slot};
+use crate::logical::expression::{ExecParam, Scope};
 
 /// A statement's execution, with the arguments that the operators around a plan have bound for it.
 #[derive(Clone, Copy)]
 pub struct Frame<'a> {
     run: &'a Run,
     /// By argument number.
-    pub arguments: &'a [Slot],
+    pub arguments: &'a [ExecParam],
     /// The local CTEs of the innermost query around the plan that has any.
     pub(super) ctes: Option<&'a LocalCtes<'a>>,
     /// The innermost work table.
@@ -26,12 +26,12 @@ pub struct Frame<'a> {
 pub(super) struct WorkTable<'a> {
     pub number: usize,
     pub rows: &'a Spool,
-    pub around: Frame<'a>,
+    pub outer: Frame<'a>,
 }
 
 impl WorkTable<'_> {
     pub(super) fn frame(&self) -> Frame<'_> {
-        Frame { work_table: Some(self), ..self.around }
+        Frame { work_table: Some(self), ..self.outer }
     }
 }
 
@@ -54,7 +54,7 @@ impl<'a> Frame<'a> {
         Scope { arguments: self.arguments, ..self.run.scope() }
     }
 
-    pub(super) fn with<'b>(&self, arguments: &'b [Slot]) -> Frame<'b>
+    pub(super) fn with<'b>(&self, arguments: &'b [ExecParam]) -> Frame<'b>
     where
         'a: 'b,
     {
@@ -62,11 +62,11 @@ impl<'a> Frame<'a> {
     }
 
     /// Its arguments with further ones.
-    pub(super) fn bind(&self, more: impl IntoIterator<Item = (usize, Slot)>) -> Vec<Slot> {
+    pub(super) fn bind(&self, more: impl IntoIterator<Item = (usize, ExecParam)>) -> Vec<ExecParam> {
         let mut arguments = self.arguments.to_vec();
         for (number, value) in more {
             if arguments.len() <= number {
-                arguments.resize(number + 1, Slot::Value(crate::value::Value::Null));
+                arguments.resize(number + 1, ExecParam::Value(crate::value::Value::Null));
             }
             arguments[number] = value;
         }
@@ -74,7 +74,7 @@ impl<'a> Frame<'a> {
     }
 
     pub(super) fn work_rows(&self, number: usize) -> Result<&'a Spool, Error> {
-        let mut tables = std::iter::successors(self.work_table, |table| table.around.work_table);
+        let mut tables = std::iter::successors(self.work_table, |table| table.outer.work_table);
         let table = tables.find(|table| table.number == number);
         table.map(|table| table.rows).ok_or_else(|| Error::internal("a work table is not bound"))
     }

@@ -1,4 +1,4 @@
-//! The steps of building an index, or the twins of a [`crate::catalog::Successor`], while the table is written, each a transaction of its own.
+//! The steps of building an index, or the twins of a [`crate::catalog::ShadowTable`], while the table is written, each a transaction of its own.
 //!
 //! No two schemas live at once (rule 14), so from the commit that put the index into the catalog every writer maintains it. What is left are the rows
 //! from before: they are listed without validation, and then, a few at a time, locked, read as they are now, and given their entries. Every step can
@@ -21,18 +21,18 @@ pub(super) use external_sort::ExternalSort;
 use serde::{Deserialize, Serialize};
 
 use super::StatementContext;
-use super::old_rows::of_old_row;
-use super::row_writer::twin;
+use super::old_rows::reword_for_existing_row;
+use super::row_writer::shadow_row;
 use super::source::fetch;
-use crate::catalog::{Catalog, Description, Index, Table};
+use crate::catalog::{Catalog, Index, ObjectDescriptor, Table};
 use crate::corrections::Semantics;
 use crate::error::Error;
 use crate::logical::expression::Scope;
 use crate::parse::ddl::SequenceOptions;
 use crate::physical::access::Access;
-use crate::storage::system_rows::{BUILDS, PLACE_OF_BUILDS, SystemRow, decode, encode};
+use crate::storage::system_rows::{BUILDS_PLACEMENT, INDEX_BUILDS, SystemRow, decode, encode};
 use crate::storage::{
-    Database, Placement, ReadExtent, ReadMode, Scan, ScanCursor, Transaction, TransactionOptions, locked_catalog,
+    Database, Placement, ReadMode, ReadOnlyScope, Scan, ScanCursor, Transaction, TransactionOptions, locked_catalog,
 };
 
 /// Stored from feature level 4 on.
@@ -51,17 +51,17 @@ pub struct Build {
     pub(crate) from: Option<Bytes>,
 }
 
-pub(crate) struct Listing {
+pub(crate) struct RowScan {
     table: Arc<Table>,
     transaction: Box<dyn Transaction>,
 }
 
 /// Keys of rows, and where the scan goes on behind them.
-pub(crate) type Listed = (Vec<(Placement, Bytes)>, Option<Bytes>);
+pub(crate) type RowPage = (Vec<(Placement, Bytes)>, Option<Bytes>);
 
 /// The youngest of all, so that it is the builder who gives way when locks are waited for.
 fn begin(database: &dyn Database) -> Result<Box<dyn Transaction>, Error> {
-    database.begin(&TransactionOptions { age_of: Some(u64::MAX), ..Default::default() })
+    database.begin(&TransactionOptions { retry_age: Some(u64::MAX), ..Default::default() })
 }
 
 /// An index to build beside the one with the id of `new`, which takes over its entries and their placement at the end.
@@ -77,7 +77,7 @@ impl Build {
     /// All that are under way.
     pub(crate) async fn all(database: &dyn Database) -> Result<Vec<Build>, Error> {
         let (mut transaction, mut builds) = (begin(database)?, Vec::new());
-        let mut pages = Scan::of_prefix(PLACE_OF_BUILDS, crate::key::storage_prefix(BUILDS).to_vec()).pages();
+        let mut pages = Scan::of_prefix(BUILDS_PLACEMENT, crate::key::storage_prefix(INDEX_BUILDS).to_vec()).pages();
         while let Some(page) = pages.next(&mut *transaction).await? {
             builds.extend(page.iter().map(|row| decode(&row.value)));
         }
@@ -94,7 +94,7 @@ impl Build {
         let catalog = locked_catalog(&mut *transaction, &[]).await?;
         let Some((table, old)) = catalog.index(index) else { return Ok(None) };
         let is_replaced = table.indexes.iter().any(|other| other.replaces == Some(index));
-        if old.semantics >= semantics || old.building || is_replaced || table.successor.is_some() {
+        if old.semantics >= semantics || old.building || is_replaced || table.shadow_table.is_some() {
             return Ok(None);
         }
         let id = transaction.new_storage_id().await?;
@@ -102,20 +102,20 @@ impl Build {
         let mut table = Table { version: table.version + 1, ..table.clone() };
         table.indexes.push(new);
         let build = Build { table: table.id, index: id, process_id: 0, rows_done: 0, from: None };
-        transaction.alter_catalog(Arc::new(catalog.with(Description::Table(table)))).await?;
+        transaction.alter_catalog(Arc::new(catalog.with(ObjectDescriptor::Table(table)))).await?;
         build.write(&mut *transaction).await?;
         transaction.commit().await.map(|()| Some(build))
     }
 
     pub(super) async fn write(&self, transaction: &mut dyn Transaction) -> Result<(), Error> {
-        SystemRow::build(self.index).write(Some(encode(self)), transaction).await
+        SystemRow::index_build(self.index).write(Some(encode(self)), transaction).await
     }
 
     /// Stores the progress, unless another is stored than the one `expected`. Whether it did.
     pub(crate) async fn report(&self, expected: Option<&Build>, database: &dyn Database) -> Result<bool, Error> {
         let mut transaction = begin(database)?;
         if expected.is_some()
-            && SystemRow::build(self.index).read::<Build>(ReadMode::Snapshot, &mut *transaction).await?.as_ref()
+            && SystemRow::index_build(self.index).read::<Build>(ReadMode::Validated, &mut *transaction).await?.as_ref()
                 != expected
         {
             return Ok(false);
@@ -127,7 +127,7 @@ impl Build {
     /// Leaves the rollback to a deputy. Unlike the rollback, this waits for no writer.
     pub(crate) async fn abandon(&self, database: &dyn Database) -> Result<(), Error> {
         let mut transaction = begin(database)?;
-        if SystemRow::build(self.index).read::<Build>(ReadMode::Snapshot, &mut *transaction).await?.is_some() {
+        if SystemRow::index_build(self.index).read::<Build>(ReadMode::Validated, &mut *transaction).await?.is_some() {
             Build { process_id: ABANDONED, ..self.clone() }.write(&mut *transaction).await?;
         }
         transaction.commit().await
@@ -139,20 +139,20 @@ impl Build {
 
     /// Whether it is a move that the placement advisor has begun.
     pub fn is_automatic(&self, catalog: &Catalog) -> bool {
-        let successor = catalog.table_by_id(self.table).and_then(|table| table.successor.as_ref());
-        successor.is_some_and(|it| it.storage_id == self.index && it.is_automatic())
+        let shadow_table = catalog.table_by_id(self.table).and_then(|table| table.shadow_table.as_ref());
+        shadow_table.is_some_and(|it| it.storage_id == self.index && it.is_automatic())
     }
 
-    fn is_under_way(&self, table: &Table) -> bool {
+    fn is_in_progress(&self, table: &Table) -> bool {
         table.index(self.index).is_some_and(|index| index.building)
-            || table.successor.as_ref().is_some_and(|new| new.storage_id == self.index)
+            || table.shadow_table.as_ref().is_some_and(|new| new.storage_id == self.index)
     }
 
     /// The table, unless what is built is complete or gone.
     async fn unfinished(&self, transaction: &mut dyn Transaction) -> Result<Option<Arc<Table>>, Error> {
         loop {
             if let Some(table) = transaction.catalog().await?.table_by_id(self.table)
-                && self.is_under_way(table)
+                && self.is_in_progress(table)
             {
                 transaction.uses_table(table);
                 return Ok(Some(table.clone()));
@@ -164,14 +164,14 @@ impl Build {
     }
 
     /// A snapshot to list rows at, which no writer spoils; `None` if nothing is left to build. It shows what is built, and so every row from before.
-    pub(crate) async fn listing(&self, database: &dyn Database) -> Result<Option<Listing>, Error> {
+    pub(crate) async fn begin_row_scan(&self, database: &dyn Database) -> Result<Option<RowScan>, Error> {
         let mut transaction = begin(database)?;
-        transaction.only_reads(ReadExtent::Block);
-        Ok(self.unfinished(&mut *transaction).await?.map(|table| Listing { table, transaction }))
+        transaction.declare_read_only(ReadOnlyScope::Block);
+        Ok(self.unfinished(&mut *transaction).await?.map(|table| RowScan { table, transaction }))
     }
 
     /// The next rows.
-    pub(crate) async fn list(&self, Listing { table, transaction }: &mut Listing) -> Result<Listed, Error> {
+    pub(crate) async fn next_rows(&self, RowScan { table, transaction }: &mut RowScan) -> Result<RowPage, Error> {
         let page = transaction.scan(&Scan::of_all(table, table.storage_id), self.from.clone().map(ScanCursor)).await?;
         let keys = page.rows.into_iter().map(|row| Ok((Placement::of_key(table, &row.key)?, row.key)));
         Ok((keys.collect::<Result<_, Error>>()?, page.next.map(|cursor| cursor.0)))
@@ -183,7 +183,7 @@ impl Build {
         let Some(table) = self.unfinished(&mut *transaction).await? else { return Ok(()) };
         match add_entries(&table, self.index, rows, context, &mut *transaction).await {
             Ok(()) => transaction.commit().await,
-            Err(error) => transaction.validate().await.and(Err(of_old_row(&table, error))),
+            Err(error) => transaction.validate().await.and(Err(reword_for_existing_row(&table, error))),
         }
     }
 
@@ -198,21 +198,21 @@ impl Build {
     pub(crate) async fn prepare_end(&self, complete: bool, transaction: &mut dyn Transaction) -> Result<bool, Error> {
         let mut catalog = locked_catalog(transaction, &[]).await?;
         // Part of what was built may have been in the lost set.
-        let complete = complete && !transaction.awaits_repair();
-        if let Some(table) = catalog.table_by_id(self.table).filter(|table| self.is_under_way(table)) {
-            catalog = Arc::new(self.ended(&catalog, table, complete)?);
+        let complete = complete && !transaction.needs_repair();
+        if let Some(table) = catalog.table_by_id(self.table).filter(|table| self.is_in_progress(table)) {
+            catalog = Arc::new(self.catalog_after_end(&catalog, table, complete)?);
             transaction.alter_catalog(catalog.clone()).await?;
         }
         let is_there = catalog.table_by_id(self.table).is_some_and(|table| {
             table.storage_id == self.index
                 || table.indexes.iter().any(|index| index.id == self.index || index.storage_id == self.index)
         });
-        SystemRow::build(self.index).write(None, transaction).await.map(|()| is_there)
+        SystemRow::index_build(self.index).write(None, transaction).await.map(|()| is_there)
     }
 
-    fn ended(&self, catalog: &Catalog, old: &Table, complete: bool) -> Result<Catalog, Error> {
+    fn catalog_after_end(&self, catalog: &Catalog, old: &Table, complete: bool) -> Result<Catalog, Error> {
         let mut table = Table { version: old.version + 1, ..old.clone() };
-        let Some(successor) = table.successor.take().filter(|_| complete) else {
+        let Some(shadow_table) = table.shadow_table.take().filter(|_| complete) else {
             table.indexes.retain(|index| complete || index.id != self.index);
             table.indexes.iter_mut().for_each(|index| index.building &= index.id != self.index);
             if let Some(at) = table.indexes.iter().position(|index| index.id == self.index && index.replaces.is_some())
@@ -223,21 +223,21 @@ impl Build {
                     (old.global, old.placement) = (new.global, new.placement);
                 }
             }
-            return Ok(catalog.with(Description::Table(table)));
+            return Ok(catalog.with(ObjectDescriptor::Table(table)));
         };
-        table = successor.table(&table);
+        table = shadow_table.table(&table);
         table.indexes.iter_mut().for_each(|index| index.building = false);
-        let catalog = catalog.with(Description::Table(table));
-        if successor.placement.is_some() {
+        let catalog = catalog.with(ObjectDescriptor::Table(table));
+        if shadow_table.placement.is_some() {
             return Ok(catalog);
         }
-        let column = &old.columns[successor.column];
+        let column = &old.columns[shadow_table.column];
         let Some(identity) = catalog.sequence_of(old, column).filter(|_| column.is_identity()) else {
             return Ok(catalog);
         };
         let mut sequence = (**identity).clone();
-        sequence.alter(&SequenceOptions { ty: Some(successor.ty), ..Default::default() })?;
-        Ok(catalog.with(Description::Sequence(sequence)))
+        sequence.alter(&SequenceOptions { ty: Some(shadow_table.ty), ..Default::default() })?;
+        Ok(catalog.with(ObjectDescriptor::Sequence(sequence)))
     }
 }
 
@@ -256,8 +256,8 @@ async fn add_entries(
         for bound in target.indexes.iter().filter(|bound| bound.index.id == index) {
             entries.extend(bound.entries(table, &scope, &found.key, &found.row)?);
         }
-        if let Some(twins) = &target.twins {
-            let (record, row) = twin(twins, (&found.key, &found.row), Some(found.xmin), context)?;
+        if let Some(twins) = &target.shadow_target {
+            let (record, row) = shadow_row(twins, (&found.key, &found.row), Some(found.xmin), context)?;
             for bound in &twins.target.indexes {
                 entries.extend(bound.entries(&twins.target.table, &scope, &record.key, &row)?);
             }
@@ -266,7 +266,7 @@ async fn add_entries(
     }
     let exclusive: Vec<_> =
         entries.iter().filter(|entry| entry.exclusive).map(|entry| (entry.placement, entry.key.clone())).collect();
-    let mut stored = transaction.get(&exclusive, ReadMode::Snapshot).await?.into_iter();
+    let mut stored = transaction.get(&exclusive, ReadMode::Validated).await?.into_iter();
     for entry in entries {
         match entry.exclusive.then(|| stored.next()).flatten().flatten() {
             None => transaction.put(entry.placement, entry.key, Some(entry.value), entry.exclusive).await?,

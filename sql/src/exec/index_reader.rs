@@ -10,7 +10,7 @@ use bytes::Bytes;
 use self::term_search::{Candidates, TermSearch};
 use super::Frame;
 use super::reader::{KEYS_AT_ONCE, RangeReader, Reader};
-use super::source::{Found, read_rows};
+use super::source::{FoundRow, read_rows};
 use crate::catalog::{Index, Table, split_entry_value};
 use crate::error::Error;
 use crate::key;
@@ -48,7 +48,7 @@ impl Entries {
             let singles = self.spans.iter().take(KEYS_AT_ONCE).take_while(|span| span.single).count();
             if singles > 0 {
                 let keys: Vec<_> = self.spans.drain(..singles).map(|span| (span.placement, span.range.start)).collect();
-                let mode = if self.scan.client { ReadMode::Client } else { ReadMode::Snapshot };
+                let mode = if self.scan.client { ReadMode::Client } else { ReadMode::Validated };
                 let values = storage.get(&keys, mode).await?;
                 let entries =
                     keys.into_iter().zip(values).filter_map(|((_, key), value)| Some(StoredRow { key, value: value? }));
@@ -89,20 +89,20 @@ impl Entries {
 }
 
 /// Where the rows of some entries are.
-pub(super) fn rows_named(
+pub(super) fn row_keys_of(
     table: &Table,
     index: &Index,
     entries: &[StoredRow],
 ) -> Result<Vec<(Placement, Bytes)>, Error> {
     let named = |entry: &StoredRow| {
-        let key = if index.is_of_rows() { entry.key.clone() } else { split_entry_value(&entry.value)?.0 };
+        let key = if index.is_row_index() { entry.key.clone() } else { split_entry_value(&entry.value)?.0 };
         Ok((Placement::of_key(table, &key)?, key))
     };
     entries.iter().map(named).collect()
 }
 
 /// Where the row is that an entry of any of the table's indexes names, or that it is itself.
-fn row_named(table: &Table, entry: &StoredRow) -> Result<(Placement, Bytes), Error> {
+fn row_key_of(table: &Table, entry: &StoredRow) -> Result<(Placement, Bytes), Error> {
     let key = if is_row(table, entry) { entry.key.clone() } else { split_entry_value(&entry.value)?.0 };
     Ok((Placement::of_key(table, &key)?, key))
 }
@@ -122,7 +122,7 @@ enum Hit {
 impl Hit {
     fn row(&self, table: &Table) -> Result<(Placement, Bytes), Error> {
         match self {
-            Hit::Stored(entry) => row_named(table, entry),
+            Hit::Stored(entry) => row_key_of(table, entry),
             Hit::Key(key) => Ok((Placement::of_key(table, key)?, key.clone())),
         }
     }
@@ -146,12 +146,12 @@ pub(super) struct IndexReader {
 }
 
 impl IndexReader {
-    /// `repeatable`: the statement can be run again unseen if what it reads changes meanwhile.
+    /// `is_retryable`: the statement can be run again unseen if what it reads changes meanwhile.
     pub(super) fn new(
         access: &Access,
         run: &Frame<'_>,
         limit: Option<u64>,
-        repeatable: bool,
+        is_retryable: bool,
     ) -> Result<IndexReader, Error> {
         let scope = &run.scope();
         let (paths, covering) = match &access.path {
@@ -178,7 +178,7 @@ impl IndexReader {
         let lock = access.lock.filter(|_| searches.is_empty() && ((limit.is_none() && is_exact) || is_single));
         let (ordered, reverse, limit) = (access.ordered, access.reverse, limit.filter(|_| access.limited));
         let step = limit.and_then(|limit| usize::try_from(limit).ok());
-        let short = short && repeatable && step.is_none_or(|step| step <= KEYS_AT_ONCE);
+        let short = short && is_retryable && step.is_none_or(|step| step <= KEYS_AT_ONCE);
         let placement = Placement::AllSlots;
         let scan = Scan {
             placement,
@@ -186,7 +186,7 @@ impl IndexReader {
             ordered,
             reverse,
             limit,
-            program: None,
+            pushdown: None,
             condition: None,
             short,
             client: true,
@@ -230,7 +230,7 @@ impl IndexReader {
         &mut self,
         access: &Access,
         storage: &mut Reader<'_>,
-    ) -> Result<Option<Vec<Found>>, Error> {
+    ) -> Result<Option<Vec<FoundRow>>, Error> {
         if self.waiting.len() == 0 {
             let Some(hits) = self.hits(&access.table, storage).await? else { return Ok(None) };
             self.waiting = hits.into_iter();
@@ -254,7 +254,7 @@ impl IndexReader {
                 (_, Hit::Stored(entry))
                     if !access.ordered && self.mode == ReadMode::Client && is_row(&access.table, &entry) =>
                 {
-                    found.push(Found::new(access, entry)?)
+                    found.push(FoundRow::new(access, entry)?)
                 }
                 _ => keys.push((placement, key)),
             }
@@ -289,17 +289,21 @@ impl IndexReader {
 }
 
 /// The wanted columns from an entry alone.
-fn row_in(path: &IndexPath, entry: StoredRow, access: &Access) -> Result<Found, Error> {
+fn row_in(path: &IndexPath, entry: StoredRow, access: &Access) -> Result<FoundRow, Error> {
     let (table, bound) = (&access.table, &path.bound);
-    if bound.index.is_of_rows() {
-        return Found::new(access, entry);
+    if bound.index.is_row_index() {
+        return FoundRow::new(access, entry);
     }
     let (key, included) = split_entry_value(&entry.value)?;
     let parts = bound.index.values(&entry.key)?;
     let value = |position: &usize| {
         let id = table.columns[*position].id;
         let in_include = bound.included.as_ref().zip(bound.index.include.iter().position(|column| *column == id));
-        match (in_include, bound.index.part_of(id), table.key_columns().iter().position(|column| column == position)) {
+        match (
+            in_include,
+            bound.index.key_position(id),
+            table.key_columns().iter().position(|column| column == position),
+        ) {
             (Some((codec, at)), ..) => codec.decode_column(included, at),
             (_, Some(at), _) => Ok(parts[at].clone()),
             (.., Some(at)) => Ok(table.key_values(&key)?.swap_remove(at)),
@@ -307,5 +311,5 @@ fn row_in(path: &IndexPath, entry: StoredRow, access: &Access) -> Result<Found, 
         }
     };
     let row = access.columns.iter().map(value).collect::<Result<_, _>>()?;
-    Ok(Found::of_row(Placement::AllSlots, key, row))
+    Ok(FoundRow::of_row(Placement::AllSlots, key, row))
 }

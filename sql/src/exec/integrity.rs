@@ -1,11 +1,11 @@
 //! Constraints that are about several rows: foreign keys, exclusions, and unique ones that are DEFERRABLE.
 //!
-//! While a statement writes, it notes its [`Obligations`]; at its end it carries out the
+//! While a statement writes, it notes its [`PendingConstraintChecks`]; at its end it carries out the
 //! [actions](super::referential_actions) and looks whether all is well. A child holds its parent's row against removal,
 //! and reads the parent's entry in a unique index, which only deleting the parent or changing its key writes. That read
 //! is validated with the transaction. A parent looks for its [`super::children`].
 //!
-//! What is not well and may wait becomes a [`Doubt`] of the transaction. A doubt names values, not rows, so it stays right whatever is done next.
+//! What is not well and may wait becomes a [`ConstraintCheck`] of the transaction. A doubt names values, not rows, so it stays right whatever is done next.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -15,10 +15,10 @@ use quorate_levels::Feature;
 use super::StatementContext;
 use super::children::{Purpose, children};
 use super::exclusion::Exclusion;
-use super::index_reader::rows_named;
+use super::index_reader::row_keys_of;
 use super::is_identical;
 use super::referenced_partitions::by_leaf;
-use super::referential_actions::{Actions, Circles, Firing, Step};
+use super::referential_actions::{Actions, CycleDetector, Firing, Step};
 use super::source::KEYS_AT_ONCE;
 use super::triggers::is_replica;
 use crate::catalog::Catalog;
@@ -32,19 +32,19 @@ use crate::storage::{Isolation, Placement, ReadMode, Scan, StoredRow, Transactio
 use crate::value::{Row, Value};
 
 /// Most keys that a statement or a transaction keeps to look at later; about 100 bytes each.
-const KEPT_MAX: usize = 5_000_000;
+const PENDING_KEYS_MAX: usize = 5_000_000;
 
-pub(super) fn admit_kept(keys: usize) -> Result<(), Error> {
-    if keys <= KEPT_MAX {
+pub(super) fn check_pending_limit(keys: usize) -> Result<(), Error> {
+    if keys <= PENDING_KEYS_MAX {
         return Ok(());
     }
-    let message = format!("more than {KEPT_MAX} keys have pending constraint checks");
+    let message = format!("more than {PENDING_KEYS_MAX} keys have pending constraint checks");
     Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Change the rows in several transactions."))
 }
 
 /// Values for which a constraint may not hold.
 #[derive(Clone, Debug)]
-pub(super) struct Doubt {
+pub(super) struct ConstraintCheck {
     pub table: u32,
     pub constraint: u32,
     pub values: Vec<Row>,
@@ -53,24 +53,24 @@ pub(super) struct Doubt {
 }
 
 /// A referenced key that has gone, and the one that its row has instead.
-pub(super) type Gone = (Row, Option<Row>);
+pub(super) type RemovedKey = (Row, Option<Row>);
 
 /// What follows from the changes of one table. Constraints are named by their ids.
 #[derive(Default)]
-pub(super) struct Obligations {
+pub(super) struct PendingConstraintChecks {
     /// Values that rows have got.
-    got: BTreeMap<u32, Vec<Row>>,
+    added: BTreeMap<u32, Vec<Row>>,
     /// By foreign key and its table.
-    gone: BTreeMap<(u32, u32), Vec<Gone>>,
-    /// Values of `got` that were still in doubt when they were last looked at.
-    left: usize,
+    removed: BTreeMap<(u32, u32), Vec<RemovedKey>>,
+    /// Values of `added` that were still in doubt when they were last looked at.
+    unresolved: usize,
 }
 
-impl Obligations {
+impl PendingConstraintChecks {
     /// Notes what a change of a whole row means for foreign keys. Returns whether a referenced key has gone.
     pub(super) fn note(&mut self, table: &Table, old: Option<&[Value]>, new: Option<&[Value]>) -> Result<bool, Error> {
         let mut has_gone = false;
-        let both = |columns: &[usize]| [old, new].map(|row| row.map(|row| table.pick(columns, row)));
+        let both = |columns: &[usize]| [old, new].map(|row| row.map(|row| table.column_values(columns, row)));
         for key in table.foreign_keys.iter().filter(|key| !key.is_unenforced) {
             if let [old, Some(new)] = both(&key.columns)
                 && old.as_ref() != Some(&new)
@@ -86,9 +86,9 @@ impl Obligations {
                 && !old.iter().any(Value::is_null)
                 && !table.disabled_foreign_keys.contains(&reference.foreign_key)
             {
-                let gone = self.gone.entry((reference.foreign_key, reference.child)).or_default();
+                let gone = self.removed.entry((reference.foreign_key, reference.child)).or_default();
                 gone.push((old, new));
-                admit_kept(gone.len())?;
+                check_pending_limit(gone.len())?;
                 has_gone = true;
             }
         }
@@ -106,10 +106,10 @@ impl Obligations {
     ) -> Result<(), Error> {
         for reference in &table.references {
             let key = (reference.foreign_key, reference.child);
-            let [old, new] = [old, new].map(|row| table.pick(&reference.referenced, row));
+            let [old, new] = [old, new].map(|row| table.column_values(&reference.referenced, row));
             if catalog.link(reference.child, reference.foreign_key)?.parent.id != table.id
                 && let Some(gone) =
-                    self.gone.get_mut(&key).and_then(|gone| gone.last_mut()).filter(|gone| gone.0 == old)
+                    self.removed.get_mut(&key).and_then(|gone| gone.last_mut()).filter(|gone| gone.0 == old)
             {
                 gone.1 = Some(new);
             }
@@ -118,38 +118,40 @@ impl Obligations {
     }
 
     pub(super) fn note_values(&mut self, constraint: u32, values: Row) {
-        self.got.entry(constraint).or_default().push(values);
+        self.added.entry(constraint).or_default().push(values);
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.got.is_empty() && self.gone.is_empty()
+        self.added.is_empty() && self.removed.is_empty()
     }
 
-    /// Whether [`Obligations::thin_out`] is due.
-    pub(super) fn are_many(&self) -> bool {
-        self.got.values().map(Vec::len).sum::<usize>() >= 2 * self.left + 4 * KEYS_AT_ONCE
+    /// Whether [`PendingConstraintChecks::prune`] is due.
+    pub(super) fn needs_pruning(&self) -> bool {
+        self.added.values().map(Vec::len).sum::<usize>() >= 2 * self.unresolved + 4 * KEYS_AT_ONCE
     }
 
     /// Forgets the values that are fine already, so that a load of any size takes little memory.
-    pub(super) async fn thin_out(
+    pub(super) async fn prune(
         &mut self,
         table: u32,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        self.left = 0;
+        self.unresolved = 0;
         self.skip_on_replica(table, context);
-        for mut doubt in self.doubts(table) {
-            doubt.narrow(context, transaction).await?;
-            self.left += doubt.values.len();
-            self.got.insert(doubt.constraint, doubt.values);
+        for mut constraint_check in self.take_checks(table) {
+            constraint_check.narrow(context, transaction).await?;
+            self.unresolved += constraint_check.values.len();
+            self.added.insert(constraint_check.constraint, constraint_check.values);
         }
-        admit_kept(self.left)
+        check_pending_limit(self.unresolved)
     }
 
-    fn doubts(&mut self, table: u32) -> Vec<Doubt> {
-        let got = std::mem::take(&mut self.got);
-        got.into_iter().map(|(constraint, values)| Doubt { table, constraint, values, of_parent: false }).collect()
+    fn take_checks(&mut self, table: u32) -> Vec<ConstraintCheck> {
+        let got = std::mem::take(&mut self.added);
+        got.into_iter()
+            .map(|(constraint, values)| ConstraintCheck { table, constraint, values, of_parent: false })
+            .collect()
     }
 
     /// As in PostgreSQL, `session_replication_role = replica` switches off the checks and actions of foreign keys.
@@ -158,42 +160,48 @@ impl Obligations {
             && context.database.feature_level() >= Feature::Descriptors.level()
             && let Some(table) = context.catalog.table_by_id(table)
         {
-            self.gone.clear();
-            self.got.retain(|constraint, _| table.foreign_keys.iter().all(|key| key.id != *constraint));
+            self.removed.clear();
+            self.added.retain(|constraint, _| table.foreign_keys.iter().all(|key| key.id != *constraint));
         }
     }
 
     /// Ends a statement that has written all its rows. Each of its parts comes with its table. Referential actions fire
     /// triggers only with `firing`. Errors: 23503, 23505, and whatever changing children reports.
-    pub(super) async fn settle_all(
-        mut changed: Vec<(u32, Obligations)>,
+    pub(super) async fn enforce_constraints(
+        mut changed: Vec<(u32, PendingConstraintChecks)>,
         mut firing: Option<Firing<'_>>,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         // Triggers may have changed the rows again.
-        let (mut doubts, mut acted) = (Vec::new(), firing.as_ref().is_some_and(|(_, queue)| !queue.is_unused()));
-        let mut circles = Circles::default();
+        let (mut constraint_checks, mut acted) =
+            (Vec::new(), firing.as_ref().is_some_and(|(_, queue)| !queue.is_unused()));
+        let mut cycles = CycleDetector::default();
         while !changed.is_empty() {
-            circles.next_round();
+            cycles.next_round();
             // Locking reads must find the rows that the statement and its triggers have written.
             transaction.read_as_of(None);
             let mut actions: BTreeMap<u32, Actions<'_>> = BTreeMap::new();
-            for (table, mut obligations) in std::mem::take(&mut changed) {
-                obligations.skip_on_replica(table, context);
-                doubts.extend(obligations.doubts(table));
-                for ((constraint, child), gone) in obligations.gone {
+            for (table, mut pending_checks) in std::mem::take(&mut changed) {
+                pending_checks.skip_on_replica(table, context);
+                constraint_checks.extend(pending_checks.take_checks(table));
+                for ((constraint, child), gone) in pending_checks.removed {
                     let link = context.catalog.link(child, constraint)?;
-                    let (updated, deleted): (Vec<Gone>, _) = gone.into_iter().partition(|(_, new)| new.is_some());
-                    circles.refuse_repeated(link, &updated)?;
+                    let (updated, deleted): (Vec<RemovedKey>, _) = gone.into_iter().partition(|(_, new)| new.is_some());
+                    cycles.refuse_cycle(link, &updated)?;
                     let steps = [(link.key.on_delete, deleted), (link.key.on_update, updated)];
                     for (action, gone) in steps.into_iter().filter(|(_, gone)| !gone.is_empty()) {
                         let (old, new): (Vec<Row>, _) = gone.into_iter().unzip();
                         // The default may be the very key that has gone.
-                        if matches!(action, Action::Refuse | Action::SetDefault) {
-                            doubts.push(Doubt { table: child, constraint, values: old.clone(), of_parent: true });
+                        if matches!(action, Action::NoAction | Action::SetDefault) {
+                            constraint_checks.push(ConstraintCheck {
+                                table: child,
+                                constraint,
+                                values: old.clone(),
+                                of_parent: true,
+                            });
                         }
-                        if action != Action::Refuse {
+                        if action != Action::NoAction {
                             let step = Step { link, action, old, new };
                             actions.entry(child).or_default().add(step, context, transaction).await?;
                         }
@@ -203,7 +211,7 @@ impl Obligations {
             let mut moved = Vec::new();
             for (child, actions) in actions {
                 let firing = firing.as_mut().map(|(run, queue)| (*run, &mut **queue));
-                let follows = actions.carry_out(&mut moved, firing, context, transaction).await?;
+                let follows = actions.execute(&mut moved, firing, context, transaction).await?;
                 changed.extend(follows.map(|follows| (child, follows)));
             }
             for rows in moved {
@@ -212,26 +220,26 @@ impl Obligations {
             }
             acted |= !changed.is_empty();
         }
-        for mut doubt in doubts {
-            if doubt.is_checked_late(context) {
-                context.deferred().keep(doubt)?;
+        for mut constraint_check in constraint_checks {
+            if constraint_check.is_checked_late(context) {
+                context.deferred().queue_check(constraint_check)?;
                 continue;
             }
-            doubt.narrow(context, transaction).await?;
-            if doubt.values.is_empty() {
+            constraint_check.narrow(context, transaction).await?;
+            if constraint_check.values.is_empty() {
                 continue;
             }
-            if context.deferred().defers(&doubt, &context.catalog) {
-                context.deferred().keep(doubt)?;
+            if context.deferred().defers(&constraint_check, &context.catalog) {
+                context.deferred().queue_check(constraint_check)?;
             } else {
-                doubt.refuse(!acted && !doubt.of_parent, context, transaction).await?;
+                constraint_check.report_violation(!acted && !constraint_check.of_parent, context, transaction).await?;
             }
         }
         Ok(())
     }
 }
 
-impl Doubt {
+impl ConstraintCheck {
     /// `None` if it has been dropped.
     pub(super) fn constraint<'c>(&self, catalog: &'c crate::catalog::Catalog) -> Option<(&'c Table, Constraint<'c>)> {
         let table = catalog.table_by_id(self.table)?;
@@ -245,7 +253,7 @@ impl Doubt {
             && context.settings.isolation() != Isolation::Serializable
             && context.database.feature_level() >= Feature::RowLockModes.level()
             && matches!(self.constraint(&context.catalog), Some((_, Constraint::Foreign(_))))
-            && context.deferred().has_room_for_unchecked(self, &context.catalog)
+            && context.deferred().can_queue_unchecked(self, &context.catalog)
     }
 
     /// Keeps the values that no parent has, or that several rows have.
@@ -270,8 +278,8 @@ impl Doubt {
         Ok(())
     }
 
-    /// After [`Doubt::narrow`]: the error, if there is one. `has_rows` where it is certain that rows have the values.
-    pub(super) async fn refuse(
+    /// After [`ConstraintCheck::narrow`]: the error, if there is one. `has_rows` where it is certain that rows have the values.
+    pub(super) async fn report_violation(
         &self,
         has_rows: bool,
         context: &StatementContext,
@@ -290,7 +298,7 @@ impl Doubt {
         }
         let link = context.catalog.link(self.table, self.constraint)?;
         if has_rows {
-            return Err(orphan(link, first));
+            return Err(missing_parent_error(link, first));
         }
         refuse_children(link, &self.values, self.of_parent, context, transaction).await
     }
@@ -320,9 +328,8 @@ async fn duplicated(
 pub(super) fn needs_parent(child: &Table, key: &ForeignKey, values: &[Value]) -> Result<bool, Error> {
     let nulls = values.iter().filter(|value| value.is_null()).count();
     if key.match_full && (1..values.len()).contains(&nulls) {
-        return Err(
-            of_child(child, key).with_detail("MATCH FULL does not allow mixing of null and nonnull key values.")
-        );
+        return Err(foreign_key_violation(child, key)
+            .with_detail("MATCH FULL does not allow mixing of null and nonnull key values."));
     }
     Ok(nulls == 0)
 }
@@ -402,14 +409,14 @@ async fn find_stored_parents(
     for chunk in all.chunks(KEYS_AT_ONCE) {
         let keys = keys_in(link, link.index, chunk)?;
         let found = match of_rows.as_ref().filter(|_| holds) {
-            Some(of_rows) => transaction.hold_parents(&keys_in(link, of_rows, chunk)?, &keys).await?,
-            None => transaction.get(&keys, ReadMode::Snapshot).await?,
+            Some(of_rows) => transaction.lock_parents(&keys_in(link, of_rows, chunk)?, &keys).await?,
+            None => transaction.get(&keys, ReadMode::Validated).await?,
         };
         // Only the entries say where these rows are.
         if holds && of_rows.is_none() {
             let entries = keys.into_iter().zip(&found);
             let entries = entries.filter_map(|((_, key), value)| Some(StoredRow { key, value: value.clone()? }));
-            transaction.hold_parents(&rows_named(link.parent, link.index, &Vec::from_iter(entries))?, &[]).await?;
+            transaction.lock_parents(&row_keys_of(link.parent, link.index, &Vec::from_iter(entries))?, &[]).await?;
         }
         missing.extend(chunk.iter().zip(found).filter(|(_, entry)| entry.is_none()).map(|(values, _)| values.clone()));
     }
@@ -428,26 +435,27 @@ async fn refuse_children(
     context: &StatementContext,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
-    let purpose = Purpose::Refuse { enough: 1, of_parent: blames_parent };
+    let purpose = Purpose::Restrict { enough: 1, of_parent: blames_parent };
     match children(link, parents, purpose, context, transaction).await?.first() {
-        Some((_, at)) if blames_parent => Err(still_referenced(link, &parents[*at])),
-        Some((_, at)) => Err(orphan(link, &parents[*at])),
+        Some((_, at)) if blames_parent => Err(still_referenced_error(link, &parents[*at])),
+        Some((_, at)) => Err(missing_parent_error(link, &parents[*at])),
         None => Ok(()),
     }
 }
 
-fn of_child(child: &Table, key: &ForeignKey) -> Error {
+fn foreign_key_violation(child: &Table, key: &ForeignKey) -> Error {
     let message =
         format!("insert or update on table \"{}\" violates foreign key constraint \"{}\"", child.name, key.name);
     child.violation(SqlState::FOREIGN_KEY_VIOLATION, &key.name, message)
 }
 
-pub(super) fn orphan(Link { child, key, parent, .. }: Link<'_>, values: &[Value]) -> Error {
+pub(super) fn missing_parent_error(Link { child, key, parent, .. }: Link<'_>, values: &[Value]) -> Error {
     let (columns, values) = (column_list(child, &key.columns), show_values(values));
-    of_child(child, key).with_detail(format!("Key ({columns})=({values}) is not present in table \"{}\".", parent.name))
+    foreign_key_violation(child, key)
+        .with_detail(format!("Key ({columns})=({values}) is not present in table \"{}\".", parent.name))
 }
 
-pub(super) fn still_referenced(Link { child, key, parent, .. }: Link<'_>, values: &[Value]) -> Error {
+pub(super) fn still_referenced_error(Link { child, key, parent, .. }: Link<'_>, values: &[Value]) -> Error {
     let (columns, values) = (column_list(parent, &key.referenced), show_values(values));
     let message = format!(
         "update or delete on table \"{}\" violates foreign key constraint \"{}\" on table \"{}\"",

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::source::{Found, read_rows};
+use super::source::{FoundRow, read_rows};
 use super::{Frame, Reader, Run, SelectStream};
 use crate::bind::names::find_table;
 use crate::catalog::Table;
@@ -58,7 +58,7 @@ pub(super) async fn lock_seen(
     wanted.dedup();
     let locked = read_rows(access, &wanted, ReadMode::Lock(lock), storage).await?;
     let has_xmin = seen.first().is_some_and(|row| row.len() > access.columns.len());
-    let keyed = |Found { key, mut row, xmin, .. }| {
+    let keyed = |FoundRow { key, mut row, xmin, .. }| {
         row.extend(has_xmin.then(|| Value::of(xmin)));
         (key, row)
     };
@@ -70,7 +70,7 @@ pub(super) async fn lock_seen(
     let is_there = |(key, seen): (&Bytes, &&[Value])| match newest.get(key) {
         Some(row) if !may_differ || is_same(row, seen) => Ok(true),
         Some(_) if lock.if_locked != IfLocked::Skip => {
-            Err(Error::retry("could not serialize access due to concurrent update"))
+            Err(Error::serialization_failure("could not serialize access due to concurrent update"))
         }
         _ => Ok(false),
     };
@@ -105,11 +105,11 @@ impl RowLocker {
         }
         let mut rows: Vec<Row> = self.waiting.by_ref().take(wanted).collect();
         for table in &plan.tables {
-            let (access, end) = (&table.access, table.place + table.access.columns.len());
+            let (access, end) = (&table.access, table.ordinal + table.access.columns.len());
             let xmin = run.plan.reads_xmin.then(|| end + usize::from(access.table.needs_row_key()));
-            let seen = Vec::from_iter(rows.iter().map(|row| seen_row(row, table.place..end, xmin)));
+            let seen = Vec::from_iter(rows.iter().map(|row| seen_row(row, table.ordinal..end, xmin)));
             let seen = Vec::from_iter(seen.iter().map(|row| &**row));
-            let key = |row: &Row| key_of_seen(&access.table, &row[table.place..end], row.get(end));
+            let key = |row: &Row| key_of_seen(&access.table, &row[table.ordinal..end], row.get(end));
             let keys = rows.iter().map(key).collect::<Result<Vec<_>, _>>()?;
             let mut is_there = lock_seen(access, table.lock, &keys, &seen, run, storage).await?.into_iter();
             if plan.with_keys {

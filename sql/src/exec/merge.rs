@@ -8,10 +8,10 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 
-use super::collected::Collected;
+use super::input_spool::InputSpool;
 use super::locking::{key_of_seen, lock_seen};
 use super::parts::is_self_modified;
-use super::source::Found;
+use super::source::FoundRow;
 use super::write::{Changes, Written};
 use super::{Reader, Run, SelectStream, StatementEnd};
 use crate::cancel::{check_interrupt, yield_now};
@@ -42,7 +42,7 @@ pub async fn merge(
     let is_row_by_row = changes.is_row_by_row(transaction) && plan.rows.has_effects();
     let key_of = |row: &Row| key_of_seen(table, row, row.last());
     let action_of = |row: &Row| action_of(plan, row);
-    let (mut spool, mut seen) = (Collected::default(), HashSet::new());
+    let (mut spool, mut seen) = (InputSpool::default(), HashSet::new());
     let mut stream = SelectStream::new(&plan.rows, run)?;
     while let Some(rows) = stream.next(&plan.rows, run, transaction).await? {
         for row in rows.into_iter().filter(|row| action_of(row) != RowAction::Nothing) {
@@ -50,13 +50,13 @@ pub async fn merge(
             if action_of(&row) != RowAction::Insert && table.has_storage() {
                 let key = key_of(&row)?;
                 if !seen.insert(key.clone()) {
-                    return Err(second_time());
+                    return Err(affected_twice_error());
                 }
                 if changes.has_triggers() {
                     changes.refuse_modified(&key, action_of(&row) == RowAction::Update, transaction)?;
                 }
                 if is_self_modified(transaction, &key)? {
-                    return Err(second_time());
+                    return Err(affected_twice_error());
                 }
             }
             spool.push(row, run)?;
@@ -78,7 +78,7 @@ fn action_of(plan: &MergePlan, row: &Row) -> RowAction {
 /// Locks the target rows of spooled join rows, and then carries out their actions.
 async fn apply(
     plan: &MergePlan,
-    spool: Collected,
+    spool: InputSpool,
     changes: &mut Changes<'_>,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
@@ -95,7 +95,7 @@ async fn apply(
         let storage = &mut Reader::Direct(transaction);
         let lock = RowLock::for_change(rows.iter().any(|row| action_of(row) == RowAction::Delete));
         if lock_seen(&plan.access, lock, &keys, &seen, run, storage).await?.contains(&false) {
-            return Err(Error::retry("could not serialize access due to concurrent delete"));
+            return Err(Error::serialization_failure("could not serialize access due to concurrent delete"));
         }
     }
     for part in parts {
@@ -109,16 +109,16 @@ async fn apply(
             let old = match key {
                 Some(key) => Some(changes.found(&plan.access, key, row)?),
                 None if action == RowAction::Insert => None,
-                None => Some(Found::of_row(Placement::AllSlots, Bytes::new(), row)),
+                None => Some(FoundRow::of_row(Placement::AllSlots, Bytes::new(), row)),
             };
-            changes.make(old, new, beside, transaction).await?;
+            changes.change_row(old, new, beside, transaction).await?;
         }
         yield_now().await;
     }
     Ok(())
 }
 
-fn second_time() -> Error {
+fn affected_twice_error() -> Error {
     Error::new(SqlState::CARDINALITY_VIOLATION, "MERGE command cannot affect row a second time")
         .with_hint("Ensure that not more than one source row matches any one target row.")
 }

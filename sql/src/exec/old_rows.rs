@@ -14,7 +14,7 @@ pub(super) fn violated_by_some_row(table: &Table, check: &str) -> Error {
 }
 
 /// What writing a row has reported, in the words for an old one.
-pub(super) fn of_old_row(table: &Table, mut error: Error) -> Error {
+pub(super) fn reword_for_existing_row(table: &Table, mut error: Error) -> Error {
     match (&error.column, &error.constraint) {
         // The violation of a domain does not name the row.
         _ if error.data_type.is_some() => error,

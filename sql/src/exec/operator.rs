@@ -6,12 +6,12 @@
 
 mod correlated;
 mod disk_table;
-mod expand;
 mod hash_join;
 mod materialize;
 mod members;
 mod nested_loop;
 mod partitions;
+mod project_set;
 mod row_table;
 mod set_operation;
 mod sets;
@@ -51,7 +51,7 @@ pub(super) enum OperatorState {
     Recursive(sets::Recursive),
     /// The number of rows returned so far.
     WorkTable(usize),
-    Expand(expand::State),
+    ProjectSet(project_set::State),
     Window(WindowState),
     Unique(sorted::Unique),
     Segments(sorted::Segments),
@@ -74,7 +74,7 @@ impl OperatorState {
             Operator::SetOperation(plan) => OperatorState::SetOperation(set_operation::State::new(start(&plan.left)?)),
             Operator::Recursive(plan) => OperatorState::Recursive(sets::Recursive::new(start(&plan.first)?, frame)),
             Operator::WorkTable(_) => OperatorState::WorkTable(0),
-            Operator::Expand(plan) => OperatorState::Expand(expand::State::new(start(&plan.input)?)),
+            Operator::ProjectSet(plan) => OperatorState::ProjectSet(project_set::State::new(start(&plan.input)?)),
             Operator::Window(_) => OperatorState::Window(WindowState::default()),
             Operator::Unique(plan) => OperatorState::Unique(sorted::Unique::new(start(&plan.input)?)),
             Operator::Segments(plan) => OperatorState::Segments(sorted::Segments::new(plan, frame, hint)?),
@@ -115,7 +115,7 @@ impl OperatorState {
             (State::WorkTable(given), Plan::WorkTable(table)) => {
                 std::future::ready(work_rows(given, *table, frame)).boxed()
             }
-            (State::Expand(state), Plan::Expand(plan)) => {
+            (State::ProjectSet(state), Plan::ProjectSet(plan)) => {
                 state.next(plan, frame, reader, demand_on(&plan.input, demand)).boxed()
             }
             (State::Window(state), Plan::Window(plan)) => state.next(plan, frame, reader).boxed(),

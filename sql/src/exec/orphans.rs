@@ -10,12 +10,14 @@ use bytes::Bytes;
 use super::StatementContext;
 use super::integrity::{whole_rows, without_parent};
 use super::row_writer::{KeyCheck, RowWriter};
-use super::source::{Found, KEYS_AT_ONCE, TableRows, fetch};
+use super::source::{FoundRow, KEYS_AT_ONCE, TableRows, fetch};
 use crate::catalog::Catalog;
 use crate::catalog::definition::column_list;
 use crate::catalog::{Link, show_values};
 use crate::error::{Error, SqlState};
-use crate::storage::{Placement, ReadExtent, ReadMode, Transaction, TransactionOptions, current_catalog, repeated};
+use crate::storage::{
+    Placement, ReadMode, ReadOnlyScope, Transaction, TransactionOptions, current_catalog, with_retries,
+};
 use crate::value::{Row, Value};
 
 /// So many of each foreign key are named.
@@ -41,10 +43,10 @@ pub(crate) async fn find(delete: bool, context: &StatementContext) -> Result<Vec
     let mut reports: Vec<OrphanReport> = Vec::new();
     loop {
         let mut listing = context.database.begin(&TransactionOptions::default())?;
-        listing.only_reads(ReadExtent::Block);
+        listing.declare_read_only(ReadOnlyScope::Block);
         let catalog = current_catalog(&mut *listing).await?;
         if catalog.version() != context.catalog.version() {
-            return Err(Error::retry("the catalog was changed by a concurrent transaction"));
+            return Err(Error::serialization_failure("the catalog was changed by a concurrent transaction"));
         }
         let mut found_any = false;
         let keys = catalog.tables().flat_map(|table| table.foreign_keys.iter().map(|key| (table.id, key)));
@@ -52,10 +54,10 @@ pub(crate) async fn find(delete: bool, context: &StatementContext) -> Result<Vec
             let link = catalog.link(table, key.id)?;
             let mut rows = TableRows::new(whole_rows(link.child, context)?);
             while let Some(page) = rows.next(&mut *listing).await? {
-                let orphans = among(&catalog, link, page, &mut *listing).await?;
+                let orphans = filter_orphans(&catalog, link, page, &mut *listing).await?;
                 found_any |= !orphans.is_empty();
                 for some in orphans.chunks(KEYS_AT_ONCE) {
-                    note(link, some, &mut reports);
+                    add_to_reports(link, some, &mut reports);
                     if delete {
                         let keys: Vec<_> = some.iter().map(|found| (found.placement, found.key.clone())).collect();
                         remove(link, &keys, context).await?;
@@ -69,24 +71,25 @@ pub(crate) async fn find(delete: bool, context: &StatementContext) -> Result<Vec
     }
 }
 
-fn referring(link: Link<'_>, found: &Found) -> Row {
-    link.child.pick(&link.key.columns, &found.row)
+fn foreign_key_values(link: Link<'_>, found: &FoundRow) -> Row {
+    link.child.column_values(&link.key.columns, &found.row)
 }
 
-async fn among(
+async fn filter_orphans(
     catalog: &Catalog,
     link: Link<'_>,
-    mut rows: Vec<Found>,
+    mut rows: Vec<FoundRow>,
     transaction: &mut dyn Transaction,
-) -> Result<Vec<Found>, Error> {
-    let values = rows.iter().map(|found| referring(link, found)).filter(|values| !values.iter().any(Value::is_null));
+) -> Result<Vec<FoundRow>, Error> {
+    let values =
+        rows.iter().map(|found| foreign_key_values(link, found)).filter(|values| !values.iter().any(Value::is_null));
     let missing: HashSet<Row> =
         without_parent(catalog, link, values.collect(), transaction).await?.into_iter().collect();
-    rows.retain(|found| missing.contains(&referring(link, found)));
+    rows.retain(|found| missing.contains(&foreign_key_values(link, found)));
     Ok(rows)
 }
 
-fn note(link: Link<'_>, orphans: &[Found], reports: &mut Vec<OrphanReport>) {
+fn add_to_reports(link: Link<'_>, orphans: &[FoundRow], reports: &mut Vec<OrphanReport>) {
     let (table, constraint) = (&link.child.display_name(), &link.key.name);
     let at = reports.iter().position(|known| (&known.table, &known.constraint) == (table, constraint)).unwrap_or_else(
         || {
@@ -100,7 +103,7 @@ fn note(link: Link<'_>, orphans: &[Found], reports: &mut Vec<OrphanReport>) {
         format!(
             "{row} refers to ({})=({})",
             column_list(link.child, &link.key.columns),
-            show_values(&referring(link, found))
+            show_values(&foreign_key_values(link, found))
         )
     });
     reports[at].examples.extend(shown);
@@ -110,16 +113,16 @@ fn note(link: Link<'_>, orphans: &[Found], reports: &mut Vec<OrphanReport>) {
 /// Their own children fare as ON DELETE says. Where that refuses, they are left as orphans for the next round.
 async fn remove(link: Link<'_>, keys: &[(Placement, Bytes)], context: &StatementContext) -> Result<(), Error> {
     let attempt = |with_actions: bool| async move {
-        context.remembered.forget_transaction();
+        context.session_state.reset_transaction_state();
         let mut transaction = context.database.begin(&TransactionOptions::default())?;
         if transaction.catalog().await?.version() != context.catalog.version() {
-            return Err(Error::retry("the catalog was changed by a concurrent transaction"));
+            return Err(Error::serialization_failure("the catalog was changed by a concurrent transaction"));
         }
         transaction.uses_table(link.child);
         let access = whole_rows(link.child, context)?;
         let rows = fetch(&access, keys, ReadMode::EXCLUSIVE, &mut *transaction).await?;
         let mut writer = RowWriter::new(context.binder().target(access.table.clone())?, KeyCheck::Storage);
-        for orphan in among(&context.catalog, link, rows, &mut *transaction).await? {
+        for orphan in filter_orphans(&context.catalog, link, rows, &mut *transaction).await? {
             writer.change(Some(&orphan), None, context, &mut *transaction).await?;
         }
         match with_actions {
@@ -128,9 +131,9 @@ async fn remove(link: Link<'_>, keys: &[(Placement, Bytes)], context: &Statement
         }
         transaction.commit().await
     };
-    match repeated(|| attempt(true)).await {
+    match with_retries(|| attempt(true)).await {
         Err(error) if error.code.class() == SqlState::FOREIGN_KEY_VIOLATION.class() => {
-            repeated(|| attempt(false)).await
+            with_retries(|| attempt(false)).await
         }
         ended => ended,
     }

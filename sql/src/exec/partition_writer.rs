@@ -14,7 +14,7 @@ use crate::key;
 use crate::logical::partitions::{LeafTarget, Routing};
 use crate::logical::target::Target;
 use crate::parse::ddl::TriggerEvent;
-use crate::storage::{TableUse, Transaction};
+use crate::storage::{TableAccess, Transaction};
 use crate::value::{Row, Value};
 
 /// The writer and the row triggers of one leaf.
@@ -129,9 +129,10 @@ impl PartitionWriter {
     async fn open(&mut self, index: usize, run: &Run, transaction: &mut dyn Transaction) -> Result<LeafWriter, Error> {
         if run.plan.defers_partitions {
             let leaf = &self.routing.tree.leaves[index..=index];
-            if !transaction.try_tables(leaf, TableUse::Write) && transaction.await_tables(leaf, TableUse::Write).await?
+            if !transaction.try_acquire_tables(leaf, TableAccess::Write)
+                && transaction.acquire_tables(leaf, TableAccess::Write).await?
             {
-                return Err(Error::retry("a partition was changed by a concurrent transaction"));
+                return Err(Error::serialization_failure("a partition was changed by a concurrent transaction"));
             }
             transaction.uses_table(&leaf[0]);
         }
@@ -190,7 +191,7 @@ impl PartitionWriter {
         }
         self.current.writer.change(None, Some(&mut row), &run.context, transaction).await?;
         if has_effects || self.runs_between_rows {
-            self.current.writer.write_held(transaction).await?;
+            self.current.writer.write_buffered(transaction).await?;
         }
         self.after_row([None, Some(&row)], run, transaction).await?;
         if self.statement_triggers.is_some() {

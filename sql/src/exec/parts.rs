@@ -12,27 +12,27 @@ use super::write::{Written, change, insert};
 use super::{Run, SelectStream, StatementEnd};
 use crate::cancel::yield_now;
 use crate::error::Error;
-use crate::logical::expression::Slot;
-use crate::physical::statement::{Body, Prerequisite};
+use crate::logical::expression::ExecParam;
+use crate::physical::statement::{Body, PlannedInitPlan};
 use crate::storage::{Database, Transaction, WriteMark};
 
 /// Keeps a mark in effect until it is dropped, also by an error or a cancellation.
-struct Marked<'a> {
+struct MarkGuard<'a> {
     transaction: &'a mut dyn Transaction,
     mark: Option<WriteMark>,
     outer: Option<WriteMark>,
 }
 
-impl<'a> Marked<'a> {
-    fn new(transaction: &'a mut dyn Transaction, storage_ids: &[u32]) -> Marked<'a> {
+impl<'a> MarkGuard<'a> {
+    fn new(transaction: &'a mut dyn Transaction, storage_ids: &[u32]) -> MarkGuard<'a> {
         let outer = transaction.read_mark();
         let mark = (!storage_ids.is_empty()).then(|| transaction.mark(storage_ids));
         transaction.read_as_of(mark);
-        Marked { transaction, mark, outer }
+        MarkGuard { transaction, mark, outer }
     }
 }
 
-impl Drop for Marked<'_> {
+impl Drop for MarkGuard<'_> {
     fn drop(&mut self) {
         if let Some(mark) = self.mark {
             self.transaction.drop_mark(mark);
@@ -51,7 +51,7 @@ pub async fn run_parts(
     transaction: &mut dyn Transaction,
 ) -> Result<Written, Error> {
     let (plan, mut end) = (run.plan.clone(), StatementEnd::default());
-    let point = run.context.nesting.point.clone();
+    let point = run.context.nesting.read_point.clone();
     let storage_ids = match &point {
         Some(point) => point.storage_to_mark_at_once(),
         None => plan.shared_storage.clone().unwrap_or_default(),
@@ -59,26 +59,26 @@ pub async fn run_parts(
     if let Some(point) = point.as_ref().filter(|_| !storage_ids.is_empty()) {
         point.switch_off(transaction);
     }
-    let marked = Marked::new(transaction, &storage_ids);
+    let marked = MarkGuard::new(transaction, &storage_ids);
     super::triggers::begin_statement(&plan.body, &mut end.queue, run, marked.transaction).await?;
     let mut unread = Vec::new();
-    for prerequisite in &plan.prerequisites {
-        if let Prerequisite::Part(part) = prerequisite {
+    for init_plan in &plan.init_plans {
+        if let PlannedInitPlan::Part(part) = init_plan {
             for index in &part.locking_ctes {
                 Box::pin(super::cte::complete(*index, run, marked.transaction)).await?;
             }
         }
-        let slot = match prerequisite {
-            Prerequisite::Part(part) if part.is_read => {
-                Slot::Rows(run_body(&part.body, run, marked.transaction, &mut end).await?.rows.into())
+        let slot = match init_plan {
+            PlannedInitPlan::Part(part) if part.is_read => {
+                ExecParam::Rows(run_body(&part.body, run, marked.transaction, &mut end).await?.rows.into())
             }
-            Prerequisite::Part(part) => {
+            PlannedInitPlan::Part(part) => {
                 unread.push(&part.body);
-                Slot::Rows(Default::default())
+                ExecParam::Rows(Default::default())
             }
-            other => run.slot(other, database, marked.transaction).await?,
+            other => run.init_plan_result(other, database, marked.transaction).await?,
         };
-        run.slots.push(slot);
+        run.init_plan_results.push(slot);
     }
     let written = run_body(&plan.body, run, marked.transaction, &mut end).await?;
     for body in unread.into_iter().rev() {

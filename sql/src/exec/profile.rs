@@ -150,7 +150,7 @@ pub async fn explain_analyze(
     let rows = if run.has_parts() {
         run_parts(run, database, transaction).await?.rows.len()
     } else {
-        run.prepare(database, transaction).await?;
+        run.run_init_plans(database, transaction).await?;
         execute(run, transaction).await?
     };
     let time = began.elapsed();

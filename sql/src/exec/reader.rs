@@ -58,9 +58,11 @@ impl<'a> Reader<'a> {
     }
 
     /// The reader of a table: that of its `past`, if it is read AS OF SYSTEM TIME.
-    pub(super) fn or_past<'s>(&'s mut self, past: &'s mut Option<Box<dyn Transaction>>) -> Reader<'s> {
+    pub(super) fn or_historical<'s>(&'s mut self, past: &'s mut Option<Box<dyn Transaction>>) -> Reader<'s> {
         match (past, self) {
-            (past, Reader::Metered(inner, meter)) => Reader::Metered(Box::new(inner.or_past(past)), meter.clone()),
+            (past, Reader::Metered(inner, meter)) => {
+                Reader::Metered(Box::new(inner.or_historical(past)), meter.clone())
+            }
             (Some(past), _) => Reader::Direct(&mut **past),
             (None, own) => own.metered(None),
         }
@@ -116,7 +118,7 @@ impl<'a> Reader<'a> {
                 })
             }
             Reader::Batched(batcher) => {
-                Box::pin(batcher.ask(move |queue, reply| queue.gets.push((keys.to_vec(), mode, reply))))
+                Box::pin(batcher.enqueue(move |queue, reply| queue.gets.push((keys.to_vec(), mode, reply))))
             }
             Reader::Metered(inner, meter) => Box::pin(async move {
                 let values = inner.get(keys, mode).await?;
@@ -136,7 +138,7 @@ impl<'a> Reader<'a> {
         match self {
             Reader::Direct(transaction) => evaluate::call(callee, arguments, run, &mut **transaction),
             Reader::Batched(batcher) => {
-                Box::pin(batcher.ask(move |queue, reply| queue.calls.push((callee.clone(), arguments, reply))))
+                Box::pin(batcher.enqueue(move |queue, reply| queue.calls.push((callee.clone(), arguments, reply))))
             }
             Reader::Metered(inner, _) => inner.call(callee, arguments, run),
         }
@@ -146,7 +148,7 @@ impl<'a> Reader<'a> {
     pub(super) fn wait(&mut self, wait: Wait) -> BoxFuture<'_, Result<Response, Error>> {
         match self {
             Reader::Direct(_) => wait,
-            Reader::Batched(batcher) => Box::pin(batcher.ask(move |queue, reply| queue.waits.push((wait, reply)))),
+            Reader::Batched(batcher) => Box::pin(batcher.enqueue(move |queue, reply| queue.waits.push((wait, reply)))),
             Reader::Metered(inner, _) => inner.wait(wait),
         }
     }
@@ -162,7 +164,7 @@ impl<'a> Reader<'a> {
         match self {
             Reader::Direct(_) => Box::pin(cte::advance(index, request, run, self)),
             Reader::Batched(batcher) => {
-                Box::pin(batcher.ask(move |queue, reply| queue.ctes.push((index, request, reply))))
+                Box::pin(batcher.enqueue(move |queue, reply| queue.ctes.push((index, request, reply))))
             }
             Reader::Metered(inner, _) => inner.advance_cte(index, request, run),
         }
@@ -179,7 +181,7 @@ impl<'a> Reader<'a> {
                 Ok(page)
             }
             (Reader::Batched(batcher), meter) => {
-                batcher.ask(|queue, reply| queue.scans.push((scan.clone(), from, meter, reply))).await
+                batcher.enqueue(|queue, reply| queue.scans.push((scan.clone(), from, meter, reply))).await
             }
             (Reader::Metered(inner, meter), _) => Box::pin(inner.scan(scan, from, Some(meter.clone()))).await,
         }
@@ -188,7 +190,7 @@ impl<'a> Reader<'a> {
     pub(super) async fn scan_ranges(&mut self, scan: RangeScan) -> Result<Vec<RangeRows>, Error> {
         match self {
             Reader::Direct(transaction) => transaction.scan_ranges(&scan).await,
-            Reader::Batched(batcher) => batcher.ask(|queue, reply| queue.ranges.push((scan, reply))).await,
+            Reader::Batched(batcher) => batcher.enqueue(|queue, reply| queue.ranges.push((scan, reply))).await,
             Reader::Metered(inner, meter) => {
                 let ranges = Box::pin(inner.scan_ranges(scan)).await?;
                 inner.count(meter, ranges.iter().map(|range| range.rows.len()).sum());
@@ -231,7 +233,7 @@ impl Batcher {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn ask<T>(&self, enqueue: impl FnOnce(&mut Queue, oneshot::Sender<T>)) -> Result<T, Error> {
+    async fn enqueue<T>(&self, enqueue: impl FnOnce(&mut Queue, oneshot::Sender<T>)) -> Result<T, Error> {
         let (reply, replied) = oneshot::channel();
         enqueue(&mut self.queue(), reply);
         replied.await.map_err(|_| Error::internal("a batched read was not answered"))

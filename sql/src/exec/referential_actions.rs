@@ -19,9 +19,9 @@ use self::moves::{MovedRow, MovedRows};
 use self::triggers::ActionTriggers;
 use super::children::{Purpose, children};
 use super::evaluate::StoredEvaluator;
-use super::integrity::{Gone, Obligations, admit_kept, still_referenced, whole_rows};
+use super::integrity::{PendingConstraintChecks, RemovedKey, check_pending_limit, still_referenced_error, whole_rows};
 use super::row_writer::{KeyCheck, RowWriter};
-use super::source::{Found, KEYS_AT_ONCE, fetch};
+use super::source::{FoundRow, KEYS_AT_ONCE, fetch};
 use super::triggers::{TriggerQueue, already_modified};
 use super::{Run, StatementContext};
 use crate::cast::{Cast, CastContext, resolve_cast};
@@ -35,32 +35,34 @@ use crate::storage::{Placement, ReadMode, RowLock, Transaction, WriteMark};
 use crate::value::{Row, Value};
 
 /// Cascades of fewer rounds are not looked at for circles, which would take memory for every key.
-const ROUNDS_TRUSTED: u32 = 64;
+const ROUNDS_BEFORE_CYCLE_CHECK: u32 = 64;
 
 /// The statement whose referential actions fire triggers, and its queue.
 pub(super) type Firing<'a> = (&'a Run, &'a mut TriggerQueue);
 
 /// Finds updates that cascade for ever, as when two keys that refer to themselves change places.
 #[derive(Default)]
-pub(super) struct Circles {
+pub(super) struct CycleDetector {
     rounds: u32,
     /// By foreign key.
-    seen: HashSet<(u32, Gone)>,
+    seen: HashSet<(u32, RemovedKey)>,
 }
 
-impl Circles {
+impl CycleDetector {
     pub(super) fn next_round(&mut self) {
         self.rounds = self.rounds.saturating_add(1);
     }
 
     /// 54000 if a key has changed in the same way before.
-    pub(super) fn refuse_repeated(&mut self, Link { key, .. }: Link<'_>, updated: &[Gone]) -> Result<(), Error> {
-        if self.rounds > ROUNDS_TRUSTED && !updated.iter().all(|gone| self.seen.insert((key.id, gone.clone()))) {
+    pub(super) fn refuse_cycle(&mut self, Link { key, .. }: Link<'_>, updated: &[RemovedKey]) -> Result<(), Error> {
+        if self.rounds > ROUNDS_BEFORE_CYCLE_CHECK
+            && !updated.iter().all(|gone| self.seen.insert((key.id, gone.clone())))
+        {
             let message = format!("the update cascades in a cycle through foreign key \"{}\"", key.name);
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
                 .with_hint("Update the keys to unused temporary values first, and then to their final values."));
         }
-        admit_kept(self.seen.len())
+        check_pending_limit(self.seen.len())
     }
 }
 
@@ -75,7 +77,7 @@ pub(super) struct Step<'c> {
 }
 
 /// A column that a step sets.
-struct Setting {
+struct ColumnAssignment {
     /// Its place in the foreign key.
     part: usize,
     position: usize,
@@ -92,7 +94,7 @@ impl<'c> Step<'c> {
     /// The change that it makes to children.
     fn event(&self) -> Option<TriggerEvent> {
         match (self.action, &self.new[0]) {
-            (Action::Refuse | Action::Restrict, _) => None,
+            (Action::NoAction | Action::Restrict, _) => None,
             (Action::Cascade, None) => Some(TriggerEvent::Delete),
             _ => Some(TriggerEvent::Update),
         }
@@ -111,7 +113,7 @@ impl<'c> Step<'c> {
         updated.map(|(_, id)| self.link.child.position(*id)).collect()
     }
 
-    fn settings(&self, context: &StatementContext) -> Result<Vec<Setting>, Error> {
+    fn assignments(&self, context: &StatementContext) -> Result<Vec<ColumnAssignment>, Error> {
         let Link { child, key, parent, .. } = self.link;
         // As in PostgreSQL, SET DEFAULT takes the defaults of the table that the foreign key was declared on.
         let declaring = self.declaring_table(&context.catalog);
@@ -122,7 +124,7 @@ impl<'c> Step<'c> {
                     resolve_cast(&parent.layout[key.referenced[part]], &child.layout[*id], CastContext::Assignment)?;
                 let default =
                     context.binder().default_of(declaring, declaring.find_column(&child.columns[position].name)?)?;
-                Ok(Setting { part, position, cast, default })
+                Ok(ColumnAssignment { part, position, cast, default })
             })
             .collect()
     }
@@ -154,7 +156,7 @@ impl<'c> Actions<'c> {
         // Earlier steps may take so many out of its way.
         let enough = (step.action == Action::Restrict).then(|| self.children.len() + 1);
         let purpose = match enough {
-            Some(enough) => Purpose::Refuse { enough, of_parent: true },
+            Some(enough) => Purpose::Restrict { enough, of_parent: true },
             None => Purpose::Change { deletes: step.event() == Some(TriggerEvent::Delete) },
         };
         let found = children(step.link, &step.old, purpose, context, transaction).await?;
@@ -163,27 +165,27 @@ impl<'c> Actions<'c> {
             return Ok(());
         }
         if let Some((_, first)) = found.first().filter(|_| enough.is_some_and(|enough| found.len() >= enough)) {
-            return Err(still_referenced(step.link, &step.old[*first]));
+            return Err(still_referenced_error(step.link, &step.old[*first]));
         }
         let number = self.steps.len();
         self.children.extend(found.into_iter().map(|(key, parent)| Child { key, step: number, parent }));
         self.steps.push(step);
-        admit_kept(self.children.len())
+        check_pending_limit(self.children.len())
     }
 
     /// Deletes or changes the children. Gives what follows from that; `None` if there are none. Those that leave their
     /// partition are added to `moved`.
-    pub(super) async fn carry_out(
+    pub(super) async fn execute(
         mut self,
         moved: &mut Vec<MovedRows>,
         firing: Option<Firing<'_>>,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
-    ) -> Result<Option<Obligations>, Error> {
+    ) -> Result<Option<PendingConstraintChecks>, Error> {
         let Some(table) = self.steps.first().map(|step| step.link.child) else { return Ok(None) };
         let access = whole_rows(table, context)?;
         if self.steps.iter().any(|step| step.action == Action::SetDefault) {
-            context.remembered.numbers.forget_epochs();
+            context.session_state.sequences.invalidate_epochs();
         }
         let target = context.binder().target(access.table.clone())?;
         let mut children = std::mem::take(&mut self.children);
@@ -197,7 +199,7 @@ impl<'c> Actions<'c> {
         let mut changes = ChildChanges {
             table,
             steps: &self.steps,
-            settings: self.steps.iter().map(|step| step.settings(context)).collect::<Result<_, _>>()?,
+            assignments: self.steps.iter().map(|step| step.assignments(context)).collect::<Result<_, _>>()?,
             writer: RowWriter::new(target.clone(), KeyCheck::Statement),
             evaluator: StoredEvaluator::default(),
             unchanged: Vec::new(),
@@ -217,10 +219,10 @@ impl<'c> Actions<'c> {
             let lock = RowLock::for_change(chunk.iter().any(|row| row.iter().any(deletes)));
             let locked = fetch(&access, &keys, ReadMode::Lock(lock), transaction).await?;
             if locked.len() != chunk.len() && !may_be_stale {
-                return Err(Error::retry("could not serialize access due to concurrent delete"));
+                return Err(Error::serialization_failure("could not serialize access due to concurrent delete"));
             }
             let runs_between = changes.triggers.as_ref().is_some_and(ActionTriggers::run_between_rows);
-            let watched = Watched { mark: runs_between.then(|| transaction.mark(&[table.storage_id])), transaction };
+            let watched = MarkGuard { mark: runs_between.then(|| transaction.mark(&[table.storage_id])), transaction };
             let mut rest = chunk.iter();
             for old in &locked {
                 let Some(steps) = rest.find(|steps| steps[0].key == old.key) else { break };
@@ -229,25 +231,25 @@ impl<'c> Actions<'c> {
             drop(watched);
             crate::cancel::yield_now().await;
         }
-        let mut obligations = changes.writer.flush(transaction).await?;
-        changes.unchanged.into_iter().for_each(|(key, values)| obligations.note_values(key, values));
+        let mut pending_checks = changes.writer.flush(transaction).await?;
+        changes.unchanged.into_iter().for_each(|(key, values)| pending_checks.note_values(key, values));
         if let Some(triggers) = changes.triggers {
             Box::pin(triggers.end(transaction)).await?;
         }
         for (ancestor, rows) in changes.moved.into_values() {
             moved.push(MovedRows::new(rows, table, ancestor)?);
         }
-        Ok(Some(obligations))
+        Ok(Some(pending_checks))
     }
 }
 
 /// Keeps a mark that tells which children BEFORE triggers have written, until it is dropped.
-struct Watched<'a> {
+struct MarkGuard<'a> {
     transaction: &'a mut dyn Transaction,
     mark: Option<WriteMark>,
 }
 
-impl Drop for Watched<'_> {
+impl Drop for MarkGuard<'_> {
     fn drop(&mut self) {
         if let Some(mark) = self.mark {
             self.transaction.drop_mark(mark);
@@ -260,7 +262,7 @@ struct ChildChanges<'a, 't> {
     table: &'a Table,
     steps: &'a [Step<'a>],
     /// By step.
-    settings: Vec<Vec<Setting>>,
+    assignments: Vec<Vec<ColumnAssignment>>,
     writer: RowWriter,
     evaluator: StoredEvaluator,
     /// References that rows have kept, by foreign key. They are checked again.
@@ -278,7 +280,7 @@ impl ChildChanges<'_, '_> {
     /// Changes one row. If it `may_be_stale`, steps apply only as far as it still refers to their parents.
     async fn change(
         &mut self,
-        old: &Found,
+        old: &FoundRow,
         children: &[Child],
         may_be_stale: bool,
         mark: Option<WriteMark>,
@@ -290,7 +292,7 @@ impl ChildChanges<'_, '_> {
         let (mut new, mut applied, mut versions) = (Some(old.row.clone()), Vec::new(), Vec::<Version>::new());
         for child in children {
             let (step, Some(row)) = (&steps[child.step], &mut new) else { break };
-            let reference = table.pick(&step.link.key.columns, &old.row);
+            let reference = table.column_values(&step.link.key.columns, &old.row);
             if may_be_stale && encode_key(0, &reference)? != encode_key(0, &step.old[child.parent])? {
                 continue;
             }
@@ -298,7 +300,7 @@ impl ChildChanges<'_, '_> {
                 self.writer.generate(row, context)?;
             }
             // As in PostgreSQL, a row that an earlier step has made refer to something else is left alone.
-            if table.pick(&step.link.key.columns, row) != reference {
+            if table.column_values(&step.link.key.columns, row) != reference {
                 continue;
             }
             applied.push((step, reference));
@@ -326,7 +328,7 @@ impl ChildChanges<'_, '_> {
         let ancestor = applied.iter().find_map(|(step, _)| moves::declaring_ancestor(step.link, &context.catalog));
         for (step, reference) in applied {
             let key = step.link.key;
-            if new.as_ref().is_some_and(|row| table.pick(&key.columns, row) == reference) {
+            if new.as_ref().is_some_and(|row| table.column_values(&key.columns, row) == reference) {
                 self.unchanged.extend((step.action != Action::SetDefault).then_some((key.id, reference)));
             }
         }
@@ -335,14 +337,14 @@ impl ChildChanges<'_, '_> {
         }
         if let Some((ancestor, row)) = ancestor.zip(new.as_mut()) {
             self.writer.generate(row, context)?;
-            if !self.target.partition_constraint.holds(&Scope::of(context), row)? {
+            if !self.target.partition_constraint.contains(&Scope::of(context), row)? {
                 let new = std::mem::take(row);
                 return Box::pin(self.move_out(old, new, versions, ancestor, context, transaction)).await;
             }
         }
         self.writer.change(Some(old), new.as_deref_mut(), context, transaction).await?;
         if mark.is_some() {
-            self.writer.write_held(transaction).await?;
+            self.writer.write_buffered(transaction).await?;
         }
         if versions.is_empty() {
             Ok(())
@@ -361,11 +363,11 @@ impl ChildChanges<'_, '_> {
     ) -> Result<bool, Error> {
         let Step { link, action, old, new } = &self.steps[child.step];
         let parent = match (action, &new[child.parent]) {
-            (Action::Restrict, _) => return Err(still_referenced(*link, &old[child.parent])),
+            (Action::Restrict, _) => return Err(still_referenced_error(*link, &old[child.parent])),
             (Action::Cascade, None) => return Ok(false),
             (_, parent) => parent,
         };
-        for Setting { part, position, cast, default } in &self.settings[child.step] {
+        for ColumnAssignment { part, position, cast, default } in &self.assignments[child.step] {
             row[*position] = match (action, parent) {
                 (Action::Cascade, Some(parent)) => cast.apply(context, parent[*part].clone())?,
                 (Action::SetDefault, _) => self.evaluator.value(default, &[], context, transaction).await?,
@@ -395,7 +397,7 @@ impl ChildChanges<'_, '_> {
     /// triggers, the last step makes the move.
     async fn move_out(
         &mut self,
-        old: &Found,
+        old: &FoundRow,
         new: Row,
         mut versions: Vec<Version>,
         ancestor: &Arc<Table>,
@@ -408,7 +410,7 @@ impl ChildChanges<'_, '_> {
         {
             // The row keeps its references, which are checked again.
             let keys = self.steps.iter().map(|step| step.link.key);
-            self.unchanged.extend(keys.map(|key| (key.id, self.table.pick(&key.columns, &old.row))));
+            self.unchanged.extend(keys.map(|key| (key.id, self.table.column_values(&key.columns, &old.row))));
             return Ok(());
         }
         self.writer.change(Some(old), None, context, transaction).await?;

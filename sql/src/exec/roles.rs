@@ -3,14 +3,16 @@
 use quorate_levels::Feature;
 
 use super::StatementContext;
-use crate::answer::Notice;
-use crate::catalog::{Catalog, GridRole, Rights, Roles, RolesChange, StagedRoles, denied, no_role, predefined_roles};
+use crate::catalog::{
+    Catalog, GridRole, Rights, Roles, RolesChange, StagedRoles, permission_denied, predefined_roles, undefined_role,
+};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::format::{FormatSettings, parse_timestamptz};
 use crate::parse::RoleStatement;
 use crate::parse::roles::{RoleChange, RoleOptions};
-use crate::storage::{Database, repeated};
+use crate::response::Notice;
+use crate::storage::{Database, with_retries};
 
 fn has_dependents(role: &str) -> Error {
     let message = format!("role \"{role}\" cannot be dropped because some objects depend on it");
@@ -62,17 +64,17 @@ pub(crate) async fn stage(
         return Err(Error::read_only(tag));
     }
     let level = context.database.feature_level();
-    // Roles belong to the grid, so they can be changed from a built-in database, whose `require` always fails.
+    // Roles belong to the grid, so they can be changed from a built-in database, whose `require_feature` always fails.
     if level < Feature::Roles.level() {
-        context.database.require("a role")?;
+        context.database.require_feature("a role")?;
     }
     refuse_dependents_elsewhere(change, context).await?;
     let rights = context.rights()?;
 
     let mut staged = context.settings.staged_roles().map(|staged| (**staged).clone()).unwrap_or_default();
-    let before = staged.over(&context.database.roles());
+    let before = staged.applied_to(&context.database.roles());
     // The rights of a SECURITY DEFINER routine know the roles only as they were when it began.
-    let rights = rights.seeing(before.clone().into());
+    let rights = rights.with_roles(before.clone().into());
     let mut editor = RoleEditor { rights: &rights, roles: before.clone(), level, notices: Vec::new() };
     editor.apply(change, &context.catalog, context.settings.format())?;
     staged.add(&before, &editor.roles);
@@ -93,7 +95,7 @@ pub(crate) async fn store(staged: &StagedRoles, database: &dyn Database, user: &
             other => Ok(other.map(drop)),
         }
     };
-    repeated(attempt).await?
+    with_retries(attempt).await?
 }
 
 /// Edits a copy of the roles with the rights that the user had before.
@@ -111,7 +113,7 @@ impl RoleEditor<'_> {
         match change {
             RoleChange::Create(name, options) => {
                 if !rights.creates_roles() {
-                    return Err(denied("permission denied to create role"));
+                    return Err(permission_denied("permission denied to create role"));
                 }
                 if self.roles.all.contains_key(name) {
                     return Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("role \"{name}\" already exists")));
@@ -124,7 +126,7 @@ impl RoleEditor<'_> {
                     .try_for_each(|(member, admin)| self.set_member(name, rights.name(member), Some(*admin)))
             }
             RoleChange::Alter(role, options) => {
-                let name = rights.existing(role)?;
+                let name = rights.existing_role(role)?;
                 refuse_predefined(&name)?;
                 let flags = [
                     options.superuser,
@@ -138,14 +140,14 @@ impl RoleEditor<'_> {
                     && !options.has_connection_limit
                     && flags == [None; 5];
                 if !(rights.manages(&name) || (only_password && name == rights.user)) {
-                    return Err(denied(format!("permission denied to alter role \"{name}\"")));
+                    return Err(permission_denied(format!("permission denied to alter role \"{name}\"")));
                 }
                 if (options.superuser == Some(false)
                     || options.bypasses_row_security.is_some()
                     || options.replicates.is_some())
                     && !rights.is_superuser
                 {
-                    return Err(denied(
+                    return Err(permission_denied(
                         "must be superuser to change the SUPERUSER, REPLICATION or BYPASSRLS attribute",
                     ));
                 }
@@ -154,7 +156,7 @@ impl RoleEditor<'_> {
             RoleChange::Drop { names, if_exists } => {
                 names.iter().try_for_each(|name| self.drop(name, *if_exists, catalog))
             }
-            RoleChange::Membership { gives, roles, members, admin } => {
+            RoleChange::Membership { is_grant: gives, roles, members, admin } => {
                 for (role, member) in
                     roles.iter().flat_map(|role| members.iter().map(move |member| (role, rights.name(member))))
                 {
@@ -176,7 +178,7 @@ impl RoleEditor<'_> {
         format: &FormatSettings,
     ) -> Result<(), Error> {
         if options.superuser == Some(true) && !self.rights.is_superuser {
-            return Err(denied("must be superuser to make superusers"));
+            return Err(permission_denied("must be superuser to make superusers"));
         }
         role.superuser = options.superuser.unwrap_or(role.superuser);
         role.creates_roles = options.creates_roles.unwrap_or(role.creates_roles);
@@ -187,7 +189,7 @@ impl RoleEditor<'_> {
         }
         if options.bypasses_row_security == Some(true) {
             if !self.rights.is_superuser {
-                return Err(denied("must be superuser to create bypassrls users"));
+                return Err(permission_denied("must be superuser to create bypassrls users"));
             }
             if self.level < Feature::Descriptors.level() {
                 return Err(Error::unsupported(
@@ -198,7 +200,7 @@ impl RoleEditor<'_> {
         }
         role.bypasses_row_security = options.bypasses_row_security.unwrap_or(role.bypasses_row_security);
         if options.replicates == Some(true) && !self.rights.is_superuser {
-            return Err(denied("must be superuser to create replication users"));
+            return Err(permission_denied("must be superuser to create replication users"));
         }
         if self.level >= Feature::LogicalReplication.level() {
             role.replicates = options.replicates.unwrap_or(role.replicates);
@@ -226,13 +228,13 @@ impl RoleEditor<'_> {
         }
         let has_option = || self.rights.roles.administers(&self.rights.user, role);
         if !(self.rights.is_superuser || (!is_superuser && (self.rights.manages(role) || has_option()))) {
-            return Err(denied(format!("must have admin option on role \"{role}\"")));
+            return Err(permission_denied(format!("must have admin option on role \"{role}\"")));
         }
-        if admin.is_some() && self.roles.above(role, false).contains(member) {
+        if admin.is_some() && self.roles.memberships_of(role, false).contains(member) {
             let message = format!("role \"{role}\" is a member of role \"{member}\"");
             return Err(Error::new(SqlState::INVALID_GRANT_OPERATION, message));
         }
-        let member_of = &mut self.roles.all.get_mut(member).ok_or_else(|| no_role(member))?.member_of;
+        let member_of = &mut self.roles.all.get_mut(member).ok_or_else(|| undefined_role(member))?.member_of;
         match admin {
             Some(admin) => member_of.insert(role.to_owned(), admin),
             None => member_of.remove(role),
@@ -243,7 +245,7 @@ impl RoleEditor<'_> {
     fn drop(&mut self, name: &str, if_exists: bool, catalog: &Catalog) -> Result<(), Error> {
         refuse_predefined(name)?;
         if !self.rights.manages(name) {
-            return Err(denied("permission denied to drop role"));
+            return Err(permission_denied("permission denied to drop role"));
         }
         if if_exists && !self.roles.all.contains_key(name) {
             self.notices.push(format!("role \"{name}\" does not exist, skipping"));

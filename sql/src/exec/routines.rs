@@ -75,7 +75,7 @@ pub(crate) fn call_without_tables(
     }
     // It runs long, or it is wrongly declared IMMUTABLE and waits for a sequence or a lock.
     let began = Instant::now();
-    quorate_budget::aside(|| {
+    quorate_budget::run_blocking(|| {
         loop {
             if let Poll::Ready(result) = poll() {
                 return result;

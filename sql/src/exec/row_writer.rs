@@ -18,17 +18,17 @@ use super::StatementContext;
 use super::change_capture::{ChangeCapture, check_publications};
 use super::evaluate::StoredEvaluator;
 use super::exclusion::group_lock;
-use super::integrity::Obligations;
+use super::integrity::PendingConstraintChecks;
 use super::is_identical;
 use super::row_limits;
-use super::source::{Found, KEYS_AT_ONCE};
+use super::source::{FoundRow, KEYS_AT_ONCE};
 use crate::catalog::{Check, Index, Role, Table, show_values};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::logical::expression::{Expr, Scope};
-use crate::logical::target::{BoundIndex, Record, Target, Twins};
-use crate::statistics::TableUse;
+use crate::logical::target::{BoundIndex, Record, ShadowTarget, Target};
+use crate::statistics::TableCounters;
 use crate::storage::{Isolation, LockStrength, Placement, ReadMode, RowLock, Transaction};
 use crate::value::{Row, Value};
 use quorate_sql_types::extended::xid::Xid;
@@ -51,12 +51,12 @@ pub(super) enum KeyCheck {
 
 /// Rows and entries that are written later.
 #[derive(Default)]
-struct Held {
+struct WriteBuffer {
     records: Vec<Record>,
     bytes: usize,
 }
 
-impl Held {
+impl WriteBuffer {
     fn push(&mut self, record: Record) {
         self.bytes += size_of::<Record>() + record.key.len() + record.value.len();
         self.records.push(record);
@@ -71,7 +71,7 @@ impl Held {
                 .map(|record| (record.placement, record.key.clone()))
                 .collect();
             if !keys.is_empty() {
-                let there = transaction.get(&keys, ReadMode::Claim).await?;
+                let there = transaction.get(&keys, ReadMode::UniqueCheck).await?;
                 let mut seen = HashSet::with_capacity(keys.len());
                 if let Some(((_, key), _)) =
                     keys.iter().zip(there).find(|((_, key), there)| there.is_some() || !seen.insert(&key[..]))
@@ -88,11 +88,11 @@ impl Held {
 }
 
 /// A row's key, and the whole row.
-type Keyed<'a> = (&'a [u8], &'a [Value]);
+type KeyedRow<'a> = (&'a [u8], &'a [Value]);
 
 /// What becomes of a row.
 #[derive(Clone, Copy, PartialEq)]
-enum Fate {
+enum ChangeKind {
     Inserted,
     /// It keeps its key.
     Updated,
@@ -108,18 +108,18 @@ pub(super) struct RowWriter {
     /// Whether `to_check` starts over when it runs out.
     checks_all: bool,
     /// Inserted rows with their entries, which wait to be looked up together.
-    inserted: Held,
+    inserted: WriteBuffer,
     /// Rows whose key changes, with their entries. They come when all old ones have gone, so that `SET id = id + 1` neither meets them again nor finds
     /// duplicates of its own making.
-    moved: Held,
+    moved: WriteBuffer,
     /// Exclusive entries of updated rows, which wait for the latter reason.
-    rekeyed: Held,
+    rekeyed: WriteBuffer,
     /// Below serializable, the first exclusive entries that were removed. They are locked, so that whoever wants them waits instead of spoiling the commit.
-    vacated: Vec<(Placement, Bytes)>,
+    removed_unique_keys: Vec<(Placement, Bytes)>,
     /// Updated rows whose primary key or referenced key has changed. They need a stronger lock than the UPDATE took.
     with_new_keys: Vec<(Placement, Bytes)>,
-    obligations: Obligations,
-    used: TableUse,
+    pending_checks: PendingConstraintChecks,
+    counters: TableCounters,
     evaluator: StoredEvaluator,
     /// Set while a replication slot may need the changes.
     capture: Option<Box<ChangeCapture>>,
@@ -130,14 +130,14 @@ pub(super) struct RowWriter {
 impl RowWriter {
     /// Follows the deletion of a row that moves to another partition, where it is `new`.
     pub(super) fn note_move(&mut self, old: &[Value], new: &[Value], context: &StatementContext) -> Result<(), Error> {
-        self.obligations.note_move(&context.catalog, &self.target.table, old, new)
+        self.pending_checks.note_move(&context.catalog, &self.target.table, old, new)
     }
 
     pub(super) fn new(target: Arc<Target>, check: KeyCheck) -> RowWriter {
         // A hidden row id is new by its making.
         let may_be_taken = target.table.primary_key.is_some() || target.table.indexes.iter().any(|index| index.unique);
         let to_check = if check == KeyCheck::Statement && may_be_taken { CHECKED_ROWS } else { 0 };
-        let (inserted, moved, rekeyed, obligations) = Default::default();
+        let (inserted, moved, rekeyed, pending_checks) = Default::default();
         RowWriter {
             capture: target.table.is_captured.then(|| Box::new(ChangeCapture::new(&target.table))),
             target,
@@ -146,10 +146,10 @@ impl RowWriter {
             inserted,
             moved,
             rekeyed,
-            vacated: Vec::new(),
+            removed_unique_keys: Vec::new(),
             with_new_keys: Vec::new(),
-            obligations,
-            used: TableUse::default(),
+            pending_checks,
+            counters: TableCounters::default(),
             evaluator: StoredEvaluator::default(),
             keeps_values: false,
         }
@@ -177,7 +177,7 @@ impl RowWriter {
     /// 23502, 23514, 54000; 23505, perhaps for an earlier row.
     pub(super) async fn change(
         &mut self,
-        old: Option<&Found>,
+        old: Option<&FoundRow>,
         mut new: Option<&mut [Value]>,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
@@ -199,9 +199,9 @@ impl RowWriter {
         }
         let new = new.as_deref();
         let count = match (old, new) {
-            (None, _) => &mut self.used.inserted,
-            (_, None) => &mut self.used.deleted,
-            _ => &mut self.used.updated,
+            (None, _) => &mut self.counters.inserted,
+            (_, None) => &mut self.counters.deleted,
+            _ => &mut self.counters.updated,
         };
         *count += 1;
         if *count == 1 && old.is_some() && context.catalog.has_publications() {
@@ -210,24 +210,24 @@ impl RowWriter {
         super::tracing::trace_change(table, before, new, context);
         quorate_budget::check()?;
         if let Some(old) = old {
-            context.remembered.cursor_rows.note_change(&old.key);
+            context.session_state.cursor_rows.note_change(&old.key);
         }
-        let loses_referenced_key = self.obligations.note(table, before, new)?;
-        let (fate, record) = match (old, new) {
+        let loses_referenced_key = self.pending_checks.note(table, before, new)?;
+        let (change_kind, record) = match (old, new) {
             (Some(old), Some(new)) if table.key_columns().iter().all(|column| old.row[*column] == new[*column]) => {
                 let value = encode(&target, (&old.key, new), None, context)?;
                 (
-                    Fate::Updated,
+                    ChangeKind::Updated,
                     Some(Record { placement: old.placement, key: old.key.clone(), value, exclusive: false }),
                 )
             }
             _ => (
-                old.map_or(Fate::Inserted, |_| Fate::Moved),
+                old.map_or(ChangeKind::Inserted, |_| ChangeKind::Moved),
                 new.map(|new| new_row(&target, new, context, transaction)).transpose()?,
             ),
         };
         if let (Some(old), Some(_)) = (old, new)
-            && (loses_referenced_key || (fate == Fate::Moved && !transaction.may_skip_locks()))
+            && (loses_referenced_key || (change_kind == ChangeKind::Moved && !transaction.may_skip_locks()))
             && context.database.feature_level() >= Feature::RowLockModes.level()
         {
             self.with_new_keys.push((old.placement, old.key.clone()));
@@ -236,31 +236,33 @@ impl RowWriter {
             }
         }
         let captured = self.capture.is_some().then(|| new.zip(record.as_ref().map(|record| record.value.clone())));
-        if let (Fate::Moved, Some(old)) = (fate, old) {
+        if let (ChangeKind::Moved, Some(old)) = (change_kind, old) {
             self.capture.iter_mut().for_each(|capture| capture.keys.note_freed(&old.key));
             transaction.put(old.placement, old.key.clone(), None, false).await?;
         }
         let key = record
             .as_ref()
-            .filter(|_| !target.indexes.is_empty() || target.twins.is_some())
+            .filter(|_| !target.indexes.is_empty() || target.shadow_target.is_some())
             .map(|record| record.key.clone());
         if let Some(record) = record {
             if record.exclusive {
-                context.remembered.routines.note_new_key(&record.key);
+                context.session_state.routines.note_new_key(&record.key);
             }
-            self.put(record, fate, transaction).await?;
+            self.put(record, change_kind, transaction).await?;
         }
         if !target.indexes.is_empty() {
             let old = old.map(|old| (&old.key[..], &old.row[..]));
-            Box::pin(self.change_entries(&target, [old, key.as_deref().zip(new)], fate, context, transaction)).await?;
+            Box::pin(self.change_entries(&target, [old, key.as_deref().zip(new)], change_kind, context, transaction))
+                .await?;
         }
-        if let Some(twins) = &target.twins {
-            Box::pin(self.change_twin(twins, old, key.as_deref().zip(new), fate, context, transaction)).await?;
+        if let Some(twins) = &target.shadow_target {
+            Box::pin(self.change_shadow_row(twins, old, key.as_deref().zip(new), change_kind, context, transaction))
+                .await?;
         }
         if let (Some(capture), Some(new)) = (&mut self.capture, captured) {
             Box::pin(capture.log(&target, before, new, context, transaction)).await?;
         }
-        if fate == Fate::Inserted && self.to_check > 0 {
+        if change_kind == ChangeKind::Inserted && self.to_check > 0 {
             self.to_check -= 1;
             if self.to_check.is_multiple_of(CHUNK_ROWS) {
                 self.inserted.write(table, transaction).await?;
@@ -272,9 +274,9 @@ impl RowWriter {
             }
         }
         // What is held back could not be seen by it.
-        if self.obligations.are_many() && self.moved.bytes == 0 {
+        if self.pending_checks.needs_pruning() && self.moved.bytes == 0 {
             self.inserted.write(table, transaction).await?;
-            Box::pin(self.obligations.thin_out(table.id, context, transaction)).await?;
+            Box::pin(self.pending_checks.prune(table.id, context, transaction)).await?;
         }
         Ok(())
     }
@@ -311,46 +313,47 @@ impl RowWriter {
         target.check_partition(&scope, row)
     }
 
-    async fn change_twin(
+    async fn change_shadow_row(
         &mut self,
-        twins: &Twins,
-        old: Option<&Found>,
-        new: Option<Keyed<'_>>,
-        fate: Fate,
+        twins: &ShadowTarget,
+        old: Option<&FoundRow>,
+        new: Option<KeyedRow<'_>>,
+        change_kind: ChangeKind,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         // A row that cannot be converted has no twin.
-        let before = old.and_then(|old| twin(twins, (&old.key, &old.row), None, context).ok());
-        let after = new.map(|new| twin(twins, new, None, context)).transpose()?;
-        if let (Fate::Moved, Some((record, _))) = (fate, &before) {
+        let before = old.and_then(|old| shadow_row(twins, (&old.key, &old.row), None, context).ok());
+        let after = new.map(|new| shadow_row(twins, new, None, context)).transpose()?;
+        if let (ChangeKind::Moved, Some((record, _))) = (change_kind, &before) {
             transaction.put(record.placement, record.key.clone(), None, false).await?;
         }
         if let Some((record, _)) = &after {
-            self.put(record.clone(), fate, transaction).await?;
+            self.put(record.clone(), change_kind, transaction).await?;
         }
-        let rows = [&before, &after].map(|twin| twin.as_ref().map(|(record, row)| (&record.key[..], &row[..])));
-        self.change_entries(&twins.target, rows, fate, context, transaction).await
+        let rows =
+            [&before, &after].map(|shadow_row| shadow_row.as_ref().map(|(record, row)| (&record.key[..], &row[..])));
+        self.change_entries(&twins.target, rows, change_kind, context, transaction).await
     }
 
     async fn change_entries(
         &mut self,
         target: &Target,
-        [old, new]: [Option<Keyed<'_>>; 2],
-        fate: Fate,
+        [old, new]: [Option<KeyedRow<'_>>; 2],
+        change_kind: ChangeKind,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         let scope = Scope::of(context);
         for bound in &target.indexes {
-            if let (Fate::Updated, Some((_, old)), Some((_, new))) = (fate, old, new)
+            if let (ChangeKind::Updated, Some((_, old)), Some((_, new))) = (change_kind, old, new)
                 && bound.is_unaffected(old, new)
             {
                 continue;
             }
             let (table, index) = (&target.table, &bound.index);
             if index.is_inverted() {
-                Box::pin(self.change_terms(table, bound, [old, new], fate, &scope, transaction)).await?;
+                Box::pin(self.change_terms(table, bound, [old, new], change_kind, &scope, transaction)).await?;
                 continue;
             }
             let before = match old.map(|(key, row)| bound.entry(table, &scope, key, row)) {
@@ -363,17 +366,21 @@ impl RowWriter {
                 continue;
             }
             if let Some(capture) = self.capture.as_mut().filter(|_| index.role == Role::Exclusion) {
-                capture.keys.note_excluded(before.is_none() && fate == Fate::Inserted, after.is_none());
+                capture.keys.note_excluded(before.is_none() && change_kind == ChangeKind::Inserted, after.is_none());
             }
             if let Some(before) = before {
                 let is_weak = context.settings.isolation() != Isolation::Serializable;
-                if is_weak && before.exclusive && index.role != Role::Anchor && self.vacated.len() < KEYS_AT_ONCE {
-                    self.vacated.push((before.placement, before.key.clone()));
+                if is_weak
+                    && before.exclusive
+                    && index.role != Role::Anchor
+                    && self.removed_unique_keys.len() < KEYS_AT_ONCE
+                {
+                    self.removed_unique_keys.push((before.placement, before.key.clone()));
                 }
-                if is_weak && index.role == Role::Exclusion && self.vacated.len() < KEYS_AT_ONCE {
+                if is_weak && index.role == Role::Exclusion && self.removed_unique_keys.len() < KEYS_AT_ONCE {
                     let values = index.values(&before.key)?;
-                    let lock = index.is_whole(&values).then(|| group_lock(table, index, &values)).transpose()?;
-                    self.vacated.extend(lock.filter(|lock| !self.vacated.contains(lock)));
+                    let lock = index.is_full_key(&values).then(|| group_lock(table, index, &values)).transpose()?;
+                    self.removed_unique_keys.extend(lock.filter(|lock| !self.removed_unique_keys.contains(lock)));
                 }
                 self.capture
                     .iter_mut()
@@ -384,13 +391,13 @@ impl RowWriter {
             let Some(mut after) = after else { continue };
             if index.is_checked_by_scan()
                 && let values = index.values(&after.key)?
-                && index.is_whole(&values)
+                && index.is_full_key(&values)
             {
-                self.obligations.note_values(index.id, values);
+                self.pending_checks.note_values(index.id, values);
             }
             // The row's own key is looked at.
             after.exclusive &= index.role != Role::Anchor;
-            self.put(after, fate, transaction).await?;
+            self.put(after, change_kind, transaction).await?;
         }
         if self.rekeyed.bytes > REKEYED_BYTES_MAX {
             self.rekeyed.write(&self.target.table, transaction).await?;
@@ -403,18 +410,18 @@ impl RowWriter {
         &mut self,
         table: &Table,
         bound: &BoundIndex,
-        [old, new]: [Option<Keyed<'_>>; 2],
-        fate: Fate,
+        [old, new]: [Option<KeyedRow<'_>>; 2],
+        change_kind: ChangeKind,
         scope: &Scope<'_>,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        if let (Fate::Updated, Some((_, old)), Some((_, new))) = (fate, old, new)
+        if let (ChangeKind::Updated, Some((_, old)), Some((_, new))) = (change_kind, old, new)
             && bound.has_same_texts(old, new)
         {
             return Ok(());
         }
         let entries =
-            |row: Option<Keyed<'_>>| row.map_or(Ok(Vec::new()), |(key, row)| bound.entries(table, scope, key, row));
+            |row: Option<KeyedRow<'_>>| row.map_or(Ok(Vec::new()), |(key, row)| bound.entries(table, scope, key, row));
         let before = match entries(old) {
             // A row from before the index may be one that can have no entries.
             Err(_) if bound.index.building => Vec::new(),
@@ -429,21 +436,26 @@ impl RowWriter {
         }
         for entry in after {
             if lacks(&before, &entry) {
-                self.put(entry, fate, transaction).await?;
+                self.put(entry, change_kind, transaction).await?;
             }
         }
         Ok(())
     }
 
-    async fn put(&mut self, record: Record, fate: Fate, transaction: &mut dyn Transaction) -> Result<(), Error> {
+    async fn put(
+        &mut self,
+        record: Record,
+        change_kind: ChangeKind,
+        transaction: &mut dyn Transaction,
+    ) -> Result<(), Error> {
         if let Some(capture) = self.capture.as_mut().filter(|_| record.exclusive) {
-            capture.keys.note_taken(&record.key, fate == Fate::Inserted);
+            capture.keys.note_taken(&record.key, change_kind == ChangeKind::Inserted);
         }
-        match fate {
-            Fate::Inserted if self.to_check > 0 => self.inserted.push(record),
-            Fate::Updated if record.exclusive => self.rekeyed.push(record),
-            Fate::Moved => self.moved.push(record),
-            Fate::Inserted | Fate::Updated => {
+        match change_kind {
+            ChangeKind::Inserted if self.to_check > 0 => self.inserted.push(record),
+            ChangeKind::Updated if record.exclusive => self.rekeyed.push(record),
+            ChangeKind::Moved => self.moved.push(record),
+            ChangeKind::Inserted | ChangeKind::Updated => {
                 transaction.put(record.placement, record.key, Some(record.value), record.exclusive).await?
             }
         }
@@ -451,14 +463,14 @@ impl RowWriter {
     }
 
     /// Bytes that are held until the end of the statement, however many they become.
-    pub(super) fn held(&self) -> usize {
+    pub(super) fn buffered_bytes(&self) -> usize {
         self.moved.bytes
     }
 
     /// Locks a row that moves to another partition like one whose primary key changes.
     pub(super) async fn lock_for_move(
         &mut self,
-        old: &Found,
+        old: &FoundRow,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
@@ -475,12 +487,12 @@ impl RowWriter {
     }
 
     /// Writes what was held back, so that a routine can see it.
-    pub(super) async fn write_held(&mut self, transaction: &mut dyn Transaction) -> Result<(), Error> {
+    pub(super) async fn write_buffered(&mut self, transaction: &mut dyn Transaction) -> Result<(), Error> {
         if !self.with_new_keys.is_empty() {
             Box::pin(self.lock_changed_keys(transaction)).await?;
         }
-        if !self.vacated.is_empty() && !transaction.is_optimistic() {
-            transaction.get(&std::mem::take(&mut self.vacated), ReadMode::Vacate).await?;
+        if !self.removed_unique_keys.is_empty() && !transaction.is_optimistic() {
+            transaction.get(&std::mem::take(&mut self.removed_unique_keys), ReadMode::UniqueRemoval).await?;
         }
         for held in [&mut self.inserted, &mut self.moved, &mut self.rekeyed] {
             if held.bytes > 0 {
@@ -494,9 +506,9 @@ impl RowWriter {
     }
 
     /// Writes what was held back, and leaves the rest of [`RowWriter::finish`] to the caller.
-    pub(super) async fn flush(&mut self, transaction: &mut dyn Transaction) -> Result<Obligations, Error> {
-        self.write_held(transaction).await?;
-        Ok(std::mem::take(&mut self.obligations))
+    pub(super) async fn flush(&mut self, transaction: &mut dyn Transaction) -> Result<PendingConstraintChecks, Error> {
+        self.write_buffered(transaction).await?;
+        Ok(std::mem::take(&mut self.pending_checks))
     }
 
     /// As [`RowWriter::flush`], for a statement: it also counts the changes. Returns the table's id too.
@@ -504,8 +516,8 @@ impl RowWriter {
         &mut self,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
-    ) -> Result<(u32, Obligations), Error> {
-        context.count(&self.target.table, std::mem::take(&mut self.used));
+    ) -> Result<(u32, PendingConstraintChecks), Error> {
+        context.count(&self.target.table, std::mem::take(&mut self.counters));
         Ok((self.target.table.id, self.flush(transaction).await?))
     }
 
@@ -522,7 +534,7 @@ impl RowWriter {
         if changed.1.is_empty() {
             return Ok(());
         }
-        Box::pin(Obligations::settle_all(vec![changed], None, context, transaction)).await
+        Box::pin(PendingConstraintChecks::enforce_constraints(vec![changed], None, context, transaction)).await
     }
 }
 
@@ -532,7 +544,7 @@ impl RowWriter {
 /// The lock keeps the builder from writing the entry meanwhile, which would fail this transaction.
 async fn remove(index: &Index, entry: Record, is_weak: bool, transaction: &mut dyn Transaction) -> Result<(), Error> {
     if index.building && entry.exclusive {
-        let lock = if is_weak { ReadMode::Claim } else { ReadMode::EXCLUSIVE };
+        let lock = if is_weak { ReadMode::UniqueCheck } else { ReadMode::EXCLUSIVE };
         let stored = transaction.get(&[(entry.placement, entry.key.clone())], lock).await?;
         if stored.into_iter().flatten().any(|value| value != entry.value) {
             return Ok(());
@@ -542,9 +554,9 @@ async fn remove(index: &Index, entry: Record, is_weak: bool, transaction: &mut d
 }
 
 /// The twin of a row, as it is stored and whole. `xmin` is the row's version unless the transaction has written it.
-pub(super) fn twin(
-    twins: &Twins,
-    (key, old): Keyed<'_>,
+pub(super) fn shadow_row(
+    twins: &ShadowTarget,
+    (key, old): KeyedRow<'_>,
     xmin: Option<Xid>,
     context: &StatementContext,
 ) -> Result<(Record, Row), Error> {
@@ -555,7 +567,7 @@ pub(super) fn twin(
             complete(&twins.target, &scope, None, &mut row)
         })?;
     }
-    let key = table.twin_key(key);
+    let key = table.shadow_key(key);
     Ok((
         Record {
             placement: Placement::of_key(table, &key)?,
@@ -589,7 +601,7 @@ fn new_row(
         Some(_) => table.key_of(row)?,
         None => [&key::storage_prefix(table.storage_id)[..], &new_row_id(table, transaction)].concat().into(),
     };
-    key::admit_length(key.len(), format_args!("the primary key of a row of \"{}\"", table.name))?;
+    key::check_length(key.len(), format_args!("the primary key of a row of \"{}\"", table.name))?;
     Ok(Record {
         placement: Placement::of_key(table, &key)?,
         value: encode(target, (&key, row), None, context)?,
@@ -636,7 +648,7 @@ fn generate(target: &Target, scope: &Scope<'_>, row: &mut [Value]) -> Result<(),
     Ok(())
 }
 
-fn failing(error: Error, row: &[Value]) -> Error {
+fn with_failing_row(error: Error, row: &[Value]) -> Error {
     error.with_detail(format!("Failing row contains ({}).", show_values(row)))
 }
 
@@ -648,18 +660,18 @@ fn check_not_null(table: &Table, row: &[Value]) -> Result<(), Error> {
     let message =
         format!("null value in column \"{}\" of relation \"{}\" violates not-null constraint", column.name, table.name);
     let error = Error::new(SqlState::NOT_NULL_VIOLATION, message).with_table(&*table.schema.name, &table.name);
-    Err(failing(error.with_column(&column.name), row))
+    Err(with_failing_row(error.with_column(&column.name), row))
 }
 
 fn violation(table: &Table, check: &Check, row: &[Value]) -> Error {
     let message = format!("new row for relation \"{}\" violates check constraint \"{}\"", table.name, check.name);
-    failing(table.violation(SqlState::CHECK_VIOLATION, &check.name, message), row)
+    with_failing_row(table.violation(SqlState::CHECK_VIOLATION, &check.name, message), row)
 }
 
 /// The stored form of a row. Without `xmin`, it gets the transaction's version.
 fn encode(
     target: &Target,
-    (key, row): Keyed<'_>,
+    (key, row): KeyedRow<'_>,
     xmin: Option<Xid>,
     context: &StatementContext,
 ) -> Result<Bytes, Error> {

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use super::aggregate::Groups;
 use super::blocking::{BlockingStage, OutputSink};
 use super::profile::{Meter, Part, Stopwatch};
-use super::pushdown::Pushed;
-use super::source::{Found, Pulled, SourceState, TableReader, deeper, lock};
+use super::pushdown::ScanPushdown;
+use super::source::{FoundRow, PushdownPage, SourceState, TableReader, lock, with_stack};
 use super::spill::{SortedRows, compare_rows};
 use super::{BATCH_BYTES, Frame, Reader, Run};
 use crate::error::{Error, SqlState};
@@ -20,21 +20,21 @@ use crate::physical::join_filter::{Origin, origin};
 use crate::physical::measurements::Stage;
 use crate::physical::pushdown::conditions;
 use crate::physical::select::{SelectPlan, Source};
-use crate::program::KeyFilter;
+use crate::pushdown_plan::KeyFilter;
 use crate::storage::Transaction;
 use crate::value::{Row, row_memory};
 
 /// With a LIMIT, sorting keeps this many times its rows before it drops the rest.
 const TOP_SLACK: usize = 2;
 /// Below so many rows dropping is not worth it, unless they are large.
-const TOP_LEAST: usize = 4096;
+const TOP_ROWS_MIN: usize = 4096;
 
 /// Rows that are kept beyond a LIMIT, in case the first ones cannot be locked.
-const SPARE_LEAST: usize = 8;
+const SPARE_ROWS_MIN: usize = 8;
 
 /// Whether a sorted result that is held should be cut to its first rows now.
 fn is_surplus(rows: usize, wanted: usize, held: usize, run: &Frame<'_>) -> bool {
-    rows >= wanted.saturating_mul(TOP_SLACK) && (rows >= TOP_LEAST || held > run.work_memory)
+    rows >= wanted.saturating_mul(TOP_SLACK) && (rows >= TOP_ROWS_MIN || held > run.work_memory)
 }
 
 /// A piece of what a query reads.
@@ -49,7 +49,7 @@ enum Batch {
 pub struct SelectStream {
     source: SourceState,
     /// What is done where the rows are read.
-    pushed: Option<Pushed>,
+    pushdown: Option<ScanPushdown>,
     /// Most lookups end with their batched first read, so their pushdown plan is made only if they need a further one.
     is_pushdown_deferred: bool,
     /// The result of the last stage that needs all rows; `None` until the source has been read, or if all stages
@@ -60,7 +60,7 @@ pub struct SelectStream {
     /// Rows that a volatile WHERE has not been evaluated for yet, with the number of its conditions that remain.
     unfiltered: (Vec<Row>, usize),
     /// Rows that have passed WHERE and are to be locked, but were not needed yet.
-    unlocked: std::vec::IntoIter<Found>,
+    unlocked: std::vec::IntoIter<FoundRow>,
     skip: u64,
     left: Option<u64>,
     /// Without a LIMIT of its own: the number of rows that its consumer expects to need.
@@ -92,13 +92,13 @@ impl SelectStream {
         let limit = left.or(hint).map(|rows| rows.saturating_add(skip));
         let is_pushdown_deferred = !run.arguments.is_empty()
             && matches!(&plan.source, Source::Table(access)
-                if matches!(access.path, Path::Range(_)) && access.past.is_none());
-        let pushed = if is_pushdown_deferred { None } else { Pushed::new(plan, run, limit) };
+                if matches!(access.path, Path::Range(_)) && access.as_of.is_none());
+        let pushdown = if is_pushdown_deferred { None } else { ScanPushdown::new(plan, run, limit) };
         // A table needs the limit to decide when to lock its rows.
-        let limit = limit.filter(|_| plan.streams() || matches!(plan.source, Source::Table(_)));
+        let limit = limit.filter(|_| plan.is_streaming() || matches!(plan.source, Source::Table(_)));
         Ok(SelectStream {
-            source: SourceState::new(plan, run, limit, pushed.as_ref())?,
-            pushed,
+            source: SourceState::new(plan, run, limit, pushdown.as_ref())?,
+            pushdown,
             is_pushdown_deferred,
             buffered: None,
             unprojected: Vec::new().into_iter(),
@@ -140,7 +140,7 @@ impl SelectStream {
         let storage = &mut storage.metered(self.meter.as_ref().filter(|_| matches!(plan.source, Source::Table(_))));
         while !self.done {
             let demand = demand.max(1).saturating_add(self.skip as usize).min(self.wanted());
-            let mut batch = if plan.streams() || self.sorts_before_locking(plan) {
+            let mut batch = if plan.is_streaming() || self.sorts_before_locking(plan) {
                 if self.unprojected.len() == 0 {
                     let Some(mut rows) = self.filtered(plan, run, storage, demand).await? else { break };
                     // Functions may lock or notify: none is called for a row that LIMIT leaves out.
@@ -179,13 +179,15 @@ impl SelectStream {
         match (origin(plan, place), &mut self.source) {
             (Some(Origin::Input(input, place)), source) => source
                 .first_input()
-                .map_or(Ok(()), |stream| deeper(|| stream.add_key_filter(input, run, place, filter))),
+                .map_or(Ok(()), |stream| with_stack(|| stream.add_key_filter(input, run, place, filter))),
             (Some(Origin::Scan(place)), SourceState::Table(reader)) => {
-                let known = self.pushed.take_if(|pushed| pushed.has_key_filter());
-                let Some(mut pushed) = known.or_else(|| Pushed::for_key_filters(plan, run)) else { return Ok(()) };
-                pushed.add_key_filter(place, filter)?;
-                reader.push_down(&pushed);
-                (self.pushed, self.is_pushdown_deferred, self.hint) = (Some(pushed), false, None);
+                let known = self.pushdown.take_if(|pushdown| pushdown.has_key_filter());
+                let Some(mut pushdown) = known.or_else(|| ScanPushdown::for_key_filters(plan, run)) else {
+                    return Ok(());
+                };
+                pushdown.add_key_filter(place, filter)?;
+                reader.push_down(&pushdown);
+                (self.pushdown, self.is_pushdown_deferred, self.hint) = (Some(pushdown), false, None);
                 Ok(())
             }
             _ => Ok(()),
@@ -256,7 +258,7 @@ impl SelectStream {
                                 .await?;
                         (!all.is_empty()).then_some(all)
                     }
-                    _ => Box::pin(found(reader, plan, access, run, storage)).await?,
+                    _ => Box::pin(next_unlocked(reader, plan, access, run, storage)).await?,
                 };
                 let Some(found) = found else { return Ok(None) };
                 self.unlocked = found.into_iter();
@@ -265,7 +267,7 @@ impl SelectStream {
             self.count(Stage::Source, rows.len());
             return Ok(Some(rows));
         }
-        match self.pulled(plan, run, storage, demand).await? {
+        match self.next_source_batch(plan, run, storage, demand).await? {
             None => Ok(None),
             Some(Batch::Rows(rows)) => Ok(Some(rows)),
             Some(Batch::Groups(_)) => Err(Error::internal("groups came where rows were wanted")),
@@ -273,7 +275,7 @@ impl SelectStream {
     }
 
     /// The next rows for which WHERE holds, or groups of them.
-    async fn pulled(
+    async fn next_source_batch(
         &mut self,
         plan: &SelectPlan,
         run: &Frame<'_>,
@@ -286,26 +288,30 @@ impl SelectStream {
             && !reader.is_batched(storage)
         {
             let limit = self.left.or(self.hint).map(|rows| rows.saturating_add(self.skip));
-            (self.pushed, self.is_pushdown_deferred) = (Pushed::new(plan, run, limit), false);
-            self.pushed.iter().for_each(|pushed| reader.push_down(pushed));
+            (self.pushdown, self.is_pushdown_deferred) = (ScanPushdown::new(plan, run, limit), false);
+            self.pushdown.iter().for_each(|pushdown| reader.push_down(pushdown));
         }
         let whole = conditions(&plan.filter);
-        let (mut rows, left) = match (&mut self.source, &plan.source, &self.pushed) {
+        let (mut rows, left) = match (&mut self.source, &plan.source, &self.pushdown) {
             _ if !self.unfiltered.0.is_empty() => {
                 (std::mem::take(&mut self.unfiltered.0), &whole[whole.len() - self.unfiltered.1..])
             }
-            (SourceState::Table(reader), Source::Table(access), Some(pushed)) => {
+            (SourceState::Table(reader), Source::Table(access), Some(pushdown)) => {
                 let page = Box::pin(reader.next_page(access, run, storage)).await?;
                 if let Some(hint) = self.hint.as_mut().filter(|_| !reader.is_done()) {
                     // The hint was too low, and the replicas must not stop at it again.
                     *hint = hint.saturating_mul(4);
-                    reader.set_program(Pushed::new(plan, run, Some(*hint)).map(|pushed| pushed.program));
+                    reader.set_pushdown(ScanPushdown::new(plan, run, Some(*hint)).map(|pushdown| pushdown.encoded));
                 }
                 match page {
                     None => return Ok(None),
-                    Some(Pulled::Output(output)) if pushed.groups() => return Ok(Some(Batch::Groups(output))),
-                    Some(Pulled::Output(output)) => (pushed.rows(&output)?, pushed.rest(plan)),
-                    Some(Pulled::Stored(rows)) => (rows, whole),
+                    Some(PushdownPage::Output(output)) if pushdown.returns_groups() => {
+                        return Ok(Some(Batch::Groups(output)));
+                    }
+                    Some(PushdownPage::Output(output)) => {
+                        (pushdown.rows(&output)?, pushdown.remaining_conditions(plan))
+                    }
+                    Some(PushdownPage::Stored(rows)) => (rows, whole),
                 }
             }
             (source, plan, _) => match source.next(plan, run, storage, demand).await? {
@@ -331,7 +337,7 @@ impl SelectStream {
             self.count(Stage::Source, passed.len());
             return Ok(Some(Batch::Rows(passed)));
         }
-        let (mut result, mut wanted) = (Ok(()), if plan.streams() { self.wanted() } else { usize::MAX });
+        let (mut result, mut wanted) = (Ok(()), if plan.is_streaming() { self.wanted() } else { usize::MAX });
         rows.retain(|row| {
             let holds = wanted > 0
                 && filter.holds(&scope, row).unwrap_or_else(|error| {
@@ -431,7 +437,7 @@ impl SelectStream {
             return sink.finish(plan, wanted, self.meter.as_ref(), run).await;
         };
         let mut groups = Groups::new(grouping);
-        while let Some(batch) = self.pulled(plan, run, storage, usize::MAX).await? {
+        while let Some(batch) = self.next_source_batch(plan, run, storage, usize::MAX).await? {
             match batch {
                 Batch::Rows(rows) => groups.add_rows(&rows, grouping, run)?,
                 Batch::Groups(output) => groups.merge(&output, grouping, run)?,
@@ -469,23 +475,23 @@ pub(super) fn row_count(
 }
 
 /// The next rows of a scan for which WHERE holds, not locked yet.
-async fn found(
+async fn next_unlocked(
     reader: &mut TableReader,
     plan: &SelectPlan,
     access: &Access,
     run: &Frame<'_>,
     storage: &mut Reader<'_>,
-) -> Result<Option<Vec<Found>>, Error> {
+) -> Result<Option<Vec<FoundRow>>, Error> {
     let Some(found) = reader.next(access, run, storage).await? else { return Ok(None) };
     match &plan.filter {
-        Some(filter) => keep(found, filter, run).map(Some),
+        Some(filter) => filter_rows(found, filter, run).map(Some),
         None => Ok(Some(found)),
     }
 }
 
 /// Locks rows in their order until as many as are `wanted` still fulfil WHERE. The others are left to whoever wants them.
 async fn first_locked(
-    left: &mut std::vec::IntoIter<Found>,
+    left: &mut std::vec::IntoIter<FoundRow>,
     wanted: usize,
     plan: &SelectPlan,
     access: &Access,
@@ -497,7 +503,7 @@ async fn first_locked(
         let next = left.by_ref().take(wanted - rows.len()).collect();
         let mut locked = lock(access, next, storage).await?;
         if let Some(filter) = &plan.filter {
-            locked = keep(locked, filter, run)?;
+            locked = filter_rows(locked, filter, run)?;
         }
         rows.extend(locked.into_iter().map(|found| found.into_row(access)));
     }
@@ -516,7 +522,7 @@ async fn sorted_and_locked(
     let (mut locked, mut tried) = (Vec::new(), HashSet::new());
     while locked.len() < wanted {
         let missing = wanted - locked.len();
-        let most = missing.saturating_add(SPARE_LEAST.max(4 * tried.len()));
+        let most = missing.saturating_add(SPARE_ROWS_MIN.max(4 * tried.len()));
         let mut reader = TableReader::new(access, run, Some(most as u64), None)?;
         let first = first_sorted(&mut reader, most, &tried, plan, access, run, storage).await?;
         let is_last = first.len() < most;
@@ -538,18 +544,18 @@ async fn first_sorted(
     access: &Access,
     run: &Frame<'_>,
     storage: &mut Reader<'_>,
-) -> Result<Vec<Found>, Error> {
+) -> Result<Vec<FoundRow>, Error> {
     // With what is worked out of each, for its sort keys.
-    let mut first: Vec<(Row, Found)> = Vec::new();
-    let memory = |first: &[(Row, Found)]| -> usize {
+    let mut first: Vec<(Row, FoundRow)> = Vec::new();
+    let memory = |first: &[(Row, FoundRow)]| -> usize {
         first.iter().map(|(keys, found)| row_memory(keys) + row_memory(&found.row)).sum()
     };
     let mut held = 0;
-    let sort = |first: &mut Vec<(Row, Found)>| {
+    let sort = |first: &mut Vec<(Row, FoundRow)>| {
         first.sort_by(|(a, _), (b, _)| compare_rows(a, b, &plan.order_by));
         first.truncate(wanted);
     };
-    while let Some(mut found) = found(reader, plan, access, run, storage).await? {
+    while let Some(mut found) = next_unlocked(reader, plan, access, run, storage).await? {
         found.retain(|found| !tried.contains(&found.key));
         let keys = project(plan, run, found.iter().map(|found| found.clone().into_row(access)).collect())?;
         let known = first.len();
@@ -567,7 +573,7 @@ async fn first_sorted(
 }
 
 /// Those rows for which a condition holds.
-pub(super) fn keep(found: Vec<Found>, filter: &Expr, run: &Frame<'_>) -> Result<Vec<Found>, Error> {
+pub(super) fn filter_rows(found: Vec<FoundRow>, filter: &Expr, run: &Frame<'_>) -> Result<Vec<FoundRow>, Error> {
     let scope = run.scope();
     let mut kept = Vec::with_capacity(found.len());
     for found in found {

@@ -10,7 +10,7 @@ use super::cte::CteReader;
 use super::index_reader::IndexReader;
 use super::locking::RowLocker;
 use super::operator::OperatorState;
-use super::pushdown::Pushed;
+use super::pushdown::ScanPushdown;
 pub(super) use super::reader::KEYS_AT_ONCE;
 use super::reader::RangeReader;
 use super::{BATCH_ROWS, Frame, Reader, SelectStream, StatementContext};
@@ -25,7 +25,7 @@ use crate::physical::select::{SelectPlan, Source};
 use crate::physical::statement::Body;
 use crate::physical::system_lookup::SystemLookup;
 use crate::row::xmin_of;
-use crate::statistics::TableUse;
+use crate::statistics::TableCounters;
 use crate::storage::{Pages, Placement, ReadMode, Scan, StoredRow, Transaction};
 use crate::value::{Row, Value};
 use crate::virtual_tables::Selection;
@@ -36,7 +36,7 @@ pub(super) const KEYS_MAX: usize = 100_000;
 
 /// A row found in a table, decoded, with its key.
 #[derive(Clone)]
-pub(super) struct Found {
+pub(super) struct FoundRow {
     pub(super) placement: Placement,
     pub(super) key: Bytes,
     pub(super) row: Row,
@@ -44,18 +44,23 @@ pub(super) struct Found {
     pub(super) xmin: Xid,
 }
 
-impl Found {
+impl FoundRow {
     /// A row whose version is not needed.
-    pub(super) fn of_row(placement: Placement, key: Bytes, row: Row) -> Found {
-        Found { placement, key, row, xmin: Xid::FROZEN }
+    pub(super) fn of_row(placement: Placement, key: Bytes, row: Row) -> FoundRow {
+        FoundRow { placement, key, row, xmin: Xid::FROZEN }
     }
 
-    pub(super) fn of_stored(access: &Access, placement: Placement, key: Bytes, value: &[u8]) -> Result<Found, Error> {
-        Ok(Found { placement, key, row: decode(access, value)?, xmin: xmin_of(value) })
+    pub(super) fn of_stored(
+        access: &Access,
+        placement: Placement,
+        key: Bytes,
+        value: &[u8],
+    ) -> Result<FoundRow, Error> {
+        Ok(FoundRow { placement, key, row: decode(access, value)?, xmin: xmin_of(value) })
     }
 
-    pub(super) fn new(access: &Access, stored: StoredRow) -> Result<Found, Error> {
-        Found::of_stored(access, Placement::of_key(&access.table, &stored.key)?, stored.key, &stored.value)
+    pub(super) fn new(access: &Access, stored: StoredRow) -> Result<FoundRow, Error> {
+        FoundRow::of_stored(access, Placement::of_key(&access.table, &stored.key)?, stored.key, &stored.value)
     }
 
     /// The row as a query sees it.
@@ -82,9 +87,9 @@ impl TableRows {
         TableRows { pages: Scan::of_all(&access.table, access.table.storage_id).pages(), access }
     }
 
-    pub(super) async fn next(&mut self, transaction: &mut dyn Transaction) -> Result<Option<Vec<Found>>, Error> {
+    pub(super) async fn next(&mut self, transaction: &mut dyn Transaction) -> Result<Option<Vec<FoundRow>>, Error> {
         let page = self.pages.next(transaction).await?;
-        page.map(|page| page.into_iter().map(|stored| Found::new(&self.access, stored)).collect()).transpose()
+        page.map(|page| page.into_iter().map(|stored| FoundRow::new(&self.access, stored)).collect()).transpose()
     }
 }
 
@@ -97,7 +102,7 @@ pub(super) enum SourceState {
     /// A system table whose rows have not been computed yet.
     Virtual(Option<Box<Selection>>),
     /// Kept rows, and how many have been given.
-    Kept(Arc<Vec<Row>>, usize),
+    Materialized(Arc<Vec<Row>>, usize),
     Cte(CteReader),
     Table(TableReader),
     Subquery(Box<SelectStream>),
@@ -110,7 +115,7 @@ impl SourceState {
         plan: &SelectPlan,
         run: &Frame<'_>,
         limit: Option<u64>,
-        pushed: Option<&Pushed>,
+        pushdown: Option<&ScanPushdown>,
     ) -> Result<SourceState, Error> {
         Ok(match &plan.source {
             Source::OneRow => SourceState::OneRow(true),
@@ -123,20 +128,20 @@ impl SourceState {
                 };
                 SourceState::Rows(rows.into_iter())
             }
-            Source::Table(access) => SourceState::Table(TableReader::new(access, run, limit, pushed)?),
+            Source::Table(access) => SourceState::Table(TableReader::new(access, run, limit, pushdown)?),
             Source::Virtual(table, wanted) => {
                 let lookup = plan.filter.as_ref().and_then(|filter| SystemLookup::of(*table, wanted, filter));
                 let selection = lookup.and_then(|lookup| lookup.select(&run.context.catalog, &run.scope()));
                 SourceState::Virtual(selection.map(Box::new))
             }
-            Source::Kept(slot) => SourceState::Kept(run.slots[*slot].rows()?, 0),
+            Source::InitPlanRows(slot) => SourceState::Materialized(run.init_plan_results[*slot].rows()?, 0),
             Source::Cte(_) => SourceState::Cte(CteReader::new(limit)),
             Source::Subquery(plan, _) => {
-                SourceState::Subquery(Box::new(deeper(|| SelectStream::start(plan, run, limit))?))
+                SourceState::Subquery(Box::new(with_stack(|| SelectStream::start(plan, run, limit))?))
             }
             Source::Locked(plan) => SourceState::Locked(Box::new(RowLocker::new(plan, run, limit)?)),
             Source::Operator(operator) => {
-                SourceState::Operator(Box::new(deeper(|| OperatorState::new(operator, run, limit))?))
+                SourceState::Operator(Box::new(with_stack(|| OperatorState::new(operator, run, limit))?))
             }
         })
     }
@@ -153,7 +158,7 @@ impl SourceState {
     /// Frees the memory and the files of the operators below, after the last row.
     pub(super) fn release(&mut self) {
         if matches!(self, SourceState::Subquery(_) | SourceState::Operator(_)) {
-            deeper(|| *self = SourceState::OneRow(false));
+            with_stack(|| *self = SourceState::OneRow(false));
         }
     }
 
@@ -166,7 +171,7 @@ impl SourceState {
             SourceState::Cte(reader) => reader.is_done(),
             SourceState::Series(series) => series.is_none(),
             SourceState::Rows(rows) => rows.len() == 0,
-            SourceState::Kept(rows, given) => rows.len() == *given,
+            SourceState::Materialized(rows, given) => rows.len() == *given,
             SourceState::Values(_) | SourceState::Virtual(_) | SourceState::Operator(_) | SourceState::Locked(_) => {
                 false
             }
@@ -228,21 +233,21 @@ impl SourceState {
                 let batch: Vec<Row> = rows.take(BATCH_ROWS).collect();
                 Ok((!batch.is_empty()).then_some(batch))
             }
-            (SourceState::Kept(rows, given), _) => {
+            (SourceState::Materialized(rows, given), _) => {
                 let end = (*given + BATCH_ROWS).min(rows.len());
                 let batch = rows[*given..end].to_vec();
                 *given = end;
                 Ok((!batch.is_empty()).then_some(batch))
             }
             (SourceState::Cte(reader), Source::Cte(scan)) => {
-                polled_deeper(reader.next(scan, run, storage, demand)).await
+                poll_with_stack(reader.next(scan, run, storage, demand)).await
             }
             (SourceState::Table(reader), Source::Table(access)) => {
                 let found = reader.next(access, run, storage).await?;
                 Ok(found.map(|found| found.into_iter().map(|found| found.into_row(access)).collect()))
             }
             (SourceState::Subquery(stream), Source::Subquery(plan, wanted)) => {
-                let batch = polled_deeper(Box::pin(stream.pull(plan, run, storage, demand))).await?;
+                let batch = poll_with_stack(Box::pin(stream.pull(plan, run, storage, demand))).await?;
                 if wanted.iter().copied().eq(0..plan.columns.len()) {
                     return Ok(batch);
                 }
@@ -253,7 +258,7 @@ impl SourceState {
                 Box::pin(locker.next(demand, plan, run, storage)).await
             }
             (SourceState::Operator(state), Source::Operator(operator)) => {
-                polled_deeper(state.next(operator, run, storage, demand)).await
+                poll_with_stack(state.next(operator, run, storage, demand)).await
             }
             _ => Err(Error::internal("a source and its state differ")),
         }
@@ -261,34 +266,34 @@ impl SourceState {
 }
 
 /// Runs a step into an input with enough stack: plans are as deep as their queries.
-pub(super) fn deeper<T>(step: impl FnOnce() -> T) -> T {
+pub(super) fn with_stack<T>(step: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(256 << 10, 2 << 20, step)
 }
 
 /// Polls and drops a future with enough stack. A cancelled statement drops all its nested futures at once.
-pub(super) fn polled_deeper<F: Future + Unpin>(input: F) -> impl Future<Output = F::Output> {
-    Deep(Some(input))
+pub(super) fn poll_with_stack<F: Future + Unpin>(input: F) -> impl Future<Output = F::Output> {
+    WithStack(Some(input))
 }
 
-struct Deep<F>(Option<F>);
+struct WithStack<F>(Option<F>);
 
-impl<F: Future + Unpin> Future for Deep<F> {
+impl<F: Future + Unpin> Future for WithStack<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         let input = self.0.as_mut().expect("only dropping takes the future out");
-        deeper(|| Pin::new(input).poll(context))
+        with_stack(|| Pin::new(input).poll(context))
     }
 }
 
-impl<F> Drop for Deep<F> {
+impl<F> Drop for WithStack<F> {
     fn drop(&mut self) {
-        deeper(|| self.0 = None);
+        with_stack(|| self.0 = None);
     }
 }
 
 /// A piece of a scan with a program.
-pub(super) enum Pulled {
+pub(super) enum PushdownPage {
     /// Rows as they are stored: the program was not run.
     Stored(Vec<Row>),
     /// What the program gave.
@@ -307,9 +312,9 @@ impl TableReader {
         access: &Access,
         run: &Frame<'_>,
         limit: Option<u64>,
-        pushed: Option<&Pushed>,
+        pushdown: Option<&ScanPushdown>,
     ) -> Result<TableReader, Error> {
-        if access.lock.is_some() && access.past.is_some() {
+        if access.lock.is_some() && access.as_of.is_some() {
             return Err(Error::unsupported(
                 "FOR UPDATE with AS OF SYSTEM TIME",
                 "Historical rows are read-only and cannot be locked.",
@@ -319,17 +324,17 @@ impl TableReader {
             return Err(Error::internal("the partitions of a table were not planned"));
         }
         let is_whole = access.path.is_full_scan();
-        let used = TableUse { scans: is_whole.into(), look_ups: (!is_whole).into(), ..TableUse::default() };
+        let used = TableCounters { scans: is_whole.into(), lookups: (!is_whole).into(), ..TableCounters::default() };
         run.context.count(&access.table, used);
         super::tracing::trace_read(access, run);
         // Reads by primary key are the rest of the table's lookups.
-        for path in access.path.index_paths().iter().filter(|path| !path.bound.index.is_of_rows()) {
+        for path in access.path.index_paths().iter().filter(|path| !path.bound.index.is_row_index()) {
             run.context.count_index_scan(&access.table, path.bound.index.id);
         }
-        let repeatable = !matches!(run.plan.body, Body::CopyOut(..));
+        let is_retryable = !matches!(run.plan.body, Body::CopyOut(..));
         match &access.path {
             Path::Index(_) | Path::Union(_) => {
-                Ok(TableReader::Index(Box::new(IndexReader::new(access, run, limit, repeatable)?)))
+                Ok(TableReader::Index(Box::new(IndexReader::new(access, run, limit, is_retryable)?)))
             }
             Path::Keys(values) => {
                 let keys = keys(access, values, run)?;
@@ -347,13 +352,13 @@ impl TableReader {
                         ordered,
                         reverse,
                         limit,
-                        program: pushed.map(|pushed| pushed.program.clone()),
-                        condition: pushed.and_then(Pushed::condition),
-                        short: path.short && repeatable && limit.is_none_or(|rows| rows <= KEYS_AT_ONCE as u64),
+                        pushdown: pushdown.map(|pushdown| pushdown.encoded.clone()),
+                        condition: pushdown.and_then(ScanPushdown::condition),
+                        short: path.short && is_retryable && limit.is_none_or(|rows| rows <= KEYS_AT_ONCE as u64),
                         client: true,
                     };
                     let mut range = RangeReader::new(scan, !is_whole || limit.is_some());
-                    range.is_short_in_batch = repeatable;
+                    range.is_short_in_batch = is_retryable;
                     TableReader::Scan(range)
                 }
                 // A comparison with NULL: no rows.
@@ -376,16 +381,16 @@ impl TableReader {
     }
 
     /// Sets the pushdown plan and the condition for the following pages of a scan.
-    pub(super) fn push_down(&mut self, pushed: &Pushed) {
+    pub(super) fn push_down(&mut self, pushdown: &ScanPushdown) {
         if let TableReader::Scan(range) = self {
-            (range.scan.program, range.scan.condition) = (Some(pushed.program.clone()), pushed.condition());
+            (range.scan.pushdown, range.scan.condition) = (Some(pushdown.encoded.clone()), pushdown.condition());
         }
     }
 
     /// Replaces the pushdown plan for the following pages of a scan.
-    pub(super) fn set_program(&mut self, program: Option<Bytes>) {
+    pub(super) fn set_pushdown(&mut self, pushdown_plan: Option<Bytes>) {
         if let TableReader::Scan(range) = self {
-            range.scan.program = program;
+            range.scan.pushdown = pushdown_plan;
         }
     }
 
@@ -395,9 +400,9 @@ impl TableReader {
         access: &Access,
         run: &Frame<'_>,
         storage: &mut Reader<'_>,
-    ) -> Result<Option<Vec<Found>>, Error> {
-        let mut past = access.past.as_ref().map(|past| past.begin());
-        let storage = &mut storage.or_past(&mut past);
+    ) -> Result<Option<Vec<FoundRow>>, Error> {
+        let mut past = access.as_of.as_ref().map(|past| past.begin());
+        let storage = &mut storage.or_historical(&mut past);
         match self {
             TableReader::Keys(keys, mode) => {
                 let wanted: Vec<(Placement, Bytes)> = keys.take(KEYS_AT_ONCE).collect();
@@ -416,7 +421,7 @@ impl TableReader {
                     } else {
                         Placement::AllSlots
                     };
-                    found.push(Found::of_stored(access, placement, stored.key, &stored.value)?);
+                    found.push(FoundRow::of_stored(access, placement, stored.key, &stored.value)?);
                 }
                 if run.context.cancel.is_cancelled() || found.len() > BATCH_ROWS {
                     // Pages may come from memory without a wait; let interrupts be seen.
@@ -433,21 +438,21 @@ impl TableReader {
         access: &Access,
         run: &Frame<'_>,
         storage: &mut Reader<'_>,
-    ) -> Result<Option<Pulled>, Error> {
+    ) -> Result<Option<PushdownPage>, Error> {
         let TableReader::Scan(range) = self else {
             let found = self.next(access, run, storage).await?;
-            return Ok(found.map(|found| Pulled::Stored(found.into_iter().map(|found| found.row).collect())));
+            return Ok(found.map(|found| PushdownPage::Stored(found.into_iter().map(|found| found.row).collect())));
         };
-        let mut past = access.past.as_ref().map(|past| past.begin());
-        let Some(page) = range.next(&mut storage.or_past(&mut past)).await? else { return Ok(None) };
+        let mut past = access.as_of.as_ref().map(|past| past.begin());
+        let Some(page) = range.next(&mut storage.or_historical(&mut past)).await? else { return Ok(None) };
         if let Some(output) = page.output {
-            return Ok(Some(Pulled::Output(output)));
+            return Ok(Some(PushdownPage::Output(output)));
         }
         page.rows
             .iter()
             .map(|stored| decode(access, &stored.value))
             .collect::<Result<_, _>>()
-            .map(|rows| Some(Pulled::Stored(rows)))
+            .map(|rows| Some(PushdownPage::Stored(rows)))
     }
 
     /// Whether rows come unlocked although the plan wants locks.
@@ -462,7 +467,11 @@ impl TableReader {
 }
 
 /// Locks rows that a scan found, and reads their newest versions. Rows that are gone are left out.
-pub(super) async fn lock(access: &Access, found: Vec<Found>, storage: &mut Reader<'_>) -> Result<Vec<Found>, Error> {
+pub(super) async fn lock(
+    access: &Access,
+    found: Vec<FoundRow>,
+    storage: &mut Reader<'_>,
+) -> Result<Vec<FoundRow>, Error> {
     let wanted: Vec<(Placement, Bytes)> = found.into_iter().map(|found| (found.placement, found.key)).collect();
     read_rows(access, &wanted, access.lock.map_or(ReadMode::EXCLUSIVE, ReadMode::Lock), storage).await
 }
@@ -473,7 +482,7 @@ pub(super) async fn fetch(
     keys: &[(Placement, Bytes)],
     mode: ReadMode,
     transaction: &mut dyn Transaction,
-) -> Result<Vec<Found>, Error> {
+) -> Result<Vec<FoundRow>, Error> {
     read_rows(access, keys, mode, &mut Reader::Direct(transaction)).await
 }
 
@@ -483,13 +492,13 @@ pub(super) async fn read_rows(
     keys: &[(Placement, Bytes)],
     mode: ReadMode,
     storage: &mut Reader<'_>,
-) -> Result<Vec<Found>, Error> {
+) -> Result<Vec<FoundRow>, Error> {
     let mut found = Vec::with_capacity(keys.len());
     for chunk in keys.chunks(KEYS_AT_ONCE) {
         let values = storage.get(chunk, mode).await?;
         for ((placement, key), value) in chunk.iter().zip(values) {
             if let Some(value) = value {
-                found.push(Found::of_stored(access, *placement, key.clone(), &value)?);
+                found.push(FoundRow::of_stored(access, *placement, key.clone(), &value)?);
             }
         }
     }
@@ -497,8 +506,8 @@ pub(super) async fn read_rows(
 }
 
 pub(super) fn decode(access: &Access, value: &[u8]) -> Result<Row, Error> {
-    let mut row = Vec::with_capacity(access.ordinals.len());
-    access.codec.decode_columns(value, &access.ordinals, &mut row)?;
+    let mut row = Vec::with_capacity(access.stored_ordinals.len());
+    access.codec.decode_columns(value, &access.stored_ordinals, &mut row)?;
     Ok(row)
 }
 

@@ -11,25 +11,27 @@ use super::{
     Build, Frame, Reader, Run, SelectStream, StatementContext, change, ddl_scope, explain_analyze, insert, memory,
     merge, run_parts,
 };
-use crate::answer::{CommandTag, Notice};
-use crate::catalog::{Catalog, Rights, denied};
+use crate::catalog::{Catalog, Rights, permission_denied};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::parse::privileges::Privileges;
 use crate::parse::{Role, SetDefault, SetValue, Statement};
 use crate::physical::statement::{Body, InsertSource};
 use crate::plan::Plan;
+use crate::response::{CommandTag, Notice};
 use crate::settings::check_privilege;
-use crate::storage::{Database, Durability, TableUse, Transaction, TransactionOptions, current_catalog, repeated};
+use crate::storage::{
+    Database, Durability, TableAccess, Transaction, TransactionOptions, current_catalog, with_retries,
+};
 use crate::value::Row;
 
 /// The circumstances in which a plan runs.
 #[derive(Clone, Copy)]
 pub(crate) struct Mode {
     /// The statement is its whole transaction.
-    pub alone: bool,
+    pub single_statement: bool,
     /// It has lost a race before.
-    pub repeated: bool,
+    pub is_retry: bool,
     pub start: Start,
 }
 
@@ -37,9 +39,9 @@ pub(crate) struct Mode {
 #[derive(Clone, Copy)]
 pub(crate) enum Start {
     /// Until its rows take more than this many bytes.
-    Holding(usize),
+    Buffered(usize),
     /// Only its prerequisites. The caller expects to read this many rows, if not all.
-    Lazily(Option<u64>),
+    Lazy(Option<u64>),
 }
 
 /// The result of one attempt to run a statement.
@@ -62,8 +64,8 @@ impl Outcome {
     }
 }
 
-pub(crate) async fn present_catalog(database: &dyn Database) -> Result<Arc<Catalog>, Error> {
-    repeated(|| async {
+pub(crate) async fn latest_catalog(database: &dyn Database) -> Result<Arc<Catalog>, Error> {
+    with_retries(|| async {
         let mut transaction = database.begin(&TransactionOptions { read_only: true, ..Default::default() })?;
         let catalog = current_catalog(&mut *transaction).await?;
         transaction.commit().await.map(|()| catalog)
@@ -71,34 +73,36 @@ pub(crate) async fn present_catalog(database: &dyn Database) -> Result<Arc<Catal
     .await
 }
 
-/// 42501 unless a plan may run. For a statement that `reads_past`, the present privileges count.
+/// 42501 unless a plan may run. For a statement that `is_historical`, the present privileges count.
 pub(crate) async fn authorize(
     plan: &Plan,
     rights: &Rights,
-    reads_past: bool,
+    is_historical: bool,
     context: &StatementContext,
 ) -> Result<(), Error> {
-    let present = if reads_past { Some(present_catalog(&*context.database).await?) } else { None };
-    let present = present.map(|stored| context.remembered.temporary.merge(stored));
-    plan.needs.iter().try_for_each(|need| need.check(rights, present.as_deref().unwrap_or(&context.catalog)))?;
+    let present = if is_historical { Some(latest_catalog(&*context.database).await?) } else { None };
+    let present = present.map(|stored| context.session_state.temporary.merge(stored));
+    plan.required_privileges
+        .iter()
+        .try_for_each(|need| need.check(rights, present.as_deref().unwrap_or(&context.catalog)))?;
     let Some(present) = present else { return Ok(()) };
-    plan.require_present_policies(rights, &context.catalog, &present, context.nesting.reads_past)
+    plan.require_current_policies(rights, &context.catalog, &present, context.nesting.is_historical)
 }
 
 /// Whether the result of planning stands. If not, the statement must be planned with the transaction's new catalog.
-pub(crate) async fn catalog_holds(
+pub(crate) async fn confirm_catalog(
     planned: &Result<Arc<Plan>, Error>,
     transaction: &mut dyn Transaction,
 ) -> Result<bool, Error> {
     if let Ok(plan) = planned
-        && !transaction.try_tables(&plan.tables, table_use(plan))
-        && transaction.await_tables(&plan.tables, table_use(plan)).await?
+        && !transaction.try_acquire_tables(&plan.tables, table_access(plan))
+        && transaction.acquire_tables(&plan.tables, table_access(plan)).await?
     {
         return Ok(false);
     }
     match planned {
         // Its data come once, so it cannot be repeated with another catalog.
-        Ok(plan) if matches!(plan.body, Body::CopyIn(_)) => Box::pin(catalog_holds_for_copy(plan, transaction)).await,
+        Ok(plan) if matches!(plan.body, Body::CopyIn(_)) => Box::pin(confirm_catalog_for_copy(plan, transaction)).await,
         Ok(plan) if !plan.shows_catalog => Ok(true),
         // Errors, and answers about tables, must not come from an outdated catalog.
         _ => transaction.catalog_is_current().await,
@@ -111,23 +115,23 @@ pub(crate) fn outlives_retries(plan: &Plan) -> bool {
     matches!(plan.body, Body::CopyIn(_)) || plan.effects.nests_statements()
 }
 
-fn table_use(plan: &Plan) -> TableUse {
+fn table_access(plan: &Plan) -> TableAccess {
     match (plan.effects.writers > 0 || plan.effects.is_utility, plan.effects.locks) {
-        (true, _) => TableUse::Write,
-        (false, true) => TableUse::Lock,
-        (false, false) => TableUse::Read,
+        (true, _) => TableAccess::Write,
+        (false, true) => TableAccess::Lock,
+        (false, false) => TableAccess::Read,
     }
 }
 
 /// COPY cannot be retried when it meets DDL later, so it waits for the parents of its foreign keys now.
-async fn catalog_holds_for_copy(plan: &Plan, transaction: &mut dyn Transaction) -> Result<bool, Error> {
+async fn confirm_catalog_for_copy(plan: &Plan, transaction: &mut dyn Transaction) -> Result<bool, Error> {
     let keys = plan.tables.iter().flat_map(|table| &table.foreign_keys);
     keys.for_each(|key| transaction.uses_parent(key.parent));
-    Ok(!transaction.await_tables(&[], TableUse::Write).await? && transaction.catalog_is_newest().await?)
+    Ok(!transaction.acquire_tables(&[], TableAccess::Write).await? && transaction.catalog_is_newest().await?)
 }
 
 /// Has the transaction validate the parts of the catalog that a plan rests on.
-pub(crate) fn rely_on(plan: &Plan, transaction: &mut dyn Transaction) {
+pub(crate) fn declare_dependencies(plan: &Plan, transaction: &mut dyn Transaction) {
     for table in &plan.tables {
         transaction.uses_table(table);
     }
@@ -140,13 +144,15 @@ pub(crate) fn rely_on(plan: &Plan, transaction: &mut dyn Transaction) {
 pub(crate) fn check_writable(plan: &Plan, context: &StatementContext) -> Result<(), Error> {
     match plan.effects.read_only_refusal {
         Some(command) if context.read_only => Err(Error::read_only(command)),
-        Some(command) if context.database.durability() == Durability::ReadOnly => Err(Durability::refusal(command)),
+        Some(command) if context.database.durability() == Durability::ReadOnly => {
+            Err(Durability::read_only_error(command))
+        }
         _ => Ok(()),
     }
 }
 
 /// An error that depends on data is an answer: if what was read does not hold any more, that is the error.
-pub(crate) async fn valid(error: Error, transaction: &mut dyn Transaction) -> Error {
+pub(crate) async fn validate_error(error: Error, transaction: &mut dyn Transaction) -> Error {
     // Transaction, system and limit errors do not depend on the data read, so they need no validation. A corruption
     // error does: a row that is newer than the plan's table definition looks damaged.
     if matches!(error.code.class(), "53" | "57")
@@ -157,7 +163,7 @@ pub(crate) async fn valid(error: Error, transaction: &mut dyn Transaction) -> Er
     }
     // A new enum label fails no validation at READ COMMITTED.
     if error.code == SqlState::DATA_CORRUPTED && matches!(transaction.catalog_is_newest().await, Ok(false)) {
-        return Error::retry("the catalog was changed by a concurrent transaction");
+        return Error::serialization_failure("the catalog was changed by a concurrent transaction");
     }
     match transaction.validate().await {
         Ok(()) => error,
@@ -166,7 +172,7 @@ pub(crate) async fn valid(error: Error, transaction: &mut dyn Transaction) -> Er
 }
 
 /// Removes the values from a violated constraint's error, if they are of a table that the user may not read.
-pub(crate) fn conceal(error: &mut Error, catalog: &Catalog, rights: Option<&Rights>) {
+pub(crate) fn redact_error(error: &mut Error, catalog: &Catalog, rights: Option<&Rights>) {
     let Some(name) = error.table.as_ref().filter(|_| error.code.class() == "23") else { return };
     // One that is not known yet is of the user's own transaction.
     let table = error.schema.as_ref().and_then(|schema| catalog.table(schema, name));
@@ -181,13 +187,13 @@ pub(crate) fn conceal(error: &mut Error, catalog: &Catalog, rights: Option<&Righ
 }
 
 /// Before a statement that may draw from sequences.
-async fn prepare_numbers(run: &Run, mode: Mode, transaction: &mut dyn Transaction) -> Result<(), Error> {
-    let (plan, numbers, database) = (&run.plan, &run.context.remembered.numbers, &*run.context.database);
+async fn prepare_sequences(run: &Run, mode: Mode, transaction: &mut dyn Transaction) -> Result<(), Error> {
+    let (plan, numbers, database) = (&run.plan, &run.context.session_state.sequences, &*run.context.database);
     let only_inserts = matches!(plan.body, Body::Insert(_)) && plan.effects.is_single_change && !plan.shows_catalog;
-    numbers.forget_epochs();
+    numbers.invalidate_epochs();
     plan.sequences.iter().for_each(|sequence| transaction.uses_sequence(sequence));
-    if !plan.sequences.is_empty() && !transaction.try_tables(&[], TableUse::Read) {
-        transaction.await_tables(&[], TableUse::Read).await?;
+    if !plan.sequences.is_empty() && !transaction.try_acquire_tables(&[], TableAccess::Read) {
+        transaction.acquire_tables(&[], TableAccess::Read).await?;
     }
     if let Body::Insert(insert) = &plan.body
         && let InsertSource::Rows(rows) = &insert.source
@@ -196,8 +202,8 @@ async fn prepare_numbers(run: &Run, mode: Mode, transaction: &mut dyn Transactio
         numbers.expect_rows(rows.count());
     }
     for sequence in &plan.sequences {
-        if only_inserts && mode.alone && !mode.repeated && !plan.effects.calls_routines {
-            numbers.presume_epoch(database, sequence, transaction);
+        if only_inserts && mode.single_statement && !mode.is_retry && !plan.effects.calls_routines {
+            numbers.assume_epoch(database, sequence, transaction);
         }
         // That it has run out is for a row to say that needs a number.
         if !run.context.read_only
@@ -223,9 +229,9 @@ pub(crate) async fn perform(
     if run.plan.effects.calls_routines {
         run.ensure_read_point(transaction);
     }
-    run.context.remembered.numbers.end_batches();
+    run.context.session_state.sequences.end_batches();
     if !run.plan.sequences.is_empty() || run.plan.shows_catalog {
-        Box::pin(prepare_numbers(run, mode, transaction)).await?;
+        Box::pin(prepare_sequences(run, mode, transaction)).await?;
     }
     if let Some(explanation) = run.plan.analyze {
         let database = run.context.database.clone();
@@ -238,17 +244,17 @@ pub(crate) async fn perform(
         if !matches!(run.plan.body, Body::CopyOut(..) | Body::Utility(_)) {
             return Ok(Outcome::Written(written.rows, CommandTag::counted(run.plan.body.command(), written.count)));
         }
-    } else if !run.plan.prerequisites.is_empty() {
+    } else if !run.plan.init_plans.is_empty() {
         let database = run.context.database.clone();
-        Box::pin(run.prepare(&*database, transaction)).await?;
+        Box::pin(run.run_init_plans(&*database, transaction)).await?;
     }
     let plan = run.plan.clone();
     match &plan.body {
         Body::Select(select) => {
             let (frame, mut reader) = (Frame::new(run), Reader::Direct(transaction));
             let hold = match mode.start {
-                Start::Holding(bytes) => bytes,
-                Start::Lazily(rows) => {
+                Start::Buffered(bytes) => bytes,
+                Start::Lazy(rows) => {
                     return Ok(Outcome::Rows(Vec::new(), Some(Box::new(SelectStream::start(select, &frame, rows)?))));
                 }
             };
@@ -292,10 +298,12 @@ pub(crate) async fn perform(
             Statement::Ddl(statement) => {
                 // The query of CREATE TABLE AS runs after the catalog was changed.
                 run.context.nesting.within_ddl |= plan.table_query.is_none();
-                Ok(match Box::pin(ddl_scope::run(statement, mode.alone, run, transaction, notices)).await? {
-                    (tag, Some(build)) => Outcome::Building(tag, build),
-                    (tag, None) => Outcome::Done(tag),
-                })
+                Ok(
+                    match Box::pin(ddl_scope::run(statement, mode.single_statement, run, transaction, notices)).await? {
+                        (tag, Some(build)) => Outcome::Building(tag, build),
+                        (tag, None) => Outcome::Done(tag),
+                    },
+                )
             }
             Statement::SetConstraints { names, deferred } => {
                 Box::pin(set_constraints(names, *deferred, &run.context, transaction)).await?;
@@ -335,11 +343,11 @@ async fn set_default(
     };
     let rights = context.rights()?;
     if let Some(role) = role.filter(|_| statement.value != Some(SetValue::Default)) {
-        rights.of(role)?;
+        rights.for_role(role)?;
     }
     match role {
         Some(role) if role == rights.user || rights.manages(role) => {}
-        Some(role) => return Err(denied(format!("permission denied to alter role \"{role}\""))),
+        Some(role) => return Err(permission_denied(format!("permission denied to alter role \"{role}\""))),
         None if rights.is_superuser => {}
         None => {
             let catalog = current_catalog(transaction).await?;
@@ -348,7 +356,9 @@ async fn set_default(
     }
     // It would choose the role of all, or keep them out.
     if role.is_none() && statement.name.as_deref() == Some("role") && !rights.is_superuser {
-        return Err(denied("must be superuser to set a default for parameter \"role\" that applies to all roles"));
+        return Err(permission_denied(
+            "must be superuser to set a default for parameter \"role\" that applies to all roles",
+        ));
     }
     let (name, settings) = (statement.name.as_deref(), &context.settings);
     name.into_iter().try_for_each(|name| check_privilege(name, rights.is_superuser))?;
@@ -357,5 +367,5 @@ async fn set_default(
         (Some(name), None) => Some(settings.current_as_default(name)?),
         _ => None,
     };
-    context.remembered.coordination.change_default(role, name, value, rights.is_superuser, transaction).await
+    context.session_state.coordination.change_default(role, name, value, rights.is_superuser, transaction).await
 }

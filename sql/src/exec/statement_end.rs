@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use super::Run;
-use super::integrity::Obligations;
+use super::integrity::PendingConstraintChecks;
 use super::triggers::{TriggerQueue, Triggers};
 use crate::error::Error;
 use crate::storage::Transaction;
@@ -12,7 +12,7 @@ use crate::storage::Transaction;
 #[derive(Default)]
 pub struct StatementEnd {
     /// By table id.
-    checks: Vec<(u32, Obligations)>,
+    checks: Vec<(u32, PendingConstraintChecks)>,
     pub(super) queue: TriggerQueue,
     /// Hashes of the keys that its parts have updated or deleted in tables with triggers.
     pub(super) changed_keys: HashSet<u128>,
@@ -22,12 +22,12 @@ impl StatementEnd {
     /// Takes over the pending work of a part that has written all its rows.
     pub(super) async fn add_part(
         &mut self,
-        (table, obligations): (u32, Obligations),
+        (table, pending_checks): (u32, PendingConstraintChecks),
         triggers: Option<Box<Triggers>>,
         run: &Run,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        self.checks.extend((!obligations.is_empty()).then_some((table, obligations)));
+        self.checks.extend((!pending_checks.is_empty()).then_some((table, pending_checks)));
         if let Some(mut triggers) = triggers {
             self.queue = Box::pin(triggers.end(run, transaction)).await?;
         }
@@ -38,7 +38,8 @@ impl StatementEnd {
     pub(super) async fn finish(mut self, run: &Run, transaction: &mut dyn Transaction) -> Result<(), Error> {
         if !self.checks.is_empty() {
             let firing = Some((run, &mut self.queue));
-            Box::pin(Obligations::settle_all(self.checks, firing, &run.context, transaction)).await?;
+            Box::pin(PendingConstraintChecks::enforce_constraints(self.checks, firing, &run.context, transaction))
+                .await?;
         }
         if self.queue.is_unused() { Ok(()) } else { Box::pin(self.queue.fire(run, transaction)).await }
     }

@@ -20,8 +20,8 @@ impl StatementContext {
         }
         let (rights, mut context) = (self.rights()?, self.clone());
         // A restored table may have an owner that is no role in this grid.
-        let owner = rights.of(table.acl.owner.as_deref().unwrap_or(rights.first_superuser()));
-        context.nesting.definer = Some(Arc::new(owner.or_else(|_| rights.of("public"))?));
+        let owner = rights.for_role(table.acl.owner.as_deref().unwrap_or(rights.first_superuser()));
+        context.nesting.definer = Some(Arc::new(owner.or_else(|_| rights.for_role("public"))?));
         context.top_level = Arc::new(super::routines::TopLevel::new(self.top_level.settings.mark()));
         context.catalog = catalog.clone();
         Ok(Cow::Owned(context))

@@ -22,7 +22,8 @@ type BoundColumn = (usize, Vec<u16>);
 type Read = (AccessKind, Vec<BoundColumn>, Option<IndexRead>);
 
 fn tracer<'a>(table: &Table, context: &'a StatementContext) -> Option<&'a Tracer> {
-    Some(&context.remembered.coordination.member.tracer).filter(|tracer| tracer.is_on() && !table.is_temporary())
+    Some(&context.session_state.coordination.registry_entry.tracer)
+        .filter(|tracer| tracer.is_on() && !table.is_temporary())
 }
 
 fn slot_of(value: &Value) -> Option<u16> {
@@ -63,7 +64,7 @@ fn index_read(access: &Access, path: &IndexPath, scope: &Scope<'_>) -> Read {
 /// Records the start of a read.
 pub(super) fn trace_read(access: &Access, run: &Frame<'_>) {
     let table = &*access.table;
-    let Some(tracer) = tracer(table, &run.context).filter(|_| access.past.is_none()) else { return };
+    let Some(tracer) = tracer(table, &run.context).filter(|_| access.as_of.is_none()) else { return };
     let (scope, columns) = (run.scope(), table.key_columns().iter().copied());
     let reads = match &access.path {
         path if path.is_full_scan() && !access.limited => vec![(AccessKind::Scan, Vec::new(), None)],
@@ -95,9 +96,9 @@ pub(super) fn trace_change(table: &Table, old: Option<&[Value]>, new: Option<&[V
     let kind = if old.is_some() && new.is_some() { AccessKind::Update } else { AccessKind::InsertOrDelete };
     tracer.record(table.id, kind, false, key_slots(table, |position| slot_of(&row[position])), None);
     for key in table.foreign_keys.iter().filter(|_| new.is_some()) {
-        let values = table.pick(&key.columns, row);
-        let is_checked =
-            !values.iter().any(Value::is_null) && old.is_none_or(|old| table.pick(&key.columns, old) != values);
+        let values = table.column_values(&key.columns, row);
+        let is_checked = !values.iter().any(Value::is_null)
+            && old.is_none_or(|old| table.column_values(&key.columns, old) != values);
         let Some(parent) = context.catalog.table_by_id(key.parent).filter(|_| is_checked) else { continue };
         let slot_at = |position: usize| {
             slot_of(&values[key.referenced.iter().position(|id| *id == parent.columns[position].id)?])

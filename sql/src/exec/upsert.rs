@@ -12,10 +12,10 @@ use quorate_levels::Feature;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::exclusion::Exclusion;
-use super::index_reader::rows_named;
+use super::index_reader::row_keys_of;
 use super::operator::evaluate_for_row;
 use super::parts::is_self_modified;
-use super::source::{Found, fetch};
+use super::source::{FoundRow, fetch};
 use super::write::Changes;
 use super::{Frame, Reader, StatementContext};
 use crate::catalog::Index;
@@ -82,13 +82,10 @@ impl<'a> Upserter<'a> {
         }
         let is_weak = changes.run.context.settings.isolation() != Isolation::Serializable;
         let is_optimistic = is_weak && rows.len() == 1 && transaction.is_optimistic();
-        let in_the_way = if is_weak && !is_optimistic {
-            self.look_first(&mut rows, &mut arbiters, transaction).await?
-        } else {
-            None
-        };
+        let conflicting =
+            if is_weak && !is_optimistic { self.precheck(&mut rows, &mut arbiters, transaction).await? } else { None };
         let keys = keys_of(&arbiters);
-        let stored = match in_the_way {
+        let stored = match conflicting {
             Some(seen) => Box::pin(self.lock_rows_first(seen, &arbiters, &changes.run.context, transaction)).await?,
             None => transaction.get(&keys, ReadMode::EXCLUSIVE).await?,
         };
@@ -96,9 +93,9 @@ impl<'a> Upserter<'a> {
         if is_optimistic
             && self.plan.new_row.is_none()
             && stored.iter().any(Option::is_some)
-            && transaction.await_removals(&keys).await?.is_some_and(|newest| newest.iter().all(Option::is_none))
+            && transaction.wait_for_deletes(&keys).await?.is_some_and(|newest| newest.iter().all(Option::is_none))
         {
-            return Err(Error::retry("could not serialize access due to concurrent delete"));
+            return Err(Error::serialization_failure("could not serialize access due to concurrent delete"));
         }
         let mut stored = stored.into_iter();
         // Keys that were there just now, and whose rows have been updated since.
@@ -107,14 +104,14 @@ impl<'a> Upserter<'a> {
         while let Some((row, arbiters)) = rows.next() {
             let stored: Vec<_> = stored.by_ref().take(arbiters.len()).collect();
             let again = arbiters.iter().any(|(.., key)| self.written.contains(&xxh3_128(key)));
-            let in_the_way = arbiters.into_iter().zip(stored).find_map(|((index, _, key), value)| {
+            let conflicting = arbiters.into_iter().zip(stored).find_map(|((index, _, key), value)| {
                 Some((index, StoredRow { value: value.filter(|_| !outdated.contains(&key))?, key }))
             });
-            let (old, new) = match (&self.plan.new_row, again, in_the_way) {
+            let (old, new) = match (&self.plan.new_row, again, conflicting) {
                 (None, false, None) if self.is_excluded(&row, changes, transaction).await? => continue,
                 (_, false, None) => (None, row),
                 (None, ..) => continue,
-                (Some(_), true, _) => return Err(second_time()),
+                (Some(_), true, _) => return Err(affected_twice_error()),
                 (Some(new_row), false, Some((index, entry))) => {
                     let old = self.locked_row(index, entry, transaction).await?;
                     let both = changes.in_named_order(old.row.iter().cloned().chain(row).collect(), 2);
@@ -155,9 +152,9 @@ impl<'a> Upserter<'a> {
     ) -> Result<bool, Error> {
         let context = &changes.run.context;
         for bound in self.indexes.iter().filter(|bound| !bound.index.unique) {
-            Box::pin(changes.writer().write_held(transaction)).await?;
+            Box::pin(changes.writer().write_buffered(transaction)).await?;
             let values = bound.values(&Scope::of(context), row)?;
-            let Some(values) = values.filter(|values| bound.index.is_whole(values)) else { continue };
+            let Some(values) = values.filter(|values| bound.index.is_full_key(values)) else { continue };
             let exclusion = Exclusion::new(&self.target.table, &bound.index, context)?;
             exclusion.lock(std::slice::from_ref(&values), transaction).await?;
             if Box::pin(exclusion.find_conflict(&values, false, transaction)).await?.is_some() {
@@ -192,18 +189,18 @@ impl<'a> Upserter<'a> {
 
     /// Leaves out the rows for which nothing is to be done. For DO UPDATE with an arbiter other than the primary key,
     /// returns the rows that are in the way.
-    async fn look_first(
+    async fn precheck(
         &self,
         rows: &mut Vec<Row>,
         arbiters: &mut Vec<Vec<Arbiter<'a>>>,
         transaction: &mut dyn Transaction,
     ) -> Result<Option<Vec<(Placement, Bytes)>>, Error> {
         let updates = self.plan.new_row.is_some();
-        if updates && self.indexes.iter().all(|bound| bound.index.is_of_rows()) {
+        if updates && self.indexes.iter().all(|bound| bound.index.is_row_index()) {
             return Ok(None);
         }
         let keys = keys_of(arbiters);
-        let newest = if updates { None } else { transaction.await_removals(&keys).await? };
+        let newest = if updates { None } else { transaction.wait_for_deletes(&keys).await? };
         let seen = match newest {
             Some(newest) => newest,
             None => {
@@ -216,7 +213,7 @@ impl<'a> Upserter<'a> {
             }
         };
         if updates {
-            return self.rows_in_the_way(arbiters, &seen).map(Some);
+            return self.conflicting_rows(arbiters, &seen).map(Some);
         }
         let mut seen = seen.into_iter();
         for (row, its) in std::mem::take(rows).into_iter().zip(std::mem::take(arbiters)) {
@@ -229,7 +226,7 @@ impl<'a> Upserter<'a> {
     }
 
     /// The rows that the arbiters name if they have these values.
-    fn rows_in_the_way(
+    fn conflicting_rows(
         &self,
         arbiters: &[Vec<Arbiter<'a>>],
         values: &[Option<Bytes>],
@@ -237,7 +234,7 @@ impl<'a> Upserter<'a> {
         let mut rows = Vec::new();
         for ((index, _, key), value) in arbiters.iter().flatten().zip(values) {
             let entry = value.clone().map(|value| StoredRow { key: key.clone(), value });
-            rows.extend(rows_named(&self.target.table, index, entry.as_slice())?);
+            rows.extend(row_keys_of(&self.target.table, index, entry.as_slice())?);
         }
         Ok(rows)
     }
@@ -245,23 +242,23 @@ impl<'a> Upserter<'a> {
     /// Locks the rows that are in the way as an UPDATE of them would, and then the arbiters, whose values it returns.
     async fn lock_rows_first(
         &self,
-        mut in_the_way: Vec<(Placement, Bytes)>,
+        mut conflicting: Vec<(Placement, Bytes)>,
         arbiters: &[Vec<Arbiter<'a>>],
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<Vec<Option<Bytes>>, Error> {
-        let (keys, savepoint) = (keys_of(arbiters), context.remembered.routines.next_savepoint());
+        let (keys, savepoint) = (keys_of(arbiters), context.session_state.routines.next_savepoint());
         let mut reorders = context.database.feature_level() >= Feature::RowLockModes.level();
         transaction.savepoint(savepoint);
         for attempt in 1.. {
-            match in_the_way.is_empty() {
+            match conflicting.is_empty() {
                 true => transaction.get(&[], ReadMode::EXCLUSIVE).await.map(drop)?,
-                false => transaction.lock_before(&in_the_way, &keys).await?,
+                false => transaction.lock_before(&conflicting, &keys).await?,
             }
             let stored = transaction.get(&keys, ReadMode::EXCLUSIVE).await?;
-            let locked: HashSet<Bytes> = in_the_way.into_iter().map(|(_, key)| key).collect();
-            in_the_way = self.rows_in_the_way(arbiters, &stored)?;
-            let others = Vec::from_iter(in_the_way.iter().filter(|(_, key)| !locked.contains(key)).cloned());
+            let locked: HashSet<Bytes> = conflicting.into_iter().map(|(_, key)| key).collect();
+            conflicting = self.conflicting_rows(arbiters, &stored)?;
+            let others = Vec::from_iter(conflicting.iter().filter(|(_, key)| !locked.contains(key)).cloned());
             let try_lock = ReadMode::Lock(RowLock { if_locked: IfLocked::Skip, ..RowLock::EXCLUSIVE });
             let must_wait = reorders && !others.is_empty() && transaction.get(&others, try_lock).await?.contains(&None);
             if !must_wait {
@@ -279,22 +276,22 @@ impl<'a> Upserter<'a> {
         index: &Index,
         entry: StoredRow,
         transaction: &mut dyn Transaction,
-    ) -> Result<Found, Error> {
-        if index.is_of_rows() {
+    ) -> Result<FoundRow, Error> {
+        if index.is_row_index() {
             return if is_self_modified(transaction, &entry.key)? {
-                Err(second_time())
+                Err(affected_twice_error())
             } else {
-                Found::new(&self.access, entry)
+                FoundRow::new(&self.access, entry)
             };
         }
-        let keys = rows_named(&self.target.table, index, &[entry])?;
+        let keys = row_keys_of(&self.target.table, index, &[entry])?;
         for (_, key) in &keys {
             if is_self_modified(transaction, key)? {
-                return Err(second_time());
+                return Err(affected_twice_error());
             }
         }
         let row = fetch(&self.access, &keys, ReadMode::EXCLUSIVE, transaction).await?.pop();
-        row.ok_or_else(|| Error::retry("could not serialize access due to concurrent delete"))
+        row.ok_or_else(|| Error::serialization_failure("could not serialize access due to concurrent delete"))
     }
 }
 
@@ -302,7 +299,7 @@ fn keys_of(arbiters: &[Vec<Arbiter<'_>>]) -> Vec<(Placement, Bytes)> {
     arbiters.iter().flatten().map(|(_, placement, key)| (*placement, key.clone())).collect()
 }
 
-fn second_time() -> Error {
+fn affected_twice_error() -> Error {
     Error::new(SqlState::CARDINALITY_VIOLATION, "ON CONFLICT DO UPDATE command cannot affect row a second time")
         .with_hint(
             "Ensure that no rows proposed for insertion within the same command have duplicate constrained values.",

@@ -8,7 +8,7 @@ use crate::catalog::{Index, Role, Table};
 use crate::error::Error;
 use crate::logical::expression::Scope;
 use crate::physical::access::Access;
-use crate::storage::{ReadExtent, ReadMode, Scan, Transaction, TransactionOptions, current_catalog};
+use crate::storage::{ReadMode, ReadOnlyScope, Scan, Transaction, TransactionOptions, current_catalog};
 
 /// How an index compares with its table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct IndexReport {
 /// Of all indexes that are complete.
 pub(crate) async fn indexes(context: &StatementContext) -> Result<Vec<IndexReport>, Error> {
     let mut transaction = context.database.begin(&TransactionOptions::default())?;
-    transaction.only_reads(ReadExtent::Block);
+    transaction.declare_read_only(ReadOnlyScope::Block);
     let mut reports = Vec::new();
     let catalog = current_catalog(&mut *transaction).await?;
     for table in catalog.tables() {
@@ -59,7 +59,7 @@ async fn compare(
         expected += made.len() as u64;
         for made in made.chunks(KEYS_AT_ONCE) {
             let keys: Vec<_> = made.iter().map(|entry| (entry.placement, entry.key.clone())).collect();
-            let stored = transaction.get(&keys, ReadMode::Snapshot).await?;
+            let stored = transaction.get(&keys, ReadMode::Validated).await?;
             right +=
                 made.iter().zip(stored).filter(|(entry, stored)| stored.as_ref() == Some(&entry.value)).count() as u64;
         }

@@ -18,8 +18,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use super::{Reader, StatementContext};
-use crate::board::locked;
 use crate::error::{Error, SqlState};
+use crate::session_registry::locked;
 
 /// Identifies a request within one attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -33,8 +33,8 @@ pub(super) enum Request {
     SessionDefaults,
     Locks,
     Statements,
-    TableUse,
-    DatabaseUse,
+    TableCounters,
+    DatabaseCounters,
     PlacementAdvice,
     IndexBuilds,
     Epochs,
@@ -54,7 +54,7 @@ pub(crate) struct Waits {
 
 impl StatementContext {
     /// Whether the attempt in progress is a repeated one.
-    pub(super) fn is_repeated_attempt(&self) -> bool {
+    pub(super) fn is_retry(&self) -> bool {
         self.waits.is_some()
     }
 
@@ -86,12 +86,12 @@ impl StatementContext {
         attempt: impl Fn(&StatementContext) -> Result<T, Error>,
     ) -> Result<T, Error> {
         match attempt(self) {
-            Err(error) if error.code == SqlState::FEATURE_NOT_SUPPORTED => Box::pin(self.repeat(reader, attempt)).await,
+            Err(error) if error.code == SqlState::FEATURE_NOT_SUPPORTED => Box::pin(self.retry(reader, attempt)).await,
             result => result,
         }
     }
 
-    async fn repeat<T>(
+    async fn retry<T>(
         &self,
         mut reader: Option<&mut Reader<'_>>,
         attempt: impl Fn(&StatementContext) -> Result<T, Error>,

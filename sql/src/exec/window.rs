@@ -95,7 +95,7 @@ impl PassInput {
         let window = &plan.calls[calls[0]];
         let partition_by = window.partition_by.iter().map(|_| (false, false));
         let order_by = window.order_by.iter().map(|(_, _, descending, nulls_first)| (*descending, *nulls_first));
-        let key = |(place, (descending, nulls_first))| SortKey { place, descending, nulls_first };
+        let key = |(place, (descending, nulls_first))| SortKey { ordinal: place, descending, nulls_first };
         let keys: Vec<SortKey> = (result_width(plan)..).zip(partition_by.chain(order_by)).map(key).collect();
         let rows = match keys[..] {
             [] => InputRows::Whole(Partition::new(result_width(plan), calls.len(), frame)),

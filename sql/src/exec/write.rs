@@ -1,6 +1,6 @@
 //! INSERT, UPDATE and DELETE: which rows change and into what. [`RowWriter`] changes them.
 //!
-//! A statement never reads what it has written itself. Rows that it has to know first for that are [`Collected`]; what it holds for RETURNING counts against `work_memory` (53200).
+//! A statement never reads what it has written itself. Rows that it has to know first for that are [`InputSpool`]; what it holds for RETURNING counts against `work_memory` (53200).
 //!
 //! A statement that may run a VOLATILE routine writes each row before it evaluates the next, because the routine sees
 //! those writes. The statement's own reads are then isolated by its mark. The same holds for BEFORE triggers; see
@@ -8,7 +8,7 @@
 
 mod partitions;
 mod row_checks;
-mod search;
+mod scan;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use partitions::Upserters;
 pub(super) use partitions::lock_in_partitions;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::collected::Collected;
-use super::integrity::Obligations;
+use super::input_spool::InputSpool;
+use super::integrity::PendingConstraintChecks;
 use super::locking::seen_row;
 use super::locking::{key_of_seen, lock_seen};
 use super::partition_writer::PartitionWriter;
@@ -28,8 +28,8 @@ use super::profile::Part;
 use super::pushdown::condition;
 use super::reader::RangeReader;
 use super::row_writer::{KeyCheck, RowWriter, complete};
-use super::select::keep;
-use super::source::{Found, KEYS_AT_ONCE, KEYS_MAX, TableReader, fetch, lock};
+use super::select::filter_rows;
+use super::source::{FoundRow, KEYS_AT_ONCE, KEYS_MAX, TableReader, fetch, lock};
 use super::triggers::{Triggers, already_modified};
 use super::{BATCH_ROWS, Frame, Reader, Run, SelectStream, StatementEnd};
 use crate::cancel::{check_interrupt, yield_now};
@@ -65,13 +65,13 @@ pub(super) struct Changes<'a> {
     pub(super) run: &'a Run,
     written: Written,
     /// Bytes of RETURNING's rows.
-    held: usize,
+    returning_bytes: usize,
     /// Whether the statement calls routines.
     has_calls: bool,
     /// Whether it may run a VOLATILE one, or a trigger, between two rows.
     has_effects: bool,
     /// Whether a routine or a trigger may change a row before the statement does.
-    may_be_overtaken: bool,
+    may_be_self_modified: bool,
     triggers: Option<Box<Triggers>>,
     /// If the table has triggers and the statement has several parts: [`StatementEnd::changed_keys`].
     changed_keys: Option<HashSet<u128>>,
@@ -91,10 +91,10 @@ impl<'a> Changes<'a> {
             checks: &[],
             run,
             written: Written::default(),
-            held: 0,
+            returning_bytes: 0,
             has_calls: false,
             has_effects: false,
-            may_be_overtaken: false,
+            may_be_self_modified: false,
             triggers: None,
             changed_keys: None,
             partitions: None,
@@ -106,7 +106,7 @@ impl<'a> Changes<'a> {
     pub(super) fn calling(mut self, plan: &impl Calls) -> Changes<'a> {
         self.has_calls = self.run.context.catalog.has_routines() && plan.has_calls();
         self.has_effects = self.has_calls && plan.has_effects();
-        self.may_be_overtaken = self.has_effects;
+        self.may_be_self_modified = self.has_effects;
         self
     }
 
@@ -131,12 +131,12 @@ impl<'a> Changes<'a> {
         }
         if let Some(partitions) = &mut self.partitions {
             self.has_effects |= partitions.runs_between_rows;
-            self.may_be_overtaken |= self.has_effects || partitions.fires_early;
+            self.may_be_self_modified |= self.has_effects || partitions.fires_early;
             return partitions.begin(self.run, transaction).await;
         }
         let Some(triggers) = &mut self.triggers else { return Ok(()) };
         self.has_effects |= triggers.run_between_rows();
-        self.may_be_overtaken |= self.has_effects || triggers.fire_early();
+        self.may_be_self_modified |= self.has_effects || triggers.fire_early();
         if !self.has_effects && triggers.queue_rows() {
             self.writer.check_all_keys();
         }
@@ -196,7 +196,7 @@ impl<'a> Changes<'a> {
         is_update: bool,
         transaction: &dyn Transaction,
     ) -> Result<(), Error> {
-        if !self.is_overtaken(key, transaction)? {
+        if !self.was_modified_by_routine(key, transaction)? {
             return Ok(());
         }
         let error = already_modified(if is_update { "updated" } else { "deleted" });
@@ -206,8 +206,8 @@ impl<'a> Changes<'a> {
         })
     }
 
-    fn is_overtaken(&self, key: &Bytes, transaction: &dyn Transaction) -> Result<bool, Error> {
-        Ok(self.may_be_overtaken
+    fn was_modified_by_routine(&self, key: &Bytes, transaction: &dyn Transaction) -> Result<bool, Error> {
+        Ok(self.may_be_self_modified
             && is_self_modified(transaction, key)?
             && !self.changed_keys.as_ref().is_some_and(|keys| keys.contains(&xxh3_128(key))))
     }
@@ -227,15 +227,15 @@ impl<'a> Changes<'a> {
     }
 
     /// Changes one row, unless a trigger skips it. `beside` is what RETURNING wants of other relations.
-    pub(super) async fn make(
+    pub(super) async fn change_row(
         &mut self,
-        old: Option<Found>,
+        old: Option<FoundRow>,
         mut new: Option<Row>,
         beside: Row,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         if self.partitions.is_some() {
-            return Box::pin(self.make_in_partition(old, new, beside, transaction)).await;
+            return Box::pin(self.change_in_partition(old, new, beside, transaction)).await;
         }
         if self.triggers.is_some() && !Box::pin(self.before_row(old.as_ref(), new.as_mut(), transaction)).await? {
             return Ok(());
@@ -249,7 +249,7 @@ impl<'a> Changes<'a> {
     /// Fires the BEFORE ROW or INSTEAD OF triggers. Returns `false` if the row is to be skipped.
     pub(super) async fn before_row(
         &mut self,
-        old: Option<&Found>,
+        old: Option<&FoundRow>,
         new: Option<&mut Row>,
         transaction: &mut dyn Transaction,
     ) -> Result<bool, Error> {
@@ -265,10 +265,10 @@ impl<'a> Changes<'a> {
         self.row_triggers().is_some()
     }
 
-    /// As [`Changes::make`], after [`Changes::before_row`] and [`Changes::check_policies`].
+    /// As [`Changes::change_row`], after [`Changes::before_row`] and [`Changes::check_policies`].
     pub(super) async fn write(
         &mut self,
-        mut old: Option<Found>,
+        mut old: Option<FoundRow>,
         mut new: Option<Row>,
         beside: Row,
         transaction: &mut dyn Transaction,
@@ -285,7 +285,7 @@ impl<'a> Changes<'a> {
             Box::pin(self.writer.complete(old, new, &self.run.context, transaction)).await?;
         }
         if self.has_effects {
-            Box::pin(self.writer().write_held(transaction)).await?;
+            Box::pin(self.writer().write_buffered(transaction)).await?;
         }
         let versions_at = self.returning.and_then(|returning| returning.versions_at);
         let moved_row = versions_at.and_then(|_| self.moved_row.clone());
@@ -310,10 +310,10 @@ impl<'a> Changes<'a> {
             }
             let output = self.evaluate(&returning.output, &row, transaction).await?;
             // The rows of a CTE are bounded by the session's memory alone, so that a table can be moved.
-            self.held += if self.run.plan.shared_storage.is_none() { row_memory(&output) } else { 0 };
+            self.returning_bytes += if self.run.plan.shared_storage.is_none() { row_memory(&output) } else { 0 };
             self.written.rows.push(output);
         }
-        run.check_memory(self.held + self.writer().held())
+        run.check_memory(self.returning_bytes + self.writer().buffered_bytes())
     }
 
     /// Inserts whole rows.
@@ -327,7 +327,7 @@ impl<'a> Changes<'a> {
             return Box::pin(upserter.rows(rows, self, transaction)).await;
         }
         for row in rows {
-            self.make(None, Some(row), Row::new(), transaction).await?;
+            self.change_row(None, Some(row), Row::new(), transaction).await?;
         }
         Ok(())
     }
@@ -356,14 +356,14 @@ impl<'a> Changes<'a> {
         let changed = self.writer.finish_part(&self.run.context, transaction).await?;
         if !changed.1.is_empty() || self.triggers.is_some() || self.changed_keys.is_some() || self.partitions.is_some()
         {
-            Box::pin(self.hand_over(changed, transaction, end)).await?;
+            Box::pin(self.finish_part(changed, transaction, end)).await?;
         }
         Ok(std::mem::take(&mut self.written))
     }
 
-    async fn hand_over(
+    async fn finish_part(
         &mut self,
-        changed: (u32, Obligations),
+        changed: (u32, PendingConstraintChecks),
         transaction: &mut dyn Transaction,
         end: Option<&mut StatementEnd>,
     ) -> Result<(), Error> {
@@ -436,10 +436,10 @@ pub async fn insert(
             }
         }
         InsertSource::Query(query, whole) => {
-            let from_itself = plan.reads_itself
-                && goes_on_reading(query, plan.target.table.id)
+            let from_itself = plan.reads_target
+                && reads_after_first_row(query, plan.target.table.id)
                 && !changes.is_row_by_row(transaction);
-            let mut kept = Collected::default();
+            let mut kept = InputSpool::default();
             let mut stream = SelectStream::new(query, run)?;
             while let Some(rows) = stream.next(query, run, transaction).await? {
                 if from_itself {
@@ -463,10 +463,10 @@ pub async fn insert(
 }
 
 /// Whether a query may read a table that it names after its first row has come out. Plain subqueries of expressions are worked out before.
-fn goes_on_reading(query: &SelectPlan, table: u32) -> bool {
+fn reads_after_first_row(query: &SelectPlan, table: u32) -> bool {
     match &query.source {
         Source::Table(access) => access.table.id == table || !access.table.is_outside_partitioning(),
-        Source::Subquery(inner, _) => goes_on_reading(inner, table),
+        Source::Subquery(inner, _) => reads_after_first_row(inner, table),
         Source::Operator(_) | Source::Locked(_) | Source::Cte(_) => true,
         _ => false,
     }
@@ -487,7 +487,7 @@ pub async fn change(
     if plan.target.needs_preparation() {
         Box::pin(changes.begin_triggers(&plan.target, plan.events(), transaction, end.as_deref_mut())).await?;
     }
-    match &plan.found_by {
+    match &plan.source_query {
         Some(query) if !plan.target.table.has_storage() => {
             Box::pin(change_view_rows(plan, query, &mut changes, transaction)).await?;
         }
@@ -505,7 +505,7 @@ async fn change_locked(
 ) -> Result<(), Error> {
     let run = &Frame::new(changes.run);
     let filtered = |found, filter: &Option<Expr>| match filter {
-        Some(filter) => keep(found, filter, run),
+        Some(filter) => filter_rows(found, filter, run),
         None => Ok(found),
     };
     let meter = run.profile.as_ref().map(|profile| profile.start(CHANGE_SCAN));
@@ -526,20 +526,20 @@ async fn change_locked(
     if let TableReader::Scan(range) = &mut reader {
         range.scan.condition = condition(&plan.access, &plan.filter, run);
     }
-    let mut search = plan.search.as_ref().filter(|_| reader.needs_locking(&plan.access));
+    let mut search = plan.candidate_scan.as_ref().filter(|_| reader.needs_locking(&plan.access));
     // Rows that are written between two reads could be met again, so then all are read first.
-    let (mut spool, mut count) = (changes.has_effects.then(Collected::default), 0);
+    let (mut spool, mut count) = (changes.has_effects.then(InputSpool::default), 0);
     loop {
-        if changes.may_be_overtaken
+        if changes.may_be_self_modified
             && let TableReader::Keys(keys, _) = &reader
         {
             Box::pin(refuse_modified_keys(plan, keys.as_slice(), changes, transaction)).await?;
         }
         let found = if let (Some(search), TableReader::Scan(range), false) =
-            (search, &mut reader, changes.may_be_overtaken)
+            (search, &mut reader, changes.may_be_self_modified)
         {
             let Some(found) =
-                Box::pin(search::next_locked(range, plan, search, run, meter.as_ref(), transaction)).await?
+                Box::pin(scan::next_locked(range, plan, search, run, meter.as_ref(), transaction)).await?
             else {
                 break;
             };
@@ -551,7 +551,7 @@ async fn change_locked(
             };
             if let Some(search) = search {
                 found = filtered(found, &search.filter)?;
-                if changes.may_be_overtaken {
+                if changes.may_be_self_modified {
                     // Locking would skip such a row.
                     found.iter().try_for_each(|it| changes.refuse_modified(&it.key, plan.is_update(), transaction))?;
                 }
@@ -571,7 +571,7 @@ async fn change_locked(
                 spool.push(old.row, run)?;
             } else {
                 let new = changes.new_row(plan, &old.row, transaction).await?;
-                changes.make(Some(old), new, Row::new(), transaction).await?;
+                changes.change_row(Some(old), new, Row::new(), transaction).await?;
             }
         }
         stopwatch = time();
@@ -593,7 +593,7 @@ async fn refuse_modified_keys(
 ) -> Result<(), Error> {
     let mut modified = Vec::new();
     for key in &keys[..keys.len().min(KEYS_AT_ONCE)] {
-        if changes.is_overtaken(&key.1, transaction)? {
+        if changes.was_modified_by_routine(&key.1, transaction)? {
             modified.push(key.clone());
         }
     }
@@ -609,7 +609,7 @@ async fn refuse_modified_keys(
 /// primary key. That is usually the order of insertion, which applications are used to from PostgreSQL.
 async fn change_spooled(
     plan: &ChangePlan,
-    spool: Collected,
+    spool: InputSpool,
     changes: &mut Changes<'_>,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
@@ -626,8 +626,8 @@ async fn change_spooled(
         for (done, (key, row)) in (1usize..).zip(rows) {
             check_interrupt()?;
             let new = changes.new_row(plan, &row, transaction).await?;
-            let old = Found::of_row(Placement::of_key(&plan.access.table, &key)?, key, row);
-            changes.make(Some(old), new, Row::new(), transaction).await?;
+            let old = FoundRow::of_row(Placement::of_key(&plan.access.table, &key)?, key, row);
+            changes.change_row(Some(old), new, Row::new(), transaction).await?;
             if done.is_multiple_of(BATCH_ROWS) {
                 yield_now().await;
             }
@@ -645,7 +645,7 @@ async fn change_view_rows(
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
     let (width, run) = (plan.target.table.columns.len(), changes.run);
-    let (mut spool, mut stream) = (Collected::default(), SelectStream::new(query, run)?);
+    let (mut spool, mut stream) = (InputSpool::default(), SelectStream::new(query, run)?);
     while let Some(rows) = stream.next(query, run, transaction).await? {
         rows.into_iter().try_for_each(|row| spool.push(row, run))?;
         yield_now().await;
@@ -657,8 +657,8 @@ async fn change_view_rows(
             check_interrupt()?;
             let beside = row.split_off(if plan.is_update() { 2 * width } else { width });
             let new = plan.is_update().then(|| row.split_off(width));
-            let old = Found::of_row(Placement::AllSlots, Bytes::new(), row);
-            changes.make(Some(old), new, beside, transaction).await?;
+            let old = FoundRow::of_row(Placement::AllSlots, Bytes::new(), row);
+            changes.change_row(Some(old), new, beside, transaction).await?;
         }
         yield_now().await;
     }
@@ -675,7 +675,7 @@ async fn change_found(
 ) -> Result<(), Error> {
     let (table, run) = (&plan.access.table, changes.run);
     let key_of = |row: &Row| key_of_seen(table, row, row.last());
-    let (mut found, mut seen) = (Collected::default(), HashSet::new());
+    let (mut found, mut seen) = (InputSpool::default(), HashSet::new());
     let is_row_by_row = changes.is_row_by_row(transaction) && query.has_effects();
     let mut stream = SelectStream::new(query, run)?;
     while let Some(rows) = stream.next(query, run, transaction).await? {
@@ -688,19 +688,19 @@ async fn change_found(
             changes.refuse_modified(&key, plan.is_update(), transaction)?;
             found.push(row, run)?;
             if is_row_by_row {
-                change_collected(plan, std::mem::take(&mut found), changes, transaction).await?;
+                lock_and_change(plan, std::mem::take(&mut found), changes, transaction).await?;
             }
         }
         yield_now().await;
     }
     drop((stream, seen));
-    change_collected(plan, found, changes, transaction).await
+    lock_and_change(plan, found, changes, transaction).await
 }
 
 /// Locks and changes rows of the query that finds them.
-async fn change_collected(
+async fn lock_and_change(
     plan: &ChangePlan,
-    found: Collected,
+    found: InputSpool,
     changes: &mut Changes<'_>,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
@@ -727,7 +727,7 @@ async fn change_collected(
             let beside = row.split_off(if plan.is_update() { 2 * width } else { width });
             let new = plan.is_update().then(|| row.split_off(width));
             let old = changes.found(&plan.access, key, row)?;
-            changes.make(Some(old), new, beside, transaction).await?;
+            changes.change_row(Some(old), new, beside, transaction).await?;
         }
     }
     Ok(())

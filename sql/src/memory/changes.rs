@@ -3,7 +3,7 @@
 use super::{MemoryTransaction, State};
 use crate::catalog::Catalog;
 use crate::error::Error;
-use crate::storage::changes::{ChangeLog, PLACE_OF_HISTORY, RecordKey, history_rows};
+use crate::storage::changes::{ChangeLog, HISTORY_PLACEMENT, RecordKey, history_rows};
 use crate::value::timestamp_from_system;
 
 impl State {
@@ -13,7 +13,7 @@ impl State {
         if let Some(new) = altered {
             log.push_committed_ddl(self.catalog(), new, new.version())?;
             let history = history_rows(self.catalog(), new, new.version());
-            rows.extend(history.into_iter().map(|(key, value)| (PLACE_OF_HISTORY, key, value)));
+            rows.extend(history.into_iter().map(|(key, value)| (HISTORY_PLACEMENT, key, value)));
         }
         if !log.is_empty() {
             // Consecutive records lie in different sets.

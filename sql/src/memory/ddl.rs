@@ -30,7 +30,7 @@ pub(super) struct Draft {
 }
 
 fn conflict() -> Error {
-    Error::retry("the catalog was changed by a concurrent transaction")
+    Error::serialization_failure("the catalog was changed by a concurrent transaction")
 }
 
 impl State {
@@ -48,7 +48,7 @@ impl MemoryTransaction {
         self.take_ddl_locks(objects.to_vec(), false).await?;
         let state = lock(&database.state);
         self.renew_catalog(&state);
-        if self.catch_up(&state) { self.rebase(&state) } else { Err(conflict()) }
+        if self.refresh_snapshot(&state) { self.rebase(&state) } else { Err(conflict()) }
     }
 
     async fn take_ddl_locks(&mut self, ids: Vec<u32>, shared: bool) -> Result<(), Error> {

@@ -6,38 +6,38 @@ use bytes::Bytes;
 use quorate_async_trait::async_trait;
 
 use super::MemoryDatabase;
-use crate::board::{Board, locked};
+use crate::session_registry::{SessionRegistry, locked};
 use crate::storage::{Gateways, LockWait};
 
 impl MemoryDatabase {
-    fn board_of(&self, gateway: u32) -> Option<Arc<Board>> {
-        locked(&self.state).boards.get(gateway as usize)?.upgrade()
+    fn registry_of(&self, gateway: u32) -> Option<Arc<SessionRegistry>> {
+        locked(&self.state).registries.get(gateway as usize)?.upgrade()
     }
 }
 
 #[async_trait]
 impl Gateways for MemoryDatabase {
-    fn board(&self) -> &Board {
-        &self.board
+    fn session_registry(&self) -> &SessionRegistry {
+        &self.registry
     }
 
-    fn own(&self) -> u32 {
+    fn own_number(&self) -> u32 {
         self.number
     }
 
-    fn numbers(&self) -> Vec<u32> {
-        (0..locked(&self.state).boards.len() as u32).collect()
+    fn all_numbers(&self) -> Vec<u32> {
+        (0..locked(&self.state).registries.len() as u32).collect()
     }
 
-    async fn ask(&self, gateway: u32, question: Bytes) -> Option<Bytes> {
-        self.board_of(gateway)?.answer(&question).await
+    async fn send_request(&self, gateway: u32, request: Bytes) -> Option<Bytes> {
+        self.registry_of(gateway)?.handle_request(&request).await
     }
 
-    async fn is_gone(&self, gateway: u32) -> bool {
-        self.board_of(gateway).is_none()
+    async fn is_presumed_dead(&self, gateway: u32) -> bool {
+        self.registry_of(gateway).is_none()
     }
 
-    async fn waits(&self) -> Vec<LockWait> {
+    async fn lock_waits(&self) -> Vec<LockWait> {
         let waits = locked(&self.state).locks.waits();
         waits.into_iter().map(|(waiter, blocker)| LockWait { waiter, blocker, is_queued: false }).collect()
     }

@@ -10,13 +10,13 @@ use crate::error::{Error, SqlState};
 use crate::storage::{IfLocked, RowLock};
 
 /// What a transaction asks for.
-pub(super) struct Wanted {
+pub(super) struct LockRequest {
     pub owner: u64,
     pub age: u64,
     pub range: Range<Bytes>,
-    pub how: RowLock,
+    pub mode: RowLock,
     /// Its level is below serializable.
-    pub is_weak: bool,
+    pub is_below_serializable: bool,
     pub waits: bool,
 }
 
@@ -32,8 +32,8 @@ pub(super) struct Locks {
 
 impl Locks {
     /// Ready with whether it is locked, and not passed over.
-    pub(super) fn poll(&mut self, wanted: &Wanted, context: &Context<'_>) -> Poll<Result<bool, Error>> {
-        let Wanted { owner, age, range, how, .. } = wanted;
+    pub(super) fn poll(&mut self, wanted: &LockRequest, context: &Context<'_>) -> Poll<Result<bool, Error>> {
+        let LockRequest { owner, age, range, mode: how, .. } = wanted;
         let sharers = self.shared.iter().filter(|(held, _)| !how.is_shared() && held.contains(&range.start));
         let holders = self.exclusive.range(range.clone()).map(|(_, holder)| holder).chain(sharers.map(|(_, by)| by));
         let holders: BTreeSet<u64> = holders.copied().filter(|holder| holder != owner).collect();
@@ -52,9 +52,9 @@ impl Locks {
             IfLocked::Wait if !wanted.waits => return unavailable("canceling statement due to lock timeout"),
             IfLocked::Wait => {}
         }
-        if self.lead_to(&holders, (*age, *owner)) {
-            let mut error = Error::retry("deadlock detected");
-            if wanted.is_weak {
+        if self.waits_for(&holders, (*age, *owner)) {
+            let mut error = Error::serialization_failure("deadlock detected");
+            if wanted.is_below_serializable {
                 error.code = SqlState::DEADLOCK_DETECTED;
             }
             return Poll::Ready(Err(error));
@@ -69,7 +69,7 @@ impl Locks {
     }
 
     /// Whether one of `holders` waits for a transaction, by way of older ones only.
-    fn lead_to(&self, holders: &BTreeSet<u64>, (age, owner): (u64, u64)) -> bool {
+    fn waits_for(&self, holders: &BTreeSet<u64>, (age, owner): (u64, u64)) -> bool {
         let (mut seen, mut next) = (BTreeSet::new(), Vec::from_iter(holders.iter().copied()));
         while let Some(holder) = next.pop() {
             let older = self.waiting.get(&holder).filter(|(its, _)| (*its, holder) < (age, owner));

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{MemoryTransaction, lock};
 use crate::error::Error;
 use crate::key;
-use crate::storage::{DetachedView, Isolation, WriteMark};
+use crate::storage::{DetachedReadView, Isolation, WriteMark};
 
 type Writes = BTreeMap<(usize, Bytes), Option<Bytes>>;
 
@@ -26,12 +26,12 @@ impl Marked {
 }
 
 impl MemoryTransaction {
-    pub(super) fn begin_nested_view(&mut self) -> Option<DetachedView> {
-        if self.isolation != Some(Isolation::ReadCommitted) || self.past.is_some() {
+    pub(super) fn begin_nested_read_view(&mut self) -> Option<DetachedReadView> {
+        if self.isolation != Some(Isolation::ReadCommitted) || self.historical_catalog.is_some() {
             return None;
         }
         let now = lock(&self.database.state).clock;
-        Some(Box::new(self.view.replace(now)))
+        Some(Box::new(self.read_view.replace(now)))
     }
 
     pub(super) fn add_mark(&mut self, storage_ids: &[u32]) -> WriteMark {

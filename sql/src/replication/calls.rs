@@ -13,7 +13,7 @@ use super::decoder::Decoder;
 use super::position::Position;
 use super::reader::{Event, Reader};
 use super::slots::{Holder, Slot, in_use};
-use super::{Feed, is_race};
+use super::{Feed, is_conflict};
 use crate::cancel::yield_now;
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
@@ -28,7 +28,7 @@ impl Feed {
     async fn next_event(&self, reader: &mut Reader) -> Result<Option<Event>, Error> {
         for attempt in 1..super::ATTEMPTS_MAX {
             match reader.next().await {
-                Err(error) if is_race(&error) => self.timer.sleep(super::PAUSE_STEP * attempt).await,
+                Err(error) if is_conflict(&error) => self.timer.sleep(super::PAUSE_STEP * attempt).await,
                 result => return result,
             }
         }
@@ -44,7 +44,7 @@ impl Feed {
         rows_max: Option<usize>,
         mut decoder: Option<&mut Decoder>,
     ) -> Result<(Position, u64), Error> {
-        let mut reader = self.retried(|| Reader::open(self, slot)).await?;
+        let mut reader = self.with_retries(|| Reader::open(self, slot)).await?;
         while let Some(event) = self.next_event(&mut reader).await? {
             if let Event::Begin(header) = &event {
                 if rows_max.zip(decoder.as_ref()).is_some_and(|(most, it)| it.output.messages.len() >= most) {
@@ -68,7 +68,7 @@ impl Feed {
     async fn move_slot(&self, old: &Slot, restart: Position, confirmed: u64) -> Result<Lsn, Error> {
         let holder = old.holder.filter(|_| old.lifetime != super::slots::Lifetime::Permanent);
         let new = Slot { restart, confirmed: confirmed.max(old.confirmed), holder, progress: None, ..old.clone() };
-        let is_moved = new == *old || self.retried(|| self.replace_slot(old, Some(&new))).await?;
+        let is_moved = new == *old || self.with_retries(|| self.replace_slot(old, Some(&new))).await?;
         if is_moved { Ok(Lsn(new.confirmed)) } else { Err(in_use(&old.name, None)) }
     }
 
@@ -77,7 +77,7 @@ impl Feed {
         if to == Lsn(0) {
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "invalid target WAL LSN"));
         }
-        let slot = self.retried(|| self.readable_slot(name, user)).await?;
+        let slot = self.with_retries(|| self.readable_slot(name, user)).await?;
         if to.0 < slot.confirmed {
             let message = format!("cannot advance replication slot to {to}, minimum is {}", Lsn(slot.confirmed));
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
@@ -93,7 +93,7 @@ impl Feed {
         user: Holder,
         context: Arc<dyn EvalContext>,
     ) -> Result<Vec<Row>, Error> {
-        let slot = self.retried(|| self.readable_slot(&request.slot, user)).await?;
+        let slot = self.with_retries(|| self.readable_slot(&request.slot, user)).await?;
         let mut decoder = Decoder::new(self, context, &slot.plugin, &request.options, Lsn(slot.confirmed))?;
         if decoder.is_binary() && !request.is_binary {
             let message = format!("logical decoding output plugin \"{}\" produces binary output", slot.plugin);
@@ -126,7 +126,7 @@ impl Feed {
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         // A slot that is created after this check starts after the messages, and after any rows that are not logged.
-        if !transaction.change_log().is_empty() || self.retried(|| self.is_capturing()).await? {
+        if !transaction.change_log().is_empty() || self.with_retries(|| self.is_capturing()).await? {
             for message in messages {
                 append(transaction, message).await?;
             }
@@ -135,13 +135,13 @@ impl Feed {
     }
 
     /// Commits a record with nothing but messages.
-    pub(crate) async fn log_alone(&self, messages: &[Entry]) -> Result<(), Error> {
+    pub(crate) async fn log_in_own_transaction(&self, messages: &[Entry]) -> Result<(), Error> {
         let attempt = || async {
             let mut transaction = self.begin()?;
             self.log_messages(messages, &mut *transaction).await?;
             transaction.commit().await
         };
-        crate::storage::repeated(attempt).await
+        crate::storage::with_retries(attempt).await
     }
 
     /// The result of logging a transactional message, whose own position is not known before the commit.

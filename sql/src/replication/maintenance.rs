@@ -10,10 +10,10 @@ use quorate_sql_catalog::replication::{SlotLoss, SlotStatus};
 use super::Feed;
 use super::position::{Head, Position, read_records, scan_of};
 use super::slots::{Overview, Slot};
-use crate::cancel::within;
+use crate::cancel::with_timeout;
 use crate::error::Error;
 use crate::storage::changes::{RecordKey, chunk_key, history_key};
-use crate::storage::{Past, Placement, ReadMode};
+use crate::storage::{HistoricalSnapshot, Placement, ReadMode};
 
 /// A full disk costs only slots that retain more than this.
 const SPARED_BYTES: u64 = 16 << 20;
@@ -42,23 +42,23 @@ impl Maintenance {
         let (head, is_capturing) = (feed.head().await?, feed.database.cached_catalog().captures_changes());
         let mut end = head.position;
         if (is_capturing || !self.has_ended)
-            && let Some(past) = feed.database.past_after(self.epoch).await?
+            && let Some(snapshot) = feed.database.historical_snapshot_after(self.epoch).await?
         {
-            end = feed.end_at(&head, &*past).await?;
-            (self.epoch, self.has_ended) = (past.epoch(), !is_capturing && !past.catalog().captures_changes());
+            end = feed.end_at(&head, &*snapshot).await?;
+            (self.epoch, self.has_ended) = (snapshot.epoch(), !is_capturing && !snapshot.catalog().captures_changes());
         }
         for slot in feed.read_overview().await?.slots {
             if feed.is_abandoned(&slot).await {
                 feed.replace_slot(&slot, None).await?;
             }
         }
-        let is_used = feed.retried(|| feed.move_head(head.history, end, has_full_disk)).await?;
+        let is_used = feed.with_retries(|| feed.move_head(head.history, end, has_full_disk)).await?;
         let now = feed.timer.now().timestamp();
         if is_used || !is_capturing {
             self.unused_since = None;
         } else if now - *self.unused_since.get_or_insert(now) >= CAPTURE_LINGER_SECONDS {
             self.unused_since = None;
-            within(&*feed.timer, STOP_TIMEOUT, feed.stop_capture()).await.transpose()?;
+            with_timeout(&*feed.timer, STOP_TIMEOUT, feed.stop_capture()).await.transpose()?;
         }
         feed.list_slots().await
     }
@@ -69,9 +69,10 @@ impl Feed {
     /// slot is left that is not lost.
     async fn move_head(&self, history: u64, end: Position, has_full_disk: bool) -> Result<bool, Error> {
         let mut transaction = self.begin()?;
-        let Overview { slots, head, bytes_max, .. } = self.overview(ReadMode::Snapshot, &mut *transaction).await?;
-        let old =
-            head.filter(|head| head.history == history).ok_or_else(|| Error::retry("the change feed has restarted"))?;
+        let Overview { slots, head, bytes_max, .. } = self.overview(ReadMode::Validated, &mut *transaction).await?;
+        let old = head
+            .filter(|head| head.history == history)
+            .ok_or_else(|| Error::serialization_failure("the change feed has restarted"))?;
         // The floor stays one round behind the head, from which others may be counting.
         let mut new = Head { floor: old.position, ..old };
         if end.lsn > old.position.lsn {
@@ -103,7 +104,7 @@ impl Feed {
         // The lock on the head keeps slots from being created, so another transaction can list them.
         Head::read(ReadMode::EXCLUSIVE, &mut *transaction)
             .await?
-            .ok_or_else(|| Error::retry("no change feed"))?
+            .ok_or_else(|| Error::serialization_failure("no change feed"))?
             .write(&mut *transaction)
             .await?;
         let Overview { slots, history, .. } = self.read_overview().await?;
@@ -117,23 +118,23 @@ impl Feed {
 /// # Errors
 /// Fails if the epoch cannot be read.
 pub async fn expired_ranges(
-    past: &dyn Past,
+    snapshot: &dyn HistoricalSnapshot,
     placement: Placement,
     has_chunks: bool,
 ) -> Result<(Vec<Range<Bytes>>, u64), Error> {
-    let Some(Head { floor, .. }) = Head::read(ReadMode::Snapshot, &mut *past.begin()).await? else {
+    let Some(Head { floor, .. }) = Head::read(ReadMode::Validated, &mut *snapshot.begin()).await? else {
         return Ok((Vec::new(), 0));
     };
-    let records = RecordKey { commit: 1, ..RecordKey::default() }.encode()..floor.after.following().start;
+    let records = RecordKey { commit: 1, ..RecordKey::default() }.encode()..floor.after.keys_after().start;
     let mut ranges = vec![history_key(0, 0)..history_key(floor.catalog_version + 1, 0), records.clone()];
     let mut unread = Some(records).filter(|range| has_chunks && !range.is_empty());
     while let Some(range) = unread.take() {
-        let (records, is_complete) = read_records(past, scan_of(placement, range.clone())).await?;
+        let (records, is_complete) = read_records(snapshot, scan_of(placement, range.clone())).await?;
         let long = records.iter().filter(|record| record.chunks > 0);
         ranges.extend(long.map(|record| chunk_key(record.key.id, 0)..chunk_key(record.key.id, record.chunks)));
         unread = records
             .last()
-            .map(|last| last.key.following().start..range.end)
+            .map(|last| last.key.keys_after().start..range.end)
             .filter(|rest| !is_complete && !rest.is_empty());
     }
     ranges.retain(|range| !range.is_empty());

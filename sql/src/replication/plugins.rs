@@ -135,7 +135,7 @@ fn unknown_plugin(name: &str) -> Error {
 }
 
 /// Errors: 42704.
-pub(super) fn admit_name(name: &str) -> Result<(), Error> {
+pub(super) fn check_name(name: &str) -> Result<(), Error> {
     if NAMES.contains(&name) { Ok(()) } else { Err(unknown_plugin(name)) }
 }
 

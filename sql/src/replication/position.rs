@@ -11,7 +11,7 @@ use super::Feed;
 use crate::error::{Error, SqlState};
 use crate::storage::changes::{Record, RecordKey};
 use crate::storage::system_rows::{SystemRow, encode};
-use crate::storage::{Past, Placement, ReadMode, Scan, Transaction, current_catalog};
+use crate::storage::{HistoricalSnapshot, Placement, ReadMode, Scan, Transaction, current_catalog};
 
 /// The LSNs before a record's first entry, and those that a record takes besides its entries. Consumers rely on the
 /// positions of the previous commit, a first change and its own commit all being different.
@@ -98,8 +98,8 @@ pub(super) fn scan_of(placement: Placement, range: Range<Bytes>) -> Scan {
 }
 
 /// The first records of a scan, and whether they are all.
-pub(super) async fn read_records(past: &dyn Past, scan: Scan) -> Result<(Vec<Record>, bool), Error> {
-    let (mut transaction, mut pages, mut records, mut bytes) = (past.begin(), scan.pages(), Vec::new(), 0);
+pub(super) async fn read_records(snapshot: &dyn HistoricalSnapshot, scan: Scan) -> Result<(Vec<Record>, bool), Error> {
+    let (mut transaction, mut pages, mut records, mut bytes) = (snapshot.begin(), scan.pages(), Vec::new(), 0);
     while bytes < READ_BYTES
         && let Some(rows) = pages.next(&mut *transaction).await?
     {
@@ -116,14 +116,14 @@ impl Feed {
     pub(super) async fn stored_head(&self) -> Result<(Option<Head>, u64), Error> {
         let mut transaction = self.begin_reading()?;
         let history = self.database.history_id(&*current_catalog(&mut *transaction).await?)?;
-        let head = Head::read(ReadMode::Snapshot, &mut *transaction).await?;
+        let head = Head::read(ReadMode::Validated, &mut *transaction).await?;
         transaction.commit().await.map(|()| (head, history))
     }
 
     /// Whether no record behind a position had been removed when the call began.
     pub(super) async fn retains(&self, position: Position) -> Result<bool, Error> {
         let mut transaction = self.begin_reading()?;
-        let head = Head::read(ReadMode::Snapshot, &mut *transaction).await?;
+        let head = Head::read(ReadMode::Validated, &mut *transaction).await?;
         transaction.commit().await.map(|()| head.is_some_and(|head| head.floor.after <= position.after))
     }
 
@@ -134,29 +134,30 @@ impl Feed {
         let position = match stored {
             Some(head) if head.history == history => return Ok(head),
             Some(Head { position, time, .. }) => {
-                let past = self.snapshot().await?;
-                let scan = Scan { reverse: true, ..scan_of(Placement::AllSlots, position.after.following()) };
-                let newest = read_records(&*past, scan).await?.0.first().map_or(position.after, |record| record.key);
+                let snapshot = self.snapshot().await?;
+                let scan = Scan { reverse: true, ..scan_of(Placement::AllSlots, position.after.keys_after()) };
+                let newest =
+                    read_records(&*snapshot, scan).await?.0.first().map_or(position.after, |record| record.key);
                 let lsn = position.lsn + (now.abs_diff(time) + 60) * BYTES_PER_SECOND_MAX;
-                Position { after: newest, lsn, xid: position.xid, catalog_version: past.catalog().version() }
+                Position { after: newest, lsn, xid: position.xid, catalog_version: snapshot.catalog().version() }
             }
             None => Position::FIRST,
         };
         let (head, mut transaction) = (Head { history, position, time: now, floor: position }, self.begin()?);
         if Head::read(ReadMode::EXCLUSIVE, &mut *transaction).await? != stored {
-            return Err(Error::retry("the change feed was started by a concurrent transaction"));
+            return Err(Error::serialization_failure("the change feed was started by a concurrent transaction"));
         }
         head.write(&mut *transaction).await?;
         transaction.commit().await.map(|()| head)
     }
 
     /// The end of the feed at an epoch, or the head's position if that is later.
-    pub(super) async fn end_at(&self, head: &Head, past: &dyn Past) -> Result<Position, Error> {
-        let (mut position, mut is_complete, catalog) = (head.position, false, past.catalog());
+    pub(super) async fn end_at(&self, head: &Head, snapshot: &dyn HistoricalSnapshot) -> Result<Position, Error> {
+        let (mut position, mut is_complete, catalog) = (head.position, false, snapshot.catalog());
         while !is_complete {
             let records;
             (records, is_complete) =
-                read_records(past, scan_of(Placement::AllSlots, position.after.following())).await?;
+                read_records(snapshot, scan_of(Placement::AllSlots, position.after.keys_after())).await?;
             position = records.iter().fold(position, Position::behind);
         }
         if self.database.history_id(&catalog)? != head.history || !self.retains(head.position).await? {
@@ -166,22 +167,22 @@ impl Feed {
     }
 
     /// A new epoch, and the end of the feed at it.
-    pub(super) async fn end_now(&self) -> Result<(Head, Position, Arc<dyn Past>), Error> {
+    pub(super) async fn end_now(&self) -> Result<(Head, Position, Arc<dyn HistoricalSnapshot>), Error> {
         let head = self.head().await?;
-        let past = self.snapshot().await?;
-        Ok((head, self.end_at(&head, &*past).await?, past))
+        let snapshot = self.snapshot().await?;
+        Ok((head, self.end_at(&head, &*snapshot).await?, snapshot))
     }
 
     /// A position that the feed had a few seconds ago. `None` if no slot was ever created.
     pub(super) async fn recent_position(&self) -> Result<Option<Lsn>, Error> {
-        let stored = if self.is_available() { self.retried(|| self.stored_head()).await?.0 } else { None };
+        let stored = if self.is_available() { self.with_retries(|| self.stored_head()).await?.0 } else { None };
         Ok(stored.map(|head| Lsn(head.position.lsn)))
     }
 
     /// `pg_current_wal_lsn()`: a position behind all transactions that committed before the call.
     pub(crate) async fn current_position(&self) -> Result<Lsn, Error> {
         match self.recent_position().await? {
-            Some(_) => Ok(Lsn(self.retried(|| self.end_now()).await?.1.lsn)),
+            Some(_) => Ok(Lsn(self.with_retries(|| self.end_now()).await?.1.lsn)),
             None => Ok(Lsn(Position::FIRST.lsn)),
         }
     }

@@ -12,10 +12,10 @@ use quorate_sql_catalog::replication::SlotLoss;
 use super::Feed;
 use super::position::{Header, Position, read_records, scan_of};
 use super::slots::{Slot, lost};
-use crate::catalog::{Catalog, Description};
+use crate::catalog::{Catalog, ObjectDescriptor};
 use crate::error::Error;
-use crate::storage::changes::{Entry, PLACE_OF_HISTORY, Record, chunk_key, history_key, place_of};
-use crate::storage::{Past, Placement, ReadMode};
+use crate::storage::changes::{Entry, HISTORY_PLACEMENT, Record, chunk_key, history_key, placement_of};
+use crate::storage::{HistoricalSnapshot, Placement, ReadMode};
 
 const CHUNKS_AT_ONCE: u32 = 16;
 
@@ -55,14 +55,14 @@ pub(super) struct Reader {
 /// The catalog with these objects replaced or dropped.
 fn with_objects(catalog: &Catalog, objects: &[(u32, Option<Bytes>)]) -> Result<Arc<Catalog>, Error> {
     let ids = Vec::from_iter(objects.iter().map(|(id, _)| *id));
-    let descriptions = objects.iter().filter_map(|(_, descriptor)| descriptor.as_deref()).map(Description::decode);
-    Ok(Arc::new(catalog.refreshed(catalog.version(), &ids, descriptions.collect::<Result<Vec<_>, _>>()?)))
+    let descriptors = objects.iter().filter_map(|(_, descriptor)| descriptor.as_deref()).map(ObjectDescriptor::decode);
+    Ok(Arc::new(catalog.refreshed(catalog.version(), &ids, descriptors.collect::<Result<Vec<_>, _>>()?)))
 }
 
 /// Undoes the DDL between a catalog version and an epoch.
-async fn catalog_at(version: u64, past: &dyn Past) -> Result<Arc<Catalog>, Error> {
+async fn catalog_at(version: u64, snapshot: &dyn HistoricalSnapshot) -> Result<Arc<Catalog>, Error> {
     let range = history_key(version + 1, 0)..history_key(u64::MAX, 0);
-    let (mut transaction, mut pages) = (past.begin(), scan_of(PLACE_OF_HISTORY, range).pages());
+    let (mut transaction, mut pages) = (snapshot.begin(), scan_of(HISTORY_PLACEMENT, range).pages());
     let mut earliest = BTreeMap::new();
     while let Some(rows) = pages.next(&mut *transaction).await? {
         for row in rows {
@@ -70,30 +70,30 @@ async fn catalog_at(version: u64, past: &dyn Past) -> Result<Arc<Catalog>, Error
             earliest.entry(object).or_insert((!row.value.is_empty()).then_some(row.value));
         }
     }
-    with_objects(&past.catalog(), &Vec::from_iter(earliest))
+    with_objects(&snapshot.catalog(), &Vec::from_iter(earliest))
 }
 
 impl Reader {
     /// The first `None` from [`Reader::next`] comes behind all transactions that committed before this call.
     pub(super) async fn open(feed: &Feed, slot: &Slot) -> Result<Reader, Error> {
-        let past = feed.snapshot().await?;
+        let snapshot = feed.snapshot().await?;
         let reader = Reader {
             feed: feed.clone(),
             slot: slot.name.clone(),
             history: slot.history,
             position: slot.restart,
-            catalog: catalog_at(slot.restart.catalog_version, &*past).await?,
-            epoch: (past.epoch(), false),
+            catalog: catalog_at(slot.restart.catalog_version, &*snapshot).await?,
+            epoch: (snapshot.epoch(), false),
             is_waiting: false,
             records: VecDeque::new(),
             open: None,
         };
-        reader.validate(&*past).await.map(|()| reader)
+        reader.validate(&*snapshot).await.map(|()| reader)
     }
 
     /// Checks that nothing was missing from what it has just read.
-    async fn validate(&self, past: &dyn Past) -> Result<(), Error> {
-        if self.feed.database.history_id(&past.catalog())? != self.history {
+    async fn validate(&self, snapshot: &dyn HistoricalSnapshot) -> Result<(), Error> {
+        if self.feed.database.history_id(&snapshot.catalog())? != self.history {
             return Err(lost(&self.slot, SlotLoss::OtherHistory));
         }
         if self.feed.retains(self.position).await? {
@@ -108,32 +108,32 @@ impl Reader {
     }
 
     /// An epoch that is not older than the last one.
-    async fn current_epoch(&self) -> Result<Arc<dyn Past>, Error> {
-        match self.feed.database.past_after(self.epoch.0.saturating_sub(1)).await? {
-            Some(past) => Ok(past),
+    async fn current_epoch(&self) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
+        match self.feed.database.historical_snapshot_after(self.epoch.0.saturating_sub(1)).await? {
+            Some(snapshot) => Ok(snapshot),
             None => self.feed.snapshot().await,
         }
     }
 
     async fn fetch_records(&mut self) -> Result<(), Error> {
-        let past = match self.epoch {
-            (number, true) => self.feed.database.past_after(number).await?,
+        let snapshot = match self.epoch {
+            (number, true) => self.feed.database.historical_snapshot_after(number).await?,
             (_, false) => Some(self.current_epoch().await?),
         };
-        let Some(past) = past else { return Ok(()) };
-        let scan = scan_of(Placement::AllSlots, self.position.after.following());
-        let (records, is_complete) = read_records(&*past, scan).await?;
-        self.validate(&*past).await?;
-        (self.records, self.epoch, self.is_waiting) = (records.into(), (past.epoch(), is_complete), false);
+        let Some(snapshot) = snapshot else { return Ok(()) };
+        let scan = scan_of(Placement::AllSlots, self.position.after.keys_after());
+        let (records, is_complete) = read_records(&*snapshot, scan).await?;
+        self.validate(&*snapshot).await?;
+        (self.records, self.epoch, self.is_waiting) = (records.into(), (snapshot.epoch(), is_complete), false);
         Ok(())
     }
 
     async fn fetch_chunks(&self, record: &Record, first: u32) -> Result<Vec<Bytes>, Error> {
-        let (past, id) = (self.current_epoch().await?, record.key.id);
+        let (snapshot, id) = (self.current_epoch().await?, record.key.id);
         let numbers = first..record.chunks.min(first + CHUNKS_AT_ONCE);
-        let keys = Vec::from_iter(numbers.map(|number| (place_of(id), chunk_key(id, number))));
-        let chunks = past.begin().get(&keys, ReadMode::Snapshot).await?;
-        self.validate(&*past).await?;
+        let keys = Vec::from_iter(numbers.map(|number| (placement_of(id), chunk_key(id, number))));
+        let chunks = snapshot.begin().get(&keys, ReadMode::Validated).await?;
+        self.validate(&*snapshot).await?;
         chunks
             .into_iter()
             .collect::<Option<_>>()

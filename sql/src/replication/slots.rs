@@ -13,13 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use super::position::{Head, Position};
 use super::{Feed, plugins};
-use crate::board::{Answer, Question, SessionDefault, Token};
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::parse::MAX_NAME_BYTES;
+use crate::session_registry::{RegistryRequest, RegistryResponse, SessionDefault, SessionToken};
 use crate::settings::Settings;
 use crate::storage::system_rows::{REPLICATION_SLOTS, SystemRow, decode, encode};
-use crate::storage::{Past, Placement, ReadMode, Scan, Transaction, current_catalog, locked_catalog};
+use crate::storage::{HistoricalSnapshot, Placement, ReadMode, Scan, Transaction, current_catalog, locked_catalog};
 
 /// `max_replication_slots`.
 const SLOTS_MAX: usize = 100;
@@ -30,7 +30,7 @@ const DROP_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Holder {
     pub gateway: u32,
-    pub token: Token,
+    pub token: SessionToken,
     pub process_id: i32,
 }
 
@@ -95,7 +95,7 @@ fn missing(name: &str) -> Error {
     Error::new(SqlState::UNDEFINED_OBJECT, format!("replication slot \"{name}\" does not exist"))
 }
 
-fn admit_name(name: &str) -> Result<(), Error> {
+fn check_name(name: &str) -> Result<(), Error> {
     let (code, fault) = match name.len() {
         0 => (SqlState::INVALID_NAME, "is too short"),
         length if length > MAX_NAME_BYTES => (SqlState::NAME_TOO_LONG, "is too long"),
@@ -109,7 +109,7 @@ fn admit_name(name: &str) -> Result<(), Error> {
 
 impl Slot {
     pub(super) async fn read(name: &str, mode: ReadMode, transaction: &mut dyn Transaction) -> Result<Slot, Error> {
-        admit_name(name).map_err(|_| missing(name))?;
+        check_name(name).map_err(|_| missing(name))?;
         SystemRow::replication_slot(name).read(mode, transaction).await?.ok_or_else(|| missing(name))
     }
 
@@ -137,23 +137,28 @@ impl Feed {
         while let Some(rows) = pages.next(transaction).await? {
             slots.append(&mut rows.iter().map(|row| decode(&row.value)).collect::<Result<_, _>>()?);
         }
-        let defaults: Option<Vec<SessionDefault>> = SystemRow::defaults().read(ReadMode::Snapshot, transaction).await?;
+        let defaults: Option<Vec<SessionDefault>> =
+            SystemRow::defaults().read(ReadMode::Validated, transaction).await?;
         let limit =
             defaults.into_iter().flatten().filter(|it| it.role.is_none() && it.name == "max_slot_wal_keep_size");
         let settings = Settings::new("", &Vec::from_iter(limit.map(|it| (it.name, it.value))))?;
-        Ok(Overview { slots, head, history, bytes_max: settings.view().slot_bytes_max() })
+        Ok(Overview { slots, head, history, bytes_max: settings.snapshot().slot_bytes_max() })
     }
 
     pub(super) async fn read_overview(&self) -> Result<Overview, Error> {
         let mut transaction = self.begin_reading()?;
-        let overview = self.overview(ReadMode::Snapshot, &mut *transaction).await?;
+        let overview = self.overview(ReadMode::Validated, &mut *transaction).await?;
         transaction.commit().await.map(|()| overview)
     }
 
     /// Whether a session exists; `None` if its gateway does not respond.
-    pub(super) async fn is_present(&self, holder: Holder) -> Option<bool> {
-        let answer = self.database.gateways().ask(holder.gateway, encode(&Question::IsPresent(holder.token))).await?;
-        Some(matches!(decode(&answer).ok()?, Answer::Yes))
+    pub(super) async fn session_exists(&self, holder: Holder) -> Option<bool> {
+        let answer = self
+            .database
+            .gateways()
+            .send_request(holder.gateway, encode(&RegistryRequest::SessionExists(holder.token)))
+            .await?;
+        Some(matches!(decode(&answer).ok()?, RegistryResponse::Yes))
     }
 
     /// The rows of `pg_replication_slots`.
@@ -161,13 +166,13 @@ impl Feed {
         if !self.is_available() {
             return Ok(Vec::new());
         }
-        let overview = self.retried(|| self.read_overview()).await?;
+        let overview = self.with_retries(|| self.read_overview()).await?;
         Ok(join_all(overview.slots.iter().map(|slot| self.status(slot, &overview))).await)
     }
 
     async fn status(&self, slot: &Slot, overview: &Overview) -> SlotStatus {
         let active = match slot.holder {
-            Some(holder) if self.is_present(holder).await == Some(true) => Some(holder.process_id),
+            Some(holder) if self.session_exists(holder).await == Some(true) => Some(holder.process_id),
             _ => None,
         };
         SlotStatus {
@@ -186,24 +191,24 @@ impl Feed {
 
     /// Creates a slot, and returns its start and the database at that point. After an error or a cancellation, the
     /// caller must call [`Feed::drop_own`].
-    pub(crate) async fn create_slot(&self, new: &NewSlot<'_>) -> Result<(Lsn, Arc<dyn Past>), Error> {
+    pub(crate) async fn create_slot(&self, new: &NewSlot<'_>) -> Result<(Lsn, Arc<dyn HistoricalSnapshot>), Error> {
         self.require_level()?;
-        admit_name(new.name)?;
-        plugins::admit_name(new.plugin)?;
-        self.retried(|| self.reserve(new)).await?;
+        check_name(new.name)?;
+        plugins::check_name(new.plugin)?;
+        self.with_retries(|| self.reserve(new)).await?;
         // A table that was created meanwhile needs another round.
-        while self.retried(|| self.start_capture()).await? {}
-        let (head, start, past) = self.retried(|| self.end_now()).await?;
-        self.retried(|| self.set_start(new, head.history, start)).await?;
+        while self.with_retries(|| self.start_capture()).await? {}
+        let (head, start, snapshot) = self.with_retries(|| self.end_now()).await?;
+        self.with_retries(|| self.set_start(new, head.history, start)).await?;
         self.database.await_epoch().await?;
-        Ok((Lsn(start.lsn), past))
+        Ok((Lsn(start.lsn), snapshot))
     }
 
     async fn reserve(&self, new: &NewSlot<'_>) -> Result<(), Error> {
         self.head().await?;
         let mut transaction = self.begin()?;
         let Overview { slots, head, .. } = self.overview(ReadMode::EXCLUSIVE, &mut *transaction).await?;
-        let head = head.ok_or_else(|| Error::retry("the change feed has no head yet"))?;
+        let head = head.ok_or_else(|| Error::serialization_failure("the change feed has no head yet"))?;
         match slots.iter().find(|slot| slot.name == new.name) {
             Some(slot) if slot.lifetime == Lifetime::Creating && slot.holder == Some(new.holder) => {}
             Some(slot) if self.is_abandoned(slot).await => {}
@@ -235,9 +240,9 @@ impl Feed {
     /// Whether a slot ends with its session, and that has ended.
     pub(super) async fn is_abandoned(&self, slot: &Slot) -> bool {
         match slot.holder.filter(|_| slot.lifetime != Lifetime::Permanent) {
-            Some(holder) => match self.is_present(holder).await {
+            Some(holder) => match self.session_exists(holder).await {
                 Some(is_present) => !is_present,
-                None => self.database.gateways().is_gone(holder.gateway).await,
+                None => self.database.gateways().is_presumed_dead(holder.gateway).await,
             },
             None => false,
         }
@@ -281,7 +286,7 @@ impl Feed {
         let slot = slots.into_iter().find(|slot| slot.name == name).ok_or_else(|| missing(name))?;
         match slot.holder.filter(|holder| *holder != user) {
             Some(_) if self.is_abandoned(&slot).await => Err(missing(name)),
-            Some(holder) if slot.lifetime != Lifetime::Permanent || self.is_present(holder).await == Some(true) => {
+            Some(holder) if slot.lifetime != Lifetime::Permanent || self.session_exists(holder).await == Some(true) => {
                 Err(in_use(name, slot.holder))
             }
             _ => Ok((slot, history)),
@@ -314,10 +319,10 @@ impl Feed {
     /// Makes `holder` the only session that may use a slot.
     pub(super) async fn acquire(&self, name: &str, holder: Holder) -> Result<Slot, Error> {
         loop {
-            let old = self.retried(|| self.readable_slot(name, holder)).await?;
+            let old = self.with_retries(|| self.readable_slot(name, holder)).await?;
             let progress = ConsumerProgress { positions: [0; 4], replied: None, is_caught_up: false };
             let new = Slot { holder: Some(holder), progress: Some(progress), ..old.clone() };
-            if self.retried(|| self.replace_slot(&old, Some(&new))).await? {
+            if self.with_retries(|| self.replace_slot(&old, Some(&new))).await? {
                 return Ok(new);
             }
         }
@@ -326,8 +331,8 @@ impl Feed {
     /// Errors: 42704, and 55006 unless it `waits` for the session that uses the slot.
     pub(crate) async fn drop_slot(&self, name: &str, user: Holder, waits: bool) -> Result<(), Error> {
         loop {
-            match self.retried(|| self.free_slot(name, user)).await {
-                Ok((slot, _)) if self.retried(|| self.replace_slot(&slot, None)).await? => return Ok(()),
+            match self.with_retries(|| self.free_slot(name, user)).await {
+                Ok((slot, _)) if self.with_retries(|| self.replace_slot(&slot, None)).await? => return Ok(()),
                 Err(error) if !waits || error.code != SqlState::OBJECT_IN_USE => return Err(error),
                 _ => self.timer.sleep(DROP_PAUSE).await,
             }
@@ -338,9 +343,9 @@ impl Feed {
     pub(crate) async fn drop_own(&self, holder: Holder, is_ending: bool) -> Result<(), Error> {
         let ends =
             |slot: &&Slot| slot.lifetime == Lifetime::Creating || (is_ending && slot.lifetime == Lifetime::Temporary);
-        let slots = self.retried(|| self.read_overview()).await?.slots;
+        let slots = self.with_retries(|| self.read_overview()).await?.slots;
         for slot in Vec::from_iter(slots.iter().filter(|slot| slot.holder == Some(holder)).filter(ends)) {
-            self.retried(|| self.replace_slot(slot, None)).await?;
+            self.with_retries(|| self.replace_slot(slot, None)).await?;
         }
         Ok(())
     }

@@ -19,10 +19,10 @@ use super::position::Position;
 use super::reader::{Event, Reader};
 use super::slots::{Holder, Lifetime, Slot, in_use, lost};
 use super::{Feed, is_transient};
-use crate::board::locked;
-use crate::cancel::{within, yield_now};
+use crate::cancel::{with_timeout, yield_now};
 use crate::context::EvalContext;
 use crate::error::Error;
+use crate::session_registry::locked;
 use crate::storage::ReadMode;
 use crate::value::timestamp_from_system;
 
@@ -102,7 +102,7 @@ impl Consumer {
 
     /// Stores the last acknowledgement and frees the slot. Otherwise it is free once the session has ended.
     pub async fn release(&self) {
-        within(&*self.feed.timer, RELEASE_TIMEOUT, self.feed.retried(|| self.store(true))).await;
+        with_timeout(&*self.feed.timer, RELEASE_TIMEOUT, self.feed.with_retries(|| self.store(true))).await;
     }
 
     async fn store(&self, releases: bool) -> Result<(), Error> {
@@ -114,7 +114,7 @@ impl Consumer {
         };
         new.holder.take_if(|_| releases && new.lifetime == Lifetime::Permanent);
         let mut transaction = self.feed.begin()?;
-        let old = Slot::read(&new.name, ReadMode::Snapshot, &mut *transaction).await?;
+        let old = Slot::read(&new.name, ReadMode::Validated, &mut *transaction).await?;
         if old.holder != Some(self.holder) {
             return Err(in_use(&old.name, old.holder));
         }

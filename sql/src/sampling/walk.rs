@@ -146,7 +146,7 @@ pub(super) async fn sample(storage_id: u32, source: &mut dyn Source) -> Result<S
         }
         let width = walk.bytes_read / walk.rows_read.max(1);
         let round_rows = if round == 0 { FIRST_ROUND_ROWS } else { ROUND_ROWS.min(ROUND_BYTES / width.max(1)) };
-        open = thin_out(open, (round_rows / 2).clamp(RANGES_MIN, RANGES_MAX), &mut walk.rng);
+        open = downsample(open, (round_rows / 2).clamp(RANGES_MIN, RANGES_MAX), &mut walk.rng);
         let probes: Vec<Probe> = open.iter().map(|range| range.probe.clone()).collect();
         // The extra row stays in its range, as the new first or last key.
         let results = source.read(&probes, (round_rows / open.len()).max(1) as u32 + 1).await?;
@@ -231,7 +231,7 @@ fn between(first: &[u8], last: &[u8]) -> Option<Bytes> {
 }
 
 /// Reduces `ranges` to `limit`. Of each group of neighbours one is chosen by weight, and gets the group's weight.
-fn thin_out(ranges: Vec<OpenRange>, limit: usize, rng: &mut StdRng) -> Vec<OpenRange> {
+fn downsample(ranges: Vec<OpenRange>, limit: usize, rng: &mut StdRng) -> Vec<OpenRange> {
     let count = ranges.len();
     if count <= limit {
         return ranges;

@@ -7,13 +7,13 @@
 
 use quorate_levels::Feature;
 
-use crate::catalog::Steps;
+use crate::catalog::SequenceParams;
 use crate::storage::{BoundRequest, Database};
 
 /// The number of values by which a bound is raised beyond the counter. A recovery skips up to this many.
 const HEADROOM: i64 = 1 << 20;
 /// The headroom holds at least this many blocks of the size that CACHE requests.
-const HEADROOM_BLOCKS: i64 = 4;
+const HEADROOM_RANGES: i64 = 4;
 /// The headroom is at most one in this many of the values that remain, so that a recovery leaves most of them.
 const SHARE: i128 = 16;
 
@@ -25,29 +25,29 @@ pub(crate) struct Bound {
 }
 
 /// The bits to flip in a value, so that later values of the sequence are greater as unsigned numbers.
-fn order_mask(steps: Steps) -> u64 {
+fn order_mask(steps: SequenceParams) -> u64 {
     if steps.increment > 0 { 1 << 63 } else { !(1 << 63) }
 }
 
 impl Bound {
-    fn encode(self, steps: Steps) -> u128 {
+    fn encode(self, steps: SequenceParams) -> u128 {
         u128::from(self.epoch) << 64 | u128::from(self.value as u64 ^ order_mask(steps))
     }
 
-    pub(crate) fn decode(stored: u128, steps: Steps) -> Bound {
+    pub(crate) fn decode(stored: u128, steps: SequenceParams) -> Bound {
         Bound { epoch: (stored >> 64) as u64, value: (stored as u64 ^ order_mask(steps)) as i64 }
     }
 
     /// Whether the sequence's range has been narrowed to end before this bound, which then proves nothing.
-    pub(crate) fn is_past_the_end(self, steps: Steps) -> bool {
+    pub(crate) fn is_past_the_end(self, steps: SequenceParams) -> bool {
         if steps.increment > 0 { self.value > steps.max } else { self.value < steps.min }
     }
 
     /// The request that keeps the stored bounds ahead of this position.
-    pub(super) fn request(self, steps: Steps) -> BoundRequest {
+    pub(super) fn request(self, steps: SequenceParams) -> BoundRequest {
         let end = if steps.increment > 0 { steps.max } else { steps.min };
         let share = (i128::from(end) - i128::from(self.value)) / i128::from(steps.increment) / SHARE;
-        let most = HEADROOM.max(steps.cache.saturating_mul(HEADROOM_BLOCKS));
+        let most = HEADROOM.max(steps.cache.saturating_mul(HEADROOM_RANGES));
         let headroom = i64::try_from(share).unwrap_or(i64::MAX).clamp(0, most);
         // The sum is within the sequence's range, though the product may not be.
         let ahead = |count: i64| Bound { value: self.value.wrapping_add(count.wrapping_mul(steps.increment)), ..self };
@@ -57,7 +57,7 @@ impl Bound {
 }
 
 /// Whether a repair can continue the sequence after this stored bound.
-pub fn is_usable_bound(stored: u128, steps: Steps) -> bool {
+pub fn is_usable_bound(stored: u128, steps: SequenceParams) -> bool {
     !Bound::decode(stored, steps).is_past_the_end(steps)
 }
 
@@ -77,7 +77,7 @@ mod tests {
         for (min, max) in [(1, 3), (1, 32_767), (-1000, 1000), (i64::MIN, i64::MAX)] {
             for increment in [1, -1, 7, -7, i64::MAX, i64::MIN] {
                 for (value, cache) in [(min, 1), (min + 1, i64::MAX), (max - 1, 1000), (max, 1)] {
-                    let steps = Steps { increment, min, max, cycle: false, cache };
+                    let steps = SequenceParams { increment, min, max, cycle: false, cache };
                     let position = Bound { epoch: 3, value };
                     let BoundRequest { needed, threshold, target } = position.request(steps);
                     assert!(needed <= threshold && threshold <= target, "{steps:?} at {value}");

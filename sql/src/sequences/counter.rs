@@ -7,20 +7,20 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use super::bound::{self, Bound};
-use crate::catalog::{Sequence, Steps};
+use crate::catalog::{Sequence, SequenceParams};
 use crate::error::{Error, SqlState};
 use crate::storage::system_rows::{SystemRow, encode};
 use crate::storage::{
-    Block, BoundRequest, Database, Durability, Placement, ReadMode, Transaction, TransactionOptions, current_catalog,
-    repeated,
+    BoundRequest, Database, Durability, Placement, ReadMode, SequenceRange, Transaction, TransactionOptions,
+    current_catalog, with_retries,
 };
 
 /// A block that is used up within this time is followed by one twice as large, any other by a single number: at a person's pace numbers come in
 /// order from all gateways.
-const BRISK: Duration = Duration::from_millis(500);
-pub(super) const BLOCK_MAX: i64 = 1 << 14;
+const GROWTH_WINDOW: Duration = Duration::from_millis(500);
+pub(super) const RANGE_MAX: i64 = 1 << 14;
 /// The least where each block costs an epoch.
-const BLOCK_RELAXED: i64 = 1 << 12;
+const RELAXED_RANGE_MIN: i64 = 1 << 12;
 /// No gateway takes more than one in so many of the numbers that are left, so that others do not run out while it has plenty.
 const SHARE: i128 = 256;
 
@@ -38,7 +38,7 @@ impl Counter {
     /// If nobody came after the gateway's `own` block, what is left of that counts as not taken.
     async fn read(
         sequence: &Sequence,
-        own: Option<Block>,
+        own: Option<SequenceRange>,
         mode: ReadMode,
         transaction: &mut dyn Transaction,
     ) -> Result<Counter, Error> {
@@ -46,7 +46,7 @@ impl Counter {
         let counter =
             stored.unwrap_or(Counter { last: sequence.first.0, called: sequence.first.1, epoch: 0, serial: 0 });
         Ok(match own.filter(|own| own.serial == counter.serial) {
-            Some(own) => Counter { last: own.number((own.given - 1).max(0)), called: own.given > 0, ..counter },
+            Some(own) => Counter { last: own.value((own.used - 1).max(0)), called: own.used > 0, ..counter },
             None => counter,
         })
     }
@@ -54,7 +54,7 @@ impl Counter {
     /// Ends the blocks of all gateways.
     async fn next_epoch(&mut self, sequence: &Sequence, transaction: &mut dyn Transaction) -> Result<(), Error> {
         self.epoch += 1;
-        let row = SystemRow::epoch(sequence.counter);
+        let row = SystemRow::sequence_epoch(sequence.counter);
         // The lock keeps back those who rely on the old one, who would else always be in the way.
         row.read::<u64>(ReadMode::EXCLUSIVE, transaction).await?;
         row.write(Some(encode(&self.epoch)), transaction).await
@@ -72,9 +72,9 @@ impl Counter {
 
 /// The newest epoch.
 pub(super) async fn epoch(database: &dyn Database, sequence: &Sequence) -> Result<u64, Error> {
-    repeated(|| async {
+    with_retries(|| async {
         let mut transaction = database.begin(&TransactionOptions::default())?;
-        let epoch = SystemRow::epoch(sequence.counter).read(ReadMode::Snapshot, &mut *transaction).await?;
+        let epoch = SystemRow::sequence_epoch(sequence.counter).read(ReadMode::Validated, &mut *transaction).await?;
         transaction.commit().await.map(|()| epoch.unwrap_or(0))
     })
     .await
@@ -87,14 +87,18 @@ pub(super) async fn stored(database: &dyn Database, sequence: &Sequence) -> Resu
 
 /// `last_value` and `is_called`, as far as this gateway knows.
 pub(crate) async fn position(database: &dyn Database, sequence: &Sequence) -> Result<(i64, bool), Error> {
-    let own = || *database.sequence_blocks().of(sequence.counter).block();
+    let own = || *database.sequence_ranges().for_counter(sequence.counter).range();
     read(database, sequence, own).await.map(|counter| (counter.last, counter.called))
 }
 
-async fn read(database: &dyn Database, sequence: &Sequence, own: impl Fn() -> Option<Block>) -> Result<Counter, Error> {
-    repeated(|| async {
+async fn read(
+    database: &dyn Database,
+    sequence: &Sequence,
+    own: impl Fn() -> Option<SequenceRange>,
+) -> Result<Counter, Error> {
+    with_retries(|| async {
         let mut transaction = database.begin(&TransactionOptions::default())?;
-        let counter = Counter::read(sequence, own(), ReadMode::Snapshot, &mut *transaction).await?;
+        let counter = Counter::read(sequence, own(), ReadMode::Validated, &mut *transaction).await?;
         transaction.commit().await.map(|()| counter)
     })
     .await
@@ -102,26 +106,27 @@ async fn read(database: &dyn Database, sequence: &Sequence, own: impl Fn() -> Op
 
 /// Takes the next block in the place of `old`, from which nothing may be given any more. The server of an ordered
 /// sequence passes the number of values that are `requested` from it.
-pub(super) async fn take_block(
+pub(super) async fn reserve_range(
     database: &dyn Database,
     sequence: &Sequence,
-    old: Option<Block>,
+    old: Option<SequenceRange>,
     requested: Option<i64>,
-) -> Result<Block, Error> {
-    let steps @ Steps { increment, min, max, cycle, cache } = sequence.steps;
+) -> Result<SequenceRange, Error> {
+    let steps @ SequenceParams { increment, min, max, cycle, cache } = sequence.params;
     let (beginning, end, word) = if increment > 0 { (min, max, "maximum") } else { (max, min, "minimum") };
-    let brisk = old.filter(|old| (old.given == old.size || requested.is_some()) && old.taken_at.elapsed() < BRISK);
-    let least = if database.durability() == Durability::Synced { cache } else { cache.max(BLOCK_RELAXED) };
+    let is_fast =
+        old.filter(|old| (old.used == old.size || requested.is_some()) && old.reserved_at.elapsed() < GROWTH_WINDOW);
+    let least = if database.durability() == Durability::Synced { cache } else { cache.max(RELAXED_RANGE_MIN) };
     let wanted =
-        brisk.map_or(1, |old| old.size.saturating_mul(2).min(BLOCK_MAX)).max(least).max(requested.unwrap_or(1));
-    let block = repeated(|| async {
+        is_fast.map_or(1, |old| old.size.saturating_mul(2).min(RANGE_MAX)).max(least).max(requested.unwrap_or(1));
+    let range = with_retries(|| async {
         let mut transaction = database.begin(&TransactionOptions::default())?;
         let mut counter = Counter::read(sequence, old, ReadMode::EXCLUSIVE, &mut *transaction).await?;
         let next = counter.last.checked_add(if counter.called { increment } else { 0 });
         let first = match next.filter(|next| (min..=max).contains(next)) {
             Some(next) => next,
             None if cycle => {
-                if let Some(refusal) = refusal_to_cycle(sequence, &mut *transaction).await? {
+                if let Some(refusal) = cycle_error(sequence, &mut *transaction).await? {
                     return Ok(Err(refusal));
                 }
                 counter.next_epoch(sequence, &mut *transaction).await.map(|()| beginning)?
@@ -137,33 +142,36 @@ pub(super) async fn take_block(
         let continues = requested.is_some() && old.is_some_and(|old| old.serial == counter.serial);
         counter.serial += u64::from(!continues);
         let Counter { epoch, serial, .. } = counter;
-        let block = Block { steps, epoch, serial, first, size, given: 0, taken_at: Instant::now() };
-        (counter.last, counter.called) = (block.number(size - 1), true);
+        let range = SequenceRange { steps, epoch, serial, first, size, used: 0, reserved_at: Instant::now() };
+        (counter.last, counter.called) = (range.value(size - 1), true);
         match counter.store(sequence, transaction).await {
-            Err(error) if error.code == SqlState::STATEMENT_COMPLETION_UNKNOWN => {
-                Err(Error::retry(format!("could not allocate values from sequence \"{}\"", sequence.name)))
-            }
-            committed => committed.map(|()| Ok(block)),
+            Err(error) if error.code == SqlState::STATEMENT_COMPLETION_UNKNOWN => Err(Error::serialization_failure(
+                format!("could not allocate values from sequence \"{}\"", sequence.name),
+            )),
+            committed => committed.map(|()| Ok(range)),
         }
     })
     .await??;
-    let reached = Bound { epoch: block.epoch, value: block.number(block.size - 1) };
+    let reached = Bound { epoch: range.epoch, value: range.value(range.size - 1) };
     bound::raise(database, sequence.counter, reached.request(steps)).await;
     if database.durability() != Durability::Synced {
         database.create_epoch().await?;
     }
-    Ok(block)
+    Ok(range)
 }
 
 /// Going on by outdated or uncommitted options leaves a gap at worst, but going back by them would give numbers twice.
-async fn refusal_to_cycle(sequence: &Sequence, transaction: &mut dyn Transaction) -> Result<Option<Error>, Error> {
+async fn cycle_error(sequence: &Sequence, transaction: &mut dyn Transaction) -> Result<Option<Error>, Error> {
     let catalog = current_catalog(transaction).await?;
     let other = catalog
         .sequence_by_id(sequence.id)
-        .filter(|committed| committed.counter == sequence.counter && committed.steps != sequence.steps);
+        .filter(|committed| committed.counter == sequence.counter && committed.params != sequence.params);
     Ok(other.map(|committed| {
         if committed.version >= sequence.version {
-            return Error::retry(format!("sequence \"{}\" was changed by a concurrent transaction", sequence.name));
+            return Error::serialization_failure(format!(
+                "sequence \"{}\" was changed by a concurrent transaction",
+                sequence.name
+            ));
         }
         let message = format!("sequence \"{}\" cannot cycle until its ALTER SEQUENCE is committed", sequence.name);
         Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
@@ -173,7 +181,7 @@ async fn refusal_to_cycle(sequence: &Sequence, transaction: &mut dyn Transaction
 
 /// Sets the counter; the new epoch.
 pub(super) async fn set(database: &dyn Database, sequence: &Sequence, last: i64, called: bool) -> Result<u64, Error> {
-    let epoch = repeated(|| async {
+    let epoch = with_retries(|| async {
         let mut transaction = database.begin(&TransactionOptions::default())?;
         let mut counter =
             Counter { last, called, ..Counter::read(sequence, None, ReadMode::EXCLUSIVE, &mut *transaction).await? };
@@ -181,7 +189,7 @@ pub(super) async fn set(database: &dyn Database, sequence: &Sequence, last: i64,
         counter.commit(sequence, transaction).await.map(|()| counter.epoch)
     })
     .await?;
-    bound::raise(database, sequence.counter, Bound { epoch, value: last }.request(sequence.steps)).await;
+    bound::raise(database, sequence.counter, Bound { epoch, value: last }.request(sequence.params)).await;
     Ok(epoch)
 }
 
@@ -191,7 +199,7 @@ pub(super) async fn set(database: &dyn Database, sequence: &Sequence, last: i64,
 /// Fails if the transaction that reads the counter fails.
 pub async fn renew_bound(database: &dyn Database, sequence: &Sequence) -> Result<(), Error> {
     let Counter { epoch, last, .. } = read(database, sequence, || None).await?;
-    let request = Bound { epoch, value: last }.request(sequence.steps);
+    let request = Bound { epoch, value: last }.request(sequence.params);
     bound::raise(database, sequence.counter, BoundRequest { needed: 0, ..request }).await;
     Ok(())
 }
@@ -204,11 +212,11 @@ pub fn is_counted_in(sequence: &Sequence, slots: &dyn Fn(u16) -> bool) -> bool {
 /// Repairs a counter that was lost, or has lost its last writes: ends the blocks of all gateways, and continues after a
 /// position that is `taken`. Values that open transactions hold are in no column yet, so a block is left out.
 pub(crate) async fn restore(database: &dyn Database, sequence: &Sequence, taken: Option<Bound>) -> Result<(), Error> {
-    let Steps { increment, min, max, .. } = sequence.steps;
-    repeated(|| async {
+    let SequenceParams { increment, min, max, .. } = sequence.params;
+    with_retries(|| async {
         let mut transaction = database.begin(&TransactionOptions::default())?;
         let mut counter = Counter::read(sequence, None, ReadMode::EXCLUSIVE, &mut *transaction).await?;
-        let known = SystemRow::epoch(sequence.counter).read(ReadMode::EXCLUSIVE, &mut *transaction).await?;
+        let known = SystemRow::sequence_epoch(sequence.counter).read(ReadMode::EXCLUSIVE, &mut *transaction).await?;
         counter.epoch = counter.epoch.max(known.unwrap_or(0)).max(taken.map_or(0, |taken| taken.epoch));
         counter.next_epoch(sequence, &mut *transaction).await?;
         // No gateway may take the next write for the one that took its block.
@@ -217,7 +225,7 @@ pub(crate) async fn restore(database: &dyn Database, sequence: &Sequence, taken:
             let (last, end) =
                 if increment > 0 { (taken.max(counter.last), max) } else { (taken.min(counter.last), min) };
             let share = (i128::from(end) - i128::from(last)) / i128::from(increment) / SHARE;
-            let gap = i64::try_from(share).unwrap_or(i64::MAX).clamp(0, BLOCK_MAX.max(sequence.steps.cache));
+            let gap = i64::try_from(share).unwrap_or(i64::MAX).clamp(0, RANGE_MAX.max(sequence.params.cache));
             (counter.last, counter.called) = (last.wrapping_add(gap.wrapping_mul(increment)), true);
         }
         counter.commit(sequence, transaction).await

@@ -17,11 +17,11 @@ use bytes::Bytes;
 use futures::future::try_join;
 use serde::{Deserialize, Serialize};
 
-use super::counter::{self, BLOCK_MAX};
+use super::counter::{self, RANGE_MAX};
 use crate::catalog::Sequence;
 use crate::error::Error;
 use crate::storage::system_rows::{SystemRow, decode, encode};
-use crate::storage::{Block, Database, Placement};
+use crate::storage::{Database, Placement, SequenceRange};
 
 /// A statement that has used up a batch gets one that is this many times as large.
 const GROWTH: i64 = 4;
@@ -32,7 +32,7 @@ const BATCH_AGE_MAX: Duration = Duration::from_millis(100);
 struct Request {
     sequence: Sequence,
     /// Values that the client returns.
-    unused: Option<Allotment>,
+    unused: Option<Allocation>,
     /// 0 asks only for the server's position.
     count: i64,
     /// A block with a lower serial is outdated.
@@ -41,7 +41,7 @@ struct Request {
 
 /// The values of a block from position `next` to before `end`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct Allotment {
+struct Allocation {
     serial: u64,
     first: i64,
     increment: i64,
@@ -49,11 +49,11 @@ struct Allotment {
     end: i64,
 }
 
-impl Allotment {
-    fn take(block: &mut Block, count: i64) -> Allotment {
-        let next = block.given;
-        block.given += count.min(block.size - next);
-        Allotment { serial: block.serial, first: block.first, increment: block.steps.increment, next, end: block.given }
+impl Allocation {
+    fn take(range: &mut SequenceRange, count: i64) -> Allocation {
+        let next = range.used;
+        range.used += count.min(range.size - next);
+        Allocation { serial: range.serial, first: range.first, increment: range.steps.increment, next, end: range.used }
     }
 
     fn value(&self, position: i64) -> i64 {
@@ -65,7 +65,7 @@ impl Allotment {
 #[derive(Debug)]
 pub(super) struct Batch {
     sequence: Sequence,
-    left: Allotment,
+    left: Allocation,
     used: i64,
     received: Instant,
 }
@@ -84,20 +84,20 @@ impl Batch {
             None => count,
         };
         let unused = previous.filter(Batch::has_unused).map(|batch| batch.left);
-        let request = Request { sequence: sequence.clone(), unused, count: count.clamp(1, BLOCK_MAX), serial_min: 0 };
-        let (mut allotted, (_, serial_min)) =
+        let request = Request { sequence: sequence.clone(), unused, count: count.clamp(1, RANGE_MAX), serial_min: 0 };
+        let (mut allocated, (_, serial_min)) =
             try_join(send(database, &request), counter::stored(database, sequence)).await?;
-        if allotted.is_some_and(|allotted| allotted.serial < serial_min) {
-            allotted = send(database, &Request { unused: None, serial_min, ..request }).await?;
+        if allocated.is_some_and(|allocated| allocated.serial < serial_min) {
+            allocated = send(database, &Request { unused: None, serial_min, ..request }).await?;
         }
-        let mut left = allotted.ok_or_else(|| Error::internal("the server of a sequence allotted no value"))?;
+        let mut left = allocated.ok_or_else(|| Error::internal("the server of a sequence allotted no value"))?;
         left.next += 1;
         Ok((left.value(left.next - 1), Batch { sequence: sequence.clone(), left, used: 1, received: Instant::now() }))
     }
 
     /// The next value, unless a new batch is needed.
     pub(super) fn next(&mut self, sequence: &Sequence) -> Option<i64> {
-        let is_current = self.used > 0 && self.sequence.steps == sequence.steps;
+        let is_current = self.used > 0 && self.sequence.params == sequence.params;
         (is_current && self.has_unused() && self.received.elapsed() < BATCH_AGE_MAX).then(|| {
             (self.left.next, self.used) = (self.left.next + 1, self.used + 1);
             self.left.value(self.left.next - 1)
@@ -124,57 +124,57 @@ impl Batch {
 
 /// Whether a sequence is drawn from in this way.
 pub(super) fn applies_to(database: &dyn Database, sequence: &Sequence) -> bool {
-    sequence.steps.cache == 1 && !sequence.is_temporary() && database.has_ordered_sequences()
+    sequence.params.cache == 1 && !sequence.is_temporary() && database.has_ordered_sequences()
 }
 
 /// `last_value` and `is_called`.
 pub(super) async fn position(database: &dyn Database, sequence: &Sequence) -> Result<(i64, bool), Error> {
     let request = Request { sequence: sequence.clone(), unused: None, count: 0, serial_min: 0 };
-    let (block, (stored, serial)) = try_join(send(database, &request), counter::stored(database, sequence)).await?;
-    let current = block.filter(|block| block.serial >= serial);
-    Ok(current.map_or(stored, |block| (block.value((block.next - 1).max(0)), block.next > 0)))
+    let (range, (stored, serial)) = try_join(send(database, &request), counter::stored(database, sequence)).await?;
+    let current = range.filter(|range| range.serial >= serial);
+    Ok(current.map_or(stored, |range| (range.value((range.next - 1).max(0)), range.next > 0)))
 }
 
 /// If the preferred server fails for any reason, this gateway takes over, and reports its own error if it fails too.
-async fn send(database: &dyn Database, request: &Request) -> Result<Option<Allotment>, Error> {
+async fn send(database: &dyn Database, request: &Request) -> Result<Option<Allocation>, Error> {
     if let Placement::Slot(slot) = SystemRow::counter(request.sequence.counter).placement
-        && let Some(response) = database.gateways().ask_sequence_server(slot, &encode(request)).await
+        && let Some(response) = database.gateways().request_sequence_server(slot, &encode(request)).await
     {
         return decode(&response);
     }
-    allot(database, request).await
+    allocate(database, request).await
 }
 
 /// Serves another gateway's request about an ordered sequence. `None` after any error.
 pub async fn serve(database: &dyn Database, request: &[u8]) -> Option<Bytes> {
-    allot(database, &decode(request).ok()?).await.ok().map(|allotted| encode(&allotted))
+    allocate(database, &decode(request).ok()?).await.ok().map(|allocated| encode(&allocated))
 }
 
-async fn allot(database: &dyn Database, request: &Request) -> Result<Option<Allotment>, Error> {
+async fn allocate(database: &dyn Database, request: &Request) -> Result<Option<Allocation>, Error> {
     let Request { sequence, unused, count, serial_min } = request;
-    let stock = database.sequence_blocks().of(sequence.counter);
-    if let (Some(unused), Some(block)) = (unused, stock.block().as_mut())
-        && (block.serial, block.first, block.given) == (unused.serial, unused.first, unused.end)
+    let cache = database.sequence_ranges().for_counter(sequence.counter);
+    if let (Some(unused), Some(range)) = (unused, cache.range().as_mut())
+        && (range.serial, range.first, range.used) == (unused.serial, unused.first, unused.end)
     {
-        block.given = unused.next;
+        range.used = unused.next;
     }
     if *count == 0 {
-        return Ok(stock.block().as_mut().map(|block| Allotment::take(block, 0)));
+        return Ok(cache.range().as_mut().map(|range| Allocation::take(range, 0)));
     }
-    let suffices = |block: &&mut Block| {
-        block.serial >= *serial_min && block.steps == sequence.steps && block.size - block.given >= *count
+    let suffices = |range: &&mut SequenceRange| {
+        range.serial >= *serial_min && range.steps == sequence.params && range.size - range.used >= *count
     };
-    let from_stock = || stock.block().as_mut().filter(suffices).map(|block| Allotment::take(block, *count));
-    if let Some(allotted) = from_stock() {
-        return Ok(Some(allotted));
+    let from_cache = || cache.range().as_mut().filter(suffices).map(|range| Allocation::take(range, *count));
+    if let Some(allocated) = from_cache() {
+        return Ok(Some(allocated));
     }
-    let _turn = stock.turn.lock().await;
-    if let Some(allotted) = from_stock() {
-        return Ok(Some(allotted));
+    let _turn = cache.refill_lock.lock().await;
+    if let Some(allocated) = from_cache() {
+        return Ok(Some(allocated));
     }
-    let old = stock.block().take();
-    let mut new = Box::pin(counter::take_block(database, sequence, old, Some(*count))).await?;
-    let allotted = Allotment::take(&mut new, *count);
-    *stock.block() = Some(new);
-    Ok(Some(allotted))
+    let old = cache.range().take();
+    let mut new = Box::pin(counter::reserve_range(database, sequence, old, Some(*count))).await?;
+    let allocated = Allocation::take(&mut new, *count);
+    *cache.range() = Some(new);
+    Ok(Some(allocated))
 }

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use super::Session;
 use super::api::TransactionStatus;
-use super::prepared::Compiled;
-use crate::board::Member;
+use super::prepared::CompiledStatement;
 use crate::context::Endpoints;
+use crate::session_registry::SessionEntry;
 use crate::statistics::{SlowStatement, State};
 
 /// Tells from any thread what a session is doing.
 #[derive(Clone)]
-pub struct Watcher(std::sync::Weak<Member>);
+pub struct ActivityHandle(std::sync::Weak<SessionEntry>);
 
-impl Watcher {
+impl ActivityHandle {
     /// The statement that is running or ran last, without its constants.
     pub fn statement(&self) -> String {
         self.0.upgrade().map(|member| member.activity().normalised()).unwrap_or_default()
@@ -22,14 +22,16 @@ impl Watcher {
 }
 
 impl Session {
-    fn member(&self) -> &Arc<Member> {
-        &self.remembered.coordination.member
+    fn registry_entry(&self) -> &Arc<SessionEntry> {
+        &self.state.coordination.registry_entry
     }
 
-    pub(super) fn begin_statement(&self, compiled: &Compiled, is_resumed: bool) {
-        let (member, source) = (self.member(), &compiled.parsed.source);
-        let sums = compiled.sums.get_or_init(|| self.database.gateways().board().statements.of(&member.user, source));
-        member.activity().begin_statement(source.clone(), sums.clone(), is_resumed);
+    pub(super) fn begin_statement(&self, compiled: &CompiledStatement, is_resumed: bool) {
+        let (member, source) = (self.registry_entry(), &compiled.parsed.source);
+        let counters = compiled
+            .counters
+            .get_or_init(|| self.database.gateways().session_registry().statements.counters_for(&member.user, source));
+        member.activity().begin_statement(source.clone(), counters.clone(), is_resumed);
         member.tracer.begin_statement();
     }
 
@@ -37,7 +39,7 @@ impl Session {
     pub(super) fn begin_trace(&self) {
         // Without a process id it is the instance's own.
         if self.identity.process_id > 0 {
-            self.member().tracer.begin(&self.database.gateways().board().traces);
+            self.registry_entry().tracer.begin(&self.database.gateways().session_registry().traces);
         }
     }
 
@@ -48,12 +50,12 @@ impl Session {
 
     /// The statement has given or changed so many rows, or has failed. It is described if it took as long as `slow`.
     pub fn end_statement(&self, rows: Option<u64>, slow: Duration) -> Option<SlowStatement> {
-        self.member().activity().end_statement(rows, slow)
+        self.registry_entry().activity().end_statement(rows, slow)
     }
 
     /// It is its client's turn.
-    pub fn rest(&self) {
-        self.member().activity().rest(match self.status() {
+    pub fn set_idle(&self) {
+        self.registry_entry().activity().set_idle(match self.status() {
             TransactionStatus::Idle => State::Idle,
             TransactionStatus::InBlock => State::InTransaction,
             TransactionStatus::Failed => State::Aborted,
@@ -61,15 +63,15 @@ impl Session {
     }
 
     /// Says who its client is: at first, and when `application_name` has changed.
-    pub fn introduce(&self, endpoints: Option<Endpoints>) {
+    pub fn set_client_info(&self, endpoints: Option<Endpoints>) {
         let client = endpoints.map(|endpoints| self.identity.endpoints.get_or_init(|| endpoints).client);
-        let (name, mut activity) = (self.application_name(), self.member().activity());
+        let (name, mut activity) = (self.application_name(), self.registry_entry().activity());
         (activity.client, activity.application_name) = (client.or(activity.client), name);
     }
 
     pub(super) fn count_transaction(&self, has_committed: bool) {
-        self.member().tracer.end(has_committed, &self.database.gateways().board().traces);
-        let counters = &mut self.member().activity().database;
+        self.registry_entry().tracer.end(has_committed, &self.database.gateways().session_registry().traces);
+        let counters = &mut self.registry_entry().activity().database;
         *if has_committed { &mut counters.commits } else { &mut counters.rollbacks } += 1;
     }
 
@@ -81,12 +83,12 @@ impl Session {
     }
 
     /// Its user, its database and its process id.
-    pub fn who(&self) -> (&str, &str, i32) {
+    pub fn user_database_pid(&self) -> (&str, &str, i32) {
         (&self.identity.user, &self.identity.database, self.identity.process_id)
     }
 
     /// For other threads.
-    pub fn watcher(&self) -> Watcher {
-        Watcher(Arc::downgrade(self.member()))
+    pub fn activity_handle(&self) -> ActivityHandle {
+        ActivityHandle(Arc::downgrade(self.registry_entry()))
     }
 }

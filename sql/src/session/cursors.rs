@@ -14,15 +14,15 @@
 use std::sync::Arc;
 
 use super::Session;
-use super::prepared::Compiled;
-use super::statement::End;
+use super::prepared::CompiledStatement;
+use super::statement::CommitMode;
 use super::streams::{Execution, RowStream};
 use super::transaction::Block;
-use crate::answer::{Column, CommandTag};
 use crate::error::{Error, SqlState};
 use crate::exec::routines::{DeclaredCursor, Position};
 use crate::exec::spill::Spool;
 use crate::parse::{Declare, Fetch, Statement};
+use crate::response::{Column, CommandTag};
 use crate::value::{Row, Value};
 use sqlparser::ast::{Query, SetExpr};
 
@@ -37,7 +37,7 @@ pub(super) struct Cursor {
     /// WITH HOLD.
     hold: bool,
     /// The transaction in which it was declared has been committed.
-    outlived: bool,
+    is_persisted: bool,
     /// An error has ended its query.
     failed: bool,
     /// Its query has a locking clause.
@@ -51,11 +51,11 @@ impl Session {
     pub(super) async fn declare(
         &mut self,
         declare: &Declare,
-        compiled: &Compiled,
+        compiled: &CompiledStatement,
         parameters: Vec<Value>,
-        end: End,
+        commit_mode: CommitMode,
     ) -> Result<Execution, Error> {
-        if self.block == Block::None && !self.several && !declare.hold {
+        if self.block == Block::None && !self.in_implicit_block && !declare.hold {
             let message = "DECLARE CURSOR can only be used in transaction blocks";
             return Err(Error::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message)
                 .with_hint("Begin a transaction, or declare the cursor WITH HOLD."));
@@ -68,37 +68,37 @@ impl Session {
             let message = format!("a session may have at most {CURSORS_MAX} cursors");
             return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message));
         }
-        let mut query = compiled.of(declare.query.clone());
+        let mut query = compiled.for_inner(declare.query.clone());
         query.with_row_keys = true;
         let query = Arc::new(query);
-        let ends = end == End::Commit && self.block == Block::None;
+        let ends = commit_mode == CommitMode::Commit && self.block == Block::None;
         // The only statement of its transaction is a query like others: of one moment, and repeated after a lost race.
-        let alone = declare.hold && ends && self.open.is_none();
-        let execution = if alone {
-            self.run_holding(&query, parameters, End::Commit, self.environment.work_memory).await?
+        let single_statement = declare.hold && ends && self.open.is_none();
+        let execution = if single_statement {
+            self.run_buffered(&query, parameters, CommitMode::Commit, self.environment.work_memory).await?
         } else {
-            self.run_holding(&query, parameters, End::Stay, 0).await?
+            self.run_buffered(&query, parameters, CommitMode::KeepOpen, 0).await?
         };
         let Execution::Rows(mut rows) = execution else {
             return Err(Error::internal("a query gave no rows, not even none"));
         };
-        if alone {
+        if single_statement {
             rows.spool_all(self).await?;
         }
-        let (savepoints, hold) = (self.savepoints_made(), declare.hold);
+        let (savepoints, hold) = (self.savepoint_count(), declare.hold);
         self.cursors.insert(
             declare.name.clone(),
             Cursor {
                 rows,
                 savepoints,
                 hold,
-                outlived: alone,
+                is_persisted: single_statement,
                 failed: false,
                 locks: matches!(&*declare.query, Statement::Query(query) if has_locks(query)),
-                shared: self.remembered.routines.reserve_cursor_name(&declare.name),
+                shared: self.state.routines.reserve_cursor_name(&declare.name),
             },
         );
-        if ends && !alone {
+        if ends && !single_statement {
             self.commit().await?;
         }
         Ok(Execution::Done(CommandTag::plain("DECLARE CURSOR")))
@@ -110,18 +110,18 @@ impl Session {
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
                 .with_hint("Use FETCH with NEXT, FORWARD, a positive count or ALL."));
         };
-        if let Some(columns) = self.remembered.routines.cursor_columns(&fetch.cursor) {
+        if let Some(columns) = self.state.routines.cursor_columns(&fetch.cursor) {
             Box::pin(self.compute_cursor_rows(&fetch.cursor, count)).await?;
-            let rows = self.remembered.routines.fetch(&fetch.cursor, count)?;
+            let rows = self.state.routines.fetch(&fetch.cursor, count)?;
             return Ok(if fetch.moves {
                 Execution::Done(CommandTag::counted("MOVE", rows.len() as u64))
             } else {
-                Execution::Rows(RowStream::held(Some(columns), rows, CommandTag::plain("FETCH")))
+                Execution::Rows(RowStream::from_rows(Some(columns), rows, CommandTag::plain("FETCH")))
             });
         }
         let deadline = self.deadline();
-        let cursor = self.cursors.get_mut(&fetch.cursor).ok_or_else(|| missing(&fetch.cursor))?;
-        if let (false, Some(lost)) = (cursor.outlived, &self.lost) {
+        let cursor = self.cursors.get_mut(&fetch.cursor).ok_or_else(|| undefined_cursor(&fetch.cursor))?;
+        if let (false, Some(lost)) = (cursor.is_persisted, &self.abort_error) {
             return Err(lost.clone());
         }
         if cursor.failed {
@@ -129,7 +129,7 @@ impl Session {
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 .with_hint("The cursor's query failed earlier. Close the cursor and declare it again."));
         }
-        cursor.rows.let_take(deadline);
+        cursor.rows.set_deadline(deadline);
         let mut rows = RowStream::of_cursor(cursor.rows.columns().into(), fetch.cursor.clone(), count);
         if !fetch.moves {
             return Ok(Execution::Rows(rows));
@@ -145,17 +145,17 @@ impl Session {
     pub(super) async fn cursor_rows(&mut self, name: &str, max_rows: usize) -> Result<Option<Vec<Row>>, Error> {
         loop {
             let rows = self.rows_with_keys(name, max_rows).await?;
-            let cursor = self.cursors.get(name).ok_or_else(|| missing(name))?;
+            let cursor = self.cursors.get(name).ok_or_else(|| undefined_cursor(name))?;
             let Some(mut rows) = rows else {
-                cursor.shared.move_to(Position::Nowhere);
+                cursor.shared.move_to(Position::NoRow);
                 return Ok(None);
             };
-            let (visible, changes) = (cursor.rows.columns().len(), &self.remembered.cursor_rows);
+            let (visible, changes) = (cursor.rows.columns().len(), &self.state.cursor_rows);
             rows.retain(|row| {
                 !cursor.locks || !row_keys(row, visible).any(|key| changes.is_changed_after(cursor.savepoints, key))
             });
             if let Some(last) = rows.last() {
-                cursor.shared.move_to(if cursor.outlived {
+                cursor.shared.move_to(if cursor.is_persisted {
                     Position::Held
                 } else {
                     Position::Row(last[visible..].to_vec())
@@ -169,10 +169,10 @@ impl Session {
     }
 
     async fn rows_with_keys(&mut self, name: &str, max_rows: usize) -> Result<Option<Vec<Row>>, Error> {
-        let (name, mut cursor) = self.cursors.remove_entry(name).ok_or_else(|| missing(name))?;
-        let rows = cursor.rows.own_next(self, max_rows).await;
+        let (name, mut cursor) = self.cursors.remove_entry(name).ok_or_else(|| undefined_cursor(name))?;
+        let rows = cursor.rows.next_from_query(self, max_rows).await;
         if rows.is_err() {
-            cursor.rows = RowStream::held(Some(cursor.rows.columns().into()), Vec::new(), cursor.rows.tag());
+            cursor.rows = RowStream::from_rows(Some(cursor.rows.columns().into()), Vec::new(), cursor.rows.tag());
             cursor.failed = true;
         }
         // Without a savepoint its transaction has ended with the error, and all its cursors.
@@ -188,7 +188,7 @@ impl Session {
     /// 34000.
     pub fn cursor_columns(&self, name: &str) -> Result<Arc<[Column]>, Error> {
         let own = self.cursors.get(name).map(|cursor| cursor.rows.columns().into());
-        own.or_else(|| self.remembered.routines.cursor_columns(name)).ok_or_else(|| missing(name))
+        own.or_else(|| self.state.routines.cursor_columns(name)).ok_or_else(|| undefined_cursor(name))
     }
 
     /// The columns of what a FETCH gives now; `None` if it gives no rows.
@@ -198,59 +198,61 @@ impl Session {
 
     /// CLOSE.
     pub(super) fn close_cursor(&mut self, name: &str) -> Result<(), Error> {
-        self.cursors.remove(name).map_or_else(|| self.remembered.routines.close_cursor(name), |_| Ok(()))
+        self.cursors.remove(name).map_or_else(|| self.state.routines.close_cursor(name), |_| Ok(()))
     }
 
     /// Before a statement that may change what cursors are about to read.
-    pub(super) async fn settle_cursors(&mut self, statement: &Statement) -> Result<(), Error> {
-        let read = if statement.may_change() { self.isolate_cursors(statement).await } else { Ok(()) };
-        self.remembered.cursor_rows.begin_statement(self.savepoints_made() + 1);
+    pub(super) async fn protect_cursors(&mut self, statement: &Statement) -> Result<(), Error> {
+        let read = if statement.may_write() { self.isolate_cursors(statement).await } else { Ok(()) };
+        self.state.cursor_rows.begin_statement(self.savepoint_count() + 1);
         read
     }
 
     async fn isolate_cursors(&mut self, statement: &Statement) -> Result<(), Error> {
         let is_ddl = matches!(statement, Statement::Ddl(_));
-        self.read_cursors(|cursor| is_ddl || !cursor.rows.calls_volatile()).await?;
+        self.spool_cursors(|cursor| is_ddl || !cursor.rows.calls_volatile()).await?;
         if is_ddl {
-            for name in self.remembered.routines.suspended_cursors() {
+            for name in self.state.routines.suspended_cursors() {
                 self.compute_cursor_rows(&name, u64::MAX).await?;
             }
         } else if let Some(open) = &mut self.open {
-            self.remembered.routines.mark_suspended(&mut *open.transaction);
+            self.state.routines.mark_suspended(&mut *open.transaction);
         }
         Ok(())
     }
 
     /// Before a commit: cursors that outlive it need the transaction no more.
-    pub(super) async fn hold_cursors(&mut self) -> Result<(), Error> {
-        if self.cursors.values().any(|cursor| cursor.hold && !cursor.outlived) {
-            self.read_cursors(|cursor| cursor.hold).await?;
+    pub(super) async fn spool_holdable_cursors(&mut self) -> Result<(), Error> {
+        if self.cursors.values().any(|cursor| cursor.hold && !cursor.is_persisted) {
+            self.spool_cursors(|cursor| cursor.hold).await?;
         }
         Ok(())
     }
 
     /// After a commit that succeeded: those WITH HOLD stay.
-    pub(super) fn outlive(&mut self) {
+    pub(super) fn persist_holdable_cursors(&mut self) {
         self.cursors.values_mut().filter(|cursor| cursor.hold).for_each(|cursor| {
-            cursor.outlived = true;
+            cursor.is_persisted = true;
             cursor.shared.move_to(Position::Held);
         });
     }
 
     /// Runs the queries of cursors to their ends, and spools the rows.
-    async fn read_cursors(&mut self, which: impl Fn(&Cursor) -> bool) -> Result<(), Error> {
+    async fn spool_cursors(&mut self, which: impl Fn(&Cursor) -> bool) -> Result<(), Error> {
         let mut names: Vec<String> =
             self.cursors.iter().filter(|(_, cursor)| which(cursor)).map(|(name, _)| name.clone()).collect();
         names.sort_unstable();
         for name in names {
             let deadline = self.deadline();
-            let Some(cursor) = self.cursors.get_mut(&name).filter(|cursor| !cursor.rows.is_read()) else { continue };
-            cursor.rows.let_take(deadline);
+            let Some(cursor) = self.cursors.get_mut(&name).filter(|cursor| !cursor.rows.is_query_finished()) else {
+                continue;
+            };
+            cursor.rows.set_deadline(deadline);
             let (visible, is_watched) = (cursor.rows.columns().len(), cursor.locks && !cursor.hold);
-            let mut spool = self.remembered.cursor_spool();
+            let mut spool = self.state.cursor_spool();
             while let Some(batch) = self.rows_with_keys(&name, usize::MAX).await? {
                 let keys = batch.iter().filter(|_| is_watched).flat_map(|row| row_keys(row, visible));
-                keys.for_each(|key| self.remembered.cursor_rows.watch(key));
+                keys.for_each(|key| self.state.cursor_rows.watch(key));
                 if let Err(error) = spool.extend(batch) {
                     self.put_back(&name, spool);
                     return Err(error.with_hint(format!(
@@ -273,14 +275,14 @@ impl Session {
 
     /// After the end of a transaction: those that do not outlive it are gone.
     pub(super) fn end_cursors(&mut self) {
-        self.cursors.retain(|_, cursor| cursor.outlived);
-        self.remembered.cursor_rows.clear();
+        self.cursors.retain(|_, cursor| cursor.is_persisted);
+        self.state.cursor_rows.clear();
     }
 
     /// After ROLLBACK TO: those that were declared since are gone.
     pub(super) fn end_cursors_since(&mut self, savepoint: u64) {
-        self.cursors.retain(|_, cursor| cursor.outlived || cursor.savepoints < savepoint);
-        self.remembered.cursor_rows.roll_back_to(savepoint);
+        self.cursors.retain(|_, cursor| cursor.is_persisted || cursor.savepoints < savepoint);
+        self.state.cursor_rows.roll_back_to(savepoint);
     }
 }
 
@@ -293,6 +295,6 @@ fn row_keys(row: &[Value], visible: usize) -> impl Iterator<Item = &[u8]> {
 }
 
 #[cold]
-fn missing(name: &str) -> Error {
+fn undefined_cursor(name: &str) -> Error {
     Error::new(SqlState::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist"))
 }

@@ -10,24 +10,24 @@ use std::time::Duration;
 use quorate_levels::Feature;
 
 use super::Session;
-use super::prepared::Compiled;
-use super::statement::{End, interrupted};
+use super::prepared::CompiledStatement;
+use super::statement::{CommitMode, interrupt_error};
 use super::streams::Execution;
-use crate::answer::{CommandTag, Notice};
 use crate::cancel::interruptible;
-use crate::catalog::{Acl, Rights, denied};
+use crate::catalog::{Acl, Rights, permission_denied};
 use crate::collation;
 use crate::databases::default_collation;
 use crate::databases::{DatabaseInfo, Locale, Stemmers};
 use crate::error::{Error, SqlState};
-use crate::exec::statement::present_catalog;
+use crate::exec::statement::latest_catalog;
 use crate::parse::database::{CreateDatabase, DatabaseAction, DatabaseStatement};
 use crate::parse::ddl::Change;
 use crate::parse::ddl::CommentTarget;
-use crate::parse::privileges::{Grant, Objects, Owned};
+use crate::parse::privileges::{Grant, Objects, OwnerTarget};
 use crate::parse::roles::RoleName;
 use crate::parse::syntax::DeepCopy;
 use crate::parse::{Parsed, Positions, Statement};
+use crate::response::{CommandTag, Notice};
 use crate::settings::{Isolation, Settings};
 use crate::storage::databases::{DatabaseChange, DatabaseSessions, Databases, NewDatabase};
 
@@ -39,7 +39,7 @@ fn find(databases: &dyn Databases, name: &str) -> Option<DatabaseInfo> {
     databases.list().into_iter().find(|database| database.name == name)
 }
 
-fn missing(kind: &str, name: &str) -> Error {
+fn undefined_database(kind: &str, name: &str) -> Error {
     Error::new(SqlState::INVALID_CATALOG_NAME, format!("{kind} \"{name}\" does not exist"))
 }
 
@@ -55,7 +55,7 @@ async fn owns(databases: &dyn Databases, database: &DatabaseInfo, rights: &Right
     if rights.is_superuser || database.is_builtin {
         return Ok(rights.is_superuser);
     }
-    let catalog = present_catalog(&*databases.open(&database.name)?).await?;
+    let catalog = latest_catalog(&*databases.open(&database.name)?).await?;
     Ok(rights.owns(&catalog.acl().database))
 }
 
@@ -107,7 +107,7 @@ fn target_of(statement: &Statement) -> Option<(&str, &'static str)> {
         Statement::SetDefault(set) => Some((set.database.as_deref()?, set.tag)),
         Statement::Ddl(ddl) => match &ddl.change {
             Change::Grant(Grant { on: Objects::Database(name), .. })
-            | Change::Owner(Owned::Database(name), _)
+            | Change::Owner(OwnerTarget::Database(name), _)
             | Change::Comment(CommentTarget::Database(name), _) => Some((name, ddl.tag)),
             _ => None,
         },
@@ -119,7 +119,7 @@ impl Session {
     /// Applies the database's ALLOW_CONNECTIONS (55000), CONNECTION LIMIT (53300) and locale to a new session.
     pub(super) async fn enter_database(&mut self, is_superuser: bool) -> Result<(), Error> {
         let (Some(databases), name) = (self.database.databases(), &self.identity.database) else { return Ok(()) };
-        let own = find(&*databases, name).ok_or_else(|| missing("database", name))?;
+        let own = find(&*databases, name).ok_or_else(|| undefined_database("database", name))?;
         if !own.allows_connections {
             let message = format!("database \"{name}\" is not currently accepting connections");
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
@@ -182,9 +182,10 @@ impl Session {
     ) -> Result<Execution, Error> {
         let mut other =
             Session::new(databases.open(&name)?, self.identity.user.clone(), name, self.environment.clone())?;
-        self.identity.proved.get().into_iter().for_each(|oid| other.authenticated_as(*oid));
+        self.identity.authenticated_role.get().into_iter().for_each(|oid| other.authenticated_as(*oid));
         (other.settings, other.cancel) = (self.settings.clone(), self.cancel.clone());
-        let result = other.run_planned(&Arc::new(Compiled::new(parsed, &[])), Vec::new(), End::Commit).await;
+        let result =
+            other.run_planned(&Arc::new(CompiledStatement::new(parsed, &[])), Vec::new(), CommitMode::Commit).await;
         other.close().await;
         result
     }
@@ -192,7 +193,7 @@ impl Session {
     /// CREATE, DROP and ALTER DATABASE.
     pub(super) async fn manage_database(&mut self, statement: &DatabaseStatement) -> Result<CommandTag, Error> {
         let (DatabaseStatement { name, action }, tag) = (statement, statement.tag());
-        let databases = self.admit_database_statement(statement)?;
+        let databases = self.check_database_statement(statement)?;
         let (databases, rights) = (&*databases, self.rights()?);
         match (action, find(databases, name)) {
             (DatabaseAction::Create(create), _) => self.create_database(databases, name, create, &rights).await?,
@@ -200,7 +201,7 @@ impl Session {
                 let message = format!("database \"{name}\" does not exist, skipping").into();
                 self.notices.push(Notice { severity: "NOTICE", code: "00000", message, hint: None });
             }
-            (_, None) => return Err(missing("database", name)),
+            (_, None) => return Err(undefined_database("database", name)),
             (_, Some(database)) if !owns(databases, &database, &rights).await? => {
                 rights.require_owner(&Acl::default(), "database", name)?;
             }
@@ -221,7 +222,7 @@ impl Session {
         Ok(CommandTag::plain(tag))
     }
 
-    fn admit_database_statement(&self, statement: &DatabaseStatement) -> Result<Arc<dyn Databases>, Error> {
+    fn check_database_statement(&self, statement: &DatabaseStatement) -> Result<Arc<dyn Databases>, Error> {
         let (tag, level) = (statement.tag(), self.database.feature_level());
         let options = match &statement.action {
             DatabaseAction::Create(create) => Some(&create.options),
@@ -245,7 +246,7 @@ impl Session {
         }
         self.refuse_in_block(tag)?;
         // The statements of one query or pipeline are an implicit block.
-        let is_alone = !self.several && self.open.as_ref().is_none_or(|open| open.answered == 0);
+        let is_alone = !self.in_implicit_block && self.open.as_ref().is_none_or(|open| open.statement_count == 0);
         if !is_alone && matches!(statement.action, DatabaseAction::Create(_) | DatabaseAction::Drop { .. }) {
             let message = format!("{tag} cannot run inside a transaction block");
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
@@ -264,15 +265,15 @@ impl Session {
         rights: &Rights,
     ) -> Result<(), Error> {
         if !rights.creates_databases() {
-            return Err(denied("permission denied to create database"));
+            return Err(permission_denied("permission denied to create database"));
         }
         let owner = rights.as_owner(create.owner.as_ref().unwrap_or(&RoleName::Current))?;
         let source = create.template.as_deref().unwrap_or("template1");
-        let template = find(databases, source).ok_or_else(|| missing("template database", source))?;
+        let template = find(databases, source).ok_or_else(|| undefined_database("template database", source))?;
         // An operator's own template1 stands in for the built-in one, which every role may copy.
         let is_public = template.is_template || source == "template1";
         if !is_public && !owns(databases, &template, rights).await? {
-            return Err(denied(format!("permission denied to copy database \"{source}\"")));
+            return Err(permission_denied(format!("permission denied to copy database \"{source}\"")));
         }
         let info = DatabaseInfo {
             locale: locale_of(create, &template)?,
@@ -307,7 +308,7 @@ impl Session {
         let interrupt = async move {
             let never = pin!(std::future::pending::<std::convert::Infallible>());
             let Err(interrupt) = interruptible(&cancel, deadline.as_mut(), None, never).await;
-            interrupted(interrupt)
+            interrupt_error(interrupt)
         };
         databases.create(new, &self.identity.user, Box::pin(interrupt)).await
     }
@@ -315,8 +316,8 @@ impl Session {
     /// The level that sessions of this database begin with, apart from the settings of roles and clients.
     async fn database_isolation(&mut self) -> Result<Isolation, Error> {
         // No role has the empty name.
-        let defaults = self.remembered.coordination.defaults("").await;
-        Ok(Settings::new(&self.identity.user, &defaults)?.view().isolation())
+        let defaults = self.state.coordination.defaults("").await;
+        Ok(Settings::new(&self.identity.user, &defaults)?.snapshot().isolation())
     }
 
     async fn drop_database(
@@ -353,7 +354,7 @@ impl Session {
         rights: &Rights,
     ) -> Result<(), Error> {
         if !rights.creates_databases() {
-            return Err(denied("permission denied to rename database"));
+            return Err(permission_denied("permission denied to rename database"));
         }
         require_unused_name(databases, to)?;
         if database.name == self.identity.database {
@@ -396,7 +397,7 @@ impl Session {
                 return Err(Error::new(SqlState::OBJECT_IN_USE, message).with_detail(detail));
             }
             let pause = pin!(timer.sleep(LEAVE_POLL));
-            interruptible(&self.cancel, deadline.as_mut(), None, pause).await.map_err(interrupted)?;
+            interruptible(&self.cancel, deadline.as_mut(), None, pause).await.map_err(interrupt_error)?;
         }
     }
 }
@@ -412,11 +413,11 @@ async fn other_sessions(databases: &dyn Databases, name: &str, own: i32) -> Data
 fn require_may_terminate(rights: &Rights, user: &str) -> Result<(), Error> {
     if rights.is_superuser {
         Ok(())
-    } else if rights.of(user).is_ok_and(|other| other.is_superuser) {
-        Err(denied("must be a superuser to terminate superuser process"))
+    } else if rights.for_role(user).is_ok_and(|other| other.is_superuser) {
+        Err(permission_denied("must be a superuser to terminate superuser process"))
     } else if rights.inherited.contains(user) {
         Ok(())
     } else {
-        Err(denied("must be a member of the role whose process is being terminated"))
+        Err(permission_denied("must be a member of the role whose process is being terminated"))
     }
 }

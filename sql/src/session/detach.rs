@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::Session;
-use super::prepared::Compiled;
-use super::statement::{End, interrupted};
+use super::prepared::CompiledStatement;
+use super::statement::{CommitMode, interrupt_error};
 use super::streams::Execution;
 use crate::bind::names::find_table;
 use crate::cancel::interruptible;
@@ -20,25 +20,25 @@ impl Session {
     pub(super) async fn detach_concurrently(
         &mut self,
         parent: &TableName,
-        compiled: &Arc<Compiled>,
-        end: End,
+        compiled: &Arc<CompiledStatement>,
+        commit_mode: CommitMode,
     ) -> Result<Execution, Error> {
         let mut deadline = self.deadline();
-        let execution = self.run_planned(compiled, Vec::new(), end).await?;
-        if self.open.is_some() || !self.settings.view().readers_lock() {
+        let execution = self.run_planned(compiled, Vec::new(), commit_mode).await?;
+        if self.open.is_some() || !self.settings.snapshot().readers_lock() {
             return Ok(execution);
         }
-        let context = self.own_context();
+        let context = self.internal_context();
         let Ok(parent) = find_table(&context.catalog, &context, parent) else { return Ok(execution) };
         let options = TransactionOptions { id: Some(self.transaction_id.clone()), ..TransactionOptions::default() };
         let mut transaction = self.database.begin(&options)?;
         transaction.set_lock_timeout(context.settings.lock_timeout());
-        let mut wait = transaction.outlast_users(parent);
+        let mut wait = transaction.wait_for_lockers(parent);
         let ended = interruptible(&self.cancel, deadline.as_mut(), None, std::pin::Pin::new(&mut wait)).await;
         drop(wait);
         transaction.rollback().await;
         self.transaction_id.store(0, Ordering::Relaxed);
-        match ended.unwrap_or_else(|interrupt| Err(interrupted(interrupt))) {
+        match ended.unwrap_or_else(|interrupt| Err(interrupt_error(interrupt))) {
             Ok(()) => Ok(execution),
             Err(error) => Err(error.with_hint("The partition is detached. Only the wait for its readers has ended.")),
         }

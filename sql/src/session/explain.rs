@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::Session;
-use super::prepared::{Compiled, Prepared};
-use super::statement::End;
+use super::prepared::{CompiledStatement, Prepared};
+use super::statement::CommitMode;
 use super::streams::Execution;
 use crate::error::{Error, SqlState};
 use crate::parse::{Explain, Parsed, Statement};
@@ -12,7 +12,7 @@ use crate::print::explain::columns;
 use crate::types::Type;
 
 /// The statement, if it is EXPLAIN EXECUTE.
-pub(super) fn of_execute(statement: &Statement) -> Option<&Explain> {
+pub(super) fn as_explain_execute(statement: &Statement) -> Option<&Explain> {
     match statement {
         Statement::Explain(explain) if matches!(*explain.statement, Statement::Execute { .. }) => Some(explain),
         _ => None,
@@ -21,7 +21,7 @@ pub(super) fn of_execute(statement: &Statement) -> Option<&Explain> {
 
 /// Describes EXPLAIN EXECUTE, whose columns do not depend on the prepared statement.
 pub(super) fn prepare(explain: &Explain, parsed: &Parsed, types: &[Option<Type>]) -> Prepared {
-    let compiled = Some(Arc::new(Compiled::new(parsed.clone(), types)));
+    let compiled = Some(Arc::new(CompiledStatement::new(parsed.clone(), types)));
     Prepared { compiled, parameters: Vec::new(), columns: Some(columns(explain.options)) }
 }
 
@@ -29,19 +29,19 @@ impl Session {
     pub(super) async fn explain_execute(
         &mut self,
         explain: &Explain,
-        compiled: &Compiled,
-        end: End,
+        compiled: &CompiledStatement,
+        commit_mode: CommitMode,
     ) -> Result<Execution, Error> {
         let Statement::Execute { name, arguments } = &*explain.statement else {
             return Err(Error::internal("EXPLAIN names no prepared statement"));
         };
         let (prepared, values) = Box::pin(self.execute_arguments(name, arguments, &compiled.parsed.positions)).await?;
-        let Some(inner) = prepared.compiled.as_ref().filter(|inner| inner.parsed.statement.is_about_rows()) else {
+        let Some(inner) = prepared.compiled.as_ref().filter(|inner| inner.parsed.statement.is_query_or_dml()) else {
             let message = format!("prepared statement \"{name}\" is not a query, INSERT, UPDATE or DELETE");
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         };
         let statement =
             Statement::Explain(Explain { options: explain.options, statement: inner.parsed.statement.clone() });
-        self.run_planned(&Arc::new(inner.of(Arc::new(statement))), values, end).await
+        self.run_planned(&Arc::new(inner.for_inner(Arc::new(statement))), values, commit_mode).await
     }
 }

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bulk::{PassEnd, fill_pass};
+use bulk::{PassEnd, backfill_pass};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_levels::Feature;
@@ -15,35 +15,35 @@ use quorate_levels::Feature;
 use super::Session;
 use super::placement::MOVE_LOCK_TIMEOUT;
 use super::savepoints::ends_transaction;
-use super::statement::interrupted;
+use super::statement::interrupt_error;
 use crate::cancel::{Deadline, Timer, interruptible};
 use crate::catalog::OutdatedObject;
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::exec::{Build, IndexReport, StatementContext, verify};
-use crate::storage::{ExcludedReaders, Placement, TransactionOptions, repeated};
+use crate::storage::{ExcludedReaders, Placement, TransactionOptions, with_retries};
 
 /// Most rows that a build locks at once; their writers wait for one commit of so many entries.
-const ROWS_AT_ONCE: usize = 512;
-const ROWS_AT_FIRST: usize = 32;
+const BATCH_ROWS_MAX: usize = 512;
+const BATCH_ROWS_MIN: usize = 32;
 /// A step that takes longer is followed by one with fewer rows.
-const STEP: Duration = Duration::from_millis(100);
+const STEP_DURATION: Duration = Duration::from_millis(100);
 /// A snapshot costs writers a moment when it is taken, and keeps old versions while it lasts.
-const PAGES_OF_A_SNAPSHOT: usize = 64;
+const PAGES_PER_SNAPSHOT: usize = 64;
 /// Also within a page, so that a slow build is not taken for one that stands still.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// So many transactions during one step show that others are writing. The builder then rests for as long as it has worked.
-const BUSY: u64 = 5;
+const BUSY_WRITE_COUNT: u64 = 5;
 /// A failed pass loses all its work, so after so many in a row the build keeps to row locks.
 const FAILED_PASSES_MAX: usize = 3;
 /// Before a step that has lost a race is repeated.
-const PAUSE: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 /// How long a failed statement waits for open writers, before it leaves its rollback to a deputy.
 const ROLLBACK_WAIT: Duration = Duration::from_secs(1);
 
 impl Session {
-    pub(super) fn own_context(&self) -> StatementContext {
-        self.surroundings().context(&self.database.cached_catalog(), self.now())
+    pub(super) fn internal_context(&self) -> StatementContext {
+        self.session_context().for_statement(&self.database.cached_catalog(), self.now())
     }
 
     /// The builds of indexes that are under way in the database. One that is the same some seconds later has lost its session.
@@ -51,7 +51,7 @@ impl Session {
     /// # Errors
     /// Those of transactions.
     pub fn index_builds(&mut self) -> BoxFuture<'_, Result<Vec<Build>, Error>> {
-        Box::pin(async move { repeated(|| Build::all(&*self.database)).await })
+        Box::pin(async move { with_retries(|| Build::all(&*self.database)).await })
     }
 
     /// Brings a build to its end as the deputy of its session, or leaves it as soon as somebody else is seen to work on it. Whether it has ended.
@@ -59,7 +59,7 @@ impl Session {
     /// # Errors
     /// 23505 and others of the rows, after which the index is gone; 40003, after which another session
     /// resumes the build.
-    pub fn continue_build(&mut self, build: Build) -> BoxFuture<'_, Result<bool, Error>> {
+    pub fn resume_build(&mut self, build: Build) -> BoxFuture<'_, Result<bool, Error>> {
         Box::pin(async move {
             if build.is_abandoned() {
                 let ended = self.commit_end(&build, false, None, None).await;
@@ -68,10 +68,10 @@ impl Session {
             }
             // The rows of an unfinished first pass are read again.
             let rows_done = if build.from.is_some() { build.rows_done } else { 0 };
-            match fill(
+            match backfill(
                 Build { process_id: 0, rows_done, ..build.clone() },
                 Some(build.clone()),
-                &self.own_context(),
+                &self.internal_context(),
                 &*self.environment.timer,
             )
             .await
@@ -84,29 +84,29 @@ impl Session {
 
     /// The indexes, check constraints and generated columns that predate a correction of their results.
     pub fn outdated_objects(&self) -> Vec<OutdatedObject> {
-        self.own_context().outdated_objects()
+        self.internal_context().outdated_objects()
     }
 
-    /// Begins to rebuild an outdated index online, for [`Session::continue_build`] to complete. `None` if the grid's
+    /// Begins to rebuild an outdated index online, for [`Session::resume_build`] to complete. `None` if the grid's
     /// feature level has no newer semantics for it, or another build is in the way.
     ///
     /// # Errors
     /// Those of transactions.
     pub fn begin_rebuild(&mut self, index: u32) -> BoxFuture<'_, Result<Option<Build>, Error>> {
         Box::pin(async move {
-            let (semantics, database) = (self.own_context().grid_semantics(), &*self.database);
-            repeated(|| Build::begin_rebuild(index, semantics, database)).await
+            let (semantics, database) = (self.internal_context().grid_semantics(), &*self.database);
+            with_retries(|| Build::begin_rebuild(index, semantics, database)).await
         })
     }
 
-    /// Builds what this session has begun. Errors as of [`Session::continue_build`]; an interrupt takes the index back too.
+    /// Builds what this session has begun. Errors as of [`Session::resume_build`]; an interrupt takes the index back too.
     pub(super) async fn build_index(&mut self, build: Build, mut deadline: Option<&mut Deadline>) -> Result<(), Error> {
-        let (context, timer) = (self.own_context(), &*self.environment.timer);
+        let (context, timer) = (self.internal_context(), &*self.environment.timer);
         let filled = {
-            let work = pin!(fill(build.clone(), None, &context, timer));
+            let work = pin!(backfill(build.clone(), None, &context, timer));
             interruptible(&self.cancel, deadline.as_deref_mut(), None, work)
                 .await
-                .unwrap_or_else(|interrupt| Err(interrupted(interrupt)))
+                .unwrap_or_else(|interrupt| Err(interrupt_error(interrupt)))
         };
         // The deadline may be the reason for the rollback.
         let deadline = deadline.filter(|_| filled.is_ok());
@@ -130,7 +130,7 @@ impl Session {
         }
         let is_there = {
             let mut work = Box::pin(build.prepare_end(is_complete, &mut *transaction));
-            interruptible(&self.cancel, deadline, None, work.as_mut()).await.map_err(interrupted)??
+            interruptible(&self.cancel, deadline, None, work.as_mut()).await.map_err(interrupt_error)??
         };
         transaction.commit().await.map(|()| is_there)
     }
@@ -146,17 +146,17 @@ impl Session {
         let has_table_locks = self.database.feature_level() >= Feature::TableLocks.level();
         let lock_timeout = match filled {
             Err(_) if has_table_locks => Some(ROLLBACK_WAIT),
-            _ => self.settings.view().lock_timeout(),
+            _ => self.settings.snapshot().lock_timeout(),
         };
         let ended = match &filled {
             Err(error) if ends_transaction(error) => Err(error.clone()),
             _ => loop {
                 let ended = self.commit_end(build, filled.is_ok(), lock_timeout, deadline.as_deref_mut()).await;
                 self.transaction_id.store(0, Ordering::Relaxed);
-                if !ended.as_ref().is_err_and(may_be_repeated) {
+                if !ended.as_ref().is_err_and(is_retryable_step) {
                     break ended;
                 }
-                self.environment.timer.sleep(PAUSE).await;
+                self.environment.timer.sleep(RETRY_DELAY).await;
             },
         };
         match ended {
@@ -172,16 +172,16 @@ impl Session {
             .with_hint("Check the table's definition, and run the statement again if necessary."))),
             // Its rollback would have to wait for the same writers, so it may as well end later.
             Err(error) if filled.is_ok() && build.is_automatic(&self.database.cached_catalog()) => {
-                Err(left_running(error))
+                Err(unfinished_build_error(error))
             }
             Err(error)
                 if has_table_locks
                     && [SqlState::LOCK_NOT_AVAILABLE, SqlState::QUERY_CANCELED].contains(&error.code) =>
             {
-                repeated(|| build.abandon(&*self.database)).await.map_err(left_running)?;
+                with_retries(|| build.abandon(&*self.database)).await.map_err(unfinished_build_error)?;
                 filled.and(Err(error))
             }
-            Err(error) => Err(left_running(error)),
+            Err(error) => Err(unfinished_build_error(error)),
         }
     }
 
@@ -190,13 +190,13 @@ impl Session {
     /// # Errors
     /// Those of transactions.
     pub fn verify_indexes(&mut self) -> BoxFuture<'_, Result<Vec<IndexReport>, Error>> {
-        Box::pin(async move { verify::indexes(&self.own_context()).await })
+        Box::pin(async move { verify::indexes(&self.internal_context()).await })
     }
 }
 
 /// The error of a statement whose build is committed and unfinished. The cause's own code would tell the client that
 /// nothing happened, so only an error that ends the session keeps it.
-fn left_running(cause: Error) -> Error {
+fn unfinished_build_error(cause: Error) -> Error {
     let error = match cause.code.class() {
         "57" | "08" if ends_transaction(&cause) => cause,
         _ => Error::new(
@@ -210,21 +210,21 @@ fn left_running(cause: Error) -> Error {
     )
 }
 
-/// A deputy has the progress that it `saw`, and gives `false` if somebody else changes that: builders beside each other only slow each other down.
-async fn fill(
+/// A deputy has the progress that it `last_seen`, and gives `false` if somebody else changes that: builders beside each other only slow each other down.
+async fn backfill(
     mut build: Build,
-    mut saw: Option<Build>,
+    mut last_seen: Option<Build>,
     context: &StatementContext,
     timer: &dyn Timer,
 ) -> Result<bool, Error> {
     let mut reported = Instant::now();
-    let (mut at_once, mut failed_passes) = (ROWS_AT_FIRST, 0);
+    let (mut batch_rows, mut failed_passes) = (BATCH_ROWS_MIN, 0);
     // Only a complete pass advances the stored position. After a failure, passes start short and double in length.
     let mut runs_max = usize::MAX;
     loop {
         let rows_done = build.rows_done;
         let pass = if failed_passes < FAILED_PASSES_MAX {
-            Box::pin(fill_pass(runs_max, &mut build, &mut saw, context, timer)).await
+            Box::pin(backfill_pass(runs_max, &mut build, &mut last_seen, context, timer)).await
         } else {
             Ok(PassEnd::Unavailable)
         };
@@ -237,21 +237,23 @@ async fn fill(
             }
             Ok(PassEnd::Unavailable) => {}
             // The locking path keeps its progress whatever interrupts it, so it does the next rows.
-            Err(error) if may_be_repeated(&error) => {
+            Err(error) if is_retryable_step(&error) => {
                 (build.rows_done, failed_passes, runs_max) = (rows_done, failed_passes + 1, 1)
             }
             Err(error) => return Err(error),
         }
-        let Some(mut listing) = persist(timer, || build.listing(&*context.database)).await? else { return Ok(true) };
-        for _ in 0..PAGES_OF_A_SNAPSHOT {
-            let (rows, from) = match build.list(&mut listing).await {
-                Err(error) if may_be_repeated(&error) => break,
+        let Some(mut row_scan) = retry_step(timer, || build.begin_row_scan(&*context.database)).await? else {
+            return Ok(true);
+        };
+        for _ in 0..PAGES_PER_SNAPSHOT {
+            let (rows, from) = match build.next_rows(&mut row_scan).await {
+                Err(error) if is_retryable_step(&error) => break,
                 listed => listed?,
             };
             let (mut left, done_after) = (&rows[..], build.rows_done + rows.len() as u64);
             loop {
                 while !left.is_empty() && reported.elapsed() < REPORT_EVERY {
-                    left = step(&build, left, &mut at_once, context, timer).await?;
+                    left = step(&build, left, &mut batch_rows, context, timer).await?;
                 }
                 match (left, &from) {
                     ([], None) => return Ok(true),
@@ -259,16 +261,16 @@ async fn fill(
                     _ => {}
                 }
                 build.rows_done = done_after - left.len() as u64;
-                if !persist(timer, || build.report(saw.as_ref(), &*context.database)).await? {
+                if !retry_step(timer, || build.report(last_seen.as_ref(), &*context.database)).await? {
                     return Ok(false);
                 }
-                (saw, reported) = (saw.map(|_| build.clone()), Instant::now());
+                (last_seen, reported) = (last_seen.map(|_| build.clone()), Instant::now());
                 if left.is_empty() {
                     break;
                 }
             }
         }
-        timer.sleep(PAUSE).await;
+        timer.sleep(RETRY_DELAY).await;
     }
 }
 
@@ -276,40 +278,43 @@ async fn fill(
 async fn step<'a>(
     build: &Build,
     rows: &'a [(Placement, Bytes)],
-    at_once: &mut usize,
+    batch_rows: &mut usize,
     context: &StatementContext,
     timer: &dyn Timer,
 ) -> Result<&'a [(Placement, Bytes)], Error> {
-    let ((some, rest), began) = (rows.split_at(rows.len().min(*at_once)), Instant::now());
+    let ((some, rest), began) = (rows.split_at(rows.len().min(*batch_rows)), Instant::now());
     let written = context.database.write_count();
     match build.add(some, context).await {
-        Ok(()) if began.elapsed() < STEP => *at_once = (*at_once * 2).min(ROWS_AT_ONCE),
-        Ok(()) => *at_once = (*at_once / 2).max(ROWS_AT_FIRST),
+        Ok(()) if began.elapsed() < STEP_DURATION => *batch_rows = (*batch_rows * 2).min(BATCH_ROWS_MAX),
+        Ok(()) => *batch_rows = (*batch_rows / 2).max(BATCH_ROWS_MIN),
         // Down to the one row that is in the way, which is waited for without holding others.
-        Err(error) if may_be_repeated(&error) => {
-            *at_once = at_once.div_ceil(4);
-            timer.sleep(PAUSE).await;
+        Err(error) if is_retryable_step(&error) => {
+            *batch_rows = batch_rows.div_ceil(4);
+            timer.sleep(RETRY_DELAY).await;
             return Ok(rows);
         }
         Err(error) => return Err(error),
     }
-    if context.database.write_count() >= written + BUSY {
-        timer.sleep(began.elapsed().min(STEP)).await;
+    if context.database.write_count() >= written + BUSY_WRITE_COUNT {
+        timer.sleep(began.elapsed().min(STEP_DURATION)).await;
     }
     Ok(rest)
 }
 
 /// Steps of a build may be done twice, so an unknown outcome is as good as a lost race.
-fn may_be_repeated(error: &Error) -> bool {
+fn is_retryable_step(error: &Error) -> bool {
     error.code.class() == "40"
 }
 
-async fn persist<T, F: Future<Output = Result<T, Error>>>(timer: &dyn Timer, step: impl Fn() -> F) -> Result<T, Error> {
+async fn retry_step<T, F: Future<Output = Result<T, Error>>>(
+    timer: &dyn Timer,
+    step: impl Fn() -> F,
+) -> Result<T, Error> {
     loop {
         match step().await {
-            Err(error) if may_be_repeated(&error) => {}
+            Err(error) if is_retryable_step(&error) => {}
             ended => return ended,
         }
-        timer.sleep(PAUSE).await;
+        timer.sleep(RETRY_DELAY).await;
     }
 }

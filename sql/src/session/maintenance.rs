@@ -1,14 +1,14 @@
 //! VACUUM, and the wait of VACUUM and ANALYZE for tables that LOCK TABLE holds.
 
 use super::Session;
-use super::statement::interrupted;
-use crate::answer::{CommandTag, Notice};
+use super::statement::interrupt_error;
 use crate::bind::names::find_table;
 use crate::cancel::interruptible;
 use crate::context::EvalContext as _;
 use crate::error::Error;
 use crate::exec::locking::await_maintenance_gate;
 use crate::parse::Maintenance;
+use crate::response::{CommandTag, Notice};
 
 impl Session {
     /// Nothing to do, but a table that is named must exist.
@@ -16,7 +16,7 @@ impl Session {
         self.refuse_in_block("VACUUM")?;
         if !targets.tables.is_empty() {
             let catalog = self.current_catalog().await?;
-            let context = self.surroundings().context(&catalog, self.now());
+            let context = self.session_context().for_statement(&catalog, self.now());
             for (table, _) in &targets.tables {
                 find_table(&catalog, &context, table)?;
             }
@@ -34,21 +34,21 @@ impl Session {
         if !is_alone || !targets.waits || targets.tables.is_empty() {
             return Ok(());
         }
-        let (catalog, surroundings) = (self.current_catalog().await?, self.surroundings());
-        let context = surroundings.context(&catalog, self.now());
+        let (catalog, session_context) = (self.current_catalog().await?, self.session_context());
+        let context = session_context.for_statement(&catalog, self.now());
         let (rights, mut deadline) = (context.rights()?, self.deadline());
         let named = targets.tables.iter().filter_map(|(name, _)| find_table(&catalog, &context, name).ok());
         let mut tables = Vec::from_iter(named.flat_map(|it| [it].into_iter().chain(catalog.descendants_of(it))));
         tables
             .retain(|table| !table.is_temporary() && (rights.owns(&table.acl) || rights.owns(&catalog.acl().database)));
         for table in tables {
-            let mut transaction = self.begin(None, surroundings.statement_timestamp)?.transaction;
-            transaction.begin_statement(surroundings.statement_options());
+            let mut transaction = self.begin(None, session_context.statement_timestamp)?.transaction;
+            transaction.begin_statement(session_context.statement_options());
             let mut wait = Box::pin(await_maintenance_gate(table, &mut *transaction));
             let ended = interruptible(&self.cancel, deadline.as_mut(), None, wait.as_mut()).await;
             drop(wait);
             transaction.rollback().await;
-            match ended.map_err(interrupted)? {
+            match ended.map_err(interrupt_error)? {
                 // Nothing relies on the wait.
                 Err(error) if error.is_retryable() => {}
                 ended => ended?,

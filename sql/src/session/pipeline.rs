@@ -41,9 +41,9 @@ impl Session {
         then_sync: bool,
         following: Vec<PipelinedStatement>,
     ) -> Result<Execution, Error> {
-        self.following = self.savepoints.is_empty().then(|| following.into());
+        self.pipelined = self.savepoints.is_empty().then(|| following.into());
         let execution = self.execute(statement, parameters, then_sync).await;
-        self.following = None;
+        self.pipelined = None;
         execution
     }
 }
@@ -51,7 +51,10 @@ impl Session {
 impl Prepared {
     /// Whether its row can be locked ahead, judging by its last plan.
     pub fn locks_one_row(&self) -> bool {
-        self.compiled.as_ref().and_then(|compiled| compiled.last_plan()).is_some_and(|plan| only_row(&plan).is_some())
+        self.compiled
+            .as_ref()
+            .and_then(|compiled| compiled.last_plan())
+            .is_some_and(|plan| single_locked_row(&plan).is_some())
     }
 }
 
@@ -62,14 +65,14 @@ pub(super) async fn lock_ahead(
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
     let context = &run.context;
-    let Some(first) = locked_key(&run.plan, &run.parameters, context).filter(|_| !transaction.meets_ddl()) else {
+    let Some(first) = locked_key(&run.plan, &run.parameters, context).filter(|_| !transaction.involves_ddl()) else {
         return Ok(());
     };
     let (mut keys, rights, path) = (vec![first], context.rights()?, context.search_path()?);
     let is_delete = |plan: &Plan| matches!(&plan.body, Body::Change(change) if !change.is_update());
     let mut deletes = is_delete(&run.plan);
     for (statement, parameters) in following {
-        let plan = statement.compiled.as_ref().and_then(|compiled| compiled.fitting(&context.catalog, &path));
+        let plan = statement.compiled.as_ref().and_then(|compiled| compiled.valid_plan(&context.catalog, &path));
         // Errors are left for the statement itself to report.
         if let Some(plan) = plan
             && authorize(&plan, &rights, false, context).await.is_ok()
@@ -89,19 +92,20 @@ pub(super) async fn lock_ahead(
 fn locked_key(plan: &Plan, parameters: &[Value], context: &StatementContext) -> Option<(Placement, Bytes)> {
     let is_serializable = context.settings.isolation() == Isolation::Serializable;
     // A serializable INSERT takes no lock.
-    let (table, columns) = only_row(plan).filter(|_| !(is_serializable && matches!(plan.body, Body::Insert(_))))?;
+    let (table, columns) =
+        single_locked_row(plan).filter(|_| !(is_serializable && matches!(plan.body, Body::Insert(_))))?;
     let scope = Scope { parameters, ..Scope::of(context) };
     let value = |column: &&Expr| column.eval(&scope, &[]).ok().filter(|value| !value.is_null());
     let values = columns.iter().map(value).collect::<Option<Vec<Value>>>()?;
     let key = key::encode_key(table.storage_id, values.iter()).ok()?;
-    key::admit_length(key.len(), format_args!("a primary key")).ok()?;
+    key::check_length(key.len(), format_args!("a primary key")).ok()?;
     Some((Placement::of_key(table, &key).ok()?, key))
 }
 
 /// The table and the primary key of the row, if the statement locks one row and nothing else.
-fn only_row(plan: &Plan) -> Option<(&Table, Vec<&Expr>)> {
+fn single_locked_row(plan: &Plan) -> Option<(&Table, Vec<&Expr>)> {
     let is_plain = plan.effects.is_plain_change() && !plan.effects.calls_routines;
-    if !is_plain || !plan.prerequisites.is_empty() || plan.analyze.is_some() {
+    if !is_plain || !plan.init_plans.is_empty() || plan.analyze.is_some() {
         return None;
     }
     let (target, key) = match &plan.body {
@@ -109,8 +113,8 @@ fn only_row(plan: &Plan) -> Option<(&Table, Vec<&Expr>)> {
         Body::Change(change) => (&change.target, changed_key(change)?),
         _ => return None,
     };
-    let is_direct = !target.needs_preparation() && target.twins.is_none();
-    (is_direct && key.iter().all(|column| is_given(column))).then_some((&*target.table, key))
+    let is_direct = !target.needs_preparation() && target.shadow_target.is_none();
+    (is_direct && key.iter().all(|column| is_constant_or_parameter(column))).then_some((&*target.table, key))
 }
 
 fn inserted_key(insert: &InsertPlan) -> Option<Vec<&Expr>> {
@@ -124,7 +128,7 @@ fn inserted_key(insert: &InsertPlan) -> Option<Vec<&Expr>> {
 }
 
 fn changed_key(change: &ChangePlan) -> Option<Vec<&Expr>> {
-    let (Path::Keys(columns), None, target) = (&change.access.path, &change.found_by, &*change.target) else {
+    let (Path::Keys(columns), None, target) = (&change.access.path, &change.source_query, &*change.target) else {
         return None;
     };
     // Unique keys that change are locked, and so are the rows that referential actions reach.
@@ -156,7 +160,7 @@ fn is_generated(target: &Target, column: usize) -> bool {
 }
 
 /// Whether the value consists of constants and parameters, and so does not depend on when it is evaluated.
-fn is_given(value: &Expr) -> bool {
+fn is_constant_or_parameter(value: &Expr) -> bool {
     let mut is_given = true;
     value.walk(&mut |part| is_given &= matches!(part, Expr::Constant(_) | Expr::Parameter(_) | Expr::Cast(_)));
     is_given

@@ -13,13 +13,13 @@ use super::Session;
 use crate::advisor::{Constraints, advise, advise_slots};
 use crate::catalog::Table;
 use crate::error::{Error, SqlState};
-use crate::exec::statement::present_catalog;
+use crate::exec::statement::latest_catalog;
 use crate::settings::Settings;
 use crate::statistics::advice::{PlacementAdvice, SlotAdvice};
 use crate::table_statistics::TableStatistics;
 
 /// A table is not moved again for this long, so that a changing workload cannot keep it moving.
-const REST: Duration = Duration::from_hours(24);
+const MOVE_COOLDOWN: Duration = Duration::from_hours(24);
 /// An automatic move gives up a wait for locks after this long. It has then kept writers waiting for at most half of
 /// that at a time, and a user's DDL, which needs its DDL lock, for less than a second.
 pub(super) const MOVE_LOCK_TIMEOUT: Duration = Duration::from_millis(900);
@@ -49,7 +49,7 @@ pub struct PlacementReviews {
 
 impl PlacementReviews {
     /// Forgets the load that was seen so far.
-    pub fn interrupt(&mut self) {
+    pub fn reset(&mut self) {
         (self.period, self.proposed) = (None, Vec::new());
     }
 
@@ -61,7 +61,7 @@ impl PlacementReviews {
         }
         let is_busy = commits.saturating_sub(before) as f64 >= policy.rate * (now - began).as_secs_f64();
         if !is_busy {
-            self.interrupt();
+            self.reset();
         }
         self.period = Some((now, commits));
         is_busy
@@ -82,7 +82,7 @@ impl PlacementReviews {
 fn may_move(table: &Table, estimates: &TableStatistics, free_disk: u64) -> bool {
     let bytes = estimates.table_bytes() + table.indexes.iter().map(|index| estimates.index_bytes(index)).sum::<i64>();
     !table.is_pinned
-        && table.successor.is_none()
+        && table.shadow_table.is_none()
         && table.indexes.iter().all(|index| !index.building && !index.is_checked_by_scan())
         && bytes.saturating_mul(SPACE_FACTOR).unsigned_abs() <= free_disk
 }
@@ -103,21 +103,21 @@ impl Session {
     /// The errors of the transactions that it runs.
     pub fn slot_advice(&mut self) -> BoxFuture<'_, Result<Option<SlotAdvice>, Error>> {
         Box::pin(async move {
-            let catalog = present_catalog(&*self.database).await?;
-            advise_slots(&*self.database, &catalog, &self.remembered.coordination).await
+            let catalog = latest_catalog(&*self.database).await?;
+            advise_slots(&*self.database, &catalog, &self.state.coordination).await
         })
     }
 
     async fn advise(&mut self, constraints: &Constraints<'_>) -> Result<Vec<PlacementAdvice>, Error> {
-        let catalog = present_catalog(&*self.database).await?;
-        advise(&*self.database, &catalog, &self.remembered.coordination, constraints).await
+        let catalog = latest_catalog(&*self.database).await?;
+        advise(&*self.database, &catalog, &self.state.coordination, constraints).await
     }
 
     /// `None` while automatic moves are off.
     async fn move_policy(&mut self) -> Option<Policy> {
-        let mut defaults = self.remembered.coordination.defaults("").await;
+        let mut defaults = self.state.coordination.defaults("").await;
         // Settings that could not be read may pause the moves.
-        self.database.gateways().board().defaults().read_at?;
+        self.database.gateways().session_registry().defaults().read_at?;
         defaults.retain(|(name, _)| name.starts_with("quorate.placement_moves"));
         let settings = Settings::of_user(&self.identity.user, true, &defaults).ok()?;
         let number = |name| settings.get(name)?.parse::<u32>().ok();
@@ -130,7 +130,7 @@ impl Session {
         })
     }
 
-    /// The automatic moves that are due at `now`, for [`Session::follow_advice`]. To be called every few seconds. It
+    /// The automatic moves that are due at `now`, for [`Session::apply_advice`]. To be called every few seconds. It
     /// reads nothing from storage while the database is idle.
     ///
     /// # Errors
@@ -141,16 +141,16 @@ impl Session {
         now: Instant,
     ) -> BoxFuture<'a, Result<Vec<PlacementAdvice>, Error>> {
         Box::pin(async move {
-            let commits = self.remembered.coordination.database_use().await.commits;
+            let commits = self.state.coordination.database_counters().await.commits;
             let is_idle = reviews.commits.replace(commits).is_none_or(|before| before == commits);
             let Some(policy) = (if is_idle { None } else { self.move_policy().await }) else {
-                reviews.interrupt();
+                reviews.reset();
                 return Ok(Vec::new());
             };
             if !reviews.ends_busy_period(now, commits, &policy) {
                 return Ok(Vec::new());
             }
-            reviews.moved.retain(|_, at| now.saturating_duration_since(*at) < REST);
+            reviews.moved.retain(|_, at| now.saturating_duration_since(*at) < MOVE_COOLDOWN);
             let (moved, free_disk) = (&reviews.moved, self.environment.scratch.free_disk());
             let may_move = |table: &Table, estimates: &TableStatistics| {
                 !moved.contains_key(&table.id) && may_move(table, estimates, free_disk)
@@ -167,14 +167,14 @@ impl Session {
     ///
     /// # Errors
     /// The errors of ALTER TABLE; 55000 if a user's DDL has cancelled the move; 40003 if open writers have kept it from
-    /// ending, which [`Session::continue_build`] then tries again.
-    pub fn follow_advice<'a>(
+    /// ending, which [`Session::resume_build`] then tries again.
+    pub fn apply_advice<'a>(
         &'a mut self,
         advice: &'a PlacementAdvice,
         reviews: &'a mut PlacementReviews,
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
-            reviews.interrupt();
+            reviews.reset();
             if self.move_policy().await.is_none() {
                 return Ok(false);
             }

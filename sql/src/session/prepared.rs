@@ -3,10 +3,9 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use quorate_budget::Kept;
+use quorate_budget::RetainedMemory;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::answer::Column;
 use crate::catalog::{Catalog, SearchPath};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
@@ -14,14 +13,15 @@ use crate::format::FormatSettings;
 use crate::parse::{Parsed, Statement, parse_in};
 use crate::physical::statement::Body;
 use crate::plan::Plan;
+use crate::response::Column;
 use crate::statistics::Counters;
-use crate::storage::Past;
+use crate::storage::HistoricalSnapshot;
 use crate::types::Type;
 
 /// Texts kept a session.
 const TEXTS_MAX: usize = 256;
 /// So many take less than every session may hold.
-const TEXTS_SPARED: usize = 16;
+const TEXTS_KEPT_UNDER_PRESSURE: usize = 16;
 /// Of so many it knows that they have come before.
 const SEEN_MAX: usize = 4 * TEXTS_MAX;
 /// Longer texts are not kept: they hold data and come once.
@@ -29,43 +29,48 @@ const TEXT_BYTES_MAX: usize = 16 << 10;
 
 /// One parsed statement with its newest plan.
 #[derive(Debug)]
-pub(super) struct Compiled {
+pub(super) struct CompiledStatement {
     pub(super) parsed: Parsed,
     /// Parameter types that the client gave.
-    pub(super) explicit: Vec<Option<Type>>,
+    pub(super) explicit_types: Vec<Option<Type>>,
     /// What the client of a prepared statement was told of its result.
-    described: Option<Arc<[Column]>>,
+    described_columns: Option<Arc<[Column]>>,
     /// A cursor's query: its rows are followed by the keys of the rows that it locks.
     pub(super) with_row_keys: bool,
     /// The settings of a prepared statement's session at PREPARE, by which its literals are read.
     literal_format: Option<FormatSettings>,
-    plan: Mutex<Option<(Arc<Plan>, Kept)>>,
+    plan: Mutex<Option<(Arc<Plan>, RetainedMemory)>>,
     /// Where its runs are counted.
-    pub(super) sums: OnceLock<Arc<Counters>>,
+    pub(super) counters: OnceLock<Arc<Counters>>,
 }
 
-impl Compiled {
-    pub(super) fn new(parsed: Parsed, explicit: &[Option<Type>]) -> Compiled {
-        Compiled {
+impl CompiledStatement {
+    pub(super) fn new(parsed: Parsed, explicit: &[Option<Type>]) -> CompiledStatement {
+        CompiledStatement {
             parsed,
-            explicit: explicit.to_vec(),
-            described: None,
+            explicit_types: explicit.to_vec(),
+            described_columns: None,
             with_row_keys: false,
             literal_format: None,
             plan: Mutex::new(None),
-            sums: OnceLock::new(),
+            counters: OnceLock::new(),
         }
     }
 
     /// A statement within this one, with the same parameters.
-    pub(super) fn of(&self, statement: Arc<Statement>) -> Compiled {
-        Compiled::new(Parsed::inner(statement, self.parsed.positions.clone()), &self.explicit)
+    pub(super) fn for_inner(&self, statement: Arc<Statement>) -> CompiledStatement {
+        CompiledStatement::new(Parsed::inner(statement, self.parsed.positions.clone()), &self.explicit_types)
     }
 
     /// The same with the types of parameters and result settled as `plan` has them: later plans keep them.
-    pub(super) fn settled(self, plan: &Plan, format: &FormatSettings) -> Compiled {
+    pub(super) fn with_resolved_types(self, plan: &Plan, format: &FormatSettings) -> CompiledStatement {
         let literal_format = Some(format.clone());
-        Compiled { explicit: plan.declared_parameters(), described: plan.columns.clone(), literal_format, ..self }
+        CompiledStatement {
+            explicit_types: plan.declared_parameters(),
+            described_columns: plan.columns.clone(),
+            literal_format,
+            ..self
+        }
     }
 
     /// The settings at PREPARE, if they read dates and times differently from the `present` ones.
@@ -81,8 +86,8 @@ impl Compiled {
     /// # Errors
     /// 0A000.
     pub(super) fn check_result(&self, plan: &Plan) -> Result<(), Error> {
-        match (&self.described, &plan.columns) {
-            (Some(described), columns) if !alike(described, columns.as_deref().unwrap_or_default()) => {
+        match (&self.described_columns, &plan.columns) {
+            (Some(described), columns) if !same_wire_columns(described, columns.as_deref().unwrap_or_default()) => {
                 Err(Error::changed_result())
             }
             _ => Ok(()),
@@ -91,7 +96,7 @@ impl Compiled {
 
     pub(super) fn is_query(&self) -> bool {
         match &*self.parsed.statement {
-            Statement::Query(query) => query.locks.is_empty() && !self.parsed.statement.may_change(),
+            Statement::Query(query) => query.locks.is_empty() && !self.parsed.statement.may_write(),
             other => matches!(other, Statement::Fetch(_)),
         }
     }
@@ -102,9 +107,9 @@ impl Compiled {
     }
 
     /// The plan at hand, if it holds under `catalog` and `path`.
-    pub(super) fn fitting(&self, catalog: &Catalog, path: &SearchPath<'_>) -> Option<Arc<Plan>> {
+    pub(super) fn valid_plan(&self, catalog: &Catalog, path: &SearchPath<'_>) -> Option<Arc<Plan>> {
         let kept = self.plan.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.as_ref().map(|(plan, _)| plan).filter(|plan| plan.fits(catalog, path)).cloned()
+        kept.as_ref().map(|(plan, _)| plan).filter(|plan| plan.is_valid_for(catalog, path)).cloned()
     }
 
     /// The plan under `catalog`: the one at hand if it fits, else a new one.
@@ -115,18 +120,18 @@ impl Compiled {
         &self,
         catalog: &Arc<Catalog>,
         context: &dyn EvalContext,
-        pasts: &[Arc<dyn Past>],
+        snapshots: &[Arc<dyn HistoricalSnapshot>],
     ) -> Result<Arc<Plan>, Error> {
         let literal_format = self.former_format(context.format());
         // A session whose role was dropped has no path, and must still be able to prepare RESET ROLE.
-        if let Some(plan) = context.search_path().ok().and_then(|path| self.fitting(catalog, &path))
-            && plan.is_current(context)
+        if let Some(plan) = context.search_path().ok().and_then(|path| self.valid_plan(catalog, &path))
+            && plan.has_current_statistics(context)
             && (literal_format.is_none() || !plan.reads_literals_at_run)
         {
             return Ok(plan);
         }
-        let (plan, kept) = Kept::of(|| {
-            let mut plan = Plan::new(&self.parsed, catalog, context, &self.explicit, pasts, literal_format)?;
+        let (plan, kept) = RetainedMemory::of(|| {
+            let mut plan = Plan::new(&self.parsed, catalog, context, &self.explicit_types, snapshots, literal_format)?;
             if let (true, Body::Select(select)) = (self.with_row_keys, &mut plan.body) {
                 select.add_row_keys();
             }
@@ -144,7 +149,7 @@ impl Compiled {
 /// A prepared statement, or the empty one.
 #[derive(Debug)]
 pub struct Prepared {
-    pub(super) compiled: Option<Arc<Compiled>>,
+    pub(super) compiled: Option<Arc<CompiledStatement>>,
     pub(super) parameters: Vec<Type>,
     pub(super) columns: Option<Arc<[Column]>>,
 }
@@ -161,10 +166,10 @@ impl Prepared {
     }
 
     /// Whether its plan holds under `catalog`, and gives what was described. (A plan made since may give other columns.)
-    pub(super) fn fits(&self, catalog: &Catalog, path: &SearchPath<'_>) -> bool {
-        let plan = self.compiled.as_ref().and_then(|compiled| compiled.fitting(catalog, path));
+    pub(super) fn is_valid_for(&self, catalog: &Catalog, path: &SearchPath<'_>) -> bool {
+        let plan = self.compiled.as_ref().and_then(|compiled| compiled.valid_plan(catalog, path));
         plan.is_some_and(|plan| match (&plan.columns, &self.columns) {
-            (Some(columns), Some(_)) => self.described(columns),
+            (Some(columns), Some(_)) => self.matches_columns(columns),
             (columns, described) => columns.is_none() && described.is_none(),
         })
     }
@@ -175,8 +180,8 @@ impl Prepared {
     }
 
     /// Whether rows of these columns are what was described.
-    pub(super) fn described(&self, columns: &[Column]) -> bool {
-        alike(self.columns.as_deref().unwrap_or_default(), columns)
+    pub(super) fn matches_columns(&self, columns: &[Column]) -> bool {
+        same_wire_columns(self.columns.as_deref().unwrap_or_default(), columns)
     }
 
     /// Whether there is nothing to run.
@@ -191,12 +196,12 @@ impl Prepared {
 
     /// Whether it may change what queries under way are about to read.
     pub fn may_change(&self) -> bool {
-        self.compiled.as_ref().is_some_and(|compiled| compiled.parsed.statement.may_change())
+        self.compiled.as_ref().is_some_and(|compiled| compiled.parsed.statement.may_write())
     }
 }
 
 /// Whether results of these columns look the same to a client.
-fn alike(described: &[Column], columns: &[Column]) -> bool {
+fn same_wire_columns(described: &[Column], columns: &[Column]) -> bool {
     // A user-defined type stays the same when it is renamed or gets a label.
     let wire_type = |column: &Column| (column.ty.oid(), column.ty.modifier());
     let alike = |(a, b): (&Column, &Column)| a.name == b.name && (a.ty == b.ty || wire_type(a) == wire_type(b));
@@ -205,7 +210,7 @@ fn alike(described: &[Column], columns: &[Column]) -> bool {
 }
 
 /// The statements of one text.
-type CompiledScript = Arc<[Arc<Compiled>]>;
+type CompiledScript = Arc<[Arc<CompiledStatement>]>;
 /// Those that the client gave.
 type ParameterTypes = Vec<Option<Type>>;
 
@@ -230,24 +235,26 @@ impl Cache {
     ///
     /// # Errors
     /// What parsing reports.
-    pub(super) fn script(&mut self, sql: &str, database: &str) -> Result<Arc<[Arc<Compiled>]>, Error> {
-        self.give_way();
+    pub(super) fn script(&mut self, sql: &str, database: &str) -> Result<Arc<[Arc<CompiledStatement>]>, Error> {
+        self.clear_if_low_on_memory();
         self.clock += 1;
         if let Some(entry) = self.scripts.get_mut(sql) {
             entry.used = self.clock;
             return Ok(entry.value.clone());
         }
-        let statements: Arc<[Arc<Compiled>]> =
-            parse_in(sql, Some(database))?.into_iter().map(|parsed| Arc::new(Compiled::new(parsed, &[]))).collect();
-        if self.admits(sql) {
-            keep(&mut self.scripts, sql, self.clock, statements.clone());
+        let statements: Arc<[Arc<CompiledStatement>]> = parse_in(sql, Some(database))?
+            .into_iter()
+            .map(|parsed| Arc::new(CompiledStatement::new(parsed, &[])))
+            .collect();
+        if self.should_cache(sql) {
+            insert_with_eviction(&mut self.scripts, sql, self.clock, statements.clone());
         }
         Ok(statements)
     }
 
     /// A statement prepared before, from the same text with the same types.
     pub(super) fn prepared(&mut self, sql: &str, types: &[Option<Type>]) -> Option<Arc<Prepared>> {
-        self.give_way();
+        self.clear_if_low_on_memory();
         self.clock += 1;
         let entry = self.prepared.get_mut(sql).filter(|entry| entry.value.0 == types)?;
         entry.used = self.clock;
@@ -255,13 +262,13 @@ impl Cache {
     }
 
     /// Keeps a prepared statement.
-    pub(super) fn keep_prepared(&mut self, sql: &str, types: &[Option<Type>], prepared: &Arc<Prepared>) {
-        if self.admits(sql) {
-            keep(&mut self.prepared, sql, self.clock, (types.to_vec(), prepared.clone()));
+    pub(super) fn insert_prepared(&mut self, sql: &str, types: &[Option<Type>], prepared: &Arc<Prepared>) {
+        if self.should_cache(sql) {
+            insert_with_eviction(&mut self.prepared, sql, self.clock, (types.to_vec(), prepared.clone()));
         }
     }
 
-    fn admits(&mut self, sql: &str) -> bool {
+    fn should_cache(&mut self, sql: &str) -> bool {
         if self.seen.len() >= SEEN_MAX {
             self.seen.clear();
         }
@@ -269,8 +276,8 @@ impl Cache {
     }
 
     /// Forgets everything if its session is not far from being refused memory. To be called before a text is looked up.
-    fn give_way(&mut self) {
-        let holds_much = self.scripts.len() + self.prepared.len() > TEXTS_SPARED;
+    fn clear_if_low_on_memory(&mut self) {
+        let holds_much = self.scripts.len() + self.prepared.len() > TEXTS_KEPT_UNDER_PRESSURE;
         if holds_much && quorate_budget::admit(quorate_budget::limit() / 8).is_err() {
             self.clear();
         }
@@ -283,7 +290,7 @@ impl Cache {
     }
 }
 
-fn keep<T>(entries: &mut HashMap<Arc<str>, Entry<T>>, sql: &str, clock: u64, value: T) {
+fn insert_with_eviction<T>(entries: &mut HashMap<Arc<str>, Entry<T>>, sql: &str, clock: u64, value: T) {
     if entries.len() >= TEXTS_MAX {
         // Half of them at once, so that looking for the oldest is rare.
         let mut ages: Vec<u64> = entries.values().map(|entry| entry.used).collect();
@@ -299,7 +306,7 @@ fn keep<T>(entries: &mut HashMap<Arc<str>, Entry<T>>, sql: &str, clock: u64, val
 ///
 /// # Errors
 /// 42601 for several.
-pub(super) fn single(sql: &str, database: &str) -> Result<Option<Parsed>, Error> {
+pub(super) fn parse_single(sql: &str, database: &str) -> Result<Option<Parsed>, Error> {
     let mut statements = parse_in(sql, Some(database))?;
     if statements.len() > 1 {
         return Err(Error::new(SqlState::SYNTAX_ERROR, "cannot insert multiple commands into a prepared statement"));

@@ -8,31 +8,31 @@ use futures::future::BoxFuture;
 use quorate_replication::command::{Command, CommandError, SnapshotUse};
 
 use super::Session;
-use super::statement::interrupted;
+use super::statement::interrupt_error;
 use super::streams::{Execution, RowStream};
 use super::transaction::Block;
-use crate::answer::{Column, CommandTag};
 use crate::cancel::interruptible;
 use crate::coordination::require_replication;
 use crate::error::{Error, SqlState};
 use crate::replication::Streaming;
+use crate::response::{Column, CommandTag};
 use crate::settings::Isolation;
 use crate::types::Type;
 use crate::value::Value;
 
 /// The result of a replication command.
-pub enum Replicated {
+pub enum ReplicationResult {
     /// As that of a statement.
     Executed(Box<Execution>),
     /// `START_REPLICATION`. The caller must release the consumer when the stream ends.
     Streaming(Streaming),
 }
 
-fn one_row(tag: &'static str, cells: [(&str, Value); 4]) -> Replicated {
+fn one_row(tag: &'static str, cells: [(&str, Value); 4]) -> ReplicationResult {
     let ty = |value: &Value| if matches!(value, Value::Int32(_)) { Type::Int32 } else { Type::Text };
     let columns = cells.iter().map(|(name, value)| Column::plain(*name, ty(value))).collect();
-    let rows = RowStream::held(Some(columns), vec![cells.map(|(_, value)| value).into()], CommandTag::plain(tag));
-    Replicated::Executed(Box::new(Execution::Rows(rows)))
+    let rows = RowStream::from_rows(Some(columns), vec![cells.map(|(_, value)| value).into()], CommandTag::plain(tag));
+    ReplicationResult::Executed(Box::new(Execution::Rows(rows)))
 }
 
 fn command_error(error: CommandError) -> Error {
@@ -49,13 +49,13 @@ impl Session {
     ///
     /// # Errors
     /// 42501.
-    pub fn admit_replication(&self) -> Result<(), Error> {
+    pub fn check_replication_allowed(&self) -> Result<(), Error> {
         require_replication(&*self.rights()?)
     }
 
     /// `wal_sender_timeout`; `None` without a limit.
     pub fn sender_timeout(&self) -> Option<Duration> {
-        self.settings.view().sender_timeout()
+        self.settings.snapshot().sender_timeout()
     }
 
     /// Runs the text of a simple query if it is a replication command. After an error, the caller calls
@@ -63,25 +63,28 @@ impl Session {
     ///
     /// # Errors
     /// 42601 and 0A000 for the command itself, and those of slots.
-    pub fn replication_command<'a>(&'a mut self, text: &'a str) -> BoxFuture<'a, Result<Option<Replicated>, Error>> {
+    pub fn replication_command<'a>(
+        &'a mut self,
+        text: &'a str,
+    ) -> BoxFuture<'a, Result<Option<ReplicationResult>, Error>> {
         Box::pin(async move {
             let Some(command) = Command::parse(text).map_err(command_error)? else { return Ok(None) };
             match self.block {
                 Block::Failed => return Err(Error::in_failed_transaction()),
-                Block::None => self.forget_snapshots(),
+                Block::None => self.release_exported_snapshots(),
                 Block::Open => {}
             }
-            self.admit_replication()?;
+            self.check_replication_allowed()?;
             self.cancel.clear();
             let cancel = self.cancel.clone();
             let result = interruptible(&cancel, None, None, Box::pin(self.run_command(command)).as_mut()).await;
             self.release_locks().await;
-            result.map_err(interrupted)?.map(Some)
+            result.map_err(interrupt_error)?.map(Some)
         })
     }
 
-    async fn run_command(&mut self, command: Command) -> Result<Replicated, Error> {
-        let (feed, holder) = (self.remembered.coordination.feed(), self.remembered.coordination.as_holder());
+    async fn run_command(&mut self, command: Command) -> Result<ReplicationResult, Error> {
+        let (feed, holder) = (self.state.coordination.feed(), self.state.coordination.as_holder());
         Ok(match command {
             Command::IdentifySystem => {
                 let cells = [
@@ -93,16 +96,16 @@ impl Session {
                 one_row("IDENTIFY_SYSTEM", cells)
             }
             Command::CreateSlot { name, plugin, is_temporary, snapshot } => {
-                self.admit_snapshot_use(snapshot)?;
-                let has_written = self.remembered.holds_tables.load(Ordering::Relaxed)
+                self.check_snapshot_use(snapshot)?;
+                let has_written = self.state.holds_tables.load(Ordering::Relaxed)
                     || self.open.as_ref().is_some_and(|open| open.transaction.has_written());
-                let (start, past) =
-                    self.remembered.coordination.create_slot(&name, &plugin, is_temporary, has_written).await?;
+                let (start, start_snapshot) =
+                    self.state.coordination.create_slot(&name, &plugin, is_temporary, has_written).await?;
                 let exported = match snapshot {
-                    SnapshotUse::Export => Some(self.export(past)),
-                    SnapshotUse::Use => {
-                        self.read_past(past, self.block_began.unwrap_or_else(|| self.now())).map(|()| None)?
-                    }
+                    SnapshotUse::Export => Some(self.export(start_snapshot)),
+                    SnapshotUse::Use => self
+                        .use_historical_snapshot(start_snapshot, self.block_began.unwrap_or_else(|| self.now()))
+                        .map(|()| None)?,
                     SnapshotUse::Nothing => None,
                 };
                 let cells = [
@@ -115,25 +118,27 @@ impl Session {
             }
             Command::DropSlot { name, waits } => {
                 feed.drop_slot(&name, holder, waits).await?;
-                Replicated::Executed(Box::new(Execution::Done(CommandTag::plain("DROP_REPLICATION_SLOT"))))
+                ReplicationResult::Executed(Box::new(Execution::Done(CommandTag::plain("DROP_REPLICATION_SLOT"))))
             }
             Command::Start { slot, position, options } => {
                 self.refuse_in_block("START_REPLICATION")?;
-                let context = Arc::new(self.surroundings().context(&self.cached_catalog(), self.now()));
-                Replicated::Streaming(feed.stream(&slot, position, &options, holder, context).await?)
+                let context = Arc::new(self.session_context().for_statement(&self.cached_catalog(), self.now()));
+                ReplicationResult::Streaming(feed.stream(&slot, position, &options, holder, context).await?)
             }
         })
     }
 
-    fn admit_snapshot_use(&self, snapshot: SnapshotUse) -> Result<(), Error> {
+    fn check_snapshot_use(&self, snapshot: SnapshotUse) -> Result<(), Error> {
         let (option, rule) = match snapshot {
             SnapshotUse::Export if self.block != Block::None => ("export", "must not be called inside a transaction"),
             SnapshotUse::Export | SnapshotUse::Nothing => return Ok(()),
             SnapshotUse::Use if self.block == Block::None => ("use", "must be called inside a transaction"),
-            SnapshotUse::Use if self.settings.view().isolation() == Isolation::ReadCommitted => {
+            SnapshotUse::Use if self.settings.snapshot().isolation() == Isolation::ReadCommitted => {
                 ("use", "must be called in REPEATABLE READ isolation mode transaction")
             }
-            SnapshotUse::Use if self.has_run_query() || self.past.is_some() || !self.savepoints.is_empty() => {
+            SnapshotUse::Use
+                if self.has_run_query() || self.historical_snapshot.is_some() || !self.savepoints.is_empty() =>
+            {
                 ("use", "must be called before any query")
             }
             SnapshotUse::Use => return Ok(()),

@@ -6,21 +6,21 @@ use std::sync::Arc;
 
 use super::Session;
 use super::transaction::Block;
-use crate::answer::CommandTag;
 use crate::catalog::Rights;
 use crate::catalog::StagedRoles;
 use crate::error::Error;
 use crate::exec::roles;
-use crate::exec::statement::{conceal, present_catalog};
+use crate::exec::statement::{latest_catalog, redact_error};
 use crate::parse::RoleStatement;
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::roles::RoleChange;
-use crate::storage::repeated;
+use crate::response::CommandTag;
+use crate::storage::with_retries;
 
 impl Session {
     /// Before [`Session::start`]: its client has proved to be the role with this OID.
     pub fn authenticated_as(&mut self, oid: u32) {
-        let is_first = self.identity.proved.set(oid).is_ok();
+        let is_first = self.identity.authenticated_role.set(oid).is_ok();
         assert!(is_first, "a session is authenticated once");
     }
 
@@ -30,22 +30,22 @@ impl Session {
     }
 
     pub(super) fn rights(&self) -> Result<Arc<Rights>, Error> {
-        self.identity.current_rights(&*self.database, &self.settings.view())
+        self.identity.current_rights(&*self.database, &self.settings.snapshot())
     }
 
     /// 42501 unless its user may connect to the database. Whether that is a superuser.
-    pub(super) async fn admit(&mut self) -> Result<bool, Error> {
+    pub(super) async fn check_connect_privilege(&mut self) -> Result<bool, Error> {
         let rights = self.identity.rights(&*self.database, None)?;
         if !rights.is_superuser {
-            let (catalog, name) = (present_catalog(&*self.database).await?, &self.identity.database);
+            let (catalog, name) = (latest_catalog(&*self.database).await?, &self.identity.database);
             rights.require(&catalog.acl().database, Privileges::CONNECT, ObjectKind::Database, name)?;
         }
         Ok(rights.is_superuser)
     }
 
     /// Takes the values out of a violated constraint's error, if they are of a table that the user may not read.
-    pub fn conceal(&self, error: &mut Error) {
-        conceal(error, &self.cached_catalog(), self.identity.last_rights().as_deref());
+    pub fn redact_error(&self, error: &mut Error) {
+        redact_error(error, &self.cached_catalog(), self.identity.last_rights().as_deref());
     }
 
     /// CREATE, ALTER and DROP ROLE, GRANT and REVOKE of roles. Outside a block, they take effect at once.
@@ -54,13 +54,13 @@ impl Session {
             RoleChange::Drop { .. } => self.current_catalog().await?,
             _ => self.cached_catalog(),
         };
-        let context = self.surroundings().context(&catalog, self.now());
+        let context = self.session_context().for_statement(&catalog, self.now());
         let notices = if self.block == Block::None && context.settings.staged_roles().is_none() {
             let attempt = || async {
                 let (staged, notices) = roles::stage(statement, &context).await?;
                 roles::store(&staged, &*context.database, &context.identity.user).await.map(|()| notices)
             };
-            repeated(attempt).await?
+            with_retries(attempt).await?
         } else {
             let (staged, notices) = roles::stage(statement, &context).await?;
             self.settings.stage_roles(staged);

@@ -8,12 +8,12 @@
 use futures::future::BoxFuture;
 
 use super::Session;
-use super::transaction::{Block, Open};
-use crate::answer::CommandTag;
+use super::transaction::{Block, OpenTransaction};
 use crate::coordination;
 use crate::error::{Error, SqlState};
 use crate::exec::deferred::DeferredMark;
 use crate::parse::TransactionModes;
+use crate::response::CommandTag;
 use crate::settings::Mark;
 
 /// Savepoints of one block.
@@ -43,7 +43,7 @@ impl Session {
         Box::pin(async move {
             if error.code == SqlState::OUT_OF_MEMORY {
                 self.cache.clear();
-                self.remembered.routines.discard_plans();
+                self.state.routines.discard_plans();
             }
             if !self.fail_at_savepoint(error) {
                 let in_block = self.block != Block::None;
@@ -60,15 +60,15 @@ impl Session {
     pub(super) fn fail_at_savepoint(&mut self, error: &Error) -> bool {
         let Some(newest) = self.savepoints.last() else { return false };
         self.settings.restore(&newest.settings);
-        self.remembered.coordination.restore(newest.coordination);
+        self.state.coordination.restore(newest.coordination);
         self.block = Block::Failed;
         match &mut self.open {
             // The error is an answer: the transaction cannot be repeated unseen any more.
-            Some(open) if !ends_transaction(error) => open.answered += 1,
+            Some(open) if !ends_transaction(error) => open.statement_count += 1,
             _ => {
                 self.open = None;
                 self.transaction_id.store(0, std::sync::atomic::Ordering::Relaxed);
-                self.lost.get_or_insert_with(|| {
+                self.abort_error.get_or_insert_with(|| {
                     let mut lost = error.clone();
                     lost.position = None;
                     lost
@@ -78,9 +78,9 @@ impl Session {
         true
     }
 
-    /// After a statement that failed: its transaction waits to go back to a savepoint if it `can` and there is one, else it is rolled back.
-    pub(super) async fn keep_or_end(&mut self, open: Open, can: bool) {
-        if can && !self.savepoints.is_empty() {
+    /// After a statement that failed: its transaction waits to go back to a savepoint if it `is_recoverable` and there is one, else it is rolled back.
+    pub(super) async fn keep_or_roll_back(&mut self, open: OpenTransaction, is_recoverable: bool) {
+        if is_recoverable && !self.savepoints.is_empty() {
             self.open = Some(open);
         } else {
             open.transaction.rollback().await;
@@ -113,7 +113,7 @@ impl Session {
             ));
         }
         self.open()?;
-        let number = self.remembered.routines.next_savepoint();
+        let number = self.state.routines.next_savepoint();
         if let Some(open) = &mut self.open {
             open.transaction.savepoint(number);
         }
@@ -122,8 +122,8 @@ impl Session {
             number,
             settings: self.settings.mark(),
             read_only: self.settings.read_only(),
-            deferred: self.remembered.deferred().mark(),
-            coordination: self.remembered.coordination.mark(),
+            deferred: self.state.deferred().mark(),
+            coordination: self.state.coordination.mark(),
         });
         Ok(CommandTag::plain("SAVEPOINT"))
     }
@@ -149,38 +149,38 @@ impl Session {
         let at = self.find_savepoint(name)?;
         let number = self.savepoints[at].number;
         if let Some(open) = &mut self.open {
-            open.transaction.rollback_to(number).await.map_err(|error| too_much(error, name))?;
-            if !self.settings.view().strict_locks() {
+            open.transaction.rollback_to(number).await.map_err(|error| explain_rollback_limit(error, name))?;
+            if !self.settings.snapshot().strict_locks() {
                 open.transaction.release_row_locks().await?;
             }
             open.transaction.release_table_locks().await?;
-            self.remembered.routines.roll_back_to(number, &mut *open.transaction);
+            self.state.routines.roll_back_to(number, &mut *open.transaction);
             // What is prepared next is described by the tables of now.
             open.catalog = Some(open.transaction.catalog().await?);
         }
         self.savepoints.truncate(at + 1);
         self.settings.restore(&self.savepoints[at].settings);
-        self.remembered.deferred().restore(&self.savepoints[at].deferred);
-        self.remembered.coordination.restore(self.savepoints[at].coordination);
+        self.state.deferred().restore(&self.savepoints[at].deferred);
+        self.state.coordination.restore(self.savepoints[at].coordination);
         self.block = Block::Open;
-        self.portals_end = Some(self.portals_end.map_or(number, |end| end.min(number)));
+        self.portal_cutoff = Some(self.portal_cutoff.map_or(number, |end| end.min(number)));
         self.end_cursors_since(number);
         Ok(CommandTag::plain("ROLLBACK"))
     }
 
-    /// How many savepoints this session has made: for a portal that is bound now, to be compared with [`Session::portals_end`].
-    pub fn savepoints_made(&self) -> u64 {
-        self.remembered.routines.savepoints_made()
+    /// How many savepoints this session has made: for a portal that is bound now, to be compared with [`Session::take_portal_cutoff`].
+    pub fn savepoint_count(&self) -> u64 {
+        self.state.routines.savepoint_count()
     }
 
     /// Once after ROLLBACK TO: portals bound when so many savepoints, or more, had been made are gone.
-    pub fn portals_end(&mut self) -> Option<u64> {
-        self.portals_end.take()
+    pub fn take_portal_cutoff(&mut self) -> Option<u64> {
+        self.portal_cutoff.take()
     }
 }
 
 /// Names the savepoint, and what can be done.
-fn too_much(error: Error, name: &str) -> Error {
+fn explain_rollback_limit(error: Error, name: &str) -> Error {
     if error.code != SqlState::PROGRAM_LIMIT_EXCEEDED {
         return error;
     }

@@ -9,15 +9,15 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Session;
-use super::statement::interrupted;
+use super::statement::interrupt_error;
 use super::streams::Execution;
 use super::transaction::Block;
-use crate::answer::CommandTag;
-use crate::board::locked;
 use crate::cancel::interruptible;
 use crate::error::{Error, SqlState};
+use crate::response::CommandTag;
+use crate::session_registry::locked;
 use crate::settings::Isolation;
-use crate::storage::{Moment, Past};
+use crate::storage::{AsOfTarget, HistoricalSnapshot};
 
 /// The database's tag and the epoch, from an identifier such as `5A0C11F2-0000002A-1`.
 fn parse_identifier(identifier: &str) -> Option<(u64, u64)> {
@@ -36,13 +36,13 @@ impl Session {
     }
 
     /// Holds an epoch: a new one unless a number is given.
-    async fn hold_epoch(&mut self, number: Option<u64>) -> Result<Arc<dyn Past>, Error> {
+    async fn hold_epoch(&mut self, number: Option<u64>) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
         let (database, mut deadline) = (self.database.clone(), self.deadline());
         let holding = pin!(async {
             let number = if let Some(number) = number { number } else { database.create_epoch().await? };
-            database.past(Moment::Epoch(number)).await
+            database.historical_snapshot(AsOfTarget::Epoch(number)).await
         });
-        interruptible(&self.cancel, deadline.as_mut(), None, holding).await.map_err(interrupted)?
+        interruptible(&self.cancel, deadline.as_mut(), None, holding).await.map_err(interrupt_error)?
     }
 
     /// Before a query that calls `pg_export_snapshot()`.
@@ -51,26 +51,27 @@ impl Session {
             let message = "cannot export a snapshot from a subtransaction";
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
-        let keeps_snapshot = self.block == Block::Open && self.settings.view().isolation() != Isolation::ReadCommitted;
-        let past = match self.past.clone() {
-            Some(past) => past,
+        let keeps_snapshot =
+            self.block == Block::Open && self.settings.snapshot().isolation() != Isolation::ReadCommitted;
+        let snapshot = match self.historical_snapshot.clone() {
+            Some(snapshot) => snapshot,
             None if keeps_snapshot && self.has_run_query() => {
                 let hint = "Make SELECT pg_export_snapshot() the first query of the transaction.";
                 return Err(Error::unsupported("exporting the snapshot of a transaction that has run a query", hint));
             }
             None => self.hold_epoch(None).await?,
         };
-        if keeps_snapshot && self.past.is_none() {
-            self.read_past(past.clone(), self.block_began.unwrap_or_else(|| self.now()))?;
+        if keeps_snapshot && self.historical_snapshot.is_none() {
+            self.use_historical_snapshot(snapshot.clone(), self.block_began.unwrap_or_else(|| self.now()))?;
         }
-        *locked(&self.remembered.exported_snapshot) = Some(self.export(past));
+        *locked(&self.state.exported_snapshot) = Some(self.export(snapshot));
         Ok(())
     }
 
     /// Holds an epoch for importers, and returns its identifier.
-    pub(super) fn export(&mut self, past: Arc<dyn Past>) -> String {
-        let identifier = format!("{:08X}-{:08X}-1", self.database_tag(), past.epoch());
-        self.exported.push(past);
+    pub(super) fn export(&mut self, snapshot: Arc<dyn HistoricalSnapshot>) -> String {
+        let identifier = format!("{:08X}-{:08X}-1", self.database_tag(), snapshot.epoch());
+        self.exported_snapshots.push(snapshot);
         identifier
     }
 
@@ -81,13 +82,13 @@ impl Session {
         if self.block == Block::None {
             return refuse(SqlState::NO_ACTIVE_SQL_TRANSACTION, "SET TRANSACTION SNAPSHOT needs a transaction block");
         }
-        if self.has_run_query() || self.past.is_some() || !self.savepoints.is_empty() {
+        if self.has_run_query() || self.historical_snapshot.is_some() || !self.savepoints.is_empty() {
             return refuse(
                 SqlState::ACTIVE_SQL_TRANSACTION,
                 "SET TRANSACTION SNAPSHOT must be called before any query",
             );
         }
-        if self.settings.view().isolation() == Isolation::ReadCommitted {
+        if self.settings.snapshot().isolation() == Isolation::ReadCommitted {
             let message = "a snapshot-importing transaction must have isolation level SERIALIZABLE or REPEATABLE READ";
             return refuse(SqlState::FEATURE_NOT_SUPPORTED, message);
         }
@@ -98,16 +99,16 @@ impl Session {
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, invalid())
                 .with_hint("A snapshot can be imported only in the database that exported it."));
         }
-        let past = self.hold_epoch(Some(epoch)).await?;
-        self.read_past(past, self.block_began.unwrap_or_else(|| self.now()))?;
+        let snapshot = self.hold_epoch(Some(epoch)).await?;
+        self.use_historical_snapshot(snapshot, self.block_began.unwrap_or_else(|| self.now()))?;
         Ok(Execution::Done(CommandTag::plain("SET")))
     }
 
     /// At the end of a transaction.
-    pub(super) fn forget_snapshots(&mut self) {
-        if !self.exported.is_empty() {
-            self.exported.clear();
-            *locked(&self.remembered.exported_snapshot) = None;
+    pub(super) fn release_exported_snapshots(&mut self) {
+        if !self.exported_snapshots.is_empty() {
+            self.exported_snapshots.clear();
+            *locked(&self.state.exported_snapshot) = None;
         }
     }
 }

@@ -9,20 +9,20 @@ use futures::future::BoxFuture;
 
 use super::Session;
 use super::api::CopyFormat;
-use super::losses::partial_notice;
-use super::prepared::Compiled;
-use super::statement::{End, interrupted};
-use super::transaction::{Block, Open};
-use crate::answer::{Column, CommandTag};
+use super::prepared::CompiledStatement;
+use super::set_loss::partial_notice;
+use super::statement::{CommitMode, interrupt_error};
+use super::transaction::{Block, OpenTransaction};
 use crate::cancel::{Deadline, Interrupt, interruptible};
 use crate::error::{Error, SqlState};
 use crate::exec::copy::{CopyInState, CopyLines, CopyOutState};
 use crate::exec::routines::{CursorMove, ReadPoint, Suspended, TopLevel};
 use crate::exec::spill::{Spool, SpoolReader};
-use crate::exec::statement::valid;
+use crate::exec::statement::validate_error;
 use crate::exec::{Frame, Reader, Run, SelectStream};
 use crate::physical::statement::Body;
-use crate::storage::DetachedView;
+use crate::response::{Column, CommandTag};
+use crate::storage::DetachedReadView;
 use crate::value::Row;
 
 /// A statement that was started.
@@ -40,7 +40,7 @@ pub enum Execution {
 }
 
 /// What a half-run statement keeps between calls.
-pub(super) struct Live {
+pub(super) struct SuspendedStatement {
     /// The transaction that it belongs to.
     pub(super) serial: u64,
     /// `statement_timeout`, from the statement's beginning.
@@ -50,22 +50,22 @@ pub(super) struct Live {
     /// Whether it may leave out replica sets that are down.
     pub(super) partial: bool,
     /// The moment that it sees, if that is its own.
-    pub(super) view: Option<DetachedView>,
+    pub(super) read_view: Option<DetachedReadView>,
     pub(super) top_level: Arc<TopLevel>,
-    pub(super) point: Option<Arc<ReadPoint>>,
+    pub(super) read_point: Option<Arc<ReadPoint>>,
 }
 
 async fn next_batch(
     run: &Run,
     stream: &mut SelectStream,
-    open: &mut Open,
+    open: &mut OpenTransaction,
     demand: usize,
 ) -> Result<Option<Vec<Row>>, Error> {
     let Body::Select(select) = &run.plan.body else { return Err(Error::internal("a row stream has no query")) };
     match stream.pull(select, &Frame::new(run), &mut Reader::Direct(&mut *open.transaction), demand).await {
         Ok(None) => open.transaction.end_statement().await.map(|()| None),
         Ok(batch) => Ok(batch),
-        Err(error) => Err(valid(error, &mut *open.transaction).await),
+        Err(error) => Err(validate_error(error, &mut *open.transaction).await),
     }
 }
 
@@ -73,10 +73,10 @@ async fn next_batch(
 pub struct RowStream {
     columns: Arc<[Column]>,
     ready: std::vec::IntoIter<Row>,
-    /// The rows between `ready` and `more`. The last spool comes first.
+    /// The rows between `ready` and `remaining`. The last spool comes first.
     spooled: Vec<SpoolReader>,
-    more: Option<Box<(Run, SelectStream, Live)>>,
-    given: u64,
+    remaining: Option<Box<(Run, SelectStream, SuspendedStatement)>>,
+    returned: u64,
     /// FETCH: the cursor that they come from, and how many are left to be given.
     cursor: Option<(String, u64)>,
     /// The tag of a statement that was complete before its rows were given; `SELECT` counts what was given.
@@ -84,13 +84,13 @@ pub struct RowStream {
 }
 
 impl RowStream {
-    pub(super) fn held(columns: Option<Arc<[Column]>>, rows: Vec<Row>, tag: CommandTag) -> RowStream {
+    pub(super) fn from_rows(columns: Option<Arc<[Column]>>, rows: Vec<Row>, tag: CommandTag) -> RowStream {
         RowStream {
             columns: columns.unwrap_or_else(|| Arc::from([])),
             ready: rows.into_iter(),
             spooled: Vec::new(),
-            more: None,
-            given: 0,
+            remaining: None,
+            returned: 0,
             cursor: None,
             tag,
         }
@@ -98,14 +98,19 @@ impl RowStream {
 
     /// The next `count` rows of a cursor.
     pub(super) fn of_cursor(columns: Arc<[Column]>, name: String, count: u64) -> RowStream {
-        let mut rows = RowStream::held(Some(columns), Vec::new(), CommandTag::plain("FETCH"));
+        let mut rows = RowStream::from_rows(Some(columns), Vec::new(), CommandTag::plain("FETCH"));
         rows.cursor = Some((name, count));
         rows
     }
 
-    pub(super) fn live(run: Run, rows: Vec<Row>, stream: SelectStream, live: Live) -> RowStream {
-        let mut held = RowStream::held(run.plan.columns.clone(), rows, CommandTag::counted("SELECT", 0));
-        held.more = Some(Box::new((run, stream, live)));
+    pub(super) fn from_stream(
+        run: Run,
+        rows: Vec<Row>,
+        stream: SelectStream,
+        suspended: SuspendedStatement,
+    ) -> RowStream {
+        let mut held = RowStream::from_rows(run.plan.columns.clone(), rows, CommandTag::counted("SELECT", 0));
+        held.remaining = Some(Box::new((run, stream, suspended)));
         held
     }
 
@@ -119,7 +124,7 @@ impl RowStream {
     /// # Errors
     /// What the statement reports; its transaction has failed or ended then.
     pub async fn next(&mut self, session: &mut Session, max_rows: usize) -> Result<Option<Vec<Row>>, Error> {
-        let Some((name, left)) = &mut self.cursor else { return self.own_next(session, max_rows).await };
+        let Some((name, left)) = &mut self.cursor else { return self.next_from_query(session, max_rows).await };
         let most = usize::try_from(*left).unwrap_or(usize::MAX).min(max_rows);
         if most == 0 {
             return Ok(None);
@@ -127,30 +132,34 @@ impl RowStream {
         // Boxed, since few results come from cursors.
         let Some(rows) = Box::pin(session.cursor_rows(name, most)).await? else { return Ok(None) };
         *left -= rows.len() as u64;
-        self.given += rows.len() as u64;
+        self.returned += rows.len() as u64;
         Ok(Some(rows))
     }
 
-    /// Whether all remaining rows are in memory, so that [`RowStream::next_held`] can replace [`RowStream::next`].
-    pub fn holds_all_rows(&self) -> bool {
-        self.is_read() && self.spooled.is_empty() && self.cursor.is_none()
+    /// Whether all remaining rows are in memory, so that [`RowStream::next_buffered`] can replace [`RowStream::next`].
+    pub fn is_fully_buffered(&self) -> bool {
+        self.is_query_finished() && self.spooled.is_empty() && self.cursor.is_none()
     }
 
     /// The next rows that are in memory, `max_rows` at most; `None` if there are none.
-    pub fn next_held(&mut self, max_rows: usize) -> Option<Vec<Row>> {
+    pub fn next_buffered(&mut self, max_rows: usize) -> Option<Vec<Row>> {
         let rows: Vec<Row> = if max_rows >= self.ready.len() {
             std::mem::take(&mut self.ready).collect()
         } else {
             self.ready.by_ref().take(max_rows).collect()
         };
-        self.given += rows.len() as u64;
+        self.returned += rows.len() as u64;
         (!rows.is_empty()).then_some(rows)
     }
 
     /// As [`RowStream::next`], for what does not come from a cursor.
-    pub(super) async fn own_next(&mut self, session: &mut Session, max_rows: usize) -> Result<Option<Vec<Row>>, Error> {
+    pub(super) async fn next_from_query(
+        &mut self,
+        session: &mut Session,
+        max_rows: usize,
+    ) -> Result<Option<Vec<Row>>, Error> {
         loop {
-            if let Some(rows) = self.next_held(max_rows) {
+            if let Some(rows) = self.next_buffered(max_rows) {
                 return Ok(Some(rows));
             }
             if let Some(spool) = self.spooled.last_mut() {
@@ -164,9 +173,9 @@ impl RowStream {
                 self.spooled.pop_if(|spool| spool.is_done());
                 continue;
             }
-            let Some(mut more) = self.more.take() else { return Ok(None) };
-            let (run, stream, live) = &mut *more;
-            let batch = session.continued(live, async |open: &mut Open| {
+            let Some(mut more) = self.remaining.take() else { return Ok(None) };
+            let (run, stream, suspended) = &mut *more;
+            let batch = session.resume_suspended(suspended, async |open: &mut OpenTransaction| {
                 let demand = if run.plan.effects.has_effects_per_row() { max_rows } else { usize::MAX };
                 next_batch(run, stream, open, demand).await
             });
@@ -175,10 +184,10 @@ impl RowStream {
             match batch {
                 Some(batch) => {
                     self.ready = batch.into_iter();
-                    self.more = Some(more);
+                    self.remaining = Some(more);
                 }
                 None => {
-                    Box::pin(session.finish_live(live)).await?;
+                    Box::pin(session.finish_suspended(suspended)).await?;
                     return Ok(None);
                 }
             }
@@ -192,7 +201,7 @@ impl RowStream {
     pub fn fetch_all<'a>(&'a mut self, session: &'a mut Session) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let Some((name, _)) = self.cursor.clone() else { return Ok(()) };
-            let mut spool = session.remembered.cursor_spool();
+            let mut spool = session.state.cursor_spool();
             while let Some(batch) = self.next(session, usize::MAX).await? {
                 if let Err(error) = spool.extend(batch) {
                     session.put_back(&name, spool);
@@ -200,7 +209,7 @@ impl RowStream {
                     return Err(error);
                 }
             }
-            *self = RowStream::held(Some(self.columns.clone()), Vec::new(), CommandTag::plain("FETCH"));
+            *self = RowStream::from_rows(Some(self.columns.clone()), Vec::new(), CommandTag::plain("FETCH"));
             self.put_back(spool);
             Ok(())
         })
@@ -208,7 +217,7 @@ impl RowStream {
 
     /// Takes back the rows that it returned last, so that they come again.
     pub(super) fn put_back(&mut self, rows: Spool) {
-        self.given = self.given.saturating_sub(rows.len() as u64);
+        self.returned = self.returned.saturating_sub(rows.len() as u64);
         if self.ready.len() > 0 {
             self.spooled.push(rows.sibling(std::mem::take(&mut self.ready)).into_reader());
         }
@@ -216,32 +225,32 @@ impl RowStream {
     }
 
     /// A next part of the rows is asked for: it is counted by itself, and may take as long as a statement of its own.
-    pub fn go_on(&mut self, session: &Session) {
-        self.given = 0;
+    pub fn resume(&mut self, session: &Session) {
+        self.returned = 0;
         session.cancel.clear();
-        self.let_take(session.deadline());
+        self.set_deadline(session.deadline());
     }
 
     /// Spools the remaining rows, so that they show none of the transaction's later changes.
     ///
     /// # Errors
     /// 53100 if they cannot be spooled, and as [`RowStream::next`]. The stream cannot be continued then.
-    pub fn read_rest<'a>(&'a mut self, session: &'a mut Session) -> BoxFuture<'a, Result<(), Error>> {
+    pub fn spool_remaining<'a>(&'a mut self, session: &'a mut Session) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
-            let Some(more) = &self.more else { return Ok(()) };
+            let Some(more) = &self.remaining else { return Ok(()) };
             if session.open.as_ref().is_none_or(|open| open.serial != more.2.serial) {
                 // Its transaction has ended: nothing can change what it shows, and nobody can see it.
                 return Ok(());
             }
-            self.let_take(session.deadline());
+            self.set_deadline(session.deadline());
             self.spool_all(session).await
         })
     }
 
     /// Runs the query to its end, and moves all remaining rows into one of the session's spools.
     pub(super) async fn spool_all(&mut self, session: &mut Session) -> Result<(), Error> {
-        let mut spool = session.remembered.cursor_spool();
-        while let Some(batch) = self.own_next(session, usize::MAX).await? {
+        let mut spool = session.state.cursor_spool();
+        while let Some(batch) = self.next_from_query(session, usize::MAX).await? {
             if let Err(error) = spool.extend(batch) {
                 session.fail(&error).await;
                 return Err(error);
@@ -252,26 +261,26 @@ impl RowStream {
     }
 
     /// Whether its query has ended, so that all remaining rows are in memory or spooled.
-    pub(super) fn is_read(&self) -> bool {
-        self.more.is_none()
+    pub(super) fn is_query_finished(&self) -> bool {
+        self.remaining.is_none()
     }
 
     /// Whether its query is in progress and calls a VOLATILE routine.
     pub(super) fn calls_volatile(&self) -> bool {
-        self.more.as_ref().is_some_and(|more| more.0.plan.effects.calls_volatile)
+        self.remaining.as_ref().is_some_and(|more| more.0.plan.effects.calls_volatile)
     }
 
     /// How long the statement that goes on with it may take.
-    pub(super) fn let_take(&mut self, deadline: Option<Deadline>) {
-        if let Some(more) = &mut self.more {
+    pub(super) fn set_deadline(&mut self, deadline: Option<Deadline>) {
+        if let Some(more) = &mut self.remaining {
             more.2.deadline = deadline;
         }
     }
 
-    /// The tag: for a query and FETCH with the rows given so far, or since [`RowStream::go_on`].
+    /// The tag: for a query and FETCH with the rows given so far, or since [`RowStream::resume`].
     pub fn tag(&self) -> CommandTag {
         match self.tag.command {
-            command @ ("SELECT" | "FETCH") => CommandTag::counted(command, self.given),
+            command @ ("SELECT" | "FETCH") => CommandTag::counted(command, self.returned),
             _ => self.tag.clone(),
         }
     }
@@ -281,12 +290,12 @@ impl RowStream {
 pub struct CopyIn {
     run: Box<Run>,
     state: Box<CopyInState>,
-    live: Live,
+    suspended: SuspendedStatement,
 }
 
 impl CopyIn {
-    pub(super) fn new(run: Box<Run>, state: Box<CopyInState>, live: Live) -> CopyIn {
-        CopyIn { run, state, live }
+    pub(super) fn new(run: Box<Run>, state: Box<CopyInState>, suspended: SuspendedStatement) -> CopyIn {
+        CopyIn { run, state, suspended }
     }
 
     /// The layout of the data.
@@ -313,16 +322,16 @@ impl CopyIn {
     pub fn data<'a>(&'a mut self, session: &'a mut Session, bytes: &'a [u8]) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let (run, state) = (&self.run, &mut self.state);
-            let work = async |open: &mut Open| {
+            let work = async |open: &mut OpenTransaction| {
                 let Body::CopyIn(plan) = &run.plan.body else {
                     return Err(Error::internal("data for what is no COPY"));
                 };
                 match state.data(plan, run, &mut *open.transaction, bytes).await {
                     Ok(()) => Ok(()),
-                    Err(error) => Err(valid(error, &mut *open.transaction).await),
+                    Err(error) => Err(validate_error(error, &mut *open.transaction).await),
                 }
             };
-            session.continued(&mut self.live, work).await
+            session.resume_suspended(&mut self.suspended, work).await
         })
     }
 
@@ -332,18 +341,18 @@ impl CopyIn {
     /// As [`CopyIn::data`]; what the commit reports, outside a block.
     pub fn finish(self, session: &mut Session) -> BoxFuture<'_, Result<CommandTag, Error>> {
         Box::pin(async move {
-            let CopyIn { run, state, mut live } = self;
-            let work = async |open: &mut Open| {
+            let CopyIn { run, state, mut suspended } = self;
+            let work = async |open: &mut OpenTransaction| {
                 let Body::CopyIn(plan) = &run.plan.body else {
                     return Err(Error::internal("data for what is no COPY"));
                 };
                 match state.finish(plan, &run, &mut *open.transaction).await {
                     Ok(rows) => Ok(rows),
-                    Err(error) => Err(valid(error, &mut *open.transaction).await),
+                    Err(error) => Err(validate_error(error, &mut *open.transaction).await),
                 }
             };
-            let rows = session.continued(&mut live, work).await?;
-            session.finish_live(&live).await?;
+            let rows = session.resume_suspended(&mut suspended, work).await?;
+            session.finish_suspended(&suspended).await?;
             Ok(CommandTag::counted("COPY", rows))
         })
     }
@@ -360,13 +369,13 @@ impl CopyIn {
 pub struct CopyOut {
     run: Box<Run>,
     state: Box<CopyOutState>,
-    live: Live,
+    suspended: SuspendedStatement,
     done: bool,
 }
 
 impl CopyOut {
-    pub(super) fn new(run: Box<Run>, state: Box<CopyOutState>, live: Live) -> CopyOut {
-        CopyOut { run, state, live, done: false }
+    pub(super) fn new(run: Box<Run>, state: Box<CopyOutState>, suspended: SuspendedStatement) -> CopyOut {
+        CopyOut { run, state, suspended, done: false }
     }
 
     /// The layout of the data.
@@ -396,20 +405,20 @@ impl CopyOut {
                 return Ok(None);
             }
             let (run, state) = (&self.run, &mut self.state);
-            let work = async |open: &mut Open| {
+            let work = async |open: &mut OpenTransaction| {
                 let Body::CopyOut(plan, options) = &run.plan.body else {
                     return Err(Error::internal("data of what is no COPY"));
                 };
                 match state.next(plan, options, run, &mut *open.transaction).await {
                     Ok(None) => open.transaction.end_statement().await.map(|()| None),
                     Ok(data) => Ok(data),
-                    Err(error) => Err(valid(error, &mut *open.transaction).await),
+                    Err(error) => Err(validate_error(error, &mut *open.transaction).await),
                 }
             };
-            let data = session.continued(&mut self.live, work).await?;
+            let data = session.resume_suspended(&mut self.suspended, work).await?;
             if data.is_none() {
                 self.done = true;
-                session.finish_live(&self.live).await?;
+                session.finish_suspended(&self.suspended).await?;
             }
             Ok(data)
         })
@@ -425,25 +434,25 @@ impl CopyOut {
 ///
 /// Outside a block they are one implicit transaction, which commits with the last of them. After an error the rest is not run.
 pub struct Script {
-    statements: Arc<[Arc<Compiled>]>,
+    statements: Arc<[Arc<CompiledStatement>]>,
     next: usize,
     /// Nothing is left to do, or an error ended it.
-    over: bool,
+    is_done: bool,
 }
 
 impl Script {
-    pub(super) fn new(statements: Arc<[Arc<Compiled>]>) -> Script {
-        Script { statements, next: 0, over: false }
+    pub(super) fn new(statements: Arc<[Arc<CompiledStatement>]>) -> Script {
+        Script { statements, next: 0, is_done: false }
     }
 
     /// Whether the next of them may change what queries under way are about to read.
     pub fn next_may_change(&self) -> bool {
-        !self.over && self.statements.get(self.next).is_some_and(|statement| statement.parsed.statement.may_change())
+        !self.is_done && self.statements.get(self.next).is_some_and(|statement| statement.parsed.statement.may_write())
     }
 
     /// Whether the next of them is a query, or goes on with one.
     pub fn next_is_query(&self) -> bool {
-        !self.over && self.statements.get(self.next).is_some_and(|statement| statement.is_query())
+        !self.is_done && self.statements.get(self.next).is_some_and(|statement| statement.is_query())
     }
 
     /// Runs the next statement. What the one before gave must have been pulled to its end. `None` when all are done.
@@ -451,7 +460,7 @@ impl Script {
     /// # Errors
     /// What the statement reports, or the commit of the implicit transaction.
     pub async fn next(&mut self, session: &mut Session) -> Result<Option<Execution>, Error> {
-        if std::mem::replace(&mut self.over, true) {
+        if std::mem::replace(&mut self.is_done, true) {
             return Ok(None);
         }
         let Some(statement) = self.statements.get(self.next).cloned() else {
@@ -463,10 +472,11 @@ impl Script {
             return Ok(None);
         };
         self.next += 1;
-        session.several = self.statements.len() > 1;
+        session.in_implicit_block = self.statements.len() > 1;
         let last = self.next == self.statements.len();
-        let execution = session.run(&statement, Vec::new(), if last { End::Commit } else { End::Stay }).await?;
-        self.over = false;
+        let execution =
+            session.run(&statement, Vec::new(), if last { CommitMode::Commit } else { CommitMode::KeepOpen }).await?;
+        self.is_done = false;
         Ok(Some(execution))
     }
 }
@@ -475,74 +485,76 @@ impl Session {
     /// Computes the next `count` rows of a cursor that a routine has opened, if it does not have them yet.
     pub(super) async fn compute_cursor_rows(&mut self, name: &str, count: u64) -> Result<(), Error> {
         let movement = CursorMove::Forward(count);
-        while let Some((mut query, missing)) = self.remembered.routines.take_cursor_query(name, movement)? {
-            let Suspended { run, stream, view } = &mut *query;
+        while let Some((mut query, missing)) = self.state.routines.take_cursor_query(name, movement)? {
+            let Suspended { run, stream, read_view: view } = &mut *query;
             run.context.top_level = Arc::new(TopLevel::new(self.settings.mark()));
-            let mut live = Live {
+            let mut suspended = SuspendedStatement {
                 serial: self.open.as_ref().map_or(0, |open| open.serial),
                 deadline: self.deadline(),
                 commits: false,
                 partial: false,
-                view: view.take(),
+                read_view: view.take(),
                 top_level: run.context.top_level.clone(),
-                point: run.context.nesting.point.clone(),
+                read_point: run.context.nesting.read_point.clone(),
             };
-            let batch = self.continued(&mut live, async |open: &mut Open| next_batch(run, stream, open, missing).await);
+            let batch = self.resume_suspended(&mut suspended, async |open: &mut OpenTransaction| {
+                next_batch(run, stream, open, missing).await
+            });
             let rows = Box::pin(batch).await?;
-            *view = live.view;
-            self.remembered.routines.add_cursor_rows(name, query, rows)?;
+            *view = suspended.read_view;
+            self.state.routines.add_cursor_rows(name, query, rows)?;
         }
         Ok(())
     }
 
     /// Goes on with a statement that was half done, in its transaction.
-    async fn continued<T>(
+    async fn resume_suspended<T>(
         &mut self,
-        live: &mut Live,
-        work: impl AsyncFnOnce(&mut Open) -> Result<T, Error>,
+        suspended: &mut SuspendedStatement,
+        work: impl AsyncFnOnce(&mut OpenTransaction) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let Some(mut open) = self.open.take_if(|open| open.serial == live.serial) else {
+        let Some(mut open) = self.open.take_if(|open| open.serial == suspended.serial) else {
             return Err(Error::new(
                 SqlState::INVALID_CURSOR_NAME,
                 "cannot fetch more rows: the query's transaction has ended",
             ));
         };
-        open.transaction.allow_partial(live.partial);
-        open.transaction.read_as_of(live.point.as_ref().and_then(|point| point.mark()));
-        live.top_level.settings.rebase(self.settings.mark());
-        if let Some(view) = &mut live.view {
-            open.transaction.swap_view(&mut **view);
+        open.transaction.allow_partial(suspended.partial);
+        open.transaction.read_as_of(suspended.read_point.as_ref().and_then(|point| point.mark()));
+        suspended.top_level.settings.rebase(self.settings.mark());
+        if let Some(view) = &mut suspended.read_view {
+            open.transaction.swap_read_view(&mut **view);
         }
         let mut transaction_deadline = open.deadline.take();
         let result = {
             let work = pin!(work(&mut open));
-            interruptible(&self.cancel, live.deadline.as_mut(), transaction_deadline.as_mut(), work).await
+            interruptible(&self.cancel, suspended.deadline.as_mut(), transaction_deadline.as_mut(), work).await
         };
         open.deadline = transaction_deadline;
-        if let Some(view) = &mut live.view {
-            open.transaction.swap_view(&mut **view);
+        if let Some(view) = &mut suspended.read_view {
+            open.transaction.swap_read_view(&mut **view);
         }
         let result = match result {
             Err(interrupt @ Interrupt::TransactionTimedOut) => {
                 open.transaction.rollback().await;
-                Err(interrupted(interrupt))
+                Err(interrupt_error(interrupt))
             }
             other => {
                 self.notices.extend(partial_notice(&mut *open.transaction));
                 self.open = Some(open);
-                other.unwrap_or_else(|interrupt| Err(interrupted(interrupt)))
+                other.unwrap_or_else(|interrupt| Err(interrupt_error(interrupt)))
             }
         };
         match &result {
-            Ok(_) => self.take_over(&live.top_level),
+            Ok(_) => self.apply_statement_changes(&suspended.top_level),
             Err(error) => self.fail(error).await,
         }
         result
     }
 
     /// The end of a statement that was half done: commits where it commits by itself.
-    async fn finish_live(&mut self, live: &Live) -> Result<(), Error> {
-        let ended = if live.commits && self.block == Block::None { self.commit().await } else { Ok(()) };
+    async fn finish_suspended(&mut self, suspended: &SuspendedStatement) -> Result<(), Error> {
+        let ended = if suspended.commits && self.block == Block::None { self.commit().await } else { Ok(()) };
         self.release_locks().await;
         ended
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Session;
-use super::transaction::Open;
+use super::transaction::OpenTransaction;
 use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::exec::ddl_scope::creates_temporary;
@@ -12,7 +12,7 @@ use crate::parse::Ddl;
 use crate::storage::Transaction;
 use crate::temporary::{TemporaryStore, wrap};
 
-impl Open {
+impl OpenTransaction {
     /// Lets the transaction hold temporary objects.
     pub(super) fn wrap(&mut self, store: &Arc<TemporaryStore>) {
         if !std::mem::replace(&mut self.is_wrapped, true) {
@@ -25,28 +25,28 @@ impl Open {
 impl Session {
     /// Before DDL: wraps the session's transactions from now on, if the statement creates a temporary object.
     pub(super) fn prepare_temporary(&mut self, ddl: &Ddl) -> Result<(), Error> {
-        if self.remembered.has_temporary() {
+        if self.state.has_temporary() {
             return Ok(());
         }
         // A schema that precedes `pg_temp` on the path may turn out to be gone, so an empty catalog decides.
         let empty = Arc::new(Catalog::new(0, []).without(crate::catalog::Schema::INITIAL));
-        if creates_temporary(&ddl.change, &self.surroundings().context(&empty, self.now()))? {
-            self.remembered.set_has_temporary();
-            self.open.iter_mut().for_each(|open| open.wrap(&self.remembered.temporary));
+        if creates_temporary(&ddl.change, &self.session_context().for_statement(&empty, self.now()))? {
+            self.state.set_has_temporary();
+            self.open.iter_mut().for_each(|open| open.wrap(&self.state.temporary));
         }
         Ok(())
     }
 
     /// Wraps a new transaction of a session that has temporary objects.
     pub(super) fn wrap_transaction(&self, transaction: Box<dyn Transaction>) -> Box<dyn Transaction> {
-        let store = &self.remembered.temporary;
-        self.remembered.numbers.retain_temporary(&store.committed_objects());
+        let store = &self.state.temporary;
+        self.state.sequences.retain_temporary(&store.committed_objects());
         wrap(transaction, store.clone())
     }
 
     /// A stored catalog with the session's temporary objects.
     pub(super) fn with_temporary(&self, stored: Arc<Catalog>) -> Arc<Catalog> {
-        if self.remembered.has_temporary() { self.remembered.temporary.merge(stored) } else { stored }
+        if self.state.has_temporary() { self.state.temporary.merge(stored) } else { stored }
     }
 
     /// The gateway's catalog with the session's temporary objects.
@@ -56,9 +56,9 @@ impl Session {
 
     /// DISCARD TEMP, which a rollback undoes.
     pub(super) fn discard_temporary(&mut self) -> Result<(), Error> {
-        if self.remembered.has_temporary() {
+        if self.state.has_temporary() {
             self.enlist()?;
-            self.remembered.temporary.discard();
+            self.state.temporary.discard();
             self.open.iter_mut().for_each(|open| open.catalog = None);
         }
         Ok(())

@@ -5,15 +5,15 @@ use std::sync::atomic::Ordering;
 
 use super::Session;
 use super::api::TransactionStatus;
-use super::repeat::check_deferred;
-use super::statement::interrupted;
-use crate::answer::{CommandTag, Notice};
+use super::retry::check_deferred;
+use super::statement::interrupt_error;
 use crate::cancel::{Deadline, interruptible};
 use crate::catalog::Catalog;
 use crate::error::{Error, SqlState};
 use crate::exec::roles;
 use crate::exec::routines::TopLevel;
 use crate::parse::{Statement, TransactionModes};
+use crate::response::{CommandTag, Notice};
 use crate::settings::Settings;
 use crate::storage::{Transaction, TransactionOptions};
 use crate::value::timestamp_from_system;
@@ -30,16 +30,16 @@ pub(super) enum Block {
 }
 
 /// An open storage transaction.
-pub(super) struct Open {
+pub(super) struct OpenTransaction {
     pub(super) transaction: Box<dyn Transaction>,
     /// Tells transactions of a session apart.
     pub(super) serial: u64,
     /// `now()`.
     pub(super) began: i64,
     /// Statements that were answered in it.
-    pub(super) answered: u64,
+    pub(super) statement_count: u64,
     /// Its one statement is retried together with its commit.
-    pub(super) is_alone: bool,
+    pub(super) single_statement: bool,
     /// A statement for which PostgreSQL takes a snapshot has started in it.
     pub(super) has_queried: bool,
     /// A READ COMMITTED statement has returned before it was complete, and may still be running.
@@ -78,7 +78,7 @@ impl Session {
 
     /// [`Session::open`] for a statement that started at `now`. Outside a block, its transaction starts then too.
     pub(super) fn open_at(&mut self, now: i64) -> Result<(), Error> {
-        if let Some(lost) = &self.lost {
+        if let Some(lost) = &self.abort_error {
             return Err(lost.clone());
         }
         if self.open.is_none() {
@@ -89,30 +89,30 @@ impl Session {
     }
 
     /// A new transaction, perhaps in the place of one that has to be repeated.
-    pub(super) fn begin(&mut self, age_of: Option<u64>, began: i64) -> Result<Open, Error> {
+    pub(super) fn begin(&mut self, retry_age: Option<u64>, began: i64) -> Result<OpenTransaction, Error> {
         self.serial += 1;
         self.begin_trace();
-        self.remembered.forget_transaction();
+        self.state.reset_transaction_state();
         self.transaction_id.store(0, Ordering::Relaxed);
         let id = Some(self.transaction_id.clone());
-        let options = TransactionOptions { read_only: self.settings.read_only(), age_of, id };
-        let mut transaction = match &self.past {
-            Some(past) => past.begin(),
+        let options = TransactionOptions { read_only: self.settings.read_only(), retry_age, id };
+        let mut transaction = match &self.historical_snapshot {
+            Some(snapshot) => snapshot.begin(),
             None => self.database.begin(&options)?,
         };
-        let is_wrapped = self.remembered.has_temporary();
+        let is_wrapped = self.state.has_temporary();
         if is_wrapped {
             transaction = self.wrap_transaction(transaction);
         }
         for savepoint in &self.savepoints {
             transaction.savepoint(savepoint.number);
         }
-        Ok(Open {
+        Ok(OpenTransaction {
             transaction,
             serial: self.serial,
             began,
-            answered: 0,
-            is_alone: false,
+            statement_count: 0,
+            single_statement: false,
             has_queried: false,
             has_streamed: false,
             is_enlisted: false,
@@ -131,18 +131,18 @@ impl Session {
     /// What the storage reports; the transaction is over in any case.
     pub(super) async fn commit(&mut self) -> Result<(), Error> {
         if !self.cursors.is_empty()
-            && let Err(error) = Box::pin(self.hold_cursors()).await
+            && let Err(error) = Box::pin(self.spool_holdable_cursors()).await
         {
             self.roll_back().await;
             return Err(error);
         }
-        if self.remembered.has_deferred_work()
+        if self.state.has_deferred_work()
             && let Err(error) = Box::pin(self.check_deferred()).await
         {
             self.roll_back().await;
             return Err(error);
         }
-        let staged = self.settings.view().staged_roles().cloned();
+        let staged = self.settings.snapshot().staged_roles().cloned();
         if let Some(staged) = &staged
             && let Err(error) = Box::pin(roles::store(staged, &*self.database, &self.identity.user)).await
         {
@@ -151,11 +151,11 @@ impl Session {
         }
         let has_written = self.open.as_ref().is_some_and(|open| open.transaction.has_written());
         let wants_epoch = self.wants_epoch || (has_written && self.settings.create_epoch_at_commit());
-        let is_to_stay = wants_epoch || (has_written && self.settings.durable_commit());
+        let must_be_durable = wants_epoch || (has_written && self.settings.durable_commit());
         let was_open = self.open.is_some();
         let result = match self.open.take() {
-            Some(open) if self.remembered.coordination.is_used() => {
-                Box::pin(self.remembered.coordination.commit(open.transaction)).await
+            Some(open) if self.state.coordination.is_used() => {
+                Box::pin(self.state.coordination.commit(open.transaction)).await
             }
             Some(open) => open.transaction.commit().await,
             None => Ok(()),
@@ -169,12 +169,12 @@ impl Session {
             self.count_transaction(result.is_ok());
         }
         if result.is_ok() {
-            self.outlive();
+            self.persist_holdable_cursors();
         }
         self.leave_block();
         self.settings.end_transaction(result.is_ok());
         self.return_sequence_values().await;
-        if is_to_stay && result.is_ok() {
+        if must_be_durable && result.is_ok() {
             return Box::pin(self.epoch_for_commit(wants_epoch)).await;
         }
         result
@@ -182,19 +182,19 @@ impl Session {
 
     /// Whether the deferred constraints hold by now.
     async fn check_deferred(&mut self) -> Result<(), Error> {
-        self.remembered.routines.next_savepoint();
-        let surroundings = self.surroundings();
+        self.state.routines.next_savepoint();
+        let session_context = self.session_context();
         let mut deadline = self.deadline();
         let Some(open) = &mut self.open else { return Ok(()) };
         let mut transaction_deadline = open.deadline.take();
         let checked = {
-            let mut work = Box::pin(check_deferred(surroundings, open));
+            let mut work = Box::pin(check_deferred(session_context, open));
             // A trigger may never return, a check may wait for a lock, and nothing of the commit has been sent yet.
             interruptible(&self.cancel, deadline.as_mut(), transaction_deadline.as_mut(), work.as_mut()).await
         };
         open.deadline = transaction_deadline;
-        let top_level = checked.map_err(interrupted)??;
-        self.take_over(&top_level);
+        let top_level = checked.map_err(interrupt_error)??;
+        self.apply_statement_changes(&top_level);
         Ok(())
     }
 
@@ -211,12 +211,12 @@ impl Session {
     fn leave_block(&mut self) {
         self.block = Block::None;
         self.block_began = None;
-        (self.past, self.wants_epoch) = (None, false);
-        self.forget_snapshots();
+        (self.historical_snapshot, self.wants_epoch) = (None, false);
+        self.release_exported_snapshots();
         self.savepoints.clear();
-        self.remembered.forget_transaction();
+        self.state.reset_transaction_state();
         self.end_cursors();
-        self.lost = None;
+        self.abort_error = None;
         self.transaction_id.store(0, Ordering::Relaxed);
     }
 
@@ -225,7 +225,7 @@ impl Session {
     }
 
     /// Runs transaction control, if `statement` is that.
-    pub(super) async fn control(&mut self, statement: &Statement) -> Option<Result<CommandTag, Error>> {
+    pub(super) async fn run_transaction_control(&mut self, statement: &Statement) -> Option<Result<CommandTag, Error>> {
         Some(match statement {
             Statement::Begin(modes, tag) => self.begin_block(*modes, tag),
             Statement::Commit { chain } => self.end_block(true, *chain).await,
@@ -238,7 +238,7 @@ impl Session {
                 changed.map(|()| CommandTag::plain("SET"))
             }
             Statement::SetTransaction { modes, defaults: None } => {
-                if self.block == Block::None && !self.several {
+                if self.block == Block::None && !self.in_implicit_block {
                     self.warn("25P01", "SET TRANSACTION can only be used in transaction blocks");
                 }
                 self.set_modes(*modes).map(|()| CommandTag::plain("SET"))
@@ -271,7 +271,7 @@ impl Session {
     /// 25001 if it is too late to change the transaction's characteristics from `old` to `new`. After a query or a
     /// savepoint it can only become read-only.
     fn refuse_late_modes(&self, old: TransactionModes, new: TransactionModes) -> Result<(), Error> {
-        let has_begun = self.open.as_ref().is_some_and(|open| open.answered > 0);
+        let has_begun = self.open.as_ref().is_some_and(|open| open.statement_count > 0);
         let has_queried = self.open.as_ref().is_some_and(|open| open.has_queried);
         let has_savepoint = !self.savepoints.is_empty();
         let changes_level = new.isolation.is_some() && new.isolation != old.isolation;
@@ -282,7 +282,7 @@ impl Session {
             "SET TRANSACTION ISOLATION LEVEL must not be called in a subtransaction"
         } else if allows_writes && has_savepoint {
             "cannot set transaction read-write mode inside a read-only transaction"
-        } else if allows_writes && (has_begun || self.past.is_some()) {
+        } else if allows_writes && (has_begun || self.historical_snapshot.is_some()) {
             "transaction read-write mode must be set before any query"
         } else if new.deferrable.is_some() && has_savepoint {
             "SET TRANSACTION [NOT] DEFERRABLE cannot be called within a subtransaction"
@@ -300,9 +300,9 @@ impl Session {
         &mut self,
         change: impl FnOnce(&mut Settings) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let (before, role) = (self.settings.mark(), self.settings.view());
-        self.change_modes_in_time(change).inspect_err(|_| self.settings.restore(&before))?;
-        let now = self.settings.view();
+        let (before, role) = (self.settings.mark(), self.settings.snapshot());
+        self.change_and_check_modes(change).inspect_err(|_| self.settings.restore(&before))?;
+        let now = self.settings.snapshot();
         let is_other =
             now.role().is_some_and(|new| role.role() != Some(new)) || now.authorization() != role.authorization();
         if is_other {
@@ -310,12 +310,12 @@ impl Session {
         }
         if [&role, &now].iter().any(|view| view.role().or(view.authorization()).is_some()) {
             let (identity, database) = (&self.identity, &*self.database);
-            self.settings.follow_role(|view| Some(identity.current_rights(database, view).ok()?.is_superuser));
+            self.settings.update_is_superuser(|view| Some(identity.current_rights(database, view).ok()?.is_superuser));
         }
         Ok(())
     }
 
-    fn change_modes_in_time(&mut self, change: impl FnOnce(&mut Settings) -> Result<(), Error>) -> Result<(), Error> {
+    fn change_and_check_modes(&mut self, change: impl FnOnce(&mut Settings) -> Result<(), Error>) -> Result<(), Error> {
         let old = self.settings.modes();
         // New defaults apply from the next transaction on.
         self.settings.set_modes(old);
@@ -326,7 +326,7 @@ impl Session {
     }
 
     /// Takes over the changes that a statement's functions have made to the settings and the catalog.
-    pub(super) fn take_over(&mut self, statement: &TopLevel) {
+    pub(super) fn apply_statement_changes(&mut self, statement: &TopLevel) {
         if let Some(settings) = statement.settings.take_unsaved() {
             self.settings.restore(&settings);
         }
@@ -351,7 +351,7 @@ impl Session {
         let modes = chain.then(|| self.modes_to_chain(commits));
         self.chained_modes = TransactionModes::default();
         let tag = if commits {
-            if let Some(lost) = self.lost.take() {
+            if let Some(lost) = self.abort_error.take() {
                 self.roll_back().await;
                 return Err(lost);
             }
@@ -362,7 +362,7 @@ impl Session {
             "ROLLBACK"
         };
         // Also when another one begins at once.
-        self.portals_end = Some(0);
+        self.portal_cutoff = Some(0);
         if let Some(modes) = modes {
             self.begin_block(modes, tag)?;
             self.chained_modes = modes;

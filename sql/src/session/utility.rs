@@ -6,10 +6,9 @@ use sqlparser::ast;
 
 use super::Session;
 use super::parameters::is_user_defined;
-use super::prepared::{Compiled, Prepared};
-use super::statement::interrupted;
+use super::prepared::{CompiledStatement, Prepared};
+use super::statement::interrupt_error;
 use super::streams::{Execution, RowStream};
-use crate::answer::{Column, CommandTag};
 use crate::bind::binder::Binder;
 use crate::bind::name_scope::Clause;
 use crate::cancel::interruptible;
@@ -17,13 +16,14 @@ use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
 use crate::exec::evaluate;
 use crate::parse::{Parsed, Positions, SetScope, SetValue, Statement};
+use crate::response::{Column, CommandTag};
 use crate::settings::{check_privilege, display_name, needs_superuser, unknown_setting};
 use crate::types::Type;
 use crate::value::{Row, Value};
 
 impl Session {
     /// Runs a statement that concerns the session alone; `None` for all others.
-    pub(super) async fn utility(
+    pub(super) async fn run_utility(
         &mut self,
         statement: &Statement,
         positions: &Arc<Positions>,
@@ -33,7 +33,10 @@ impl Session {
         };
         match statement {
             Statement::Set { scope, name, value } => {
-                if *scope == SetScope::Local && self.status() == super::TransactionStatus::Idle && !self.several {
+                if *scope == SetScope::Local
+                    && self.status() == super::TransactionStatus::Idle
+                    && !self.in_implicit_block
+                {
                     self.warn("25P01", "SET LOCAL can only be used in transaction blocks");
                 }
                 done(self.set(*scope, name, value), "SET")
@@ -59,11 +62,11 @@ impl Session {
                 done(Ok(()), "DEALLOCATE ALL")
             }
             Statement::Listen(channel) => {
-                done(self.enlist().and_then(|()| self.remembered.coordination.listen(channel)), "LISTEN")
+                done(self.enlist().and_then(|()| self.state.coordination.listen(channel)), "LISTEN")
             }
             Statement::Unlisten(channel) => done(self.unlisten(channel.as_deref()), "UNLISTEN"),
             Statement::Notify { channel, payload } => {
-                done(self.enlist().and_then(|()| self.remembered.coordination.notify(channel, payload)), "NOTIFY")
+                done(self.enlist().and_then(|()| self.state.coordination.notify(channel, payload)), "NOTIFY")
             }
             Statement::Role(statement) => Some(Box::pin(self.change_roles(statement)).await.map(Execution::Done)),
             Statement::Database(statement) => {
@@ -102,22 +105,22 @@ impl Session {
                 let columns = ["name", "setting", "description"].map(|name| Column::plain(name, Type::Text)).to_vec();
                 let rows = self
                     .settings
-                    .view()
+                    .snapshot()
                     .all()
                     .into_iter()
                     .map(|(name, value, text)| vec![name.into(), value.into(), text.into()]);
                 (columns, rows.collect())
             }
         };
-        Ok(RowStream::held(Some(columns.into()), rows, CommandTag::plain("SHOW")))
+        Ok(RowStream::from_rows(Some(columns.into()), rows, CommandTag::plain("SHOW")))
     }
 
     fn discard(&mut self, what: &str) -> Result<CommandTag, Error> {
         Ok(match what {
             "ALL" => {
                 self.refuse_in_block("DISCARD ALL")?;
-                self.remembered.numbers.discard();
-                self.remembered.coordination.unlock_all();
+                self.state.sequences.discard();
+                self.state.coordination.unlock_all();
                 self.unlisten(None)?;
                 self.discard_temporary()?;
                 [None, Some("session_authorization"), Some("role")]
@@ -126,21 +129,21 @@ impl Session {
                 self.statements.clear();
                 self.cursors.clear();
                 self.cache.clear();
-                self.remembered.routines.discard_plans();
+                self.state.routines.discard_plans();
                 CommandTag::plain("DISCARD ALL")
             }
             "PLANS" => {
                 self.cache.clear();
-                self.remembered.routines.discard_plans();
+                self.state.routines.discard_plans();
                 CommandTag::plain("DISCARD PLANS")
             }
             "SEQUENCES" => {
-                self.remembered.numbers.discard();
+                self.state.sequences.discard();
                 CommandTag::plain("DISCARD SEQUENCES")
             }
             "CURSORS" => {
                 self.cursors.clear();
-                self.remembered.routines.close_cursors();
+                self.state.routines.close_cursors();
                 CommandTag::plain("CLOSE CURSOR ALL")
             }
             _ => self.discard_temporary().map(|()| CommandTag::plain("DISCARD TEMP"))?,
@@ -169,14 +172,14 @@ impl Session {
             return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_detail(detail));
         }
         let catalog = self.open.as_ref().and_then(|open| open.catalog.clone()).unwrap_or_else(|| self.cached_catalog());
-        let context = self.surroundings().context(&catalog, self.now());
+        let context = self.session_context().for_statement(&catalog, self.now());
         let bind = |argument, ty: &Type| {
             let mut binder = Binder::new(&catalog, &context, positions, &[]);
-            let typed = binder.within(Clause::Execute, |binder| binder.expression(argument))?;
+            let typed = binder.in_scope(Clause::Execute, |binder| binder.expression(argument))?;
             // A literal of a user-defined type is decoded when the statement is planned.
             let is_literal = typed.ty == Type::Unknown && is_user_defined(ty);
             let expr = if is_literal { typed.expr } else { binder.coerce(typed, ty, CastContext::Assignment)? };
-            if !binder.prerequisites.is_empty() || !binder.parameters.is_empty() {
+            if !binder.init_plans.is_empty() || !binder.parameters.is_empty() {
                 return Err(Error::unsupported(
                     "a subquery or parameter in EXECUTE",
                     "Use constants as the arguments of EXECUTE.",
@@ -202,18 +205,18 @@ impl Session {
         if let Statement::Execute { name, .. } = &*parsed.statement {
             let columns = self.statement(name)?.columns.clone();
             return Ok(Prepared {
-                compiled: Some(Arc::new(Compiled::new(parsed, types))),
+                compiled: Some(Arc::new(CompiledStatement::new(parsed, types))),
                 parameters: Vec::new(),
                 columns,
             });
         }
-        if let Some(explain) = super::explain::of_execute(&parsed.statement) {
+        if let Some(explain) = super::explain::as_explain_execute(&parsed.statement) {
             return Ok(super::explain::prepare(explain, &parsed, types));
         }
         if let Statement::Fetch(fetch) = &*parsed.statement {
             // Of the cursor that there is now; a portal is described anew ([`Session::statement_to_bind`]).
             let columns = self.fetched_columns(fetch);
-            let compiled = Some(Arc::new(Compiled::new(parsed, types)));
+            let compiled = Some(Arc::new(CompiledStatement::new(parsed, types)));
             return Ok(Prepared { compiled, parameters: Vec::new(), columns });
         }
         if let Statement::Declare(declare) = &*parsed.statement {
@@ -221,24 +224,24 @@ impl Session {
             let query = Parsed::inner(declare.query.clone(), parsed.positions.clone());
             let parameters = Box::pin(self.prepare_parsed(query, types)).await?.parameters;
             let types: Vec<Option<Type>> = parameters.iter().cloned().map(Some).collect();
-            let compiled = Some(Arc::new(Compiled::new(parsed, &types)));
+            let compiled = Some(Arc::new(CompiledStatement::new(parsed, &types)));
             return Ok(Prepared { compiled, parameters, columns: None });
         }
         let is_control = matches!(*parsed.statement, Statement::Begin(..) | Statement::SetTransaction { .. });
-        let compiled = Compiled::new(parsed, types);
-        let pasts = match is_control || compiled.parsed.positions.as_of().is_empty() {
+        let compiled = CompiledStatement::new(parsed, types);
+        let snapshots = match is_control || compiled.parsed.positions.as_of().is_empty() {
             true => Vec::new(),
             false => {
-                let (surroundings, now) = (self.surroundings(), self.now());
-                Box::pin(super::epochs::pasts(&compiled, &[], &surroundings, now)).await?
+                let (session_context, now) = (self.session_context(), self.now());
+                Box::pin(super::epochs::resolve_as_of(&compiled, &[], &session_context, now)).await?
             }
         };
         let catalog = match &mut self.open {
             Some(open) => open.transaction.catalog().await?,
             None => self.cached_catalog(),
         };
-        let context = self.surroundings().context(&catalog, self.now());
-        let plan = match self.interruptibly(|| compiled.plan(&catalog, &context, &pasts)).await? {
+        let context = self.session_context().for_statement(&catalog, self.now());
+        let plan = match self.interruptibly(|| compiled.plan(&catalog, &context, &snapshots)).await? {
             Ok(plan) => plan,
             Err(error) => {
                 // It may be the cached catalog that is wrong.
@@ -246,21 +249,21 @@ impl Session {
                 if current.stamp() == catalog.stamp() {
                     return Err(error);
                 }
-                let context = self.surroundings().context(&current, self.now());
-                self.interruptibly(|| compiled.plan(&current, &context, &pasts)).await??
+                let context = self.session_context().for_statement(&current, self.now());
+                self.interruptibly(|| compiled.plan(&current, &context, &snapshots)).await??
             }
         };
         Ok(Prepared {
             parameters: plan.parameters.clone(),
             columns: plan.columns.clone(),
-            compiled: Some(Arc::new(compiled.settled(&plan, &context.format))),
+            compiled: Some(Arc::new(compiled.with_resolved_types(&plan, &context.format))),
         })
     }
 
     /// Runs a step outside any statement, subject to cancel requests and `statement_timeout`.
     async fn interruptibly<T>(&mut self, step: impl FnOnce() -> T) -> Result<T, Error> {
         let (mut deadline, work) = (self.deadline(), std::pin::pin!(async { step() }));
-        interruptible(&self.cancel, deadline.as_mut(), None, work).await.map_err(interrupted)
+        interruptible(&self.cancel, deadline.as_mut(), None, work).await.map_err(interrupt_error)
     }
 
     /// The true catalog: of the open transaction, or of a moment within this call.

@@ -151,7 +151,7 @@ impl Snapshot {
             table.policies.retain(|policy| !uses_it(Part::Policy(policy.id)));
             table.triggers.retain(|trigger| trigger.referenced != Some(id) && !uses_it(Part::Trigger(trigger.id)));
             for column in &mut table.columns {
-                if sequences.iter().any(|sequence| column.draws_from(sequence)) {
+                if sequences.iter().any(|sequence| column.uses_sequence(sequence)) {
                     column.default = None;
                 }
             }

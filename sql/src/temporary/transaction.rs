@@ -17,8 +17,8 @@ use crate::error::{Error, SqlState};
 use crate::key;
 use crate::storage::changes::ChangeLog;
 use crate::storage::{
-    DetachedView, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadExtent, ReadMode, Scan, ScanCursor,
-    ScanPage, StatementOptions, StoredRow, TableUse, Transaction, WriteMark,
+    DetachedReadView, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadMode, ReadOnlyScope, Scan,
+    ScanCursor, ScanPage, StatementOptions, StoredRow, TableAccess, Transaction, WriteMark,
 };
 
 /// The most rows of one page of a scan.
@@ -125,16 +125,16 @@ impl Transaction for TemporaryTransaction {
         self.inner.restart_statement().await
     }
 
-    async fn detach_view(&mut self) -> Result<Option<DetachedView>, Error> {
-        self.inner.detach_view().await
+    async fn detach_read_view(&mut self) -> Result<Option<DetachedReadView>, Error> {
+        self.inner.detach_read_view().await
     }
 
-    fn swap_view(&mut self, view: &mut dyn Any) {
-        self.inner.swap_view(view);
+    fn swap_read_view(&mut self, view: &mut dyn Any) {
+        self.inner.swap_read_view(view);
     }
 
-    fn renew_view(&mut self) -> Option<DetachedView> {
-        self.inner.renew_view()
+    fn renew_read_view(&mut self) -> Option<DetachedReadView> {
+        self.inner.renew_read_view()
     }
 
     fn set_lock_timeout(&mut self, timeout: Option<std::time::Duration>) {
@@ -145,14 +145,14 @@ impl Transaction for TemporaryTransaction {
         if has_temporary(keys) { Ok(0) } else { self.inner.lock_scanned(keys, strength).await }
     }
 
-    async fn hold_parents(
+    async fn lock_parents(
         &mut self,
         rows: &[(Placement, Bytes)],
         entries: &[(Placement, Bytes)],
     ) -> Result<Vec<Option<Bytes>>, Error> {
         match has_temporary(rows) {
-            true => self.get(entries, ReadMode::Snapshot).await,
-            false => self.inner.hold_parents(rows, entries).await,
+            true => self.get(entries, ReadMode::Validated).await,
+            false => self.inner.lock_parents(rows, entries).await,
         }
     }
 
@@ -160,8 +160,8 @@ impl Transaction for TemporaryTransaction {
         if has_temporary(entries) { Ok(false) } else { self.inner.guard_entries(entries).await }
     }
 
-    async fn await_removals(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
-        if has_temporary(keys) { Ok(None) } else { self.inner.await_removals(keys).await }
+    async fn wait_for_deletes(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
+        if has_temporary(keys) { Ok(None) } else { self.inner.wait_for_deletes(keys).await }
     }
 
     async fn release_row_locks(&mut self) -> Result<bool, Error> {
@@ -176,16 +176,16 @@ impl Transaction for TemporaryTransaction {
         if is_temporary(&range.start) { Ok(()) } else { self.inner.lock_range(placement, range, wait).await }
     }
 
-    fn only_planned_tables(&mut self) {
-        self.inner.only_planned_tables();
+    fn declare_planned_tables_only(&mut self) {
+        self.inner.declare_planned_tables_only();
     }
 
-    fn only_reads(&mut self, extent: ReadExtent) {
-        self.inner.only_reads(extent);
+    fn declare_read_only(&mut self, extent: ReadOnlyScope) {
+        self.inner.declare_read_only(extent);
     }
 
-    fn only_changes(&mut self) {
-        self.inner.only_changes();
+    fn declare_plain_change(&mut self) {
+        self.inner.declare_plain_change();
     }
 
     fn is_optimistic(&mut self) -> bool {
@@ -200,8 +200,8 @@ impl Transaction for TemporaryTransaction {
         self.inner.allow_partial(allowed);
     }
 
-    fn left_out(&mut self) -> Vec<u32> {
-        self.inner.left_out()
+    fn take_skipped_sets(&mut self) -> Vec<u32> {
+        self.inner.take_skipped_sets()
     }
 
     async fn catalog(&mut self) -> Result<Arc<Catalog>, Error> {
@@ -272,12 +272,12 @@ impl Transaction for TemporaryTransaction {
         self.inner.uses_catalog_row(id);
     }
 
-    fn expects(&mut self, key: Bytes, value: Option<Bytes>) {
-        self.inner.expects(key, value);
+    fn expect_row(&mut self, key: Bytes, value: Option<Bytes>) {
+        self.inner.expect_row(key, value);
     }
 
-    async fn hold_writers(&mut self, table: &Table) -> Result<(), Error> {
-        if table.is_temporary() { Ok(()) } else { self.inner.hold_writers(table).await }
+    async fn block_writers(&mut self, table: &Table) -> Result<(), Error> {
+        if table.is_temporary() { Ok(()) } else { self.inner.block_writers(table).await }
     }
 
     fn uses_unplanned_tables(&mut self) {
@@ -288,13 +288,13 @@ impl Transaction for TemporaryTransaction {
         self.inner.release_unplanned_tables();
     }
 
-    fn meets_ddl(&self) -> bool {
-        self.inner.meets_ddl()
+    fn involves_ddl(&self) -> bool {
+        self.inner.involves_ddl()
     }
 
-    fn try_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> bool {
+    fn try_acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> bool {
         let stored: Vec<_> = tables.iter().filter(|table| !table.is_temporary()).cloned().collect();
-        self.inner.try_tables(&stored, how)
+        self.inner.try_acquire_tables(&stored, how)
     }
 
     async fn lock_table(&mut self, table: &Table, mode: crate::parse::TableLock, wait: bool) -> Result<(), Error> {
@@ -313,17 +313,17 @@ impl Transaction for TemporaryTransaction {
         self.inner.exclude_readers(readers);
     }
 
-    async fn outlast_users(&mut self, table: &Table) -> Result<(), Error> {
-        self.inner.outlast_users(table).await
+    async fn wait_for_lockers(&mut self, table: &Table) -> Result<(), Error> {
+        self.inner.wait_for_lockers(table).await
     }
 
-    async fn await_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> Result<bool, Error> {
+    async fn acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> Result<bool, Error> {
         let stored: Vec<_> = tables.iter().filter(|table| !table.is_temporary()).cloned().collect();
-        self.inner.await_tables(&stored, how).await
+        self.inner.acquire_tables(&stored, how).await
     }
 
-    async fn confirm_tables(&mut self) -> Result<(), Error> {
-        self.inner.confirm_tables().await
+    async fn validate_tables(&mut self) -> Result<(), Error> {
+        self.inner.validate_tables().await
     }
 
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
@@ -349,7 +349,7 @@ impl Transaction for TemporaryTransaction {
 
     async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
         if scan.ranges.iter().any(|(_, range)| is_temporary(&range.start)) {
-            return scan.one_by_one(self).await;
+            return scan.scan_sequentially(self).await;
         }
         self.inner.scan_ranges(scan).await
     }
@@ -375,8 +375,8 @@ impl Transaction for TemporaryTransaction {
         Ok(())
     }
 
-    fn awaits_repair(&self) -> bool {
-        self.inner.awaits_repair()
+    fn needs_repair(&self) -> bool {
+        self.inner.needs_repair()
     }
 
     fn can_backfill(&self, table: &Table) -> bool {

@@ -11,7 +11,7 @@ use quorate_sql::memory::{DdlFault, MemoryDatabase};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::shaky::turn;
+use super::faulty_storage::yield_turn;
 use super::{run, seeds, session};
 
 const LEVELS: [&str; 3] = ["serializable", "repeatable read", "read committed"];
@@ -59,7 +59,7 @@ fn check_catalog(catalog: &Catalog) -> Result<(), String> {
                 let mut defaults = table.columns.iter().filter(|column| column.default.is_some());
                 table.foreign_keys.iter().all(|key| catalog.link(table.id, key.id).is_ok())
                     && table.references.iter().all(|key| catalog.link(key.child, key.foreign_key).is_ok())
-                    && defaults.all(|column| catalog.sequences().any(|sequence| column.draws_from(sequence)))
+                    && defaults.all(|column| catalog.sequences().any(|sequence| column.uses_sequence(sequence)))
             }
             Object::Sequence(sequence) => sequence.owner.is_none_or(|(table, _)| {
                 catalog.table_by_id(table).is_some_and(|table| table.schema == sequence.schema)
@@ -97,11 +97,11 @@ fn check_history(memory: &MemoryDatabase) -> Result<(), String> {
         }
         gone.extend(old_ids.difference(&new_ids));
         // A gateway sees only the rows that the commit reports as changed.
-        stored.extend(after.changed_since(before).map(|id| (id, after.description(id))));
+        stored.extend(after.changed_since(before).map(|id| (id, after.descriptor(id))));
         let reloaded = Catalog::new(0, stored.values().flatten().cloned());
         let content = |catalog: &Catalog| {
             let rows =
-                catalog.objects().map(|object| (catalog.description(object.id()), catalog.dependents(object.id())));
+                catalog.objects().map(|object| (catalog.descriptor(object.id()), catalog.dependents(object.id())));
             Vec::from_iter(rows)
         };
         if content(&reloaded) != content(after) {
@@ -134,7 +134,7 @@ fn simulate(seed: u64, is_contended: bool, fault: Option<DdlFault>) -> Result<Ta
                     block.extend(rng.random_ratio(1, 8).then(|| "ROLLBACK TO s".to_owned()));
                 }
                 for sql in block.into_iter().chain(["COMMIT".to_owned()]) {
-                    turn().await;
+                    yield_turn().await;
                     match run(&mut session, &sql).await {
                         Ok(_) => tally.commits.update(|commits| commits + u64::from(sql == "COMMIT")),
                         Err(error) if error.code.class() == "40" => {
@@ -242,7 +242,7 @@ fn an_endless_index_function_is_reported_and_does_not_stop_a_repair() {
         "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); CREATE INDEX endless ON t (f(id))";
     let sql = [function("BEGIN RETURN a; END"), tables.to_owned(), function("BEGIN LOOP END LOOP; END")].join(";");
     block_on(run(&mut session, &sql)).unwrap();
-    let notes = block_on(session.mend_after_loss(&|_| true)).unwrap();
+    let notes = block_on(session.repair_after_loss(&|_| true)).unwrap();
     let is_named = |note: &String| note.contains("Index \"endless\"") && note.contains("f() did not return within");
     assert!(matches!(&notes[..], [note] if is_named(note)), "{notes:?}");
 }
@@ -251,6 +251,6 @@ fn an_endless_index_function_is_reported_and_does_not_stop_a_repair() {
 fn a_repair_advises_refreshing_materialized_views() {
     let mut session = session(MemoryDatabase::new());
     block_on(run(&mut session, "CREATE MATERIALIZED VIEW kept AS SELECT 1; CREATE VIEW plain AS SELECT 1")).unwrap();
-    let notes = block_on(session.mend_after_loss(&|_| true)).unwrap();
+    let notes = block_on(session.repair_after_loss(&|_| true)).unwrap();
     assert_eq!(notes, ["materialized view kept may lack rows: run REFRESH MATERIALIZED VIEW"]);
 }

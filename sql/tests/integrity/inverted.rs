@@ -299,7 +299,7 @@ async fn lost_and_stray_entries_are_reported_and_repaired() {
     transaction.commit().await.unwrap();
     let report = session.verify_indexes().await.unwrap().remove(0);
     assert_eq!((report.missing, report.surplus), (30, 30));
-    assert_eq!(session.mend_after_loss(&|_| false).await.unwrap(), Vec::<String>::new());
+    assert_eq!(session.repair_after_loss(&|_| false).await.unwrap(), Vec::<String>::new());
     let report = session.verify_indexes().await.unwrap().remove(0);
     assert_eq!((report.entries, report.missing, report.surplus), (30, 0, 0));
 }

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::session::Timer;
 
-use super::shaky::{Shaky, turn};
+use super::faulty_storage::{FaultyDatabase, yield_turn};
 use super::{run, session, session_with};
 
 #[derive(Default)]
@@ -19,7 +19,7 @@ struct Pauses(AtomicU64);
 impl Timer for Pauses {
     fn sleep(&self, _: Duration) -> BoxFuture<'static, ()> {
         self.0.fetch_add(1, Ordering::Relaxed);
-        Box::pin(turn())
+        Box::pin(yield_turn())
     }
 }
 
@@ -30,7 +30,7 @@ fn pauses_beside(others: u64) -> u64 {
     let table = format!("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES {}", rows.join(", "));
     block_on(run(&mut session(memory.clone()), &table)).unwrap();
     let commits = Arc::<AtomicU64>::default();
-    let gateway = Shaky { memory, fault: None, commits: commits.clone() };
+    let gateway = FaultyDatabase { memory, fault: None, commits: commits.clone() };
     let mut builder = session_with(gateway, pauses.clone());
     let mut building = Box::pin(run(&mut builder, "CREATE INDEX ON t ((-id))"));
     while building.as_mut().now_or_never().map(Result::unwrap).is_none() {
@@ -40,7 +40,7 @@ fn pauses_beside(others: u64) -> u64 {
 }
 
 #[test]
-fn a_builder_rests_after_each_step_just_if_others_write() {
+fn an_index_build_pauses_only_while_others_write() {
     // Whole rounds of the gateway's luck, so that it loses the same answers.
     let (alone, beside_others) = (pauses_beside(0), pauses_beside(61));
     assert!(alone == 0 && beside_others >= 5, "{alone} pauses alone, {beside_others} beside others");

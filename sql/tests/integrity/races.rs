@@ -12,7 +12,7 @@ use quorate_sql::session::Session;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::shaky::{Fault, Shaky, turn};
+use super::faulty_storage::{Fault, FaultyDatabase, yield_turn};
 use super::{run, seeds, session};
 
 /// Enough parents for their indexes to be built online.
@@ -26,7 +26,7 @@ const SCHEMA: &str = "CREATE TABLE parent (id int PRIMARY KEY, code bigint);
 const LEVELS: [&str; 4] = ["serializable", "serializable", "repeatable read", "read committed"];
 
 /// Each with the query that finds it.
-const WRONGS: [(&str, &str); 3] = [
+const VIOLATIONS: [(&str, &str); 3] = [
     ("a lost row", "SELECT count(*) FROM parent WHERE id % 129 > 0 HAVING count(*) <> 516"),
     ("a duplicate", "SELECT seat FROM child GROUP BY 1 HAVING count(owner) > 1"),
     (
@@ -37,7 +37,7 @@ const WRONGS: [(&str, &str); 3] = [
 
 /// What the clients have been told.
 #[derive(Default)]
-struct Told {
+struct Observed {
     numbers: RefCell<HashSet<i64>>,
     /// Counts the calls of `setval`, each of which sets more than was ever drawn.
     sets: Cell<i64>,
@@ -46,16 +46,16 @@ struct Told {
     /// The indexes that were built, or with `moves` the tables that were moved online.
     built: Cell<u64>,
     moves: bool,
-    wrong: RefCell<Option<String>>,
+    violation: RefCell<Option<String>>,
 }
 
-impl Told {
+impl Observed {
     async fn attempt(&self, session: &mut Session, sql: &str) -> Option<Vec<i64>> {
         match run(session, sql).await {
             Ok(rows) => return Some(rows.iter().filter_map(|row| row[0].as_i64()).collect()),
             Err(error)
                 if ["23", "40"].contains(&error.code.class()) || ["42P07", "55006"].contains(&error.code.as_str()) => {}
-            Err(error) => drop(self.wrong.replace(Some(format!("{sql}: {error:?}")))),
+            Err(error) => drop(self.violation.replace(Some(format!("{sql}: {error:?}")))),
         }
         run(session, "ROLLBACK").await.unwrap();
         None
@@ -65,9 +65,9 @@ impl Told {
         let floor = self.floor.get();
         for number in self.attempt(session, sql).await.unwrap_or_default() {
             if !self.numbers.borrow_mut().insert(number) {
-                self.wrong.replace(Some(format!("a number twice: {number}")));
+                self.violation.replace(Some(format!("a number twice: {number}")));
             } else if number <= floor {
-                self.wrong.replace(Some(format!("an outdated number: {number} after {floor} was set")));
+                self.violation.replace(Some(format!("an outdated number: {number} after {floor} was set")));
             }
         }
     }
@@ -114,10 +114,10 @@ impl Told {
         }
     }
 
-    async fn administer(&self, session: &mut Session, rng: &mut StdRng) {
+    async fn run_ddl(&self, session: &mut Session, rng: &mut StdRng) {
         for build in session.index_builds().await.unwrap() {
             // A collision is as good an end as any.
-            drop(session.continue_build(build).await);
+            drop(session.resume_build(build).await);
         }
         if self.moves {
             return self.move_tables(session, rng).await;
@@ -135,14 +135,14 @@ impl Told {
         }
         // Long enough to be judged.
         for _ in 0..20 {
-            turn().await;
+            yield_turn().await;
         }
         self.attempt(session, "DROP INDEX IF EXISTS by_code").await;
     }
 }
 
-async fn judge(session: &mut Session) -> Result<(), String> {
-    for (wrong, query) in WRONGS {
+async fn check_invariants(session: &mut Session) -> Result<(), String> {
+    for (wrong, query) in VIOLATIONS {
         if let Some(row) = run(session, query).await.unwrap().first() {
             return Err(format!("{wrong}: {row:?}"));
         }
@@ -153,22 +153,22 @@ async fn judge(session: &mut Session) -> Result<(), String> {
 
 /// How many indexes were built, or what went wrong.
 fn simulate(seed: u64, fault: Option<Fault>, moves: bool) -> Result<u64, String> {
-    let (memory, told, mut rng) =
-        (MemoryDatabase::new(), &Told { moves, ..Told::default() }, StdRng::seed_from_u64(seed));
+    let (memory, observed, mut rng) =
+        (MemoryDatabase::new(), &Observed { moves, ..Observed::default() }, StdRng::seed_from_u64(seed));
     memory.set_auto_placement(moves);
     let mut observer = session(memory.clone());
     block_on(run(&mut observer, SCHEMA)).unwrap();
     let start = |number: usize, rng: &mut StdRng| {
-        let mut session = session(Shaky { memory: memory.another_gateway(), fault, commits: Arc::default() });
+        let mut session = session(FaultyDatabase { memory: memory.another_gateway(), fault, commits: Arc::default() });
         let mut rng = StdRng::from_rng(rng);
         Box::pin(async move {
             let level = LEVELS[rng.random_range(0..LEVELS.len())];
-            told.attempt(&mut session, &format!("SET default_transaction_isolation = '{level}'")).await;
-            while told.wrong.borrow().is_none() {
+            observed.attempt(&mut session, &format!("SET default_transaction_isolation = '{level}'")).await;
+            while observed.violation.borrow().is_none() {
                 if number == 0 {
-                    told.administer(&mut session, &mut rng).await
+                    observed.run_ddl(&mut session, &mut rng).await
                 } else {
-                    told.write(&mut session, &mut rng).await
+                    observed.write(&mut session, &mut rng).await
                 }
             }
         })
@@ -180,16 +180,16 @@ fn simulate(seed: u64, fault: Option<Fault>, moves: bool) -> Result<u64, String>
             clients[number] = start(number, &mut rng);
         }
         clients[number].as_mut().now_or_never();
-        told.wrong.take().map_or(Ok(()), Err)?;
+        observed.violation.take().map_or(Ok(()), Err)?;
         if step % 50 == 0 {
-            block_on(judge(&mut observer))?;
+            block_on(check_invariants(&mut observer))?;
         }
     }
-    Ok(told.built.get())
+    Ok(observed.built.get())
 }
 
 #[test]
-fn no_duplicate_no_orphan_no_number_twice_and_no_wrong_entry() {
+fn constraints_sequences_and_indexes_stay_correct_under_races() {
     let built: u64 =
         seeds(30).map(|seed| simulate(seed, None, false).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"))).sum();
     assert!(built >= seeds(30).count() as u64, "{built} indexes were built: that proves little");
@@ -207,18 +207,19 @@ fn tables_move_without_losing_a_row_or_an_entry() {
 #[test]
 fn a_killed_change_of_an_index_placement_is_resumed_beside_writers() {
     let memory = MemoryDatabase::new();
-    let mut deputy = session(memory.clone());
+    let mut resumer = session(memory.clone());
     let schema = "CREATE TABLE t (id int PRIMARY KEY, a int, b int); CREATE UNIQUE INDEX ab ON t (a, b);
         INSERT INTO t SELECT i, i % 9, i FROM generate_series(1, 600) i";
-    block_on(run(&mut deputy, schema)).unwrap();
-    let is_placed = |deputy: &mut Session| {
-        block_on(run(deputy, "SELECT 1 FROM pg_description WHERE objoid = 'ab'::regclass")).unwrap().len() == 1
+    block_on(run(&mut resumer, schema)).unwrap();
+    let is_placed = |resumer: &mut Session| {
+        block_on(run(resumer, "SELECT 1 FROM pg_description WHERE objoid = 'ab'::regclass")).unwrap().len() == 1
     };
     let mut resumed = 0;
     for steps in 1.. {
-        let was_placed = is_placed(&mut deputy);
+        let was_placed = is_placed(&mut resumer);
         let sql = format!("ALTER INDEX ab DISTRIBUTE BY {}", if was_placed { "DEFAULT" } else { "HASH (a)" });
-        let mut owner = session(Shaky { memory: memory.another_gateway(), fault: None, commits: Arc::default() });
+        let mut owner =
+            session(FaultyDatabase { memory: memory.another_gateway(), fault: None, commits: Arc::default() });
         let mut change = Box::pin(run(&mut owner, &sql));
         let ended = (0..steps).find_map(|_| change.as_mut().now_or_never());
         drop(change);
@@ -229,16 +230,16 @@ fn a_killed_change_of_an_index_placement_is_resumed_beside_writers() {
             format!("DELETE FROM t WHERE id = 600 - {steps}"),
             format!("INSERT INTO t VALUES (-{steps}, 0, -{steps})"),
         ] {
-            block_on(run(&mut deputy, &write)).unwrap();
+            block_on(run(&mut resumer, &write)).unwrap();
         }
-        let duplicate = block_on(run(&mut deputy, "INSERT INTO t VALUES (0, 300 % 9, 300)")).unwrap_err();
+        let duplicate = block_on(run(&mut resumer, "INSERT INTO t VALUES (0, 300 % 9, 300)")).unwrap_err();
         assert_eq!(duplicate.code.as_str(), "23505", "after {steps} steps");
-        for build in block_on(deputy.index_builds()).unwrap() {
-            assert!(block_on(deputy.continue_build(build)).unwrap());
-            assert_ne!(is_placed(&mut deputy), was_placed, "after {steps} steps");
+        for build in block_on(resumer.index_builds()).unwrap() {
+            assert!(block_on(resumer.resume_build(build)).unwrap());
+            assert_ne!(is_placed(&mut resumer), was_placed, "after {steps} steps");
             resumed += 1;
         }
-        let reports = block_on(deputy.verify_indexes()).unwrap();
+        let reports = block_on(resumer.verify_indexes()).unwrap();
         let found = Vec::from_iter(reports.iter().map(|report| (report.entries, report.missing, report.surplus)));
         assert_eq!(found, [(600, 0, 0)], "after {steps} steps");
         if let Some(result) = ended {
@@ -250,7 +251,7 @@ fn a_killed_change_of_an_index_placement_is_resumed_beside_writers() {
 }
 
 #[test]
-fn every_planted_fault_is_found() {
+fn every_injected_fault_is_found() {
     for (fault, shows_as) in [
         (Fault::TakenKeysAreOverwritten, "a duplicate"),
         (Fault::ParentsAreNotValidated, "an orphan"),
@@ -269,23 +270,23 @@ fn every_planted_fault_is_found() {
 }
 
 #[test]
-fn a_deputy_leaves_a_build_to_whoever_else_works_on_it() {
+fn a_resuming_builder_stops_if_another_builder_is_active() {
     let memory = MemoryDatabase::new();
-    let mut deputy = session(memory.clone());
+    let mut resumer = session(memory.clone());
     let rows = (1..=900).map(|id| format!("({id})")).collect::<Vec<_>>().join(", ");
-    block_on(run(&mut deputy, &format!("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES {rows}"))).unwrap();
+    block_on(run(&mut resumer, &format!("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES {rows}"))).unwrap();
 
-    let mut owner = session(Shaky { memory: memory.another_gateway(), fault: None, commits: Arc::default() });
+    let mut owner = session(FaultyDatabase { memory: memory.another_gateway(), fault: None, commits: Arc::default() });
     let mut building = Box::pin(run(&mut owner, "CREATE INDEX ON t ((-id))"));
     let mut seen = Vec::new();
     while seen.len() < 2 {
         assert!(building.as_mut().now_or_never().is_none(), "it reports before it ends");
-        seen.extend(block_on(deputy.index_builds()).unwrap());
+        seen.extend(block_on(resumer.index_builds()).unwrap());
         seen.dedup();
     }
     drop(building);
-    let ended: Vec<bool> = seen.into_iter().map(|build| block_on(deputy.continue_build(build)).unwrap()).collect();
+    let ended: Vec<bool> = seen.into_iter().map(|build| block_on(resumer.resume_build(build)).unwrap()).collect();
     assert_eq!(ended, [false, true]);
-    let reports = block_on(deputy.verify_indexes()).unwrap();
+    let reports = block_on(resumer.verify_indexes()).unwrap();
     assert_eq!((reports[0].entries, reports[0].missing), (900, 0));
 }

@@ -7,7 +7,7 @@ use quorate_sql::session::Session;
 
 use super::reports::{answer, in_session};
 use super::rows_read::analyze;
-use super::{Turns, run, session_with_memory};
+use super::{YieldingTimer, run, session_with_memory};
 
 /// Each part is offered by three suppliers, and each offer was sold twice. Few suppliers offer a rare part.
 const OFFERS: &str = "
@@ -87,7 +87,7 @@ fn conditions_that_can_fail_stay_behind_their_guards() {
 }
 
 #[test]
-fn kept_rows_skip_their_subplans_only_if_they_fit_in_memory() {
+fn materialized_rows_skip_their_subplans_only_if_they_fit_in_memory() {
     in_session(async |session| {
         create_offers(session).await;
         run(session, "ALTER TABLE offer ADD note text").await.unwrap();
@@ -107,7 +107,7 @@ fn kept_rows_skip_their_subplans_only_if_they_fit_in_memory() {
 fn a_correlated_join_that_outgrows_its_memory_has_the_same_answer() {
     let outcome = async |work_memory| {
         let session =
-            &mut session_with_memory(MemoryDatabase::default(), super::scratch(), Arc::new(Turns), work_memory);
+            &mut session_with_memory(MemoryDatabase::default(), super::scratch(), Arc::new(YieldingTimer), work_memory);
         create_offers(session).await;
         // The statistics still describe short names.
         run(session, "UPDATE part SET name = name || repeat('x', 20000) WHERE name LIKE 'rare%'").await.unwrap();

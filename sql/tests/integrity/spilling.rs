@@ -9,7 +9,7 @@ use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::scratch::Scratch;
 use quorate_sql::session::Session;
 
-use super::{Turns, run, scratch, session_with_memory};
+use super::{YieldingTimer, run, scratch, session_with_memory};
 
 /// `k` has many values and some NULLs. In `hot`, one value fills most rows.
 const TABLES: &str = "
@@ -23,7 +23,7 @@ const TABLES: &str = "
     CREATE INDEX ON a (hot); ANALYZE a; ANALYZE b";
 
 fn session_on(scratch: &Arc<Scratch>) -> Session {
-    let mut session = session_with_memory(MemoryDatabase::new(), scratch.clone(), Arc::new(Turns), 64 << 20);
+    let mut session = session_with_memory(MemoryDatabase::new(), scratch.clone(), Arc::new(YieldingTimer), 64 << 20);
     block_on(run(&mut session, TABLES)).unwrap();
     session
 }
@@ -189,7 +189,7 @@ fn a_full_disk_or_a_cancel_request_ends_the_query_and_frees_its_files() {
         assert_eq!(scratch.spilled(), 0, "{sql}");
 
         scratch.limit_spill(u64::MAX);
-        let (cancel, mut running) = (session.cancellation(), Box::pin(run(session, &sql)));
+        let (cancel, mut running) = (session.cancel_handle(), Box::pin(run(session, &sql)));
         while scratch.spilled() == 0 {
             assert!(running.as_mut().now_or_never().is_none(), "{sql}");
         }
@@ -201,7 +201,7 @@ fn a_full_disk_or_a_cancel_request_ends_the_query_and_frees_its_files() {
 #[test]
 fn a_cursor_that_finds_the_disk_full_loses_no_row() {
     let scratch = scratch();
-    let session = &mut session_with_memory(MemoryDatabase::new(), scratch.clone(), Arc::new(Turns), 256 << 10);
+    let session = &mut session_with_memory(MemoryDatabase::new(), scratch.clone(), Arc::new(YieldingTimer), 256 << 10);
     let mut sql = |sql: &str| block_on(run(session, sql)).map_err(|error| error.code);
     sql("CREATE TABLE t (a int)").unwrap();
     sql("BEGIN; DECLARE c CURSOR WITH HOLD FOR SELECT i, repeat('x', 500) FROM generate_series(1, 9000) i").unwrap();

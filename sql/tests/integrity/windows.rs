@@ -29,7 +29,7 @@ fn column(rows: &[Row], n: usize) -> Vec<i64> {
 }
 
 #[test]
-fn frames_hold_the_rows_that_their_definition_names() {
+fn window_frames_match_their_definition() {
     for seed in 0..200 {
         let mut random = StdRng::seed_from_u64(seed);
         let spread = *[3, 30, 100].choose(&mut random).unwrap();

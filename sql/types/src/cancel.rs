@@ -36,7 +36,7 @@ impl<F: Fn(Duration) -> BoxFuture<'static, ()> + Send + Sync> Timer for F {
 }
 
 /// What `work` gives, unless it takes longer than `limit`.
-pub async fn within<F: Future>(timer: &dyn Timer, limit: Duration, work: F) -> Option<F::Output> {
+pub async fn with_timeout<F: Future>(timer: &dyn Timer, limit: Duration, work: F) -> Option<F::Output> {
     match select(Box::pin(work), timer.sleep(limit)).await {
         Either::Left((output, _)) => Some(output),
         Either::Right(_) => None,
@@ -50,31 +50,31 @@ struct Shared {
 }
 
 /// What the expressions of a statement are to know while it is polled.
-struct Polled {
+struct InterruptState {
     cancel: CancelHandle,
     deadline: Option<Instant>,
     /// One of them was told to give up.
-    has_struck: bool,
+    was_interrupted: bool,
 }
 
 thread_local! {
     /// The statement that this thread is polling.
-    static POLLED: RefCell<Option<Polled>> = const { RefCell::new(None) };
+    static CURRENT_STATEMENT: RefCell<Option<InterruptState>> = const { RefCell::new(None) };
 }
 
 /// Ends a poll, also by a panic.
-struct Poller;
+struct PollGuard;
 
-impl Poller {
-    fn begin(cancel: &CancelHandle, deadline: Option<Instant>) -> Poller {
-        POLLED.set(Some(Polled { cancel: cancel.clone(), deadline, has_struck: false }));
-        Poller
+impl PollGuard {
+    fn begin(cancel: &CancelHandle, deadline: Option<Instant>) -> PollGuard {
+        CURRENT_STATEMENT.set(Some(InterruptState { cancel: cancel.clone(), deadline, was_interrupted: false }));
+        PollGuard
     }
 }
 
-impl Drop for Poller {
+impl Drop for PollGuard {
     fn drop(&mut self) {
-        POLLED.set(None);
+        CURRENT_STATEMENT.set(None);
     }
 }
 
@@ -83,11 +83,11 @@ impl Drop for Poller {
 /// # Errors
 /// 57014 if the statement that this thread is polling has to end. It then ends with that interrupt, whatever the caller makes of the error.
 pub fn check_interrupt() -> Result<(), Error> {
-    quorate_budget::step_aside_if_long();
-    let is_due = POLLED.with_borrow_mut(|polled| {
-        let Some(Polled { cancel, deadline, has_struck }) = polled else { return false };
-        *has_struck |= cancel.is_cancelled() || deadline.is_some_and(|deadline| Instant::now() >= deadline);
-        *has_struck
+    quorate_budget::offload_if_long();
+    let is_due = CURRENT_STATEMENT.with_borrow_mut(|polled| {
+        let Some(InterruptState { cancel, deadline, was_interrupted }) = polled else { return false };
+        *was_interrupted |= cancel.is_cancelled() || deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        *was_interrupted
     });
     if is_due { Err(Error::new(SqlState::QUERY_CANCELED, "canceling statement")) } else { Ok(()) }
 }
@@ -109,10 +109,10 @@ impl CancelHandle {
     }
 
     /// Does work in a task of its own, in which [`check_interrupt`] fails once this is cancelled.
-    pub async fn heed<F: Future>(self, work: F) -> F::Output {
+    pub async fn run_cancellable<F: Future>(self, work: F) -> F::Output {
         let mut work = std::pin::pin!(work);
         std::future::poll_fn(|context| {
-            let _poller = Poller::begin(&self, None);
+            let _poller = PollGuard::begin(&self, None);
             work.as_mut().poll(context)
         })
         .await
@@ -134,7 +134,7 @@ pub enum Interrupt {
     /// `transaction_timeout`.
     TransactionTimedOut,
     /// Its session holds more memory than it may.
-    Exhausted(quorate_budget::Exhausted),
+    OutOfMemory(quorate_budget::Exhausted),
 }
 
 /// The moment at which a statement or a transaction has to end.
@@ -150,7 +150,7 @@ impl Deadline {
         Deadline { at: Instant::now() + timeout, sleep: Mutex::new(timer.sleep(timeout)) }
     }
 
-    fn has_come(&mut self, context: &mut Context<'_>) -> bool {
+    fn is_expired(&mut self, context: &mut Context<'_>) -> bool {
         self.sleep.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(context).is_ready()
     }
 }
@@ -168,9 +168,9 @@ pub fn interruptible<F: Future>(
     let first = deadlines.into_iter().filter_map(|(deadline, why)| Some((deadline.as_ref()?.at, why)));
     let (deadline, why) = first.min_by_key(|(at, _)| *at).unzip();
     std::future::poll_fn(move |context| {
-        let _poller = Poller::begin(cancel, deadline);
+        let _poller = PollGuard::begin(cancel, deadline);
         let polled = work.as_mut().poll(context);
-        if POLLED.with_borrow(|polled| polled.as_ref().is_some_and(|polled| polled.has_struck)) {
+        if CURRENT_STATEMENT.with_borrow(|polled| polled.as_ref().is_some_and(|polled| polled.was_interrupted)) {
             return Poll::Ready(Err(why.filter(|_| !cancel.is_cancelled()).unwrap_or(Interrupt::Cancelled)));
         }
         if let Poll::Ready(output) = polled {
@@ -181,15 +181,15 @@ pub fn interruptible<F: Future>(
         if cancel.is_cancelled() {
             return Poll::Ready(Err(Interrupt::Cancelled));
         }
-        if statement.as_mut().is_some_and(|deadline| deadline.has_come(context)) {
+        if statement.as_mut().is_some_and(|deadline| deadline.is_expired(context)) {
             return Poll::Ready(Err(Interrupt::StatementTimedOut));
         }
-        if transaction.as_mut().is_some_and(|deadline| deadline.has_come(context)) {
+        if transaction.as_mut().is_some_and(|deadline| deadline.is_expired(context)) {
             return Poll::Ready(Err(Interrupt::TransactionTimedOut));
         }
         match quorate_budget::admit(0) {
             Ok(()) => Poll::Pending,
-            Err(exhausted) => Poll::Ready(Err(Interrupt::Exhausted(exhausted))),
+            Err(exhausted) => Poll::Ready(Err(Interrupt::OutOfMemory(exhausted))),
         }
     })
 }

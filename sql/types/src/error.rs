@@ -289,7 +289,7 @@ impl Error {
 
     /// The transaction lost a race (40001); running it again may succeed. The detail begins with operators' number of this error.
     #[cold]
-    pub fn retry(message: impl Into<String>) -> Self {
+    pub fn serialization_failure(message: impl Into<String>) -> Self {
         Self::new(SqlState::SERIALIZATION_FAILURE, message)
             .with_detail("TT005: the transaction was not committed.")
             .with_hint("The transaction might succeed if retried.")
@@ -447,14 +447,14 @@ mod tests {
 
     #[test]
     fn only_a_serialization_failure_is_retryable() {
-        assert!(Error::retry("lost a race").is_retryable());
+        assert!(Error::serialization_failure("lost a race").is_retryable());
         for code in [SqlState::STATEMENT_COMPLETION_UNKNOWN, SqlState::DEADLOCK_DETECTED, SqlState::SYSTEM_ERROR] {
             assert!(!Error::new(code, "x").is_retryable(), "{code}");
         }
     }
 
     #[test]
-    fn a_raised_code_says_nothing_about_the_transaction() {
+    fn a_raised_sqlstate_does_not_affect_the_transaction() {
         for code in [SqlState::SERIALIZATION_FAILURE, SqlState::CONNECTION_FAILURE, SqlState::INTERNAL_ERROR] {
             assert!(Error::new(code, "x").ends_transaction(), "{code}");
             assert!(!Error::raised(code, "x").ends_transaction() && !Error::raised(code, "x").is_retryable(), "{code}");
@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn no_state_is_named_twice() {
+    fn sqlstates_are_unique() {
         let mut codes: Vec<_> = SqlState::ALL.iter().map(|(state, _)| state.as_str()).collect();
         codes.sort_unstable();
         let count = codes.len();

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn classes_are_those_of_postgres() {
+    fn keyword_classes_match_postgres() {
         assert_eq!(class("SELECT"), Some(Class::Reserved));
         assert_eq!(class("left"), Some(Class::FunctionOrTypeName));
         assert_eq!(class("values"), Some(Class::ColumnName));

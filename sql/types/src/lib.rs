@@ -13,7 +13,7 @@ pub mod corrections;
 pub mod cancel;
 pub mod types;
 
-pub mod answer;
+pub mod response;
 pub mod value;
 
 mod codec;

@@ -619,7 +619,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn oids_and_modifiers_go_both_ways() {
+    fn oids_and_modifiers_round_trip() {
         for (ty, oid, array, _) in TABLE {
             assert_eq!(Type::from_oid(*oid).as_ref(), Some(ty));
             assert_eq!(ty.oid(), *oid);
@@ -645,7 +645,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_those_of_format_type() {
+    fn type_names_match_format_type() {
         let name = |name: &str, modifiers: &[i64]| Type::from_name(name, modifiers).map(|ty| ty.to_string());
         assert_eq!(name("int4", &[]).as_deref(), Ok("integer"));
         assert_eq!(name("pg_catalog.int8", &[]).as_deref(), Ok("bigint"));
@@ -663,7 +663,7 @@ mod tests {
     }
 
     #[test]
-    fn internal_names_are_those_of_pg_type() {
+    fn internal_names_match_pg_type() {
         let expected = [
             ("boolean", "bool"),
             ("bigint", "int8"),

@@ -26,7 +26,7 @@ use uuid::Uuid;
 
 pub use array::{Array, Dimension, MAX_DIMENSIONS, SliceBounds};
 pub use datetime::{
-    Civil, DATE_INFINITY, DATE_NEG_INFINITY, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, Timed, UNIX_EPOCH_DAYS,
+    Civil, DATE_INFINITY, DATE_NEG_INFINITY, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, TimeOfDay, UNIX_EPOCH_DAYS,
     USECS_PER_DAY, USECS_PER_SEC, check_date, check_timestamp, civil_from_days, days_from_civil, days_in_month,
     split_timestamp, timestamp_from_parts, timestamp_from_system,
 };
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn only_true_is_true() {
+    fn null_is_not_true() {
         assert_eq!(Value::Bool(true).is_true(), Ok(true));
         assert_eq!(Value::Null.is_true(), Ok(false));
         assert!(Value::Int32(1).is_true().is_err());

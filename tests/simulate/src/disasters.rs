@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::grid::{DATABASE, Grid, MANAGERS, host_name};
 use crate::ledger::{self, Ledger};
-use crate::operator::{COMMAND_MAX, eventually};
+use crate::operator::{COMMAND_TIMEOUT, eventually};
 use crate::plan::pick;
 
 /// How long the ledger is written before the failure.
@@ -24,7 +24,7 @@ const WARM_UP: Duration = Duration::from_secs(4);
 /// In a sound grid, every copy and an epoch have a commit within this time.
 const LAG_MAX: Duration = Duration::from_millis(2500);
 /// How long the operator watches a failure before acting.
-const REACTION: Duration = Duration::from_secs(8);
+const REACTION_TIME: Duration = Duration::from_secs(8);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Disaster {
@@ -77,7 +77,7 @@ async fn lose_hosts(disaster: Disaster, grid: &Grid, ledger: &Ledger, rng: &mut 
         sleep(WARM_UP).await;
         tracing::info!(?lost, "hosts are lost");
         lost.iter().for_each(|host| grid.lose(*host));
-        sleep(REACTION).await;
+        sleep(REACTION_TIME).await;
     };
     let complete_until = now() + WARM_UP - LAG_MAX;
     ledger.write_during(grid, failure).await;
@@ -108,20 +108,20 @@ async fn lose_hosts(disaster: Disaster, grid: &Grid, ledger: &Ledger, rng: &mut 
 /// The steps of the manual for hosts that are rebuilt under their old names.
 async fn replace(grid: &Grid, lost: &[Host]) -> anyhow::Result<()> {
     for host in lost {
-        grid.operator.insist(&format!("instanceReplace {}", host_name(*host))).await?;
+        grid.operator.run_with_retries(&format!("instanceReplace {}", host_name(*host))).await?;
     }
-    grid.operator.insist("modelApply").await?;
-    grid.contacts.borrow_mut().extend(grid.members().iter().filter(|host| !lost.contains(host)));
+    grid.operator.run_with_retries("modelApply").await?;
+    grid.management_peers.borrow_mut().extend(grid.members().iter().filter(|host| !lost.contains(host)));
     lost.iter().for_each(|host| grid.start(*host));
-    grid.operator.insist("modelApply -wait").await?;
+    grid.operator.run_with_retries("modelApply -wait").await?;
     for host in lost.iter().filter(|host| host.number() <= MANAGERS) {
-        grid.operator.insist(&format!("mgmtStandbyStart {}", host_name(*host))).await?;
+        grid.operator.run_with_retries(&format!("mgmtStandbyStart {}", host_name(*host))).await?;
     }
     grid.await_health().await
 }
 
 async fn fail_power(grid: &Grid, ledger: &Ledger, rng: &mut StdRng) -> anyhow::Result<()> {
-    grid.operator.insist(&format!("dbDurability {DATABASE} 0")).await?;
+    grid.operator.run_with_retries(&format!("dbDurability {DATABASE} 0")).await?;
     let complete_until = now() + WARM_UP - LAG_MAX;
     let failure = async {
         sleep(WARM_UP).await;
@@ -130,7 +130,7 @@ async fn fail_power(grid: &Grid, ledger: &Ledger, rng: &mut StdRng) -> anyhow::R
             host.crash(Crash::PowerCut);
         }
         grid.heal()?;
-        sleep(REACTION).await;
+        sleep(REACTION_TIME).await;
         anyhow::Ok(())
     };
     ledger.write_during(grid, failure).await?;
@@ -152,8 +152,8 @@ async fn restore(grid: &Grid, ledger: &Ledger, location: &Path, rng: &mut StdRng
         anyhow::Ok(())
     };
     ledger.write_during(grid, backups).await?;
-    operator.insist(&format!("dbUnload {DATABASE} -force -wait")).await?;
-    operator.insist(&format!("dbDestroy {DATABASE} -wait")).await?;
+    operator.run_with_retries(&format!("dbUnload {DATABASE} -force -wait")).await?;
+    operator.run_with_retries(&format!("dbDestroy {DATABASE} -wait")).await?;
     with_kill(grid, rng, async || {
         for command in [format!("dbRestore {DATABASE} -from {location}"), format!("dbOpen {DATABASE}")] {
             let (is_done, output) = operator.try_run(&command).await?;
@@ -179,7 +179,7 @@ async fn with_kill(
         sleep(Duration::from_secs(1)).await;
         grid.heal()
     };
-    futures::future::try_join(kill, eventually(COMMAND_MAX, attempt)).await.map(drop)
+    futures::future::try_join(kill, eventually(COMMAND_TIMEOUT, attempt)).await.map(drop)
 }
 
 /// The commands in a line of advice, which may join several with ", then".
@@ -203,13 +203,13 @@ async fn follow_advice(grid: &Grid) -> anyhow::Result<()> {
         {
             return Ok(());
         }
-        let question = if status.is_ok() { format!("dbStatus {DATABASE}") } else { "mgmtExamine".to_owned() };
-        let (_, advice) = operator.try_run(&question).await?;
+        let status_command = if status.is_ok() { format!("dbStatus {DATABASE}") } else { "mgmtExamine".to_owned() };
+        let (_, advice) = operator.try_run(&status_command).await?;
         let is_step = |line: &&str| line.contains("Next:") || line.trim_start().starts_with("quorate-admin ");
         for command in advice.lines().filter(is_step).flat_map(commands) {
             operator.try_run(&command).await?;
         }
         anyhow::bail!("{advice}")
     };
-    eventually(COMMAND_MAX, follow).await.context("the advice does not lead back to health")
+    eventually(COMMAND_TIMEOUT, follow).await.context("the advice does not lead back to health")
 }

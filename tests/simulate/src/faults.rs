@@ -43,7 +43,7 @@ pub(crate) enum Fault {
 
 impl Fault {
     /// Whether the clients of all other hosts must still be served, in a grid with `k` copies.
-    pub(crate) fn spares_others(self, k: usize) -> bool {
+    pub(crate) fn leaves_others_available(self, k: usize) -> bool {
         match self {
             Fault::KillAll | Fault::PowerCutAll | Fault::Split => false,
             // A replica set refuses to grow unless the copies with free space are a majority.
@@ -66,9 +66,9 @@ impl Fault {
     }
 
     /// Starts the fault, which lasts until [`Grid::heal`]. One that keeps changing never returns.
-    pub(crate) async fn strike(self, grid: &Grid, victim: Host, mut rng: StdRng) {
+    pub(crate) async fn inject(self, grid: &Grid, victim: Host, mut rng: StdRng) {
         let rng = &mut rng;
-        let cut = Link { loss: 1.0, rejects: rng.random_ratio(1, 4), ..grid.sound_link() };
+        let cut = Link { loss: 1.0, rejects: rng.random_ratio(1, 4), ..grid.healthy_link() };
         let directions = pick(&[(true, false), (false, true), (true, true)], rng);
         let set_links = |link: Link, (incoming, outgoing): (bool, bool)| {
             tracing::info!(?link, incoming, outgoing, "links change");
@@ -106,14 +106,14 @@ impl Fault {
                 let (near, far): (Vec<Host>, Vec<Host>) = grid.hosts.iter().partition(|_| rng.random());
                 near.iter().for_each(|one| far.iter().for_each(|other| set_between(*one, *other, &cut)));
             }
-            Fault::LargeLoss => set_links(Link { segment_bytes_max: 1400, ..grid.sound_link() }, directions),
-            Fault::PacketLoss => set_links(Link { loss: pick(&[0.01, 0.05], rng), ..grid.sound_link() }, directions),
+            Fault::LargeLoss => set_links(Link { segment_bytes_max: 1400, ..grid.healthy_link() }, directions),
+            Fault::PacketLoss => set_links(Link { loss: pick(&[0.01, 0.05], rng), ..grid.healthy_link() }, directions),
             Fault::SlowLink => {
                 let latency = pick(&[30, 100, LATENCY_MAX], rng);
-                set_links(Link { latency: latency / 2..=latency, ..grid.sound_link() }, directions);
+                set_links(Link { latency: latency / 2..=latency, ..grid.healthy_link() }, directions);
             }
             Fault::Flap => loop {
-                let links = [cut.clone(), grid.sound_link()];
+                let links = [cut.clone(), grid.healthy_link()];
                 grid.others(victim).for_each(|other| set_between(victim, other, &pick(&links, rng)));
                 tokio::time::sleep(Duration::from_millis(rng.random_range(20..900))).await;
             },

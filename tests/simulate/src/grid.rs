@@ -37,10 +37,10 @@ pub(crate) struct Grid {
     /// The SQL addresses of the grid's members.
     pub gateways: watch::Sender<Vec<tokio_postgres::Config>>,
     /// The hosts whose instances the operator keeps running.
-    wanted: RefCell<BTreeSet<Host>>,
+    desired_running: RefCell<BTreeSet<Host>>,
     stops: RefCell<BTreeMap<Host, Stop>>,
     /// The `management_peers` of instances that start from now on.
-    pub contacts: RefCell<BTreeSet<Host>>,
+    pub management_peers: RefCell<BTreeSet<Host>>,
 }
 
 pub(crate) fn host_name(host: Host) -> String {
@@ -75,21 +75,21 @@ impl Grid {
         let grid = Grid {
             operator: Operator::new(hosts[..plan.hosts].iter().map(peer_address).collect()),
             gateways: watch::Sender::new(hosts[..plan.hosts].iter().map(gateway).collect()),
-            wanted: RefCell::new(hosts[..plan.hosts].iter().copied().collect()),
+            desired_running: RefCell::new(hosts[..plan.hosts].iter().copied().collect()),
             stops: RefCell::default(),
-            contacts: RefCell::new(hosts[..MANAGERS].iter().copied().collect()),
+            management_peers: RefCell::new(hosts[..MANAGERS].iter().copied().collect()),
             hosts,
             plan,
         };
         grid.heal()?;
         if !grid.plan.bootstraps {
-            grid.operator.insist(&format!("gridCreate simulated -k {}", grid.plan.k)).await?;
+            grid.operator.run_with_retries(&format!("gridCreate simulated -k {}", grid.plan.k)).await?;
         }
         grid.operator.await_instances(grid.plan.hosts).await?;
         let idle = grid.plan.has_idle_database.then_some((IDLE_DATABASE, 2));
         for (database, sets) in idle.into_iter().chain([(DATABASE, grid.plan.replica_sets)]) {
-            grid.operator.insist(&format!("dbCreate {database} --replica-sets {sets} -wait")).await?;
-            grid.operator.insist(&format!("dbOpen {database}")).await?;
+            grid.operator.run_with_retries(&format!("dbCreate {database} --replica-sets {sets} -wait")).await?;
+            grid.operator.run_with_retries(&format!("dbOpen {database}")).await?;
         }
         grid.await_health().await?;
         Ok(grid)
@@ -115,7 +115,7 @@ impl Grid {
             roles = (if host.number() <= MANAGERS { "data,management" } else { "data" })
             sql_listen = (format!("{}:{SQL_PORT}", host.ip()))
             peer_listen = (peer_address(&host))
-            management_peers = (Vec::from_iter(self.contacts.borrow().iter().map(peer_address)))
+            management_peers = (Vec::from_iter(self.management_peers.borrow().iter().map(peer_address)))
             insecure = true
             memory_limit = "512MiB"
         };
@@ -126,7 +126,7 @@ impl Grid {
 
     /// Starts a host's instance, and keeps it running.
     pub(crate) fn start(&self, host: Host) {
-        self.wanted.borrow_mut().insert(host);
+        self.desired_running.borrow_mut().insert(host);
         if host.is_running() {
             return;
         }
@@ -141,14 +141,14 @@ impl Grid {
 
     /// Starts an instance that has crashed, unless the operator has retired it.
     pub(crate) fn restart(&self, host: Host) {
-        if self.wanted.borrow().contains(&host) && host.exit() == Some(Exit::Crashed) {
+        if self.desired_running.borrow().contains(&host) && host.exit() == Some(Exit::Crashed) {
             self.start(host);
         }
     }
 
     /// From now on the host's instance may end, and is not restarted.
     pub(crate) fn retire(&self, host: Host) {
-        self.wanted.borrow_mut().remove(&host);
+        self.desired_running.borrow_mut().remove(&host);
     }
 
     /// As SIGTERM. The instance stays down until it is started.
@@ -165,7 +165,7 @@ impl Grid {
     }
 
     /// The link between two sound hosts.
-    pub(crate) fn sound_link(&self) -> Link {
+    pub(crate) fn healthy_link(&self) -> Link {
         Link { latency: self.plan.latency.clone(), ..Link::default() }
     }
 
@@ -174,7 +174,7 @@ impl Grid {
         for &host in &self.hosts {
             host.crash_in_sync(None);
             host.change(|conditions| *conditions = Conditions::default());
-            self.others(host).for_each(|other| host.set_link(other, self.sound_link()));
+            self.others(host).for_each(|other| host.set_link(other, self.healthy_link()));
             // Distant clients keep the number of operations, and so the cost of a run, low.
             Host::DRIVER.set_link(host, Link { latency: 1..=25, ..Link::default() });
         }
@@ -182,7 +182,7 @@ impl Grid {
     }
 
     fn supervise(&self) -> anyhow::Result<()> {
-        let wanted = self.wanted.borrow().clone();
+        let wanted = self.desired_running.borrow().clone();
         for host in wanted {
             if let Some(Exit::Returned(result)) = host.exit() {
                 bail!("the instance on {} has ended by itself: {result:?}", host_name(host));
@@ -200,7 +200,7 @@ impl Grid {
                 let is_healthy = status.settled && status.open == "open" && status.health == "Normal";
                 ensure!(is_healthy, "{}: {}", status.name, status.verdict);
             }
-            let running = self.wanted.borrow().clone();
+            let running = self.desired_running.borrow().clone();
             futures::future::try_join_all(running.into_iter().map(connect)).await.map(drop)
         };
         eventually(RECOVERY_MAX, is_healthy).await.context("the grid does not become healthy")

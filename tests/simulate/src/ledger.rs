@@ -12,7 +12,7 @@ use quorate_torture::history::Outcome;
 use tokio::time::sleep;
 
 use crate::grid::{self, Grid};
-use crate::operator::{COMMAND_MAX, eventually};
+use crate::operator::{COMMAND_TIMEOUT, eventually};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 
@@ -81,7 +81,7 @@ impl Ledger {
     /// also be whole or absent, and absent if it was refused.
     pub(crate) async fn check(&self, grid: &Grid, required: &BTreeSet<i64>, is_consistent: bool) -> anyhow::Result<()> {
         for &host in grid.members() {
-            eventually(COMMAND_MAX, async || self.write(&mut grid::connect(host).await?).await).await?;
+            eventually(COMMAND_TIMEOUT, async || self.write(&mut grid::connect(host).await?).await).await?;
         }
         let (found, entries) = (rows(grid.hosts[0], None).await?, self.0.borrow().clone());
         let lost = Vec::from_iter(required.difference(&found));

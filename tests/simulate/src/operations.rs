@@ -8,7 +8,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use crate::grid::{DATABASE, Grid, MANAGERS, gateway, host_name};
-use crate::operator::{COMMAND_MAX, eventually};
+use crate::operator::{COMMAND_TIMEOUT, eventually};
 use crate::plan::pick;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -42,20 +42,20 @@ impl Operation {
             Operation::Add => add_and_delete(grid).await,
             Operation::Replace => {
                 grid.lose(host);
-                operator.insist(&format!("instanceReplace {} -apply", host_name(host))).await?;
+                operator.run_with_retries(&format!("instanceReplace {} -apply", host_name(host))).await?;
                 grid.start(host);
-                operator.insist("modelApply -wait").await
+                operator.run_with_retries("modelApply -wait").await
             }
             Operation::Reload => {
-                operator.insist(&format!("dbUnload {DATABASE} -force")).await?;
-                operator.insist(&format!("dbLoad {DATABASE} -wait")).await?;
-                operator.insist(&format!("dbOpen {DATABASE}")).await
+                operator.run_with_retries(&format!("dbUnload {DATABASE} -force")).await?;
+                operator.run_with_retries(&format!("dbLoad {DATABASE} -wait")).await?;
+                operator.run_with_retries(&format!("dbOpen {DATABASE}")).await
             }
             Operation::Redistribute => redistribute(grid, &mut rng).await,
-            Operation::Finalize => operator.insist("gridUpgrade --finalize").await,
+            Operation::Finalize => operator.run_with_retries("gridUpgrade --finalize").await,
             Operation::SwitchManager => {
                 let wanted = host_name(grid.hosts[rng.random_range(0..MANAGERS)]);
-                eventually(COMMAND_MAX, async || {
+                eventually(COMMAND_TIMEOUT, async || {
                     operator.try_run(&format!("mgmtActiveSwitch {wanted}")).await?;
                     let status: MgmtStatusReply = operator.json("mgmtStatus").await?;
                     let active = status.managers.first().filter(|_| status.managed);
@@ -70,7 +70,7 @@ impl Operation {
 
 async fn drain(grid: &Grid, host: Host) -> anyhow::Result<()> {
     grid.drain(host);
-    eventually(COMMAND_MAX, async || {
+    eventually(COMMAND_TIMEOUT, async || {
         ensure!(!host.is_running(), "{} does not stop", host_name(host));
         Ok(())
     })
@@ -90,10 +90,10 @@ async fn add_and_delete(grid: &Grid) -> anyhow::Result<()> {
     grid.start(spare);
     grid.gateways.send_modify(|gateways| gateways.push(gateway(&spare)));
     operator.await_instances(members + 1).await?;
-    operator.insist("modelApply -wait").await?;
+    operator.run_with_retries("modelApply -wait").await?;
     grid.gateways.send_modify(|gateways| gateways.truncate(members));
     grid.retire(spare);
-    eventually(COMMAND_MAX, async || {
+    eventually(COMMAND_TIMEOUT, async || {
         operator.try_run(&format!("instanceDelete {} -apply -wait", host_name(spare))).await?;
         ensure!(operator.instances().await? == members, "{} is not deleted", host_name(spare));
         Ok(())
@@ -105,9 +105,9 @@ async fn add_and_delete(grid: &Grid) -> anyhow::Result<()> {
 
 async fn redistribute(grid: &Grid, rng: &mut StdRng) -> anyhow::Result<()> {
     let operator = &grid.operator;
-    let current = eventually(COMMAND_MAX, async || operator.status().await).await?.replica_sets.len();
+    let current = eventually(COMMAND_TIMEOUT, async || operator.status().await).await?.replica_sets.len();
     let wanted = pick(&Vec::from_iter((1..=5).filter(|count| *count != current)), rng);
-    eventually(COMMAND_MAX, async || {
+    eventually(COMMAND_TIMEOUT, async || {
         let reply: DbDistributeReply = operator.json(&format!("dbDistribute {DATABASE} -list")).await?;
         ensure!(reply.goal == 0, "the redistribution is in progress: {}", reply.state);
         if reply.rolled_back || operator.status().await?.replica_sets.len() == wanted {

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::grid::DATABASE;
 
 /// How long a command may take, or be retried. Longer than any episode with its recovery.
-pub(crate) const COMMAND_MAX: Duration = Duration::from_secs(120);
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// Retries `attempt` until it succeeds. Fails with its last error after `limit`.
@@ -54,7 +54,7 @@ impl Operator {
     /// Whether a command has succeeded, and what it has printed.
     pub(crate) async fn try_run(&self, line: &str) -> anyhow::Result<(bool, String)> {
         let cli = self.parse(line).with_context(|| format!("quorate-admin does not accept {line:?}"))?;
-        let ran = timeout(COMMAND_MAX, Box::pin(commands::run_captured(&cli))).await;
+        let ran = timeout(COMMAND_TIMEOUT, Box::pin(commands::run_captured(&cli))).await;
         let (exit, output) = ran.with_context(|| format!("{line} hangs"))?;
         if !cli.json {
             tracing::info!("quorate-admin {line}\n{}", output.trim_end());
@@ -70,8 +70,8 @@ impl Operator {
     }
 
     /// Retries a command until it succeeds, or says that an earlier attempt has.
-    pub(crate) async fn insist(&self, line: &str) -> anyhow::Result<()> {
-        eventually(COMMAND_MAX, async || match self.run(line).await {
+    pub(crate) async fn run_with_retries(&self, line: &str) -> anyhow::Result<()> {
+        eventually(COMMAND_TIMEOUT, async || match self.run(line).await {
             Err(error) if !error.to_string().contains("already") => Err(error),
             _ => Ok(()),
         })
@@ -100,7 +100,7 @@ impl Operator {
     }
 
     pub(crate) async fn await_instances(&self, wanted: usize) -> anyhow::Result<()> {
-        eventually(COMMAND_MAX, async || {
+        eventually(COMMAND_TIMEOUT, async || {
             let count = self.instances().await?;
             ensure!(count == wanted, "the grid has {count} instances instead of {wanted}");
             Ok(())

@@ -8,9 +8,9 @@ use anyhow::{Context as _, ensure};
 use futures::future::{join, join_all, try_join, try_join_all};
 use quorate_simulator::now;
 use quorate_torture::client::Protocol;
-use quorate_torture::history::{Chronicle, Clock};
+use quorate_torture::history::{Clock, RunMetadata};
 use quorate_torture::verdict::Verdict;
-use quorate_torture::workload::{Stage, history_file};
+use quorate_torture::workload::{RunContext, history_file};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
@@ -96,7 +96,7 @@ async fn simulate(plan: Plan, directory: &Path) -> anyhow::Result<u64> {
 
 async fn run_workloads(grid: &Grid, directory: &Path, rng: &mut StdRng) -> anyhow::Result<u64> {
     let Plan { seed, model, placement, clients, .. } = grid.plan;
-    let stage = Stage {
+    let context = RunContext {
         gateways: grid.gateways.subscribe(),
         isolation: model.level().to_owned(),
         model,
@@ -105,12 +105,12 @@ async fn run_workloads(grid: &Grid, directory: &Path, rng: &mut StdRng) -> anyho
         clients,
         seed,
         directory: directory.to_owned(),
-        over: CancellationToken::new(),
+        stop: CancellationToken::new(),
     };
-    placement.prepare(&stage).await.context("set the placement")?;
+    placement.prepare(&context).await.context("set the placement")?;
     let mut workloads = Vec::new();
     for kind in &grid.plan.workloads {
-        workloads.push((kind.prepare)(&stage).await.with_context(|| format!("prepare {}", kind.name))?);
+        workloads.push((kind.prepare)(&context).await.with_context(|| format!("prepare {}", kind.name))?);
     }
     liveness::create_table(grid).await.context("prepare the probes")?;
     let clock = Clock::default();
@@ -123,20 +123,20 @@ async fn run_workloads(grid: &Grid, directory: &Path, rng: &mut StdRng) -> anyho
                 () = probes.run(grid) => {}
             }
         }
-        stage.over.cancel();
+        context.stop.cancel();
         Ok(clock.now())
     };
-    let background = stage.over.run_until_cancelled(placement.keep_moving(&stage));
+    let background = context.stop.run_until_cancelled(placement.keep_moving(&context));
     let working = try_join_all(workloads.into_iter().map(|clients| clients(clock)));
     let (end, _) = try_join(episodes, async { join(working, background).await.0 }).await?;
 
-    let (mut chronicle, mut hash) = (Chronicle { model, end, ..Chronicle::default() }, 0);
+    let (mut metadata, mut hash) = (RunMetadata { model, end, ..RunMetadata::default() }, 0);
     for kind in &grid.plan.workloads {
         let history = std::fs::read(history_file(directory, kind.name))?;
-        chronicle.workloads.push((kind.name.to_owned(), history.len() as u64));
+        metadata.workloads.push((kind.name.to_owned(), history.len() as u64));
         hash = xxhash_rust::xxh3::xxh3_64_with_seed(&history, hash);
     }
-    std::fs::write(directory.join(Chronicle::FILE), serde_json::to_vec(&chronicle)?)?;
+    std::fs::write(directory.join(RunMetadata::FILE), serde_json::to_vec(&metadata)?)?;
     let verdict = Verdict::of(directory, None)?;
     ensure!(verdict.is_good(), "{verdict}");
     grid.await_health().await?;
@@ -149,14 +149,14 @@ async fn run_episode(grid: &Grid, episode: &Episode, probes: &Probes, rng: &mut 
     let victim = pick(grid.members(), rng);
     let is_one_host = !is_scattered
         && operation.is_none_or(Operation::keeps_serving)
-        && faults.iter().all(|fault| fault.spares_others(grid.plan.k));
+        && faults.iter().all(|fault| fault.leaves_others_available(grid.plan.k));
     let mut strikes = Vec::new();
     for fault in faults {
         let victim = if *is_scattered { pick(grid.members(), rng) } else { victim };
         let rng = StdRng::from_rng(rng);
         strikes.push(async move {
             tracing::info!("fault {} at {}", plan::name(fault), host_name(victim));
-            fault.strike(grid, victim, rng).await;
+            fault.inject(grid, victim, rng).await;
         });
     }
     // The faults fall at any point of the operation.

@@ -13,7 +13,7 @@ fn simulate(line: &str) -> (Option<i32>, String) {
 }
 
 /// The first `seeds` seeds pass with these options.
-fn passes(seeds: u32, options: &str) {
+fn assert_seeds_pass(seeds: u32, options: &str) {
     let (code, output) = simulate(&format!("sweep --jobs 1 --seeds {seeds} -- {options}"));
     assert!(code == Some(0) && output.contains(&format!("\n{seeds} seeds passed")), "{output}");
 }
@@ -33,14 +33,14 @@ fn a_seed_gives_the_same_trace_in_two_processes_and_another_seed_does_not() {
 
 #[test]
 fn random_grids_stay_correct_and_recover() {
-    passes(8, "");
+    assert_seeds_pass(8, "");
 }
 
 #[test]
 fn single_rows_stay_linearizable_under_pauses_and_kills_with_and_without_leases() {
     for lease in ["off", "on"] {
         let faults = "--faults freeze,kill,partition+drift --fault-time 2s --disaster none";
-        passes(
+        assert_seeds_pass(
             1,
             &format!("--hosts 3 -k 3 --model serializable --workloads register --set read_lease={lease} {faults}"),
         );
@@ -49,12 +49,15 @@ fn single_rows_stay_linearizable_under_pauses_and_kills_with_and_without_leases(
 
 #[test]
 fn functions_and_triggers_take_effect_exactly_once_under_kills_and_partitions() {
-    passes(2, "--hosts 3 --workloads audit --faults kill,partition --fault-time 1s --disaster none");
+    assert_seeds_pass(2, "--hosts 3 --workloads audit --faults kill,partition --fault-time 1s --disaster none");
 }
 
 #[test]
 fn a_host_with_a_slow_or_hung_disk_is_named_and_does_not_stop_the_others() {
-    passes(1, "--hosts 3 -k 3 --workloads set --faults slow-disk,hung-disk --fault-time 10s --disaster none");
+    assert_seeds_pass(
+        1,
+        "--hosts 3 -k 3 --workloads set --faults slow-disk,hung-disk --fault-time 10s --disaster none",
+    );
 }
 
 #[test]
@@ -77,7 +80,7 @@ fn a_host_with_two_faults_at_once_does_not_stop_the_others() {
 }
 
 #[test]
-fn a_report_that_a_later_one_has_overtaken_is_no_error() {
+fn a_report_that_arrives_out_of_order_is_no_error() {
     let faults = "redistribute+split,redistribute+partition+large-loss --fault-time 1500ms --disaster none";
     let (code, output) = simulate(&format!("run 594 --faults {faults}"));
     assert_eq!(code, Some(0), "{output}");
@@ -85,12 +88,18 @@ fn a_report_that_a_later_one_has_overtaken_is_no_error() {
 
 #[test]
 fn the_advice_recovers_from_one_replica_set_without_copies_beside_another_without_a_majority() {
-    passes(1, "--hosts 4 -k 3 --replica-sets 4 --workloads set --faults none --fault-time 0s --disaster lost-set");
+    assert_seeds_pass(
+        1,
+        "--hosts 4 -k 3 --replica-sets 4 --workloads set --faults none --fault-time 0s --disaster lost-set",
+    );
 }
 
 #[test]
 fn an_upgrade_is_finalized_under_load_while_a_host_is_cut_off() {
-    passes(1, "--hosts 3 --workloads bank,schema --faults finalize+partition,kill --fault-time 2s --disaster none");
+    assert_seeds_pass(
+        1,
+        "--hosts 3 --workloads bank,schema --faults finalize+partition,kill --fault-time 2s --disaster none",
+    );
 }
 
 #[test]
@@ -107,11 +116,11 @@ fn wrong_options_are_refused_with_their_remedy() {
 }
 
 /// Disables a safeguard, and requires that one of the first seeds reports `problem`.
-fn finds(rule: &str, problem: &str, options: &str) {
-    finds_at("serializable", rule, problem, options);
+fn assert_detects(rule: &str, problem: &str, options: &str) {
+    assert_detects_at("serializable", rule, problem, options);
 }
 
-fn finds_at(model: &str, rule: &str, problem: &str, options: &str) {
+fn assert_detects_at(model: &str, rule: &str, problem: &str, options: &str) {
     let grid = format!("--hosts 3 -k 3 --model {model} --placement hash --disaster none");
     let (code, output) =
         simulate(&format!("sweep --jobs 1 --seeds 40 --fail-fast -- --failpoint rule.{rule}=break {grid} {options}"));
@@ -120,12 +129,16 @@ fn finds_at(model: &str, rule: &str, problem: &str, options: &str) {
 
 #[test]
 fn reads_that_are_not_validated_are_found() {
-    finds("read_validation", "G2-item", "--replica-sets 3 --faults none --fault-time 2s --workloads write-skew");
+    assert_detects(
+        "read_validation",
+        "G2-item",
+        "--replica-sets 3 --faults none --fault-time 2s --workloads write-skew",
+    );
 }
 
 #[test]
 fn read_locks_that_a_prepare_forgets_are_found() {
-    finds(
+    assert_detects(
         "read_locks",
         "G2-item",
         "--replica-sets 3 --faults none --fault-time 3s --workloads write-skew --clients 20",
@@ -134,12 +147,16 @@ fn read_locks_that_a_prepare_forgets_are_found() {
 
 #[test]
 fn a_commit_that_a_participant_refused_is_found() {
-    finds("all_prepare", "wrong-total", "--replica-sets 3 --faults none --fault-time 2s --workloads bank --clients 10");
+    assert_detects(
+        "all_prepare",
+        "wrong-total",
+        "--replica-sets 3 --faults none --fault-time 2s --workloads bank --clients 10",
+    );
 }
 
 #[test]
 fn a_retry_that_does_not_read_again_is_found() {
-    finds(
+    assert_detects(
         "read_again",
         "G2-item",
         "--replica-sets 3 --faults none --fault-time 2s --workloads rw-register --clients 9",
@@ -149,23 +166,23 @@ fn a_retry_that_does_not_read_again_is_found() {
 #[test]
 fn a_commit_that_has_lost_an_explicit_lock_is_found() {
     let options = "--replica-sets 2 --faults kill,freeze --fault-time 4s --workloads mutex --clients 6";
-    finds_at("read-committed", "explicit_locks", "lost-update", options);
-    passes(1, &format!("--hosts 3 -k 3 --model read-committed --placement hash --disaster none {options}"));
+    assert_detects_at("read-committed", "explicit_locks", "lost-update", options);
+    assert_seeds_pass(1, &format!("--hosts 3 -k 3 --model read-committed --placement hash --disaster none {options}"));
 }
 
 #[test]
 fn an_acknowledgement_before_the_fsync_is_found() {
-    finds("fsync", "a vote was lost", "--faults power-cut-all --fault-time 1s --workloads set");
+    assert_detects("fsync", "a vote was lost", "--faults power-cut-all --fault-time 1s --workloads set");
 }
 
 #[test]
 fn a_leader_that_skips_the_read_index_check_is_found() {
     let faults = "--faults partition,partition --fault-time 5s";
-    finds("proof", "-realtime", &format!("--replica-sets 1 {faults} --workloads long-fork --clients 9"));
+    assert_detects("proof", "-realtime", &format!("--replica-sets 1 {faults} --workloads long-fork --clients 9"));
 }
 
 #[test]
 fn a_new_leader_that_ignores_the_horizon_is_found() {
     let faults = "--faults clock+partition,clock+partition --fault-time 3s";
-    finds("horizon", "G2-item", &format!("--replica-sets 1 {faults} --workloads write-skew --clients 20"));
+    assert_detects("horizon", "G2-item", &format!("--replica-sets 1 {faults} --workloads write-skew --clients 20"));
 }

@@ -13,7 +13,7 @@ pub struct Acknowledged {
 
 impl Acknowledged {
     /// Notes how the insertion of `id` ended.
-    pub fn note(&self, id: i64, outcome: Outcome) {
+    pub fn record(&self, id: i64, outcome: Outcome) {
         self.ids.lock().expect("no holder panics")[outcome as usize].insert(id);
     }
 
@@ -52,9 +52,9 @@ mod tests {
 
     fn noted() -> Acknowledged {
         let ids = Acknowledged::default();
-        ids.note(1, Outcome::Ok);
-        ids.note(2, Outcome::Refused);
-        ids.note(3, Outcome::Unknown);
+        ids.record(1, Outcome::Ok);
+        ids.record(2, Outcome::Refused);
+        ids.record(3, Outcome::Unknown);
         ids
     }
 
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_refused_and_strange_rows_are_found() {
+    fn lost_refused_and_unexpected_rows_are_found() {
         assert!(noted().check(&BTreeSet::from([3])).unwrap_err().contains("lost"));
         assert!(noted().check(&BTreeSet::from([1, 2])).unwrap_err().contains("refused"));
         assert!(noted().check(&BTreeSet::from([1, 4])).unwrap_err().contains("nobody"));

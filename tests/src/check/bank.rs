@@ -19,7 +19,7 @@ use crate::sql::{Failure, Gateways, Session};
 use crate::wait::eventually;
 
 /// Each account's balance at the beginning.
-const OPENING: i64 = 1000;
+const OPENING_BALANCE: i64 = 1000;
 /// How often a client that gives no transfer up tries one. With the pauses between, that is longer than any failover.
 const TRIES: u32 = 60;
 /// Pause after the first try, and by how much it grows with each further one.
@@ -43,7 +43,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    fn refused_with(&self, failure: &Failure) {
+    fn record_refusal(&self, failure: &Failure) {
         let state = failure.code().unwrap_or("none").to_owned();
         self.states.lock().expect("no holder panics").insert(state);
     }
@@ -57,12 +57,12 @@ pub struct Bank {
     /// What happened so far; may be read at any time.
     pub counts: Arc<Counts>,
     stop: Arc<AtomicBool>,
-    clients: JoinSet<Result<Told, String>>,
+    clients: JoinSet<Result<TransferOutcomes, String>>,
 }
 
 /// What a client was told of its transfers, by their ids.
 #[derive(Debug, Default)]
-struct Told {
+struct TransferOutcomes {
     committed: Vec<i64>,
     unknown: Vec<i64>,
 }
@@ -79,7 +79,9 @@ impl Bank {
             )
             .await?;
         session
-            .batch(&format!("INSERT INTO account SELECT i, {OPENING} FROM generate_series(1, {accounts}) AS g(i)"))
+            .batch(&format!(
+                "INSERT INTO account SELECT i, {OPENING_BALANCE} FROM generate_series(1, {accounts}) AS g(i)"
+            ))
             .await
     }
 
@@ -91,7 +93,7 @@ impl Bank {
 
     /// The same, but each client repeats its transfer until it is done. [`Bank::finish`] fails when a bounded number of tries is not
     /// enough for one of them; none ends with an unknown outcome.
-    pub fn start_persistent(gateways: &Gateways, accounts: i64, writers: usize, readers: usize, seed: u64) -> Bank {
+    pub fn start_retrying(gateways: &Gateways, accounts: i64, writers: usize, readers: usize, seed: u64) -> Bank {
         Bank::start_with(gateways, accounts, writers, readers, seed, true)
     }
 
@@ -140,9 +142,9 @@ impl Bank {
         self.stop.store(true, Ordering::Relaxed);
         let (mut committed, mut unknown) = (BTreeSet::new(), BTreeSet::new());
         while let Some(client) = self.clients.join_next().await {
-            let told = client.map_err(|panic| panic.to_string())??;
-            committed.extend(told.committed);
-            unknown.extend(told.unknown);
+            let outcomes = client.map_err(|panic| panic.to_string())??;
+            committed.extend(outcomes.committed);
+            unknown.extend(outcomes.unknown);
         }
         let mut session = self.gateways.session(0);
         let balances = pairs(&mut session, "SELECT id, balance FROM account ORDER BY id").await?;
@@ -153,7 +155,7 @@ impl Bank {
         }
         let sum = |of: &[(i64, i64)], id: i64| of.iter().find(|(key, _)| *key == id).map_or(0, |(_, sum)| *sum);
         for (id, balance) in balances {
-            let expected = OPENING - sum(&outgoing, id) + sum(&incoming, id);
+            let expected = OPENING_BALANCE - sum(&outgoing, id) + sum(&incoming, id);
             if balance != expected {
                 return Err(format!("account {id} has {balance}, but the transfers say {expected}"));
             }
@@ -187,8 +189,8 @@ async fn transfers(
     client: i64,
     mut random: StdRng,
     persistent: bool,
-) -> Result<Told, String> {
-    let (mut number, mut told) = (0, Told::default());
+) -> Result<TransferOutcomes, String> {
+    let (mut number, mut outcomes) = (0, TransferOutcomes::default());
     while !stop.load(Ordering::Relaxed) {
         number += 1;
         let source = random.random_range(1..=accounts);
@@ -196,32 +198,32 @@ async fn transfers(
         let amount = random.random_range(1..=10);
         let id = client << 32 | number;
         if persistent {
-            finished(&mut session, &counts, id, source, target, amount).await?;
-            told.committed.push(id);
+            transfer_with_retries(&mut session, &counts, id, source, target, amount).await?;
+            outcomes.committed.push(id);
             continue;
         }
         match transfer(&mut session, id, source, target, amount).await {
             Ok(()) => {
-                told.committed.push(id);
+                outcomes.committed.push(id);
                 counts.committed.fetch_add(1, Ordering::Relaxed)
             }
             Err(Failure::Unknown(_)) => {
-                told.unknown.push(id);
+                outcomes.unknown.push(id);
                 counts.unknown.fetch_add(1, Ordering::Relaxed)
             }
             Err(failure) => {
-                expected(&failure)?;
-                counts.refused_with(&failure);
+                require_expected_failure(&failure)?;
+                counts.record_refusal(&failure);
                 tokio::time::sleep(Duration::from_millis(5)).await;
                 counts.refused.fetch_add(1, Ordering::Relaxed)
             }
         };
     }
-    Ok(told)
+    Ok(outcomes)
 }
 
 /// One transfer, tried again as it is until it is done. After a try of unknown outcome its id tells whether that one took effect.
-async fn finished(
+async fn transfer_with_retries(
     session: &mut Session,
     counts: &Counts,
     id: i64,
@@ -246,8 +248,8 @@ async fn finished(
                 last = failure.to_string();
             }
             Err(failure) => {
-                expected(&failure)?;
-                counts.refused_with(&failure);
+                require_expected_failure(&failure)?;
+                counts.record_refusal(&failure);
                 counts.refused.fetch_add(1, Ordering::Relaxed);
                 last = failure.to_string();
             }
@@ -279,25 +281,25 @@ async fn totals(
     counts: Arc<Counts>,
     stop: Arc<AtomicBool>,
     accounts: i64,
-) -> Result<Told, String> {
+) -> Result<TransferOutcomes, String> {
     while !stop.load(Ordering::Relaxed) {
         match session.number("SELECT sum(balance) FROM account").await {
-            Ok(total) if total == accounts * OPENING => {
+            Ok(total) if total == accounts * OPENING_BALANCE => {
                 counts.totals.fetch_add(1, Ordering::Relaxed);
             }
-            Ok(total) => return Err(format!("a reader saw {total} in all instead of {}", accounts * OPENING)),
+            Ok(total) => return Err(format!("a reader saw {total} in all instead of {}", accounts * OPENING_BALANCE)),
             Err(failure) => {
-                expected(&failure)?;
-                counts.refused_with(&failure);
+                require_expected_failure(&failure)?;
+                counts.record_refusal(&failure);
             }
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    Ok(Told::default())
+    Ok(TransferOutcomes::default())
 }
 
 /// Refusals that a failure in the grid may cause; any other is a fault of its own.
-fn expected(failure: &Failure) -> Result<(), String> {
+fn require_expected_failure(failure: &Failure) -> Result<(), String> {
     match failure.code() {
         None | Some("40001" | "58000" | "57P01" | "57P02" | "57P03" | "08006" | "08001" | "08004") => Ok(()),
         Some(_) => Err(format!("a client was {failure}")),

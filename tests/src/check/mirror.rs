@@ -12,7 +12,7 @@ use quorate_replication::pgoutput::{Cell, Change, Message};
 use quorate_replication::stream::Downstream;
 
 use crate::grid::SETTLE;
-use crate::replication::Replicator;
+use crate::replication::ReplicationClient;
 use crate::sql::{Gateways, Session};
 use crate::wait::eventually;
 
@@ -41,7 +41,7 @@ pub struct Mirror {
 }
 
 struct Stream {
-    connection: Replicator,
+    connection: ReplicationClient,
     tables: HashMap<u32, String>,
     changes: Vec<(u32, Change)>,
 }
@@ -70,7 +70,7 @@ impl Mirror {
     /// Creates the publication and the slot at one gateway, and copies the tables at another.
     pub async fn create(gateways: &Gateways) -> Mirror {
         let copy = async || {
-            let mut connection = Replicator::connect(gateways.ports[0], &gateways.database).await?;
+            let mut connection = ReplicationClient::connect(gateways.ports[0], &gateways.database).await?;
             connection.run(&format!("CREATE PUBLICATION {NAME} FOR TABLE {}", TABLES.join(", "))).await?;
             let created = connection.run(&format!("CREATE_REPLICATION_SLOT {NAME} LOGICAL pgoutput")).await?;
             let mut session = gateways.session(1);
@@ -92,7 +92,7 @@ impl Mirror {
     pub async fn connect(&mut self, gateways: &Gateways, index: usize) {
         self.disconnect();
         let connection = eventually("the slot can be read", SETTLE, async || {
-            let mut connection = Replicator::connect(gateways.ports[index], &gateways.database).await?;
+            let mut connection = ReplicationClient::connect(gateways.ports[index], &gateways.database).await?;
             connection.start(NAME, Lsn(0), &format!("(proto_version '1', publication_names '{NAME}')")).await?;
             Ok(connection)
         });

@@ -10,7 +10,7 @@ use quorate_tests::wait::{Stalls, eventually};
 const ROWS: i64 = 30;
 
 /// The status shows one instance as down and nothing of the others but that they are open.
-async fn others_opened(grid: &Grid, down: usize) {
+async fn assert_others_open(grid: &Grid, down: usize) {
     let (status, name) = (grid.status().await.unwrap(), format!("instance{down}"));
     for element in &status.elements {
         let expected = if element.instance == name { "down" } else { "opened" };
@@ -20,7 +20,7 @@ async fn others_opened(grid: &Grid, down: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn t25_status_shows_an_exit_within_a_second_and_the_return() {
+async fn t25_status_shows_an_instance_exit_within_a_second_and_its_restart() {
     let mut grid = Grid::start().await;
     let create = "CREATE TABLE t (id bigint PRIMARY KEY, v bigint) DISTRIBUTE BY HASH (id)";
     grid.session(1).batch(create).await.unwrap();
@@ -41,7 +41,7 @@ async fn t25_status_shows_an_exit_within_a_second_and_the_return() {
         })
         .await;
         shown.push(killed.elapsed().saturating_sub(stalls.total()));
-        others_opened(&grid, number).await;
+        assert_others_open(&grid, number).await;
         let mut session = grid.session(number % 3 + 1);
         for id in 1..=ROWS {
             for sql in [format!("UPDATE t SET v = v + 1 WHERE id = {id}"), format!("SELECT v FROM t WHERE id = {id}")] {
@@ -52,7 +52,7 @@ async fn t25_status_shows_an_exit_within_a_second_and_the_return() {
                 }
             }
         }
-        others_opened(&grid, number).await;
+        assert_others_open(&grid, number).await;
         grid.restart(number);
         grid.settled().await;
     }
@@ -104,7 +104,7 @@ async fn t05_t06_t07_t08_t09_the_four_sections_of_a_healthy_database_are_there_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn details_readiness_and_a_status_that_is_watched_tell_of_a_lost_instance() {
+async fn details_readiness_and_watch_report_a_lost_instance() {
     let mut grid = Grid::start().await;
     let admin = grid.admin().clone();
     let details = admin.run(&["dbStatus", DATABASE, "-details"]).await.done().unwrap();
@@ -146,7 +146,7 @@ async fn details_readiness_and_a_status_that_is_watched_tell_of_a_lost_instance(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_in_the_wrong_state_are_refused_and_repeated_ones_say_so() {
+async fn commands_in_the_wrong_state_are_refused_and_redundant_ones_are_reported() {
     let grid = Grid::start().await;
     let run = async |arguments: &[&str]| grid.admin().run(arguments).await;
     let load = run(&["dbLoad", DATABASE]).await;
@@ -166,7 +166,7 @@ async fn commands_in_the_wrong_state_are_refused_and_repeated_ones_say_so() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_told_apart_from_a_refusal() {
+async fn an_unreachable_grid_has_its_own_exit_code() {
     let ended = Admin::new([9]).run(&["dbStatus"]).await;
     assert_eq!(ended.code, 3, "{ended:?}");
     assert!(ended.err.contains("127.0.0.1:9"), "{ended:?}");
@@ -209,15 +209,15 @@ async fn t23_t58_an_element_whose_files_are_lost_is_replaced_without_an_operator
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL's client programs"]
-async fn clients_of_sql_are_told_that_they_are_at_the_operators_port() {
+async fn sql_clients_on_the_peer_port_are_pointed_to_the_sql_port() {
     let mut grid = Grid::start().await;
     let (sql, admin) = (grid.instance(1).sql_port, grid.instance(1).peer_port);
     let client = tokio::process::Command::new("psql")
         .args(["-c", "SELECT 1", &format!("postgres://tester@127.0.0.1:{admin}/demo?sslmode=prefer")])
         .output();
-    let told = String::from_utf8_lossy(&client.await.unwrap().stderr).into_owned();
-    assert!(told.contains("this is the port for quorate-admin and for other instances"), "{told}");
-    assert!(told.contains(&format!("SQL is served at 127.0.0.1:{sql}.")), "{told}");
+    let stderr = String::from_utf8_lossy(&client.await.unwrap().stderr).into_owned();
+    assert!(stderr.contains("this is the port for quorate-admin and for other instances"), "{stderr}");
+    assert!(stderr.contains(&format!("SQL is served at 127.0.0.1:{sql}.")), "{stderr}");
     grid.finish().await;
 }
 

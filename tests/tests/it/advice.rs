@@ -33,7 +33,7 @@ fn commands_in(text: &str) -> Vec<String> {
 }
 
 /// The first command that a message offers for the case that instances do not come back.
-fn last_resort(text: &str) -> Option<String> {
+fn last_resort_command(text: &str) -> Option<String> {
     commands_in(text.split_once("permanently lost:")?.1).into_iter().next()
 }
 
@@ -102,10 +102,10 @@ impl Operator<'_> {
             return true;
         }
         let is_managed = advice.starts_with("Database demo") && !advice.contains("STALE");
-        match last_resort(&advice) {
+        match last_resort_command(&advice) {
             Some(mut command) if self.emptied.len() > 1 => {
                 // Without management, a command is refused and names the one that must come first.
-                while let Some(next) = last_resort(&self.run(&command).await).filter(|next| *next != command) {
+                while let Some(next) = last_resort_command(&self.run(&command).await).filter(|next| *next != command) {
                     command = next;
                 }
             }

@@ -35,7 +35,7 @@ async fn count_during(grid: &Grid, gateways: &[usize], until: impl Future<Output
     count.get()
 }
 
-async fn leads(grid: &Grid, instance: usize) {
+async fn await_leader(grid: &Grid, instance: usize) {
     eventually("the leader has moved", 2 * SETTLE, async || {
         ensure!(grid.leader(1).await == instance, "instance{instance} does not lead");
         Ok(())
@@ -44,10 +44,10 @@ async fn leads(grid: &Grid, instance: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_moves_to_its_clients_under_load_and_takes_nobody_s_lock() {
+async fn a_leader_moves_to_its_clients_under_load_and_loses_no_lock() {
     let config = "leaders_follow_load = true".to_owned();
     let grid = Grid::start_with(Options { replica_sets: 1, config, ..Options::default() }).await;
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     let preferred = grid.leader(1).await;
     let (near, other) = (preferred % 3 + 1, (preferred + 1) % 3 + 1);
     let mut holder = grid.session(other);
@@ -65,7 +65,7 @@ async fn a_leader_moves_to_its_clients_under_load_and_takes_nobody_s_lock() {
         .await;
         assert_eq!(grid.session(near).refused("SELECT n FROM t WHERE id = 3 FOR UPDATE NOWAIT").await, "55P03");
         holder.batch("COMMIT").await.unwrap();
-        leads(&grid, near).await;
+        await_leader(&grid, near).await;
     };
     let mut counted = count_during(&grid, &[near; 2], moves_behind_the_holder).await;
 
@@ -75,9 +75,9 @@ async fn a_leader_moves_to_its_clients_under_load_and_takes_nobody_s_lock() {
     tokio::time::timeout(Duration::from_secs(45), grid.admin().must(&switch)).await.expect("the wish comes first");
     assert_eq!(grid.leader(1).await, preferred);
     grid.admin().must("gridBalance -start").await;
-    counted += count_during(&grid, &[near; 2], leads(&grid, near)).await;
+    counted += count_during(&grid, &[near; 2], await_leader(&grid, near)).await;
 
-    counted += count_during(&grid, &[preferred, other], leads(&grid, preferred)).await;
+    counted += count_during(&grid, &[preferred, other], await_leader(&grid, preferred)).await;
     assert_eq!(holder.number("SELECT n FROM t WHERE id = 1").await.unwrap(), counted);
     grid.finish().await;
 }
@@ -85,12 +85,12 @@ async fn a_leader_moves_to_its_clients_under_load_and_takes_nobody_s_lock() {
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_in_a_read_committed_block_take_no_round_trip_beside_their_leader() {
     let grid = Grid::start_with(Options { proxied: true, replica_sets: 1, ..Options::default() }).await;
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     let tables =
         "CREATE TABLE a (id int PRIMARY KEY, n int); CREATE TABLE b (id int PRIMARY KEY); CREATE TABLE c (n int)";
     grid.session(1).batch(&format!("{tables}; INSERT INTO a VALUES (1, 0)")).await.unwrap();
     let one_way = Duration::from_millis(50);
-    (1..=3).for_each(|instance| grid.link_all(instance, Link::Open(one_way)));
+    (1..=3).for_each(|instance| grid.set_all_links(instance, Link::Open(one_way)));
     let block = "BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE a SET n = 1 WHERE id = 1; INSERT INTO b VALUES (1); \
         INSERT INTO c VALUES (1)";
     // Elsewhere, each statement asks the leader once. A slow machine only adds time, so one fast attempt is proof.
@@ -108,6 +108,6 @@ async fn writes_in_a_read_committed_block_take_no_round_trip_beside_their_leader
         })
         .await;
     }
-    (1..=3).for_each(|instance| grid.link_all(instance, Link::Open(Duration::ZERO)));
+    (1..=3).for_each(|instance| grid.set_all_links(instance, Link::Open(Duration::ZERO)));
     grid.finish().await;
 }

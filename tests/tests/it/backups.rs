@@ -13,11 +13,11 @@ use anyhow::ensure;
 use futures::future::join_all;
 use quorate_proto::admin::{BackupJob, DbBackupReply, GoodBackup};
 use quorate_tests::grid::{Grid, Options, SETTLE};
-use quorate_tests::s3::{S3, Service};
+use quorate_tests::s3::{Behavior, S3};
 use quorate_tests::sql::Session;
 use quorate_tests::wait::eventually;
 
-use crate::distribution::{ALL_KINDS, contents, refused};
+use crate::distribution::{ALL_KINDS, assert_admin_refused, contents};
 use crate::topology::fill;
 
 /// Writes an encryption key, and returns its path.
@@ -31,16 +31,16 @@ async fn reply(grid: &Grid, line: &str) -> DbBackupReply {
     serde_json::from_str(&grid.admin().must(&format!("--json {line}")).await).unwrap()
 }
 
-async fn taken(grid: &Grid, line: &str) -> GoodBackup {
+async fn take_backup(grid: &Grid, line: &str) -> GoodBackup {
     let reply = reply(grid, line).await;
     reply.jobs.iter().find(|job| job.run == reply.run).unwrap().last_good.unwrap()
 }
 
 /// Waits for something to hold of the newest job.
-pub(super) async fn job(grid: &Grid, what: &str, holds: impl Fn(&BackupJob) -> bool) -> BackupJob {
+pub(super) async fn await_job(grid: &Grid, what: &str, holds: impl Fn(&BackupJob) -> bool) -> BackupJob {
     eventually(what, 2 * SETTLE, async || {
-        let said = grid.admin().run(&["--json", "dbBackup", "demo"]).await.done()?;
-        let job = serde_json::from_str::<DbBackupReply>(&said)?.jobs.pop().unwrap();
+        let printed = grid.admin().run(&["--json", "dbBackup", "demo"]).await.done()?;
+        let job = serde_json::from_str::<DbBackupReply>(&printed)?.jobs.pop().unwrap();
         ensure!(holds(&job), "{job:?}");
         Ok(job)
     })
@@ -71,7 +71,7 @@ async fn ids(session: &mut Session, from: &str) -> BTreeSet<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_under_load_comes_back_in_a_grid_of_another_size_as_it_was_at_the_named_epoch() {
+async fn a_backup_under_load_restores_to_its_epoch_in_a_grid_of_another_size() {
     let (grid, folder) = (Grid::start().await, tempfile::tempdir().unwrap());
     let (mut session, location) = (grid.session(1), folder.path().display());
     session.batch(ALL_KINDS).await.unwrap();
@@ -119,7 +119,7 @@ async fn a_database_under_load_comes_back_in_a_grid_of_another_size_as_it_was_at
             session.batch(change).await.unwrap();
             commits().await;
             let asked = Instant::now();
-            let backup = taken(&grid, &format!("dbBackup demo -to {location} -incremental")).await;
+            let backup = take_backup(&grid, &format!("dbBackup demo -to {location} -incremental")).await;
             backups.push((backup, asked, Instant::now(), contents(&grid).await));
         }
         ended.store(true, Ordering::Relaxed);
@@ -133,9 +133,9 @@ async fn a_database_under_load_comes_back_in_a_grid_of_another_size_as_it_was_at
 
     let grid = Grid::start_with(Options { instances: 4, managers: Some(3), k: 1, ..Options::default() }).await;
     let restore = format!("dbRestore demo -from {location} -epoch {} -replicaSets 5", named.epoch);
-    refused(&grid, &restore, "already exists").await;
+    assert_admin_refused(&grid, &restore, "already exists").await;
     destroy(&grid).await;
-    refused(&grid, &format!("dbRestore demo -from {location} -epoch 99999"), "Error 60").await;
+    assert_admin_refused(&grid, &format!("dbRestore demo -from {location} -epoch 99999"), "Error 60").await;
     grid.admin().must(&restore).await;
     open(&grid).await;
     let mut session = grid.session(4);
@@ -161,40 +161,40 @@ async fn a_database_under_load_comes_back_in_a_grid_of_another_size_as_it_was_at
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backups_and_restores_are_steered_and_go_on_when_the_active_manager_is_killed() {
+async fn backups_and_restores_can_be_controlled_and_survive_a_kill_of_the_active_manager() {
     let (mut grid, folder) = (Grid::start().await, tempfile::tempdir().unwrap());
     let location = folder.path().display();
     fill(&grid, "t", 24_000).await;
     let digest = "SELECT count(*), sum(length(v)), min(v), max(v) FROM t";
     let before = grid.session(1).rows(digest).await.unwrap();
-    refused(&grid, &format!("dbBackup demo -to {location}/nowhere"), "nowhere does not exist").await;
-    refused(&grid, &format!("dbBackup demo -to {location} -verify"), "Error 60").await;
+    assert_admin_refused(&grid, &format!("dbBackup demo -to {location}/nowhere"), "nowhere does not exist").await;
+    assert_admin_refused(&grid, &format!("dbBackup demo -to {location} -verify"), "Error 60").await;
 
     let slowly = format!("dbBackup demo -to {location} -bandwidth 1 -nowait");
     grid.admin().must(&slowly).await;
-    job(&grid, "rows are written", |job| job.rows_done > 0).await;
-    refused(&grid, &format!("dbBackup demo -to {location} -continuous"), "Error 57").await;
+    await_job(&grid, "rows are written", |job| job.rows_done > 0).await;
+    assert_admin_refused(&grid, &format!("dbBackup demo -to {location} -continuous"), "Error 57").await;
     grid.admin().must("dbBackup demo -cancel").await;
     assert_eq!(reply(&grid, &format!("dbRestore demo -from {location} -list")).await.stored, []);
 
     grid.admin().must(&slowly).await;
     let noted = folder.path().join("demo/pending");
-    let began = job(&grid, "it has noted how far it is", |job| job.rows_done > 0 && noted.exists()).await;
+    let began = await_job(&grid, "it has noted how far it is", |job| job.rows_done > 0 && noted.exists()).await;
     grid.admin().must("dbBackup demo -pause").await;
     kill_active_manager(&mut grid).await;
     grid.settled().await;
     grid.session(2).batch("DELETE FROM t WHERE id <= 100").await.unwrap();
-    job(&grid, "it is paused still", |job| job.state == "paused").await;
+    await_job(&grid, "it is paused still", |job| job.state == "paused").await;
     grid.admin().must("dbBackup demo -resume -bandwidth 0").await;
-    let done = job(&grid, "it is done", |job| job.state == "done").await.last_good.unwrap();
+    let done = await_job(&grid, "it is done", |job| job.state == "done").await.last_good.unwrap();
     assert_eq!((done.epoch, done.rows), (began.epoch, 24_000));
 
     destroy(&grid).await;
     grid.admin().must(&format!("dbRestore demo -from {location} -replicaSets 2 -bandwidth 1 -nowait")).await;
-    job(&grid, "rows are restored", |job| job.rows_done > 4000).await;
-    refused(&grid, "dbOpen demo", "Error 58").await;
+    await_job(&grid, "rows are restored", |job| job.rows_done > 4000).await;
+    assert_admin_refused(&grid, "dbOpen demo", "Error 58").await;
     kill_active_manager(&mut grid).await;
-    job(&grid, "another manager has it", |job| job.rows_done > 0).await;
+    await_job(&grid, "another manager has it", |job| job.rows_done > 0).await;
     grid.admin().must("dbBackup demo -bandwidth 0 -wait").await;
     open(&grid).await;
     assert_eq!(grid.session(1).rows(digest).await.unwrap(), before);
@@ -212,15 +212,15 @@ async fn backups_and_restores_are_steered_and_go_on_when_the_active_manager_is_k
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_continuous_backup_keeps_up_with_an_s3_that_fails_is_slow_and_cuts_answers_off() {
-    use Service::{CutOff, Denying, Failing, Good, Slow};
+async fn a_continuous_backup_survives_s3_errors_delays_and_truncated_responses() {
+    use Behavior::{CutOff, Denying, Failing, Good, Slow};
     let (grid, s3, folder) = (Grid::start().await, S3::start().await, tempfile::tempdir().unwrap());
     let [key, other_key] = [1, 2].map(|number| write_key(folder.path(), number));
     let (mut session, location) = (grid.session(1), s3.location());
     session.batch("CREATE TABLE secret (id int PRIMARY KEY, v text); INSERT INTO secret VALUES (0, '')").await.unwrap();
-    s3.serve(&[Denying]);
-    refused(&grid, &format!("dbBackup demo -to {location}"), "AccessDenied").await;
-    s3.serve(&[Good]);
+    s3.set_behaviors(&[Denying]);
+    assert_admin_refused(&grid, &format!("dbBackup demo -to {location}"), "AccessDenied").await;
+    s3.set_behaviors(&[Good]);
     grid.admin().must(&format!("dbBackup demo -to {location} -continuous -keyFile {key}")).await;
 
     let mut change = async |id: u64| {
@@ -228,13 +228,13 @@ async fn a_continuous_backup_keeps_up_with_an_s3_that_fails_is_slow_and_cuts_ans
         session.batch(&sql).await.unwrap();
         session.number("CALL epoch_create()").await.unwrap() as u64
     };
-    let shipped = async |epoch| job(&grid, "it is shipped", |job| job.last_good.unwrap().epoch >= epoch).await;
+    let shipped = async |epoch| await_job(&grid, "it is shipped", |job| job.last_good.unwrap().epoch >= epoch).await;
     assert_eq!(reply(&grid, &format!("dbBackup demo -to {location} -bandwidth 9")).await.jobs[0].bandwidth, 9);
-    s3.serve(&[Failing]);
+    s3.set_behaviors(&[Failing]);
     let epoch = change(1).await;
-    job(&grid, "it says what it waits for", |job| job.state == "waiting" && job.message.contains("503")).await;
+    await_job(&grid, "it says what it waits for", |job| job.state == "waiting" && job.message.contains("503")).await;
     let badly = [[Failing, Good, Good], [CutOff, Good, Good], [Good, CutOff, Good], [Good, Slow, Good]].concat();
-    s3.serve(&[badly, vec![Good; 3]].concat());
+    s3.set_behaviors(&[badly, vec![Good; 3]].concat());
     shipped(epoch).await;
     let mut last = 1;
     while last < 4 || ![Slow, CutOff].into_iter().all(|service| s3.has_served(service)) {
@@ -243,14 +243,14 @@ async fn a_continuous_backup_keeps_up_with_an_s3_that_fails_is_slow_and_cuts_ans
     }
     assert!(s3.objects().values().all(|object| !object.windows(6).any(|text| text == b"secret")));
 
-    s3.serve(&[Good]);
-    let shipped = job(&grid, "it runs", |_| true).await.last_good.unwrap().epoch;
+    s3.set_behaviors(&[Good]);
+    let shipped = await_job(&grid, "it runs", |_| true).await.last_good.unwrap().epoch;
     assert!(reply(&grid, "dbBackup demo -cancel").await.jobs[0].last_good.unwrap().epoch >= shipped);
     destroy(&grid).await;
     let restore = format!("dbRestore demo -from {location}");
-    refused(&grid, &restore, "is encrypted").await;
-    refused(&grid, &format!("{restore} -keyFile {other_key}"), "another key").await;
-    s3.serve(&[Good, Good, Good, Failing, Good, Good, Good, Good, CutOff, Good, Good, Good, Good]);
+    assert_admin_refused(&grid, &restore, "is encrypted").await;
+    assert_admin_refused(&grid, &format!("{restore} -keyFile {other_key}"), "another key").await;
+    s3.set_behaviors(&[Good, Good, Good, Failing, Good, Good, Good, Good, CutOff, Good, Good, Good, Good]);
     eventually("it is restored", SETTLE, async || {
         grid.admin().run(&["dbRestore", "demo", "-from", &location, "-keyFile", &key]).await.done()
     })
@@ -258,10 +258,10 @@ async fn a_continuous_backup_keeps_up_with_an_s3_that_fails_is_slow_and_cuts_ans
     open(&grid).await;
     assert_eq!(ids(&mut grid.session(2), "secret").await, BTreeSet::from([last - 1, last]));
 
-    s3.serve(&[Good]);
+    s3.set_behaviors(&[Good]);
     let (name, chunk) = s3.objects().into_iter().find(|(name, _)| name.contains("/chunks/")).unwrap();
     s3.put(&name, chunk.slice(..chunk.len() - 1));
-    refused(&grid, &format!("dbBackup demo -to {location} -verify -keyFile {key}"), "is damaged").await;
+    assert_admin_refused(&grid, &format!("dbBackup demo -to {location} -verify -keyFile {key}"), "is damaged").await;
     assert!(grid.status().await.unwrap().warnings.iter().any(|warning| warning.contains("is damaged")));
     grid.finish().await;
 }

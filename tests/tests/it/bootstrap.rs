@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use quorate_tests::admin::Admin;
 use quorate_tests::grid::{Grid, Options, SETTLE};
-use quorate_tests::sql::{PASSWORD, retried};
+use quorate_tests::sql::{PASSWORD, with_retries};
 use quorate_tests::wait::eventually;
 
 use crate::probes::get;
 
 /// Three secured instances that have just been started, and the addresses of their probes.
-async fn starting(password_file: &Path, failpoints: &[String]) -> (Grid, Vec<String>) {
+async fn start_bootstrapping(password_file: &Path, failpoints: &[String]) -> (Grid, Vec<String>) {
     std::fs::write(password_file, format!("{PASSWORD}\n")).unwrap();
     let mut grid = Grid::start_processes(Options { tls: true, ..Options::default() }).await;
     let probes = Vec::from_iter((1..=3).map(|_| format!("127.0.0.1:{}", grid.port())));
@@ -35,7 +35,7 @@ async fn starting(password_file: &Path, failpoints: &[String]) -> (Grid, Vec<Str
     (grid, probes)
 }
 
-async fn ready(probe: &str) {
+async fn await_ready(probe: &str) {
     eventually("it is ready", SETTLE, async || {
         let (code, why) = get(probe, "/ready").await?;
         ensure!(code == 200, "{why}");
@@ -44,7 +44,7 @@ async fn ready(probe: &str) {
     .await;
 }
 
-async fn is_logged(grid: &Grid, number: usize, text: &str) {
+async fn await_log(grid: &Grid, number: usize, text: &str) {
     eventually(text, SETTLE, async || grid.log_text(number).contains(text).then_some(()).ok_or(anyhow::anyhow!("no")))
         .await;
 }
@@ -58,7 +58,7 @@ pub(crate) fn lose_data(grid: &mut Grid, number: usize) {
 async fn crashes_after_each_step_give_one_secured_grid_and_later_starts_change_nothing() {
     let password = tempfile::NamedTempFile::new().unwrap();
     let failpoints = ["bootstrap.after_step=exit".to_owned()];
-    let (mut grid, probes) = starting(password.path(), &failpoints).await;
+    let (mut grid, probes) = start_bootstrapping(password.path(), &failpoints).await;
     let (deadline, mut crashes) = (Instant::now() + 2 * SETTLE, 0);
     while !get(&probes[1], "/ready").await.is_ok_and(|(code, _)| code == 200) {
         assert!(Instant::now() < deadline, "not ready after {crashes} crashes");
@@ -72,7 +72,7 @@ async fn crashes_after_each_step_give_one_secured_grid_and_later_starts_change_n
     }
     // A step whose outcome its instance does not learn is no crash.
     assert!((1..=3).contains(&crashes), "{crashes} crashes");
-    let level = retried(SETTLE, || async { grid.session(2).value("SHOW transaction_isolation").await }).await;
+    let level = with_retries(SETTLE, || async { grid.session(2).value("SHOW transaction_isolation").await }).await;
     assert_eq!(level.unwrap(), "read committed");
     let stranger = format!("host=127.0.0.1 port={} dbname=demo user=quorate password=x", grid.instance(2).sql_port);
     let refusal = tokio_postgres::connect(&stranger, tokio_postgres::NoTls).await.err().unwrap();
@@ -84,7 +84,7 @@ async fn crashes_after_each_step_give_one_secured_grid_and_later_starts_change_n
     (1..=3).for_each(|number| grid.kill(number));
     (1..=3).for_each(|number| grid.restart(number));
     for probe in &probes {
-        ready(probe).await;
+        await_ready(probe).await;
     }
     assert_eq!(eventually("dbStatus", SETTLE, async || grid.status().await).await.open, "closed");
     grid.admin().must("dbOpen demo -wait").await;
@@ -94,10 +94,10 @@ async fn crashes_after_each_step_give_one_secured_grid_and_later_starts_change_n
 #[tokio::test(flavor = "multi_thread")]
 async fn an_empty_instance_is_unready_until_it_is_rebuilt_and_two_never_make_a_new_grid() {
     let password = tempfile::NamedTempFile::new().unwrap();
-    let (mut grid, probes) = starting(password.path(), &[]).await;
-    ready(&probes[0]).await;
+    let (mut grid, probes) = start_bootstrapping(password.path(), &[]).await;
+    await_ready(&probes[0]).await;
     grid.settled().await;
-    retried(SETTLE, || async { grid.session(1).batch("CREATE TABLE t AS SELECT 7 AS n").await }).await.unwrap();
+    with_retries(SETTLE, || async { grid.session(1).batch("CREATE TABLE t AS SELECT 7 AS n").await }).await.unwrap();
 
     grid.admin().must("gridBalance -pause").await;
     lose_data(&mut grid, 1);
@@ -109,15 +109,15 @@ async fn an_empty_instance_is_unready_until_it_is_rebuilt_and_two_never_make_a_n
     })
     .await;
     grid.admin().must("gridBalance -start").await;
-    ready(&probes[0]).await;
+    await_ready(&probes[0]).await;
     // Being ready means that another instance can go.
     grid.kill(2);
-    retried(SETTLE, || async { grid.session(1).batch("UPDATE t SET n = 8").await }).await.unwrap();
+    with_retries(SETTLE, || async { grid.session(1).batch("UPDATE t SET n = 8").await }).await.unwrap();
 
     lose_data(&mut grid, 1);
     lose_data(&mut grid, 2);
     (1..=2).for_each(|number| grid.restart(number));
-    is_logged(&grid, 1, "instance3 at 127.0.0.1").await;
+    await_log(&grid, 1, "instance3 at 127.0.0.1").await;
     assert!(grid.log_text(1).contains("already belongs to grid test"));
     for probe in &probes[..2] {
         let answer = |path| eventually(path, SETTLE, async move || get(probe, path).await);
@@ -125,12 +125,12 @@ async fn an_empty_instance_is_unready_until_it_is_rebuilt_and_two_never_make_a_n
     }
 }
 
-fn mark(grid: &mut Grid, number: usize) -> PathBuf {
+fn marker_path(grid: &mut Grid, number: usize) -> PathBuf {
     grid.instance(number).data().with_file_name("bootstrapped").join("quorate.test")
 }
 
-pub(crate) async fn await_mark(grid: &mut Grid, number: usize, managers: usize) {
-    let path = mark(grid, number);
+pub(crate) async fn await_marker(grid: &mut Grid, number: usize, managers: usize) {
+    let path = marker_path(grid, number);
     eventually("the mark is written", SETTLE, async || {
         ensure!(std::fs::read_to_string(&path)?.matches("127.0.0.1").count() == managers);
         Ok(())
@@ -139,9 +139,9 @@ pub(crate) async fn await_mark(grid: &mut Grid, number: usize, managers: usize) 
 }
 
 /// Waits until the bootstrap of instance 1 has decided, and expects that it has met this obstacle.
-pub(crate) async fn assert_creates_no_grid(grid: &Grid, obstacle: &str) {
+pub(crate) async fn assert_creates_no_grid(grid: &Grid, reason: &str) {
     let shown = eventually("the bootstrap decides", SETTLE, async || {
-        let is_blocked = grid.log_text(1).contains(obstacle);
+        let is_blocked = grid.log_text(1).contains(reason);
         let shown = grid.admin_at(1).run(&["gridDisplay"]).await;
         ensure!(is_blocked || shown.code == 0, "{shown:?}");
         Ok(shown)
@@ -151,7 +151,7 @@ pub(crate) async fn assert_creates_no_grid(grid: &Grid, obstacle: &str) {
 }
 
 /// A grid that one instance has formed by itself.
-pub(crate) async fn formed_alone(program: Option<PathBuf>) -> Grid {
+pub(crate) async fn bootstrap_single_instance(program: Option<PathBuf>) -> Grid {
     let config = "grid = 'test'\nbootstrap_k = 1\nbootstrap_database = 'demo'".to_owned();
     let grid = Grid::start_processes(Options { instances: 1, config, program, ..Options::default() }).await;
     grid.settled().await;
@@ -160,8 +160,8 @@ pub(crate) async fn formed_alone(program: Option<PathBuf>) -> Grid {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_emptied_first_host_of_a_grown_grid_creates_no_second_grid_and_can_be_rebuilt() {
-    let mut grid = formed_alone(None).await;
-    retried(SETTLE, || async { grid.session(1).batch("CREATE TABLE t AS SELECT 7 AS n").await }).await.unwrap();
+    let mut grid = bootstrap_single_instance(None).await;
+    with_retries(SETTLE, || async { grid.session(1).batch("CREATE TABLE t AS SELECT 7 AS n").await }).await.unwrap();
     grid.add_until_up(&[1, 2]).await;
     grid.add_until_up(&[1, 2, 3]).await;
     for command in
@@ -181,7 +181,7 @@ async fn the_emptied_first_host_of_a_grown_grid_creates_no_second_grid_and_can_b
         })
         .await;
     }
-    await_mark(&mut grid, 1, 3).await;
+    await_marker(&mut grid, 1, 3).await;
 
     // While the others are down, the mark alone holds it back.
     (2..=3).for_each(|number| grid.kill(number));
@@ -190,7 +190,7 @@ async fn the_emptied_first_host_of_a_grown_grid_creates_no_second_grid_and_can_b
     assert_creates_no_grid(&grid, "is not created again").await;
 
     // Without the mark, their connections do.
-    let path = mark(&mut grid, 1);
+    let path = marker_path(&mut grid, 1);
     let content = std::fs::read(&path).unwrap();
     std::fs::write(&path, "").unwrap();
     (2..=3).for_each(|number| grid.restart(number));
@@ -203,23 +203,23 @@ async fn the_emptied_first_host_of_a_grown_grid_creates_no_second_grid_and_can_b
     std::fs::write(&path, content).unwrap();
     grid.configure(1, "rebuild_if_empty", "true");
     grid.restart(1);
-    let row = retried(SETTLE, || async { grid.session(1).number("SELECT n FROM t").await }).await;
+    let row = with_retries(SETTLE, || async { grid.session(1).number("SELECT n FROM t").await }).await;
     assert_eq!(row.unwrap(), 7);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grid_that_lost_all_disks_waits_for_an_operator_who_restores_it_or_starts_afresh() {
     let password = tempfile::NamedTempFile::new().unwrap();
-    let (mut grid, probes) = starting(password.path(), &[]).await;
-    ready(&probes[0]).await;
-    retried(SETTLE, || async { grid.session(1).batch("CREATE TABLE t AS SELECT 7 AS n").await }).await.unwrap();
+    let (mut grid, probes) = start_bootstrapping(password.path(), &[]).await;
+    await_ready(&probes[0]).await;
+    with_retries(SETTLE, || async { grid.session(1).batch("CREATE TABLE t AS SELECT 7 AS n").await }).await.unwrap();
     let backups = tempfile::tempdir().unwrap();
     let backups = backups.path().display();
     grid.admin().must(&format!("gridBackup -to {backups}")).await;
 
     (1..=3).for_each(|number| lose_data(&mut grid, number));
     // The first host was reinstalled, so only the others remember the grid.
-    drop(std::fs::remove_file(mark(&mut grid, 1)));
+    drop(std::fs::remove_file(marker_path(&mut grid, 1)));
     (1..=3).for_each(|number| grid.restart(number));
     eventually("the bootstrap decides", SETTLE, async || {
         ensure!(grid.log_text(1).contains("is not created again") || grid.admin().display().await.is_ok());
@@ -231,16 +231,16 @@ async fn a_grid_that_lost_all_disks_waits_for_an_operator_who_restores_it_or_sta
 
     grid.admin().must("gridCreate test -k 3").await;
     for probe in &probes {
-        ready(probe).await;
+        await_ready(probe).await;
     }
     grid.admin().must(&format!("gridRestore -from {backups}")).await;
-    assert_eq!(retried(SETTLE, || async { grid.session(1).number("SELECT n FROM t").await }).await.unwrap(), 7);
+    assert_eq!(with_retries(SETTLE, || async { grid.session(1).number("SELECT n FROM t").await }).await.unwrap(), 7);
 
     (1..=3).for_each(|number| lose_data(&mut grid, number));
-    (1..=3).for_each(|number| std::fs::remove_file(mark(&mut grid, number)).unwrap());
+    (1..=3).for_each(|number| std::fs::remove_file(marker_path(&mut grid, number)).unwrap());
     (1..=3).for_each(|number| grid.restart(number));
-    ready(&probes[0]).await;
-    retried(SETTLE, || async { grid.session(1).batch("CREATE TABLE t (n int)").await }).await.unwrap();
+    await_ready(&probes[0]).await;
+    with_retries(SETTLE, || async { grid.session(1).batch("CREATE TABLE t (n int)").await }).await.unwrap();
 }
 
 pub(crate) async fn assert_admin_refuses_both(one: &mut Grid, other: &mut Grid) {
@@ -262,6 +262,6 @@ pub(crate) async fn assert_admin_refuses_both(one: &mut Grid, other: &mut Grid) 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_admin_tool_refuses_addresses_of_two_grids_of_one_name() {
-    let (mut one, mut other) = tokio::join!(formed_alone(None), formed_alone(None));
+    let (mut one, mut other) = tokio::join!(bootstrap_single_instance(None), bootstrap_single_instance(None));
     assert_admin_refuses_both(&mut one, &mut other).await;
 }

@@ -56,7 +56,7 @@ async fn run_example(grid: &Grid, [language, file, before, behind]: [&str; 4]) -
 }
 
 /// Runs the examples on a new grid whose first instance is lost.
-async fn get_past_a_lost_instance(frames: &[[&str; 4]]) -> Grid {
+async fn run_examples_with_a_lost_instance(frames: &[[&str; 4]]) -> Grid {
     let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
     let mut session = grid.session(2);
     session
@@ -74,17 +74,17 @@ async fn get_past_a_lost_instance(frames: &[[&str; 4]]) -> Grid {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Go and pgx"]
-async fn the_pgx_example_gets_past_a_lost_instance() {
-    get_past_a_lost_instance(&[GO_FRAME]).await.finish().await;
+async fn the_pgx_example_fails_over_from_a_lost_instance() {
+    run_examples_with_a_lost_instance(&[GO_FRAME]).await.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the client drivers"]
-async fn t106_t110_the_examples_get_past_a_lost_instance_and_give_up_without_any() {
-    let mut grid = get_past_a_lost_instance(&FRAMES).await;
+async fn t106_t110_the_examples_fail_over_and_give_up_when_no_instance_is_left() {
+    let mut grid = run_examples_with_a_lost_instance(&FRAMES).await;
     (2..=3).for_each(|number| grid.kill(number));
-    let said = String::from_utf8(run_example(&grid, FRAMES[0]).await.stderr).unwrap();
-    assert!(said.contains("Connection refused") && said.ends_with("gave up after 8 attempts\n"), "{said}");
+    let printed = String::from_utf8(run_example(&grid, FRAMES[0]).await.stderr).unwrap();
+    assert!(printed.contains("Connection refused") && printed.ends_with("gave up after 8 attempts\n"), "{printed}");
     grid.finish().await;
 }
 
@@ -98,7 +98,7 @@ async fn connect(ports: &[u16]) -> anyhow::Result<Client> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn t107_t108_t109_three_hundred_clients_of_a_killed_instance_are_told_and_go_on_elsewhere_under_load() {
+async fn t107_t108_t109_three_hundred_clients_of_a_killed_instance_get_errors_and_fail_over_under_load() {
     let mut grid = Grid::start_with(Options { config: "max_connections = 400".to_owned(), ..Options::default() }).await;
     grid.session(1).batch("CREATE TABLE t (id int PRIMARY KEY)").await.unwrap();
     let (ports, mut clients) = (grid.gateways().ports, Vec::new());
@@ -132,7 +132,7 @@ fn next_probe(server: u16, client: i64) -> anyhow::Result<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL's client programs"]
-async fn t111_t113_t114_limits_of_time_and_keep_alives_are_those_of_each_connection() {
+async fn t111_t113_t114_timeouts_and_keep_alives_are_set_per_connection() {
     let mut grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
     let (mut session, mut other, port) = (grid.session(1), grid.session(1), grid.instance(1).sql_port);
     assert_eq!(session.value("SELECT set_config('tcp_keepalives_idle', '2500ms', false)").await.unwrap(), "2");

@@ -33,50 +33,50 @@ async fn start(folder: &Path, text: &str) -> Output {
     tokio::time::timeout(Duration::from_secs(15), command.output()).await.expect("it ends at once").unwrap()
 }
 
-fn refused(output: &Output, mentions: &[&str]) {
-    let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(!output.status.success(), "it succeeded: {said}");
-    assert!(!said.contains("panicked"), "{said}");
+fn assert_refused(output: &Output, mentions: &[&str]) {
+    let printed = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(!output.status.success(), "it succeeded: {printed}");
+    assert!(!printed.contains("panicked"), "{printed}");
     for mention in mentions {
-        assert!(said.contains(mention), "{mention:?} is not mentioned in: {said}");
+        assert!(printed.contains(mention), "{mention:?} is not mentioned in: {printed}");
     }
 }
 
 #[tokio::test]
 async fn an_absent_or_unreadable_file_is_named() {
     let folder = tempfile::tempdir().unwrap();
-    refused(&start(folder.path(), "this is = = no TOML").await, &["quorate.toml"]);
+    assert_refused(&start(folder.path(), "this is = = no TOML").await, &["quorate.toml"]);
     let output = tokio::process::Command::new(program("quorate"))
         .args(["start", "--config", "/absent.toml"])
         .output()
         .await
         .unwrap();
-    refused(&output, &["/absent.toml"]);
+    assert_refused(&output, &["/absent.toml"]);
 }
 
 #[tokio::test]
 async fn an_unknown_key_is_refused_by_name() {
     let (folder, mut ports) = (tempfile::tempdir().unwrap(), Ports::reserve());
     let text = config(folder.path(), &mut ports, "memory_limt = \"1GiB\"").to_toml();
-    refused(&start(folder.path(), &text).await, &["memory_limt"]);
+    assert_refused(&start(folder.path(), &text).await, &["memory_limt"]);
 }
 
 #[tokio::test]
 async fn a_wrong_value_is_refused_with_its_key() {
     let (folder, mut ports) = (tempfile::tempdir().unwrap(), Ports::reserve());
     let text = config(folder.path(), &mut ports, "sql_listen = \"nowhere\"").to_toml();
-    refused(&start(folder.path(), &text).await, &["sql_listen", "nowhere"]);
+    assert_refused(&start(folder.path(), &text).await, &["sql_listen", "nowhere"]);
 }
 
 #[tokio::test]
-async fn an_open_door_must_be_asked_for_by_name() {
+async fn a_public_listener_requires_the_insecure_setting() {
     let (folder, mut ports) = (tempfile::tempdir().unwrap(), Ports::reserve());
-    let text = config(folder.path(), &mut ports, &format!("sql_listen = \"0.0.0.0:{}\"", ports_take())).to_toml();
-    refused(&start(folder.path(), &text).await, &["insecure"]);
+    let text = config(folder.path(), &mut ports, &format!("sql_listen = \"0.0.0.0:{}\"", unbound_port())).to_toml();
+    assert_refused(&start(folder.path(), &text).await, &["insecure"]);
 }
 
 /// Any port will do: the address is refused before it is bound.
-fn ports_take() -> u16 {
+fn unbound_port() -> u16 {
     5999
 }
 
@@ -85,11 +85,11 @@ async fn a_taken_port_is_named() {
     let (folder, mut ports) = (tempfile::tempdir().unwrap(), Ports::reserve());
     let config = config(folder.path(), &mut ports, "");
     let _taken = std::net::TcpListener::bind(&config.sql_listen).unwrap();
-    refused(&start(folder.path(), &config.to_toml()).await, &[&config.sql_listen]);
+    assert_refused(&start(folder.path(), &config.to_toml()).await, &[&config.sql_listen]);
 }
 
 #[tokio::test]
-async fn a_reason_that_cannot_be_written_is_no_panic() {
+async fn an_unwritable_error_message_causes_no_panic() {
     let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
     let mut command = tokio::process::Command::new(program("quorate"));
     let status = command.args(["start", "--config", "/absent.toml"]).stderr(full).status().await.unwrap();
@@ -106,7 +106,7 @@ async fn a_refused_start_leaves_nothing_behind() {
         management_peers: vec![format!("127.0.0.1:{}", grid.instance(1).peer_port)],
         ..config(folder.path(), &mut ports, "grid = \"other\"")
     };
-    refused(&start(folder.path(), &stranger.to_toml()).await, &["belongs to grid test", "names grid other"]);
+    assert_refused(&start(folder.path(), &stranger.to_toml()).await, &["belongs to grid test", "names grid other"]);
     let left: Vec<_> = std::fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
     assert_eq!(left, ["quorate.toml"]);
     grid.finish().await;
@@ -118,19 +118,19 @@ async fn a_second_process_on_the_same_data_is_refused() {
     let (folder, mut ports) = (tempfile::tempdir().unwrap(), Ports::reserve());
     let mut other = config(folder.path(), &mut ports, "");
     other.data = grid.instance(1).data();
-    refused(&start(folder.path(), &other.to_toml()).await, &["data"]);
+    assert_refused(&start(folder.path(), &other.to_toml()).await, &["data"]);
     grid.settled().await;
     grid.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn data_that_vanished_is_not_silently_made_anew() {
+async fn vanished_data_is_not_silently_recreated() {
     let mut grid = Grid::start().await;
     grid.session(1).batch("CREATE TABLE t (id bigint PRIMARY KEY); INSERT INTO t VALUES (1)").await.unwrap();
     grid.kill(2);
     std::fs::remove_dir_all(grid.instance(2).data()).unwrap();
     grid.restart(2);
-    let status = grid.instance(2).ended(Duration::from_secs(15)).await;
+    let status = grid.instance(2).await_exit(Duration::from_secs(15)).await;
     assert!(!status.success());
     let log = grid.instance(2).log_text();
     assert!(log.contains("data"), "it says what is missing: {log}");
@@ -138,20 +138,20 @@ async fn data_that_vanished_is_not_silently_made_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_log_is_not_silently_made_anew() {
+async fn a_lost_log_is_not_silently_recreated() {
     let mut grid = Grid::start().await;
     grid.session(1).batch("CREATE TABLE t (id bigint PRIMARY KEY); INSERT INTO t VALUES (1)").await.unwrap();
     grid.kill(2);
     std::fs::remove_dir_all(grid.instance(2).data().join("log")).unwrap();
     grid.restart(2);
-    assert!(!grid.instance(2).ended(Duration::from_secs(15)).await.success());
+    assert!(!grid.instance(2).await_exit(Duration::from_secs(15)).await.success());
     let log = grid.instance(2).log_text();
     assert!(log.contains("log is missing"), "it says what is missing: {log}");
     assert_eq!(grid.session(1).number("SELECT count(*) FROM t").await.unwrap(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_grid_of_another_name_than_configured_is_refused_before_anything_is_made() {
+async fn a_grid_name_mismatch_is_refused_before_anything_is_created() {
     let options = Options { config: "grid = \"test\"".to_owned(), ..Options::default() };
     let mut grid = Grid::start_processes(options).await;
     let create = async |grid: &Grid, name: &str| grid.admin().run(&["gridCreate", name, "-k", "3"]).await;

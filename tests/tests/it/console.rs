@@ -24,30 +24,30 @@ impl Browser {
         Browser(child, answers)
     }
 
-    async fn does(&mut self, line: &str) {
+    async fn send(&mut self, line: &str) {
         self.0.stdin.as_mut().unwrap().write_all(format!("{line}\n").as_bytes()).await.unwrap();
         assert!(self.1.next_line().await.unwrap().is_some(), "the browser has failed at: {line}");
     }
 
     /// Waits until a part of the page has this text.
-    async fn shows(&mut self, part: &str, text: &str) {
-        self.does(&format!("until document.querySelector({part:?})?.innerText.includes({text:?})")).await;
+    async fn await_text(&mut self, part: &str, text: &str) {
+        self.send(&format!("until document.querySelector({part:?})?.innerText.includes({text:?})")).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn the_console_shows_what_is_wrong_at_once_and_what_to_type() {
+async fn the_console_shows_failures_at_once_with_the_commands_to_run() {
     let mut grid =
         Grid::start_with(Options { config: "slow_statement = '10ms'".to_owned(), ..Options::default() }).await;
     let address = format!("127.0.0.1:{}", grid.port());
     grid.reconfigure(1, "http_listen", &address).await;
     // A lock is lost when its leader hands over.
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     let mut browser = Browser::open(&address);
-    browser.shows("#verdict", "All is well").await;
-    browser.shows("#curves", "Requests per second").await;
-    browser.does("look well").await;
+    browser.await_text("#verdict", "All is well").await;
+    browser.await_text("#curves", "Requests per second").await;
+    browser.send("look well").await;
 
     // At another instance than the page's; and what users write stays text.
     let (mut holder, mut waiter) = (grid.session(2), grid.session(3));
@@ -59,17 +59,17 @@ async fn the_console_shows_what_is_wrong_at_once_and_what_to_type() {
     let update = format!("UPDATE {table} SET v = 'a secret' WHERE id = 1");
     holder.batch(&format!("BEGIN; {update}")).await.unwrap();
     let watch = async {
-        browser.shows("#transactions", "quorate-admin xactRollback demo ").await;
-        browser.does("look blocked").await;
+        browser.await_text("#transactions", "quorate-admin xactRollback demo ").await;
+        browser.send("look blocked").await;
         holder.batch("ROLLBACK").await.unwrap();
     };
     tokio::join!(watch, waiter.batch(&update)).1.unwrap();
-    browser.shows("#slow", "<img src=x").await;
-    browser.does("until !document.querySelector('img') && !document.body.innerText.includes('a secret')").await;
+    browser.await_text("#slow", "<img src=x").await;
+    browser.send("until !document.querySelector('img') && !document.body.innerText.includes('a secret')").await;
 
     for (key, focus) in [("Tab", "Pause"), ("Enter", "Paused"), ("Enter", "Pause")] {
-        browser.does(&format!("key {key}")).await;
-        browser.does(&format!("until document.activeElement.innerText == {focus:?}")).await;
+        browser.send(&format!("key {key}")).await;
+        browser.send(&format!("until document.activeElement.innerText == {focus:?}")).await;
     }
 
     let led = grid
@@ -83,22 +83,22 @@ async fn the_console_shows_what_is_wrong_at_once_and_what_to_type() {
         .replica_set;
     let (stalls, began) = (Stalls::watch(), Instant::now());
     grid.kill(2);
-    browser.shows("#instances", "down").await;
+    browser.await_text("#instances", "down").await;
     let (took, stalled) = (began.elapsed(), stalls.total());
     println!("a killed instance was shown after {took:?}");
     assert!(took < Duration::from_secs(1) + stalled, "{took:?}, of which the machine stood still for {stalled:?}");
-    browser.shows("#verdict", "Needs attention").await;
-    browser.shows("#verdict .command", "quorate start").await;
-    browser.shows("#failovers", &format!("demo/{led}")).await;
-    browser.does("look one-down").await;
+    browser.await_text("#verdict", "Needs attention").await;
+    browser.await_text("#verdict .command", "quorate start").await;
+    browser.await_text("#failovers", &format!("demo/{led}")).await;
+    browser.send("look one-down").await;
     grid.kill(3);
-    browser.shows("#verdict", "Data is unavailable").await;
-    browser.does("look two-down").await;
+    browser.await_text("#verdict", "Data is unavailable").await;
+    browser.send("look two-down").await;
     grid.kill(1);
-    browser.shows("#verdict", "localhost.instance1 does not answer").await;
-    browser.does("look silent").await;
+    browser.await_text("#verdict", "localhost.instance1 does not answer").await;
+    browser.send("look silent").await;
     (1..=3).for_each(|number| grid.restart(number));
-    browser.shows("#verdict", "All is well").await;
+    browser.await_text("#verdict", "All is well").await;
     drop(browser.0.stdin.take());
     assert!(browser.0.wait().await.unwrap().success());
     grid.finish().await;

@@ -10,7 +10,7 @@ const FORWARDED: &str = "X-Forwarded-For: 192.0.2.1\r\n";
 /// `vera:m²`, which SASLprep changes.
 const LOGIN: &str = "Authorization: basic dmVyYTptwrI=\r\n";
 
-async fn responds(address: &str, request: &str, headers: &str, status: u16) {
+async fn assert_status(address: &str, request: &str, headers: &str, status: u16) {
     eventually(&format!("{request} with {headers:?} gives {status}"), SETTLE, async || {
         let (mut stream, mut response) = (TcpStream::connect(address).await?, String::new());
         stream.write_all(format!("{request} HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n").as_bytes()).await?;
@@ -26,22 +26,22 @@ async fn a_local_reverse_proxy_does_not_publish_the_console() {
     let mut grid = Grid::start_with(Options { tls: true, ..Options::default() }).await;
     let address = format!("127.0.0.1:{}", grid.port());
     grid.reconfigure(1, "http_listen", &address).await;
-    responds(&address, "GET /console/work", "", 200).await;
-    responds(&address, "GET /console/work", FORWARDED, 401).await;
-    responds(&address, "HEAD http://localhost/live", FORWARDED, 200).await;
-    responds(&address, "POST /live", "", 405).await;
+    assert_status(&address, "GET /console/work", "", 200).await;
+    assert_status(&address, "GET /console/work", FORWARDED, 401).await;
+    assert_status(&address, "HEAD http://localhost/live", FORWARDED, 200).await;
+    assert_status(&address, "POST /live", "", 405).await;
 
     grid.secure().await;
     let roles = "CREATE ROLE quorate_viewer; CREATE ROLE vera LOGIN PASSWORD 'm²' IN ROLE quorate_viewer";
     grid.session(1).batch(roles).await.unwrap();
     for request in ["GET /", "GET /console/grid", "GET /console/work", "GET /console/placement"] {
-        responds(&address, request, "", 401).await;
-        responds(&address, request, &format!("{FORWARDED}{LOGIN}"), 200).await;
+        assert_status(&address, request, "", 401).await;
+        assert_status(&address, request, &format!("{FORWARDED}{LOGIN}"), 200).await;
     }
-    responds(&address, "GET /metrics", "", 200).await;
+    assert_status(&address, "GET /metrics", "", 200).await;
 
     grid.reconfigure(1, "console_login", "forwarded").await;
-    responds(&address, "GET /console/work", "", 200).await;
-    responds(&address, "GET /console/work", FORWARDED, 401).await;
+    assert_status(&address, "GET /console/work", "", 200).await;
+    assert_status(&address, "GET /console/work", FORWARDED, 401).await;
     grid.finish().await;
 }

@@ -9,7 +9,7 @@ use quorate_tests::wait::eventually;
 use tokio::sync::mpsc;
 use tokio_postgres::{AsyncMessage, Client, NoTls};
 
-use super::levels::waits;
+use super::isolation_levels::await_lock_wait;
 
 async fn process_id(session: &mut Session) -> i64 {
     session.number("SELECT pg_backend_pid()").await.unwrap()
@@ -19,7 +19,7 @@ async fn process_id(session: &mut Session) -> i64 {
 async fn connect(grid: &Grid, number: usize, more: &str) -> (Client, mpsc::UnboundedReceiver<String>) {
     let address = format!("host=127.0.0.1 port={} user=ann dbname=demo {more}", grid.gateways().ports[number - 1]);
     let (client, mut connection) = tokio_postgres::connect(&address, NoTls).await.unwrap();
-    let (sender, heard) = mpsc::unbounded_channel();
+    let (sender, notifications) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         while let Some(Ok(message)) = std::future::poll_fn(|context| connection.poll_message(context)).await {
             if let AsyncMessage::Notification(sent) = message {
@@ -27,11 +27,11 @@ async fn connect(grid: &Grid, number: usize, more: &str) -> (Client, mpsc::Unbou
             }
         }
     });
-    (client, heard)
+    (client, notifications)
 }
 
-async fn next(heard: &mut mpsc::UnboundedReceiver<String>) -> String {
-    tokio::time::timeout(SETTLE, heard.recv()).await.expect("a notification comes").expect("the session lives")
+async fn next(notifications: &mut mpsc::UnboundedReceiver<String>) -> String {
+    tokio::time::timeout(SETTLE, notifications.recv()).await.expect("a notification comes").expect("the session lives")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -51,7 +51,7 @@ async fn an_advisory_lock_outlasts_leaders_and_ends_with_its_gateway() {
     let mut waiter = grid.session(2);
     let id = process_id(&mut waiter).await;
     let waiting = tokio::spawn(async move { waiter.batch("SELECT pg_advisory_lock(1)").await.map(|()| waiter) });
-    waits(&grid, id).await;
+    await_lock_wait(&grid, id).await;
     grid.kill(1);
     let waiter = tokio::time::timeout(SETTLE, waiting).await.unwrap().unwrap().unwrap();
     grid.restart(1);
@@ -68,7 +68,7 @@ async fn an_advisory_lock_outlasts_leaders_and_ends_with_its_gateway() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_committed_under_an_advisory_lock_that_was_taken_away() {
+async fn nothing_is_committed_under_a_lost_advisory_lock() {
     let mut grid = Grid::start().await;
     let mut holder = grid.session(1);
     holder.batch("CREATE TABLE done (who text); SELECT pg_advisory_lock(7)").await.unwrap();
@@ -116,24 +116,24 @@ async fn advisory_locks_exclude_time_out_and_take_part_in_deadlocks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn notifications_come_if_committed_in_one_order_at_every_gateway() {
+async fn committed_notifications_arrive_in_the_same_order_at_every_gateway() {
     let mut grid = Grid::start().await;
-    let (own, mut own_heard) = connect(&grid, 2, "").await;
-    let (other, mut other_heard) = connect(&grid, 3, "").await;
+    let (own, mut own_notifications) = connect(&grid, 2, "").await;
+    let (other, mut other_notifications) = connect(&grid, 3, "").await;
     own.batch_execute("CREATE TABLE sent (n int PRIMARY KEY); LISTEN a; LISTEN \"B\"; NOTIFY a, 'first'")
         .await
         .unwrap();
-    assert_eq!(own_heard.try_recv().unwrap(), "a first", "it comes before the answer is complete");
+    assert_eq!(own_notifications.try_recv().unwrap(), "a first", "it comes before the answer is complete");
     other.batch_execute("BEGIN; LISTEN unheard; ROLLBACK; LISTEN a").await.unwrap();
     let mut sender = grid.session(1);
     sender.batch("BEGIN; NOTIFY a, 'rolled back'; ROLLBACK; NOTIFY unheard; NOTIFY b").await.unwrap();
     other.batch_execute("BEGIN").await.unwrap();
     sender.batch("BEGIN; NOTIFY a, 'once'; SAVEPOINT s; NOTIFY a, 'taken back'; ROLLBACK TO s; SELECT pg_notify('a', 'once'), pg_notify('B', NULL); COMMIT").await.unwrap();
-    assert_eq!([next(&mut own_heard).await, next(&mut own_heard).await], ["a once", "B "]);
+    assert_eq!([next(&mut own_notifications).await, next(&mut own_notifications).await], ["a once", "B "]);
     other.batch_execute("SELECT 1").await.unwrap();
-    assert!(other_heard.try_recv().is_err(), "not within a transaction");
+    assert!(other_notifications.try_recv().is_err(), "not within a transaction");
     other.batch_execute("COMMIT").await.unwrap();
-    assert_eq!(next(&mut other_heard).await, "a once");
+    assert_eq!(next(&mut other_notifications).await, "a once");
 
     let gateways = grid.gateways();
     let send = async |number: usize| {
@@ -145,7 +145,7 @@ async fn notifications_come_if_committed_in_one_order_at_every_gateway() {
     let mut order = Vec::new();
     let kill = async {
         for _ in 0..30 {
-            order.push(next(&mut own_heard).await);
+            order.push(next(&mut own_notifications).await);
         }
         grid.kill(1);
     };
@@ -155,17 +155,17 @@ async fn notifications_come_if_committed_in_one_order_at_every_gateway() {
     let committed = grid.session(2).rows("SELECT 'a ' || n FROM sent ORDER BY 1").await.unwrap();
     grid.session(2).batch("NOTIFY a, 'last'").await.unwrap();
     while order.last().unwrap() != "a last" {
-        order.push(next(&mut own_heard).await);
+        order.push(next(&mut own_notifications).await);
     }
     for expected in &order {
-        assert_eq!(next(&mut other_heard).await, *expected);
+        assert_eq!(next(&mut other_notifications).await, *expected);
     }
     order.pop();
     order.sort();
     assert_eq!(order, committed.into_iter().map(|row| row[0].clone().unwrap()).collect::<Vec<_>>());
 
     own.batch_execute("UNLISTEN a; NOTIFY a; NOTIFY \"B\", 'only'").await.unwrap();
-    assert_eq!(next(&mut own_heard).await, "B only");
+    assert_eq!(next(&mut own_notifications).await, "B only");
     grid.finish().await;
 }
 
@@ -180,7 +180,7 @@ async fn sessions_of_other_gateways_are_cancelled_and_terminated() {
         .unwrap();
     for (signal, id, ends) in [("cancel", ids[1], Some("57014")), ("terminate", ids[0], None)] {
         let signalling = async {
-            waits(&grid, ids[1]).await;
+            await_lock_wait(&grid, ids[1]).await;
             assert_eq!(
                 operator.value(&format!("SELECT pg_blocking_pids({})", ids[1])).await.unwrap(),
                 format!("{{{}}}", ids[0])
@@ -196,7 +196,7 @@ async fn sessions_of_other_gateways_are_cancelled_and_terminated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_level_is_chosen_for_a_database_a_role_or_a_connection() {
+async fn the_isolation_level_is_set_per_database_role_or_connection() {
     let grid = Grid::start().await;
     let level = async |number, more| -> String {
         connect(&grid, number, more).await.0.query_one("SHOW transaction_isolation", &[]).await.unwrap().get(0)

@@ -299,7 +299,7 @@ async fn createdb_and_ownership_decide_who_may_manage_a_database() {
 }
 
 /// Waits until `copy` is whole at every gateway, or gone with its files. Whether it is whole.
-async fn is_whole(grid: &Grid) -> bool {
+async fn await_complete_or_gone(grid: &Grid) -> bool {
     eventually("the database is whole or gone", SETTLE, async || {
         let databases = grid.admin().display().await?.databases;
         let exists = databases == ["copy", "demo"];
@@ -330,7 +330,7 @@ async fn await_databases(grid: &Grid, condition: impl Fn(&[String]) -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_kill_during_create_or_drop_leaves_the_database_whole_or_gone() {
+async fn a_kill_during_create_or_drop_leaves_the_database_complete_or_gone() {
     let mut grid = Grid::start_with(Options { replica_sets: 2, ..Options::default() }).await;
     let schema = "CREATE TABLE item (id int PRIMARY KEY, name text UNIQUE); \
         INSERT INTO item SELECT i, 'item ' || i FROM generate_series(1, 2000) i";
@@ -343,10 +343,10 @@ async fn a_kill_during_create_or_drop_leaves_the_database_whole_or_gone() {
     let switch = ["mgmtActiveSwitch", "localhost.instance1"];
     eventually("instance 1 is the active manager", SETTLE, async || grid.admin().run(&switch).await.done()).await;
     assert_eq!(connect(&grid, "postgres", 2).refused("CREATE DATABASE copy TEMPLATE demo").await, "58000");
-    grid.instance(1).ended(SETTLE).await;
+    grid.instance(1).await_exit(SETTLE).await;
     grid.restart(1);
     grid.settled().await;
-    assert!(!is_whole(&grid).await);
+    assert!(!await_complete_or_gone(&grid).await);
 
     // Instance 2 is the client's gateway. The delays spread the kills over the phases of the statement, and every
     // outcome must satisfy the assertions.
@@ -364,7 +364,7 @@ async fn a_kill_during_create_or_drop_leaves_the_database_whole_or_gone() {
             victims.iter().for_each(|victim| grid.restart(*victim));
             let answer = tokio::time::timeout(SETTLE, statement).await.expect("the statement ends").unwrap();
             grid.settled().await;
-            let exists = is_whole(&grid).await;
+            let exists = await_complete_or_gone(&grid).await;
             match answer {
                 Ok(()) => assert_eq!(exists, creates, "{sql} succeeded"),
                 Err(failure) if failure.code().is_some() => assert_ne!(exists, creates, "{sql}: {failure}"),
@@ -372,7 +372,7 @@ async fn a_kill_during_create_or_drop_leaves_the_database_whole_or_gone() {
             }
             if exists != creates {
                 connect(&grid, "postgres", 2).batch(sql).await.unwrap();
-                assert_eq!(is_whole(&grid).await, creates);
+                assert_eq!(await_complete_or_gone(&grid).await, creates);
             }
         }
     }

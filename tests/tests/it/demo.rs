@@ -16,7 +16,7 @@ use tokio::process::{Child, ChildStdout, Command};
 pub(super) struct Demo {
     process: Child,
     lines: Lines<BufReader<ChildStdout>>,
-    said: Vec<String>,
+    output_lines: Vec<String>,
 }
 
 fn command(folder: &Path, arguments: &[&str]) -> Command {
@@ -33,28 +33,28 @@ async fn demo(folder: &Path, arguments: &[&str]) -> Demo {
 pub(super) async fn ready(mut command: Command) -> Demo {
     let mut process = command.spawn().unwrap();
     let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
-    let mut said = Vec::new();
+    let mut printed = Vec::new();
     let ready = async {
         while let Some(line) = lines.next_line().await.unwrap() {
             if line == "ready" {
                 return;
             }
-            said.push(line);
+            printed.push(line);
         }
         panic!("the demo ended before it was ready");
     };
     tokio::time::timeout(Duration::from_secs(90), ready).await.expect("the demo is ready in time");
-    Demo { process, lines, said }
+    Demo { process, lines, output_lines: printed }
 }
 
 impl Demo {
     /// Process id in the line of this instance.
     fn pid(&self, instance: &str) -> String {
         let line = self
-            .said
+            .output_lines
             .iter()
             .find(|line| line.starts_with(&format!("{instance} pid ")))
-            .unwrap_or_else(|| panic!("{:?}", self.said));
+            .unwrap_or_else(|| panic!("{:?}", self.output_lines));
         line.split(' ').nth(2).unwrap().to_owned()
     }
 
@@ -78,7 +78,7 @@ impl Demo {
     }
 }
 
-fn runs(pid: &str) -> bool {
+fn is_running(pid: &str) -> bool {
     // The state follows the name, which is in parentheses. A zombie has ended, too.
     std::fs::read_to_string(format!("/proc/{pid}/stat"))
         .is_ok_and(|stat| stat.rsplit(") ").next().is_some_and(|rest| !rest.starts_with(['Z', 'X'])))
@@ -102,7 +102,7 @@ async fn await_log(folder: &Path, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_demo_comes_up_with_sample_data_and_comes_back_with_ours() {
+async fn a_demo_starts_with_sample_data_and_keeps_changes_across_a_restart() {
     let (folder, mut ports) = (tempfile::tempdir().unwrap(), Ports::reserve());
     let base = base_port(&mut ports);
     let first = demo(folder.path(), &["--base-port", &base.to_string()]).await;
@@ -110,9 +110,9 @@ async fn a_demo_comes_up_with_sample_data_and_comes_back_with_ours() {
     let mut session = gateways(base).session(1);
     assert_eq!(session.number("SELECT count(*) FROM customer").await.unwrap(), 8);
     session.batch("CREATE TABLE mine (id integer PRIMARY KEY); INSERT INTO mine VALUES (1), (2)").await.unwrap();
-    let warns = first.said.iter().any(|line| line.contains("unoptimized") && line.contains("make build"));
-    assert_eq!(warns, cfg!(debug_assertions), "{:?}", first.said);
-    let url = first.said.iter().find_map(|line| line.strip_prefix("for applications: ")).unwrap();
+    let warns = first.output_lines.iter().any(|line| line.contains("unoptimized") && line.contains("make build"));
+    assert_eq!(warns, cfg!(debug_assertions), "{:?}", first.output_lines);
+    let url = first.output_lines.iter().find_map(|line| line.strip_prefix("for applications: ")).unwrap();
     let (application, connection) = tokio_postgres::connect(url, tokio_postgres::NoTls).await.unwrap();
     let level = tokio::select! {
         level = application.query_one("SHOW transaction_isolation", &[]) => level.unwrap(),
@@ -120,16 +120,16 @@ async fn a_demo_comes_up_with_sample_data_and_comes_back_with_ours() {
     };
     assert_eq!(level.get::<_, &str>(0), "read committed");
     let pids = [first.pid("instance1"), first.pid("instance2"), first.pid("instance3")];
-    let said = first.interrupt().await;
-    assert!(said.iter().any(|line| line.starts_with("stopped")), "{said:?}");
-    assert!(pids.iter().all(|pid| !runs(pid)), "an instance outlived its demo");
+    let printed = first.interrupt().await;
+    assert!(printed.iter().any(|line| line.starts_with("stopped")), "{printed:?}");
+    assert!(pids.iter().all(|pid| !is_running(pid)), "an instance outlived its demo");
 
     let second = demo(folder.path(), &[]).await;
     assert_eq!(gateways(base).session(2).number("SELECT count(*) FROM mine").await.unwrap(), 2);
     // As when its terminal is closed. The instances ignore this signal, so the demo has to stop them.
     let pids = [second.pid("instance1"), second.pid("instance2"), second.pid("instance3")];
     second.stop_with("-HUP").await;
-    assert!(pids.iter().all(|pid| !runs(pid)), "an instance outlived its terminal");
+    assert!(pids.iter().all(|pid| !is_running(pid)), "an instance outlived its terminal");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -146,7 +146,7 @@ async fn a_killed_instance_is_started_again_and_a_killed_demo_takes_its_instance
     let others = [running.pid("instance1"), running.pid("instance3")];
     running.process.kill().await.unwrap();
     eventually("all instances end", Duration::from_secs(20), async || {
-        anyhow::ensure!(others.iter().all(|pid| !runs(pid)), "{others:?}");
+        anyhow::ensure!(others.iter().all(|pid| !is_running(pid)), "{others:?}");
         anyhow::ensure!(gateways(base).session(0).number("SELECT 1").await.is_err(), "a gateway still answers");
         Ok(())
     })
@@ -160,18 +160,18 @@ async fn s28_the_end_of_a_process_is_noticed_at_once() {
     let mut command = command(folder.path(), &["--base-port", &base_port(&mut ports).to_string()]);
     command.stderr(Stdio::piped());
     let mut running = ready(command).await;
-    let mut complaints = BufReader::new(running.process.stderr.take().unwrap()).lines();
+    let mut stderr_lines = BufReader::new(running.process.stderr.take().unwrap()).lines();
     let mut pid = running.pid("instance3");
     let mut noticed = Vec::new();
     // Three times, since this machine may be busy with something else at any one of them.
     for _ in 0..3 {
         let start = Instant::now();
         assert!(std::process::Command::new("kill").args(["-KILL", &pid]).status().unwrap().success());
-        let said = tokio::time::timeout(Duration::from_secs(10), complaints.next_line()).await;
-        let said = said.expect("the restart is said").unwrap().unwrap();
+        let printed = tokio::time::timeout(Duration::from_secs(10), stderr_lines.next_line()).await;
+        let printed = printed.expect("the restart is said").unwrap().unwrap();
         noticed.push(start.elapsed());
-        pid = said.split("started again as pid ").nth(1).unwrap_or_else(|| panic!("{said}")).to_owned();
-        assert!(said.contains("instance3 ended") && runs(&pid), "{said}");
+        pid = printed.split("started again as pid ").nth(1).unwrap_or_else(|| panic!("{printed}")).to_owned();
+        assert!(printed.contains("instance3 ended") && is_running(&pid), "{printed}");
     }
     let shortest = noticed.iter().min().unwrap();
     assert!(*shortest < Duration::from_millis(200), "{noticed:?}");
@@ -202,7 +202,7 @@ async fn a_taken_port_is_named_with_its_flag() {
     let _taken = std::net::TcpListener::bind(("127.0.0.1", base + 2)).unwrap();
     let output =
         command(folder.path(), &["--base-port", &base.to_string()]).stderr(Stdio::piped()).output().await.unwrap();
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1));
-    assert!(said.contains(&format!("port {}", base + 2)) && said.contains("--base-port"), "{said}");
+    assert!(printed.contains(&format!("port {}", base + 2)) && printed.contains("--base-port"), "{printed}");
 }

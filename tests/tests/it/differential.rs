@@ -28,29 +28,31 @@ use rand::seq::IndexedRandom as _;
 
 /// What a server says to a statement.
 #[derive(Debug, PartialEq, Eq)]
-enum Answer {
+enum StatementResult {
     /// Names and type OIDs of the columns, and the rows as text.
     Rows(Vec<(String, u32)>, Vec<Vec<Option<String>>>),
     /// The SQLSTATE; for a constraint that is violated, the message, its name and the detail besides.
     Refused(String),
 }
 
-impl Answer {
+impl StatementResult {
     /// Names of the columns and the number of rows, or the error without its detail.
     fn shape(&self) -> Result<(Vec<&str>, usize), &str> {
         match self {
-            Answer::Rows(columns, rows) => Ok((columns.iter().map(|(name, _)| &**name).collect(), rows.len())),
-            Answer::Refused(text) => Err(text.split(']').next().unwrap_or_default()),
+            StatementResult::Rows(columns, rows) => Ok((columns.iter().map(|(name, _)| &**name).collect(), rows.len())),
+            StatementResult::Refused(text) => Err(text.split(']').next().unwrap_or_default()),
         }
     }
 }
 
-async fn ask(session: &mut Session, statement: &str) -> Answer {
+async fn run_statement(session: &mut Session, statement: &str) -> StatementResult {
     let described = match session.client().await.unwrap().prepare(statement).await {
         Ok(prepared) => {
             prepared.columns().iter().map(|column| (column.name().to_owned(), column.type_().oid())).collect()
         }
-        Err(error) => return Answer::Refused(error.code().map(|code| code.code().to_owned()).unwrap_or_default()),
+        Err(error) => {
+            return StatementResult::Refused(error.code().map(|code| code.code().to_owned()).unwrap_or_default());
+        }
     };
     match session.rows(statement).await {
         Ok(mut rows) => {
@@ -59,10 +61,10 @@ async fn ask(session: &mut Session, statement: &str) -> Answer {
             if !ordered {
                 rows.sort();
             }
-            Answer::Rows(described, rows)
+            StatementResult::Rows(described, rows)
         }
-        Err(Failure::Refused(_, text)) if text.starts_with("23") => Answer::Refused(text),
-        Err(failure) => Answer::Refused(failure.code().unwrap_or_default().to_owned()),
+        Err(Failure::Refused(_, text)) if text.starts_with("23") => StatementResult::Refused(text),
+        Err(failure) => StatementResult::Refused(failure.code().unwrap_or_default().to_owned()),
     }
 }
 
@@ -94,14 +96,14 @@ fn allows_parameter(before: &str) -> bool {
 }
 
 /// The sorted rows or the SQLSTATE of a statement with one parameter. Fails if it cannot be prepared.
-async fn ask_with(session: &mut Session, statement: &str, literal: &str) -> Result<Answer, Failure> {
+async fn run_with_parameter(session: &mut Session, statement: &str, literal: &str) -> Result<StatementResult, Failure> {
     session.batch(&format!("PREPARE variant AS {statement}")).await?;
     let answer = match session.rows(&format!("BEGIN; EXECUTE variant({literal})")).await {
         Ok(mut rows) => {
             rows.sort();
-            Answer::Rows(Vec::new(), rows)
+            StatementResult::Rows(Vec::new(), rows)
         }
-        Err(failure) => Answer::Refused(failure.code().unwrap_or_default().to_owned()),
+        Err(failure) => StatementResult::Refused(failure.code().unwrap_or_default().to_owned()),
     };
     session.batch("ROLLBACK; DEALLOCATE variant").await.unwrap();
     Ok(answer)
@@ -113,9 +115,10 @@ async fn compare_parameters(ours: &mut Session, theirs: &mut Session, statement:
     for at in constants(statement).into_iter().filter(|at| allows_parameter(&statement[..at.start])) {
         let (variant, constant) = (format!("{}$1{}", &statement[..at.start], &statement[at.end..]), &statement[at]);
         let literal = if constant.starts_with('\'') { constant.to_owned() } else { format!("'{constant}'") };
-        let Ok(there) = ask_with(theirs, &variant, &literal).await else { continue };
-        let here = ask_with(ours, &variant, &literal).await;
-        let here = here.unwrap_or_else(|failure| Answer::Refused(failure.code().unwrap_or_default().to_owned()));
+        let Ok(there) = run_with_parameter(theirs, &variant, &literal).await else { continue };
+        let here = run_with_parameter(ours, &variant, &literal).await;
+        let here =
+            here.unwrap_or_else(|failure| StatementResult::Refused(failure.code().unwrap_or_default().to_owned()));
         compared += 1;
         if here != there {
             writeln!(report, "{variant} with {literal}\n  here:       {here:?}\n  PostgreSQL: {there:?}").unwrap();
@@ -133,7 +136,7 @@ const TABLES: [&str; 7] = ["sale", "shop", "emp", "dept", "refund", "sp", "sq"];
 
 /// A query with each table of its FROM behind a join that changes nothing, so that the gateway does all the work.
 /// `None` for what has no such table.
-fn behind_joins(statement: &str) -> Option<String> {
+fn wrap_in_joins(statement: &str) -> Option<String> {
     if !(statement.starts_with("SELECT") || statement.starts_with("WITH")) || statement.contains(" FOR ") {
         return None;
     }
@@ -160,7 +163,7 @@ fn behind_joins(statement: &str) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn answers_are_those_of_postgresql() {
+async fn results_match_postgresql() {
     let twice = compare_scripts("differential", Options::default(), Variation::Parameters).await;
     assert!(twice > 150, "{twice} queries were asked in both ways");
 }
@@ -239,13 +242,14 @@ async fn compare_scripts(directory: &str, options: Options, variation: Variation
                     Err(failure) => writeln!(report, "the move before {line}\n  failed: {failure}").unwrap(),
                 }
             }
-            let (here, there) = (ask(&mut ours, line).await, ask(&mut theirs, &without_placement(line)).await);
+            let (here, there) =
+                (run_statement(&mut ours, line).await, run_statement(&mut theirs, &without_placement(line)).await);
             compared += 1;
             let place = format!("{}:{number}", script.file_name().unwrap().to_string_lossy());
             // A refusal ends the block that it is in, so it is not asked for again.
-            let again = matches!(here, Answer::Rows(..)) || !in_blocks;
-            if let Some(other) = behind_joins(line).filter(|_| again) {
-                let again = ask(&mut ours, &other).await;
+            let again = matches!(here, StatementResult::Rows(..)) || !in_blocks;
+            if let Some(other) = wrap_in_joins(line).filter(|_| again) {
+                let again = run_statement(&mut ours, &other).await;
                 twice += 1;
                 if again != here {
                     writeln!(report, "{place}: {line}\n  as written:   {here:?}\n  behind joins: {again:?}").unwrap();
@@ -281,11 +285,11 @@ fn seeds() -> std::ops::Range<u64> {
 
 /// Equal numbers with different numbers of places behind the point, as one of them: which of them stands for several is open. Rows with
 /// numbers have no order that was asked for; that of all others stays.
-fn without_scale(answer: Answer) -> Answer {
+fn without_scale(answer: StatementResult) -> StatementResult {
     const NUMERIC: u32 = 1700;
-    let Answer::Rows(columns, mut rows) = answer else { return answer };
+    let StatementResult::Rows(columns, mut rows) = answer else { return answer };
     if columns.iter().all(|(_, kind)| *kind != NUMERIC) {
-        return Answer::Rows(columns, rows);
+        return StatementResult::Rows(columns, rows);
     }
     for row in &mut rows {
         for (value, _) in row.iter_mut().zip(&columns).filter(|(_, (_, kind))| *kind == NUMERIC) {
@@ -295,7 +299,7 @@ fn without_scale(answer: Answer) -> Answer {
         }
     }
     rows.sort();
-    Answer::Rows(columns, rows)
+    StatementResult::Rows(columns, rows)
 }
 
 mod long {
@@ -314,7 +318,7 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "needs PostgreSQL"]
-    async fn moves_between_the_statements_change_no_answer() {
+    async fn table_moves_between_statements_change_no_result() {
         for directory in ["differential", "differential/schemas"] {
             compare_scripts(directory, Options::default(), Variation::Moves).await;
         }
@@ -322,7 +326,7 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "needs PostgreSQL"]
-    async fn random_queries_are_answered_as_by_postgresql() {
+    async fn random_query_results_match_postgresql() {
         let grid = Grid::start().await;
         let postgres = Postgres::start().await;
         let (mut ours, mut theirs) = (grid.session(1), postgres.gateways().session(0));
@@ -337,19 +341,19 @@ mod long {
         let (mut report, mut rows, mut failed) = (String::new(), 0, 0);
         for seed in seeds() {
             for query in Queries::new(seed).take(100) {
-                let there = without_scale(ask(&mut theirs, &query).await);
-                let here = without_scale(ask(&mut ours, &query).await);
+                let there = without_scale(run_statement(&mut theirs, &query).await);
+                let here = without_scale(run_statement(&mut ours, &query).await);
                 match (&here, &there) {
                     // What fails for some rows depends on the order in which conditions are looked at, which is open.
-                    (Answer::Refused(code), _) | (_, Answer::Refused(code))
+                    (StatementResult::Refused(code), _) | (_, StatementResult::Refused(code))
                         if code.starts_with("22") || ["21000", "53200", "57014"].contains(&code.as_str()) =>
                     {
                         failed += 1;
                     }
                     // What the reference says is not supported, and comparisons in a row, which only PostgreSQL
                     // refuses.
-                    (Answer::Refused(code), _) if code == "0A000" => failed += 1,
-                    (_, Answer::Refused(code)) if code == "42601" => failed += 1,
+                    (StatementResult::Refused(code), _) if code == "0A000" => failed += 1,
+                    (_, StatementResult::Refused(code)) if code == "42601" => failed += 1,
                     _ if here == there => rows += 1,
                     _ => writeln!(report, "seed {seed}: {query}\n  here:       {here:?}\n  PostgreSQL: {there:?}")
                         .unwrap(),

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use quorate_tests::grid::{Grid, Options, SETTLE};
-use quorate_tests::sql::{Session, retried};
+use quorate_tests::sql::{Session, with_retries};
 use quorate_tests::wait::eventually;
 
-use crate::witnesses::verdict;
+use crate::witnesses::await_verdict;
 
 const MIB: u64 = 1 << 20;
 
 /// Long enough for the youngest garbage, an epoch and a compaction.
-const RECLAIMED: Duration = Duration::from_secs(120);
+const RECLAIM_TIMEOUT: Duration = Duration::from_secs(120);
 
 const ENDLESS_SORT: &str = "SELECT repeat(md5(g::text), 30) FROM generate_series(1, 100000000000) g ORDER BY -g";
 
@@ -26,21 +26,21 @@ fn insert_mib(table: &str) -> String {
 
 async fn must(session: &mut Session, sql: &str) {
     let session = tokio::sync::Mutex::new(session);
-    retried(SETTLE, async || session.lock().await.batch(sql).await).await.unwrap();
+    with_retries(SETTLE, async || session.lock().await.batch(sql).await).await.unwrap();
 }
 
 /// Bytes of the stores' tables below a directory.
-fn stored(path: &Path) -> u64 {
+fn stored_bytes(path: &Path) -> u64 {
     match std::fs::read_dir(path) {
-        Ok(entries) => entries.flatten().map(|entry| stored(&entry.path())).sum(),
+        Ok(entries) => entries.flatten().map(|entry| stored_bytes(&entry.path())).sum(),
         Err(_) if path.extension().is_some_and(|it| it == "sst") => path.metadata().map_or(0, |file| file.len()),
         Err(_) => 0,
     }
 }
 
 async fn until_stored(data: &Path, what: &str, mib: impl std::ops::RangeBounds<u64>) {
-    eventually(what, RECLAIMED, async || {
-        let found = stored(&data.join("elements")) / MIB;
+    eventually(what, RECLAIM_TIMEOUT, async || {
+        let found = stored_bytes(&data.join("elements")) / MIB;
         ensure!(mib.contains(&found), "{} has {found} MiB", data.display());
         Ok(())
     })
@@ -48,7 +48,7 @@ async fn until_stored(data: &Path, what: &str, mib: impl std::ops::RangeBounds<u
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_query_spills_no_more_than_it_may() {
+async fn a_query_spills_no_more_than_its_limit() {
     let config = "memory_limit = '128MiB'\nspill_limit = '32MiB'".to_owned();
     let grid = Grid::start_with(Options { config, instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
     let mut session = grid.session(1);
@@ -59,7 +59,7 @@ async fn a_query_spills_no_more_than_it_may() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn deleted_rows_leave_the_disk_of_a_database_that_gets_no_further_write() {
+async fn an_idle_database_reclaims_the_space_of_deleted_rows() {
     let config = "log_retention_time = '1s'\nhistory_retention = '0s'".to_owned();
     let options = Options { config, instances: 1, k: 1, replica_sets: 1, ..Options::default() };
     let mut grid = Grid::start_with(options).await;
@@ -84,7 +84,7 @@ async fn one_nearly_full_disk_of_three_stops_no_insert_but_two_do() {
         grid.kill(number);
         grid.configure(number, "disk_reserve", "1000000GiB");
         grid.restart(number);
-        verdict(&grid, if refusal.is_none() { "writes continue" } else { "accept only reads and deletes" }).await;
+        await_verdict(&grid, if refusal.is_none() { "writes continue" } else { "accept only reads and deletes" }).await;
         for gateway in 1..=3 {
             eventually(&format!("instance{gateway} answers an insert with {refusal:?}"), SETTLE, async || {
                 let failure = grid.session(gateway).batch(insert).await.err();
@@ -106,7 +106,7 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn what_is_dropped_can_be_read_in_the_past_and_then_leaves_the_disk() {
+    async fn dropped_data_is_readable_at_old_epochs_and_then_reclaimed() {
         let config = "log_retention_time = '1s'".to_owned();
         let mut grid = Grid::start_with(Options { config, replica_sets: 1, ..Options::default() }).await;
         let mut session = grid.session(1);
@@ -150,7 +150,7 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "slow: make test-long runs it"]
-    async fn a_small_disk_is_filled_by_nobody_and_gets_its_room_back() {
+    async fn a_small_disk_cannot_be_filled_by_clients_and_its_space_is_reclaimed() {
         // Of two copies, neither can be spared. The first instance has their witnesses.
         let mut grid = Grid::start_with(Options {
             managers: Some(1),
@@ -188,7 +188,7 @@ mod long {
             nix::fcntl::posix_fallocate(&ballast, 0, size.try_into().unwrap()).unwrap();
         };
         leave(150);
-        verdict(&grid, "the disk of instance localhost.instance3 is nearly full").await;
+        await_verdict(&grid, "the disk of instance localhost.instance3 is nearly full").await;
         eventually("a gateway elsewhere refuses", SETTLE, async || {
             let refusal =
                 grid.session(2).batch("INSERT INTO u VALUES (gen_random_uuid())").await.err().context("it is taken")?;
@@ -205,7 +205,7 @@ mod long {
         until_stored(&data, "both have given their room back", ..15).await;
 
         leave(400);
-        verdict(&grid, "healthy").await;
+        await_verdict(&grid, "healthy").await;
         let insert = insert_mib("t");
         eventually("rows are taken again", SETTLE, async || Ok(grid.session(2).batch(&insert).await?)).await;
         let refusal = loop {
@@ -216,7 +216,7 @@ mod long {
         };
         assert!(refusal.to_string().contains("nearly full"), "{refusal}");
         ballast.set_len(0).unwrap();
-        verdict(&grid, "healthy").await;
+        await_verdict(&grid, "healthy").await;
         grid.finish().await;
     }
 }

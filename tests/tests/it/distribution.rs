@@ -14,7 +14,11 @@ use quorate_tests::wait::{Stalls, eventually};
 
 use crate::topology::fill;
 
-pub(super) async fn map(grid: &Grid, what: &str, holds: impl Fn(&DbDistributeReply) -> bool) -> DbDistributeReply {
+pub(super) async fn await_map(
+    grid: &Grid,
+    what: &str,
+    holds: impl Fn(&DbDistributeReply) -> bool,
+) -> DbDistributeReply {
     eventually(what, 2 * SETTLE, async || {
         let reply =
             serde_json::from_str(&grid.admin().run(&["--json", "dbDistribute", "demo", "-list"]).await.done()?)?;
@@ -24,19 +28,19 @@ pub(super) async fn map(grid: &Grid, what: &str, holds: impl Fn(&DbDistributeRep
     .await
 }
 
-pub(super) async fn refused(grid: &Grid, line: &str, saying: &str) {
+pub(super) async fn assert_admin_refused(grid: &Grid, line: &str, expected_text: &str) {
     let ended = grid.admin().run(&line.split(' ').collect::<Vec<_>>()).await;
-    assert!(ended.code == 1 && ended.err.contains(saying), "{line}: {}{}", ended.out, ended.err);
+    assert!(ended.code == 1 && ended.err.contains(expected_text), "{line}: {}{}", ended.out, ended.err);
 }
 
 /// The rows that each set owns of a table, as an eviction would count them.
-pub(super) async fn stored(grid: &Grid, table: &str) -> Vec<u64> {
-    let (mut rows, entries) = (Vec::new(), map(grid, "it is at rest", |reply| reply.goal == 0).await.map);
+pub(super) async fn rows_per_set(grid: &Grid, table: &str) -> Vec<u64> {
+    let (mut rows, entries) = (Vec::new(), await_map(grid, "it is at rest", |reply| reply.goal == 0).await.map);
     for set in entries.iter().map(|entry| entry.replica_set).filter(|set| *set > 0).collect::<BTreeSet<_>>() {
         let copies = entries.iter().filter(|entry| entry.replica_set == set);
         let hosts: String = copies.map(|entry| format!(" -evict {}.{}", entry.host, entry.instance)).collect();
-        let said = grid.admin().must(&format!("--json dbDistribute demo{hosts} -only {set} -dryRun")).await;
-        let tables = serde_json::from_str::<DbDistributeReply>(&said).unwrap().loss.unwrap().tables;
+        let printed = grid.admin().must(&format!("--json dbDistribute demo{hosts} -only {set} -dryRun")).await;
+        let tables = serde_json::from_str::<DbDistributeReply>(&printed).unwrap().loss.unwrap().tables;
         rows.push(tables.iter().find(|counted| counted.table == table).unwrap().rows);
     }
     rows
@@ -72,7 +76,7 @@ pub(super) async fn contents(grid: &Grid) -> Vec<Vec<Vec<Option<String>>>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t29_t30_t33_t34_t35_t37_everything_moves_and_can_be_held_and_taken_back() {
+async fn t29_t30_t33_t34_t35_t37_a_distribution_moves_all_data_and_can_be_paused_and_cancelled() {
     let grid = Grid::start_with(Options { replica_sets: 2, ..Options::default() }).await;
     let (admin, mut session, mut block) = (grid.admin(), grid.session(1), grid.session(2));
     session.batch(ALL_KINDS).await.unwrap();
@@ -88,28 +92,28 @@ async fn t29_t30_t33_t34_t35_t37_everything_moves_and_can_be_held_and_taken_back
 
     let copying = |reply: &DbDistributeReply| reply.rows_done > 0 && reply.seconds_left.is_some();
     admin.must("dbDistribute demo -bandwidth 1 -replicaSets 5 -apply -nowait").await;
-    map(&grid, "rows are copied", copying).await;
+    await_map(&grid, "rows are copied", copying).await;
     admin.must("dbDistribute demo -pause").await;
-    refused(&grid, "dbDistribute demo -replicaSets 3 -apply", "Error 44").await;
-    refused(&grid, "dbDistribute demo -reset", "Error 44").await;
+    assert_admin_refused(&grid, "dbDistribute demo -replicaSets 3 -apply", "Error 44").await;
+    assert_admin_refused(&grid, "dbDistribute demo -reset", "Error 44").await;
     admin.must("dbDistribute demo -replicaSets 5 -apply -nowait").await;
     assert!(grid.status().await.unwrap().next_steps.iter().any(|step| step.ends_with("dbDistribute demo -resume")));
     assert_eq!(block.refused("COMMIT").await, "40001");
     assert_eq!(contents(&grid).await, before);
     assert_eq!(session.refused("INSERT INTO parent (email) VALUES ('77@x')").await, "23505");
     assert!(admin.must("dbDistribute demo -resync").await.contains("Distribution map Rolled Back"));
-    assert_eq!(stored(&grid, "parent").await.iter().sum::<u64>(), 300);
+    assert_eq!(rows_per_set(&grid, "parent").await.iter().sum::<u64>(), 300);
 
     // Whoever waits for it is told that it was taken back.
     let cancels = async {
-        map(&grid, "rows are copied", copying).await;
+        await_map(&grid, "rows are copied", copying).await;
         admin.must("dbDistribute demo -cancel").await
     };
     let (applied, _) = tokio::join!(admin.run(&["dbDistribute", "demo", "-replicaSets", "4", "-apply"]), cancels);
     assert!(applied.code == 1 && applied.out.contains("Rolled Back"), "{}{}", applied.out, applied.err);
 
     admin.must("dbDistribute demo -replicaSets 5 -apply -nowait").await;
-    map(&grid, "rows are copied", copying).await;
+    await_map(&grid, "rows are copied", copying).await;
     let (resync, ()) = tokio::join!(admin.must("dbDistribute demo -resync"), async {
         let changes = "CREATE INDEX ON heap (n); ALTER TABLE heap ALTER n TYPE bigint; CREATE TABLE late (id int, u int UNIQUE); \
             INSERT INTO late SELECT i, i FROM generate_series(1, 50) AS g(i); ALTER TABLE late ADD PRIMARY KEY (id); \
@@ -139,7 +143,7 @@ async fn t29_t30_t33_t34_t35_t37_everything_moves_and_can_be_held_and_taken_back
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t31_t32_a_distribution_ends_right_whoever_is_killed_under_load() {
+async fn t31_t32_a_distribution_completes_whichever_instance_is_killed_under_load() {
     let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
     Bank::create(&grid.gateways(), 3000).await.unwrap();
     let bank = Bank::start(&grid.gateways(), 3000, 2, 1, 19);
@@ -149,14 +153,14 @@ async fn t31_t32_a_distribution_ends_right_whoever_is_killed_under_load() {
         grid.admin().must(&format!("mgmtActiveSwitch localhost.instance{manager}")).await;
         let command = format!("dbDistribute demo -replicaSets {sets} -apply");
         grid.admin().must(&format!("{command} -nowait")).await;
-        map(&grid, step, |reply| reply.state.starts_with(step) || reply.goal == 0).await;
+        await_map(&grid, step, |reply| reply.state.starts_with(step) || reply.goal == 0).await;
         // In the last round everybody.
         let victims = if round == 3 { 1..=3 } else { manager..=manager };
         victims.clone().for_each(|number| grid.kill(number));
         victims.for_each(|number| grid.restart(number));
         eventually("-resync finds it done", SETTLE, async || {
-            let said = grid.admin().run(&["dbDistribute", "demo", "-resync"]).await.done()?;
-            ensure!(said.contains("Distribution map updated") || said.contains("No DbDistribute"), "{said}");
+            let printed = grid.admin().run(&["dbDistribute", "demo", "-resync"]).await.done()?;
+            ensure!(printed.contains("Distribution map updated") || printed.contains("No DbDistribute"), "{printed}");
             Ok(())
         })
         .await;
@@ -176,7 +180,7 @@ async fn an_epoch_needs_the_set_that_is_being_filled_and_a_query_does_not() {
     fill(&grid, "t", 24_000).await;
     grid.add_until_up(&[1]).await;
     grid.admin().must("dbDistribute demo -bandwidth 1 -add localhost.instance3 -apply -nowait").await;
-    map(&grid, "rows are copied", |reply| reply.state == "copying rows").await;
+    await_map(&grid, "rows are copied", |reply| reply.state == "copying rows").await;
     grid.admin().must("dbDistribute demo -pause").await;
     let mut session = grid.session(1);
     let epoch = session.number("CALL epoch_create()").await.unwrap();
@@ -188,7 +192,7 @@ async fn an_epoch_needs_the_set_that_is_being_filled_and_a_query_does_not() {
 
     grid.restart(3);
     grid.admin().must("dbDistribute demo -cancel").await;
-    map(&grid, "it is taken back", |reply| reply.goal == 0).await;
+    await_map(&grid, "it is taken back", |reply| reply.goal == 0).await;
     assert!(session.number("CALL epoch_create()").await.unwrap() > epoch);
     assert_eq!(session.number(&format!("SELECT count(*) FROM t AS OF SYSTEM TIME {epoch}")).await.unwrap(), 24_000);
     grid.finish().await;
@@ -241,7 +245,7 @@ mod long {
         let operator = async {
             let (undisturbed, stalls) = (commits(1500).await, Stalls::watch());
             grid.admin().must("dbDistribute demo -replicaSets 6 -apply -nowait").await;
-            map(&grid, "it is done", |reply| reply.goal == 0).await;
+            await_map(&grid, "it is done", |reply| reply.goal == 0).await;
             commits(200).await;
             ended.store(true, Ordering::Relaxed);
             (undisturbed, stalls.total())
@@ -263,7 +267,7 @@ mod long {
             let sum = session.number(&format!("SELECT sum(balance) FROM {table}")).await.unwrap();
             assert_eq!(sum as u64, ids.iter().map(|id| id % 101).sum::<u64>(), "{table}");
         }
-        let rows = stored(&grid, "account").await;
+        let rows = rows_per_set(&grid, "account").await;
         assert!(rows.len() == 6 && rows.iter().all(|rows| rows.abs_diff(ACCOUNTS / 6) < ACCOUNTS / 60), "{rows:?}");
         assert_eq!(rows.iter().sum::<u64>(), ACCOUNTS);
         grid.finish().await;
@@ -278,12 +282,12 @@ mod long {
             grid.session(2).number("SELECT count(*) FROM parent JOIN child ON parent = parent.id").await.unwrap()
         };
         let holders = async |grid: &Grid| {
-            let entries = map(grid, "it is at rest", |reply| reply.goal == 0).await.map;
+            let entries = await_map(grid, "it is at rest", |reply| reply.goal == 0).await.map;
             let holders = entries.into_iter().filter(|entry| entry.slots > 0).map(|entry| entry.instance);
             Vec::from_iter(holders.collect::<BTreeSet<_>>()).join(" ")
         };
         grid.add_until_up(&[1]).await;
-        refused(&grid, "dbDistribute demo -add localhost.instance2", "Error 46").await;
+        assert_admin_refused(&grid, "dbDistribute demo -add localhost.instance2", "Error 46").await;
         grid.admin().must("dbDistribute demo -add localhost.instance4").await;
         assert!(grid.admin().must("dbDistribute demo -dryRun").await.contains("Nothing was changed"));
         grid.admin().must("dbDistribute demo -apply").await;
@@ -300,8 +304,8 @@ mod long {
         grid.admin().must("dbDistribute demo -bandwidth 1 -add localhost.instance4 -apply -nowait").await;
         (2..=4).for_each(|number| grid.kill(number));
         eventually("nobody can be asked", SETTLE, async || {
-            let said = grid.admin().run(&["dbDistribute", "demo", "-resync"]).await;
-            ensure!(said.err.contains("Could not connect to data instance"), "{}{}", said.out, said.err);
+            let printed = grid.admin().run(&["dbDistribute", "demo", "-resync"]).await;
+            ensure!(printed.err.contains("Could not connect to data instance"), "{}{}", printed.out, printed.err);
             Ok(())
         })
         .await;

@@ -17,7 +17,7 @@ const DEMO_SAMPLE: &str = include_str!("../../../node/src/demo/sample.sql");
 struct Example {
     line: usize,
     statement: String,
-    answer: Vec<String>,
+    expected: Vec<String>,
 }
 
 fn examples(text: &str) -> Vec<Example> {
@@ -33,11 +33,11 @@ fn examples(text: &str) -> Vec<Example> {
             continue;
         }
         if complete && line.starts_with([' ', '-', '(']) {
-            examples.last_mut().unwrap().answer.push(line.trim_end().to_owned());
+            examples.last_mut().unwrap().expected.push(line.trim_end().to_owned());
             continue;
         }
         if complete {
-            examples.push(Example { line: number, statement: String::new(), answer: Vec::new() });
+            examples.push(Example { line: number, statement: String::new(), expected: Vec::new() });
         }
         let statement = &mut examples.last_mut().unwrap().statement;
         statement.push_str(line);
@@ -48,7 +48,7 @@ fn examples(text: &str) -> Vec<Example> {
     examples
 }
 
-async fn answer(session: &mut Session, statement: &str) -> Vec<String> {
+async fn run_statement(session: &mut Session, statement: &str) -> Vec<String> {
     let refused = |error: &tokio_postgres::Error| {
         let db = error.as_db_error().expect("the server says why");
         vec![format!("-- error {}: {}", db.code().code(), db.message())]
@@ -130,8 +130,8 @@ async fn the_sql_examples_of_the_manual_give_the_results_shown() {
             session.batch(DEMO_SAMPLE).await.unwrap();
         }
         total += examples.len();
-        for Example { line, statement, answer: shown } in examples {
-            let given = answer(&mut session, &statement).await;
+        for Example { line, statement, expected: shown } in examples {
+            let given = run_statement(&mut session, &statement).await;
             let agrees =
                 if shown.is_empty() { !given.iter().any(|line| line.starts_with("-- error")) } else { given == shown };
             if !agrees {

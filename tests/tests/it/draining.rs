@@ -8,7 +8,7 @@ use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::wait::eventually;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rolling_restart_costs_no_transaction() {
+async fn a_rolling_restart_fails_no_transaction() {
     let mut grid = Grid::start().await;
     let table =
         "CREATE TABLE t (id int PRIMARY KEY, v bigint); INSERT INTO t SELECT i, 0 FROM generate_series(0, 11) AS g(i)";
@@ -40,7 +40,7 @@ async fn a_rolling_restart_costs_no_transaction() {
                     grid.admin_at(number).must(&format!("instanceStop localhost.instance{number} -drain -wait")).await,
                 ),
             }
-            assert!(grid.instance(number).ended(SETTLE).await.success());
+            assert!(grid.instance(number).await_exit(SETTLE).await.success());
             grid.restart(number);
             grid.settled().await;
         }
@@ -76,19 +76,19 @@ async fn an_instance_that_drains_leads_nothing_and_counts_as_gone() {
     assert!(back.err.contains("its instance is stopping"), "{back:?}");
     finishing.batch("COMMIT").await.unwrap();
     grid.instance(1).signal("TERM");
-    assert!(grid.instance(1).ended(SETTLE).await.success());
+    assert!(grid.instance(1).await_exit(SETTLE).await.success());
     assert_eq!(grid.session(2).number("SELECT count(*) FROM t").await.unwrap(), 1);
     grid.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_that_does_not_end_is_waited_for_only_so_long() {
+async fn a_drain_waits_for_an_open_transaction_only_until_its_timeout() {
     let config = "drain_timeout = '200ms'".into();
     let mut grid = Grid::start_with(Options { instances: 1, k: 1, config, ..Options::default() }).await;
     let mut session = grid.session(1);
     session.batch("BEGIN").await.unwrap();
     grid.admin().must("instanceStop localhost -drain -force -wait").await;
-    assert!(grid.instance(1).ended(SETTLE).await.success());
+    assert!(grid.instance(1).await_exit(SETTLE).await.success());
     assert!(grid.log_text(1).contains("drain_timeout has expired"));
     grid.finish().await;
 }

@@ -88,7 +88,7 @@ async fn run(program: &[&str], port: u16) -> Result<(), String> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the client drivers"]
-async fn published_drivers_read_what_they_wrote_and_find_their_way_about() {
+async fn published_drivers_round_trip_values_and_introspect_the_catalog() {
     let mut grid = Grid::start().await;
     let ports: Vec<u16> = (1..=grid.size()).map(|number| grid.instance(number).sql_port).collect();
     let mut report = String::new();

@@ -9,9 +9,9 @@ use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::sql::Session;
 use quorate_tests::wait::eventually;
 
-use crate::distribution::refused;
+use crate::distribution::assert_admin_refused;
 
-async fn relaxed(options: Options) -> Grid {
+async fn grid_at_durability_0(options: Options) -> Grid {
     let grid = Grid::start_with(Options { power_cuts: true, ..options }).await;
     let tables =
         "CREATE TABLE account (id int PRIMARY KEY, balance bigint); CREATE TABLE done (id bigserial PRIMARY KEY);
@@ -31,7 +31,7 @@ async fn transfer(session: &mut Session, setting: &str) -> Option<i64> {
 }
 
 /// The transfers that are there, each of them whole.
-async fn done(grid: &Grid) -> BTreeSet<i64> {
+async fn committed_transfers(grid: &Grid) -> BTreeSet<i64> {
     let mut session = grid.session(1);
     let rows = session.rows("SELECT id FROM done").await.unwrap();
     let ids: BTreeSet<i64> = rows.iter().map(|row| row[0].as_ref().unwrap().parse().unwrap()).collect();
@@ -50,7 +50,7 @@ async fn transfers(grid: &Grid, gateway: usize, count: usize) -> Vec<i64> {
     ids
 }
 
-pub(super) async fn go_back(grid: &Grid) {
+pub(super) async fn epoch_rollback(grid: &Grid) {
     eventually("it says what to type", SETTLE, async || {
         let status = grid.status().await?;
         ensure!(status.next_steps.iter().any(|step| step.contains("dbUnload demo -force")), "{status:?}");
@@ -70,8 +70,8 @@ pub(super) async fn open(grid: &Grid) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t72_t82_t89_t90_after_a_power_cut_under_load_the_database_is_as_at_an_epoch() {
-    let mut grid = relaxed(Options::default()).await;
-    refused(&grid, "dbDistribute demo -replicaSets 4 -apply", "Error 63").await;
+    let mut grid = grid_at_durability_0(Options::default()).await;
+    assert_admin_refused(&grid, "dbDistribute demo -replicaSets 4 -apply", "Error 63").await;
     // Those that have to stay, and all.
     let (safe, acknowledged) = (Mutex::new(BTreeSet::new()), Mutex::new(Vec::new()));
     let settings = ["", "", "", "SET LOCAL durable_commit = on;", "SET create_epoch_at_commit = on;"];
@@ -98,7 +98,7 @@ async fn t72_t82_t89_t90_after_a_power_cut_under_load_the_database_is_as_at_an_e
     }
     // One after the other: until the second is back, all that is recorded of the third is that it works.
     (1..=2).for_each(|number| grid.restart(number));
-    go_back(&grid).await;
+    epoch_rollback(&grid).await;
     // Going back is interrupted, too.
     eventually("it is decided", SETTLE, async || {
         ensure!(grid.status().await?.durability.unwrap().went_back.is_some());
@@ -108,7 +108,7 @@ async fn t72_t82_t89_t90_after_a_power_cut_under_load_the_database_is_as_at_an_e
     grid.cut_power(&[1, 2]);
     (1..=3).for_each(|number| grid.restart(number));
     open(&grid).await;
-    let (left, acknowledged) = (done(&grid).await, acknowledged.into_inner().unwrap());
+    let (left, acknowledged) = (committed_transfers(&grid).await, acknowledged.into_inner().unwrap());
     println!("{} of {} acknowledged transfers are left", left.len(), acknowledged.len());
     assert!(left.is_superset(&safe.into_inner().unwrap()));
     let next = transfers(&grid, 2, 1).await[0];
@@ -118,7 +118,8 @@ async fn t72_t82_t89_t90_after_a_power_cut_under_load_the_database_is_as_at_an_e
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t89_a_commit_that_creates_an_epoch_survives_an_immediate_power_cut() {
-    let mut grid = relaxed(Options { config: "epoch_interval = '8760h'".into(), ..Options::default() }).await;
+    let mut grid =
+        grid_at_durability_0(Options { config: "epoch_interval = '8760h'".into(), ..Options::default() }).await;
     let notes = [1, 2, 3].map(|number| grid.instance(number).data().join("log/UNSYNCED"));
     eventually("no log is synced any more", SETTLE, async || {
         ensure!(notes.iter().all(|note| note.exists()));
@@ -133,15 +134,16 @@ async fn t89_a_commit_that_creates_an_epoch_survives_an_immediate_power_cut() {
     safe.insert(promoted.await);
     grid.cut_power(&[1, 2, 3]);
     (1..=3).for_each(|number| grid.restart(number));
-    go_back(&grid).await;
+    epoch_rollback(&grid).await;
     open(&grid).await;
-    assert!(done(&grid).await.is_superset(&safe));
+    assert!(committed_transfers(&grid).await.is_superset(&safe));
     grid.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t80_nothing_is_lost_by_kills_by_one_power_cut_after_the_other_or_back_at_durability_1() {
-    let mut grid = relaxed(Options { config: "epoch_interval = '8760h'".into(), ..Options::default() }).await;
+async fn t80_kills_staggered_power_cuts_and_power_cuts_at_durability_1_lose_nothing() {
+    let mut grid =
+        grid_at_durability_0(Options { config: "epoch_interval = '8760h'".into(), ..Options::default() }).await;
     let mut acknowledged = BTreeSet::from_iter(transfers(&grid, 1, 30).await);
     (1..=3).for_each(|number| grid.kill(number));
     (1..=3).for_each(|number| grid.restart(number));
@@ -164,7 +166,7 @@ async fn t80_nothing_is_lost_by_kills_by_one_power_cut_after_the_other_or_back_a
     grid.cut_power(&[1, 2]);
     (1..=3).for_each(|number| grid.restart(number));
     grid.settled().await;
-    assert_eq!(done(&grid).await, acknowledged);
+    assert_eq!(committed_transfers(&grid).await, acknowledged);
 
     until_relaxed(&notes, true).await;
     acknowledged.extend(transfers(&grid, 3, 30).await);
@@ -172,15 +174,15 @@ async fn t80_nothing_is_lost_by_kills_by_one_power_cut_after_the_other_or_back_a
     grid.cut_power(&[1, 2, 3]);
     (1..=3).for_each(|number| grid.restart(number));
     grid.settled().await;
-    assert_eq!(done(&grid).await, acknowledged);
+    assert_eq!(committed_transfers(&grid).await, acknowledged);
     assert_eq!(grid.status().await.unwrap().durability.unwrap().went_back, None);
     grid.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t85_t86_it_is_read_only_until_every_set_that_is_down_is_recovered_or_evicted() {
+async fn t85_t86_a_database_is_read_only_until_every_down_set_is_recovered_or_evicted() {
     let (config, managers) = ("replica_set_timeout = '3s'".into(), Some(1));
-    let mut grid = relaxed(Options { instances: 3, k: 1, managers, config, ..Options::default() }).await;
+    let mut grid = grid_at_durability_0(Options { instances: 3, k: 1, managers, config, ..Options::default() }).await;
     let (mut session, mut block) = (grid.session(1), grid.session(1));
     session.batch("INSERT INTO done SELECT generate_series(1, 90)").await.unwrap();
     session.batch("CALL epoch_create()").await.unwrap();
@@ -196,7 +198,7 @@ async fn t85_t86_it_is_read_only_until_every_set_that_is_down_is_recovered_or_ev
     })
     .await;
     assert_eq!(block.refused("COMMIT").await, "25006");
-    go_back(&grid).await;
+    epoch_rollback(&grid).await;
     eventually("it names what is left to do", SETTLE, async || {
         let status = grid.status().await?;
         ensure!(status.next_steps.iter().any(|step| step.contains("-evict localhost.instance3")), "{status:?}");
@@ -213,8 +215,8 @@ async fn t85_t86_it_is_read_only_until_every_set_that_is_down_is_recovered_or_ev
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forgetful_copy_is_kept_while_it_may_be_needed_and_is_gone_back_from_only_if_the_operator_insists() {
-    let mut grid = relaxed(Options { replica_sets: 2, ..Options::default() }).await;
+async fn a_copy_that_may_have_lost_commits_is_kept_and_rolled_back_only_on_confirmation() {
+    let mut grid = grid_at_durability_0(Options { replica_sets: 2, ..Options::default() }).await;
     let safe = BTreeSet::from_iter(transfers(&grid, 1, 30).await);
     grid.session(1).batch("CALL epoch_create()").await.unwrap();
     // Management loses its majority with them, so it knows nothing of the third when the second is back.
@@ -235,15 +237,15 @@ async fn a_forgetful_copy_is_kept_while_it_may_be_needed_and_is_gone_back_from_o
         Ok(())
     })
     .await;
-    refused(&grid, "dbRevive demo", "All replica sets are rolled back").await;
+    assert_admin_refused(&grid, "dbRevive demo", "All replica sets are rolled back").await;
     assert!(grid.admin().must("dbRevive demo -yes").await.contains("rolled back to epoch"));
     eventually("it takes changes", SETTLE, async || Ok(grid.session(1).batch("DELETE FROM done WHERE false").await?))
         .await;
-    assert_eq!(done(&grid).await, safe);
+    assert_eq!(committed_transfers(&grid).await, safe);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_forgetful_copy_is_revived_if_no_other_is_left_at_durability_1() {
+async fn a_copy_that_may_have_lost_commits_is_revived_if_it_is_the_last_at_durability_1() {
     let options = Options { k: 2, replica_sets: 1, managers: Some(1), dedicated: true, ..Options::default() };
     let mut grid = Grid::start_with(Options { power_cuts: true, ..options }).await;
     grid.session(2).batch("CREATE TABLE t (n int); INSERT INTO t VALUES (7)").await.unwrap();

@@ -9,13 +9,13 @@ use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::sql::Session;
 use quorate_tests::wait::eventually;
 
-async fn listed(session: &mut Session) -> Vec<i64> {
+async fn list_epochs(session: &mut Session) -> Vec<i64> {
     let rows = session.rows("SELECT epoch FROM quorate_epochs ORDER BY 1").await.unwrap();
     rows.iter().map(|row| row[0].as_ref().unwrap().parse().unwrap()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_epoch_is_one_moment_and_repairs_a_table_after_all_were_killed() {
+async fn every_epoch_is_consistent_and_can_repair_a_table_after_all_instances_are_killed() {
     let mut grid =
         Grid::start_with(Options { config: "epoch_interval = \"100ms\"".into(), ..Options::default() }).await;
     let mut session = grid.session(1);
@@ -38,14 +38,14 @@ async fn every_epoch_is_one_moment_and_repairs_a_table_after_all_were_killed() {
     };
     let watcher = async {
         eventually("epochs come by themselves", SETTLE, async || {
-            ensure!(listed(&mut grid.session(2)).await.iter().filter(|epoch| **epoch > first).count() >= 10);
+            ensure!(list_epochs(&mut grid.session(2)).await.iter().filter(|epoch| **epoch > first).count() >= 10);
             Ok(())
         })
         .await;
         ended.store(true, Ordering::Relaxed);
     };
     tokio::join!(join_all((1..=3).map(client)), watcher);
-    for epoch in listed(&mut session).await.into_iter().filter(|epoch| *epoch >= first) {
+    for epoch in list_epochs(&mut session).await.into_iter().filter(|epoch| *epoch >= first) {
         let sum = format!("SELECT sum(balance) FROM account AS OF SYSTEM TIME {epoch}");
         assert_eq!(grid.session(epoch as usize % 3 + 1).number(&sum).await.unwrap(), 5000, "epoch {epoch}");
     }
@@ -55,15 +55,15 @@ async fn every_epoch_is_one_moment_and_repairs_a_table_after_all_were_killed() {
     session.batch("SET create_epoch_at_commit = on; UPDATE account SET balance = balance WHERE id = 0").await.unwrap();
     let time = session.value("SELECT now()").await.unwrap();
     session.batch("DELETE FROM account WHERE id >= 10").await.unwrap();
-    let last = *listed(&mut session).await.last().unwrap();
+    let last = *list_epochs(&mut session).await.last().unwrap();
     assert_eq!(session.number(&format!("SELECT count(*) FROM account AS OF SYSTEM TIME {last}")).await.unwrap(), 10);
 
     (1..=3).for_each(|number| grid.kill(number));
     (1..=3).for_each(|number| grid.restart(number));
     grid.settled().await;
     let mut session = grid.session(3);
-    let said: serde_json::Value = grid.admin().must("--json dbStatus demo -epochs").await.parse().unwrap();
-    let status: DbEpochsReply = serde_json::from_value(said["epochs"][0].clone()).unwrap();
+    let printed: serde_json::Value = grid.admin().must("--json dbStatus demo -epochs").await.parse().unwrap();
+    let status: DbEpochsReply = serde_json::from_value(printed["epochs"][0].clone()).unwrap();
     let newest = status.newest.unwrap().number;
     assert!(newest as i64 >= last && status.replica_sets.iter().all(|set| set.marked >= newest), "{status:?}");
     let repair = format!("INSERT INTO account SELECT * FROM account AS OF SYSTEM TIME '{time}' ON CONFLICT DO NOTHING");
@@ -79,7 +79,7 @@ async fn every_epoch_is_one_moment_and_repairs_a_table_after_all_were_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn beyond_the_retention_the_last_two_are_kept_and_none_is_made_while_nothing_changes() {
+async fn the_last_two_epochs_outlive_retention_and_an_idle_database_creates_none() {
     let config = "epoch_interval = \"100ms\"\nhistory_retention = \"0s\"".into();
     let grid = Grid::start_with(Options { config, ..Options::default() }).await;
     let mut session = grid.session(1);
@@ -94,7 +94,7 @@ async fn beyond_the_retention_the_last_two_are_kept_and_none_is_made_while_nothi
     }
     let sum = |epoch: i64| format!("SELECT sum(v) FROM t AS OF SYSTEM TIME {epoch}");
     let kept = eventually("old epochs go", 2 * SETTLE, async || {
-        let kept = listed(&mut grid.session(1)).await;
+        let kept = list_epochs(&mut grid.session(1)).await;
         ensure!(kept.len() == 2, "{kept:?}");
         Ok(kept)
     })

@@ -4,7 +4,7 @@ use futures::future::join_all;
 use quorate_tests::grid::{Grid, Options};
 use quorate_tests::sql::{Failure, Session};
 
-use crate::levels::waits;
+use crate::isolation_levels::await_lock_wait;
 
 const SCHEMA: &str = "CREATE EXTENSION btree_gist;
     CREATE TABLE booking (id int PRIMARY KEY, room int, during int4range,
@@ -59,7 +59,7 @@ async fn read_committed_writers_wait_and_fail_only_on_a_real_conflict() {
         first.batch(&format!("BEGIN; INSERT INTO booking VALUES (-{room}, {room}, '[1,5)')")).await.unwrap();
         let overlapping = format!("INSERT INTO booking VALUES (-{room}0, {room}, '[4,9)')");
         let (outcome, ()) = tokio::join!(second.batch(&overlapping), async {
-            waits(&grid, waiter).await;
+            await_lock_wait(&grid, waiter).await;
             first.batch(end).await.unwrap();
         });
         assert_eq!(outcome.as_ref().err().and_then(Failure::code), expected, "{outcome:?}");

@@ -7,7 +7,7 @@ use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::sql::Session;
 use quorate_tests::wait::Stalls;
 
-use crate::levels::waits;
+use crate::isolation_levels::await_lock_wait;
 
 pub(super) const SCHEMA: &str = "ALTER DATABASE demo SET default_transaction_isolation = 'read committed';
     CREATE TABLE m (id int PRIMARY KEY); INSERT INTO m SELECT generate_series(0, 99);
@@ -120,7 +120,7 @@ async fn a_short_stall_keeps_a_lock_and_a_long_one_fails_its_holder() {
 
     must(&mut stalled, LOCK).await;
     let stall = async {
-        waits(&grid, other_id).await;
+        await_lock_wait(&grid, other_id).await;
         let stalls = Stalls::watch();
         grid.instance(2).signal("STOP");
         tokio::time::sleep(STALL).await;
@@ -145,7 +145,7 @@ async fn a_short_stall_keeps_a_lock_and_a_long_one_fails_its_holder() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_locks_of_a_killed_gateway_go_sooner_than_those_of_a_stalled_one() {
+async fn the_locks_of_a_killed_gateway_expire_sooner_than_those_of_a_stalled_one() {
     const LIMIT: Duration = Duration::from_millis(2500);
     const ROUNDS_MAX: usize = 5;
     let mut grid = start(1).await;
@@ -169,7 +169,7 @@ async fn the_locks_of_a_killed_gateway_go_sooner_than_those_of_a_stalled_one() {
 
 /// The stalls are too short for the leader to drop the owner's locks, and only the block keeps FOR SHARE out.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_waiter_that_passes_the_table_lock_of_a_slow_host_fails_its_owner() {
+async fn bypassing_the_table_lock_of_a_slow_host_fails_its_owner() {
     let mut grid = start(1).await;
     let (mut owner, mut waiter) = (grid.session(2), grid.session(3));
     let lock = "BEGIN; LOCK TABLE m; UPDATE t SET n = 1 WHERE id = 1";
@@ -192,7 +192,7 @@ async fn a_waiter_that_passes_the_table_lock_of_a_slow_host_fails_its_owner() {
 
 /// No lock at a leader makes the two conflict, and a gateway that does not respond for two seconds is skipped.
 #[tokio::test(flavor = "multi_thread")]
-async fn lock_table_passes_for_share_on_a_stalled_host_only_once_that_cannot_commit() {
+async fn lock_table_bypasses_for_share_on_a_stalled_host_only_once_that_cannot_commit() {
     let mut grid = start(1).await;
     let (mut sharer, mut owner) = (grid.session(2), grid.session(3));
     let share = "BEGIN; SELECT FROM m WHERE id = 1 FOR SHARE";
@@ -235,7 +235,7 @@ async fn lock_table_does_not_pass_for_share_on_a_host_that_stalls_twice() {
 /// Of the tables in slot 0, some have their gates in the replica set that is down. Of those with homes all over the
 /// slots, some have both their rows and their gates there.
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_pass_the_ddl_of_a_silent_host_whose_replica_set_is_down() {
+async fn readers_bypass_the_ddl_of_a_silent_host_whose_replica_set_is_down() {
     let options = Options { instances: 4, managers: Some(1), dedicated: true, k: 1, ..Options::default() };
     let mut grid = Grid::start_with(options).await;
     let (home, other) = (grid.leader(1).await, grid.leader(3).await);

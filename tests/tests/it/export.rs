@@ -2,7 +2,7 @@
 
 use quorate_tests::grid::{Grid, Options};
 
-use crate::distribution::refused;
+use crate::distribution::assert_admin_refused;
 
 const TABLES: &str = r#"
     CREATE TABLE "z/../parent" (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, "na""me" text);
@@ -21,7 +21,7 @@ const ROWS: &str = r#"
         (NULL, 2, 0, 0, '-0', 0.1, 0, 1e30, NULL, E'\\.', NULL, '5874897-12-31', '12:00:00.5', '99999-01-01', '1969-12-31 23:59:59.5Z', NULL, NULL, NULL, NULL)"#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_type_comes_back_from_both_formats_and_a_wrong_file_adds_no_row() {
+async fn every_type_round_trips_in_both_formats_and_an_invalid_file_adds_no_row() {
     let (grid, folder) = (Grid::start().await, tempfile::tempdir().unwrap());
     let (mut session, folder) = (grid.session(1), folder.path());
     let contents = async || {
@@ -38,13 +38,13 @@ async fn every_type_comes_back_from_both_formats_and_a_wrong_file_adds_no_row() 
         session.batch(&format!("DROP TABLE child, \"z/../parent\", every; {TABLES}")).await.unwrap();
         let export = format!("dbExport demo -to {directory} -format {format} -epoch {epoch}{option}");
         assert!(grid.admin().must(&export).await.contains("3000"));
-        refused(&grid, &export, "already exists").await;
+        assert_admin_refused(&grid, &export, "already exists").await;
         assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 3);
         let file = std::fs::metadata(format!("{directory}/every.{format}")).unwrap();
         assert_eq!(std::os::unix::fs::MetadataExt::mode(&file) & 0o777, 0o600);
         grid.admin().must(&format!("dbImport demo -from {directory}{option}")).await;
         assert_eq!(contents().await, before, "{format}");
-        refused(&grid, &format!("dbImport demo -from {directory}{option}"), "23505").await;
+        assert_admin_refused(&grid, &format!("dbImport demo -from {directory}{option}"), "23505").await;
         assert_eq!(contents().await, before, "{format}");
         assert_eq!(session.number(r#"INSERT INTO "z/../parent" DEFAULT VALUES RETURNING id"#).await.unwrap(), 3001);
     }
@@ -54,18 +54,18 @@ async fn every_type_comes_back_from_both_formats_and_a_wrong_file_adds_no_row() 
         format!("dbImport demo -from {} -table every", folder.join(name).display())
     };
     let whole = std::fs::read(folder.join("parquet/every.parquet")).unwrap();
-    refused(&grid, &import("cut.parquet", &whole[..whole.len() / 2]), "cut.parquet").await;
-    refused(&grid, &import("wrong.csv", b"c,j\n7,a\nseven,b\n"), "line 3").await;
-    refused(&grid, &import("titled.csv", b"Title\n\nc;j\n7;a\n\nseven;b\n"), "line 6").await;
-    refused(&grid, &import("unknown.csv", b"c,\"j) FROM x --\"\n7,a\n"), "42703").await;
+    assert_admin_refused(&grid, &import("cut.parquet", &whole[..whole.len() / 2]), "cut.parquet").await;
+    assert_admin_refused(&grid, &import("wrong.csv", b"c,j\n7,a\nseven,b\n"), "line 3").await;
+    assert_admin_refused(&grid, &import("titled.csv", b"Title\n\nc;j\n7;a\n\nseven;b\n"), "line 6").await;
+    assert_admin_refused(&grid, &import("unknown.csv", b"c,\"j) FROM x --\"\n7,a\n"), "42703").await;
     let european = import("european.csv", b"C;G;L;J\n8;1.234,5;01.02.2024;\xe4\n");
-    refused(&grid, &european, "-encoding").await;
-    refused(&grid, &format!("{european} -encoding latin1"), "-date-order").await;
+    assert_admin_refused(&grid, &european, "-encoding").await;
+    assert_admin_refused(&grid, &format!("{european} -encoding latin1"), "-date-order").await;
     grid.admin().must(&format!("{european} -encoding latin1 -date-order dmy")).await;
     let row = session.value("SELECT concat_ws(' ', g, l, j) FROM every WHERE c = 8").await.unwrap();
     assert_eq!(row, "1234.50 2024-02-01 ä");
     let dotted = import("dotted.csv", b"c,g,l\n9,n/a,03.04.2025\n") + " -null n/a";
-    refused(&grid, &dotted, "-date-order").await;
+    assert_admin_refused(&grid, &dotted, "-date-order").await;
     grid.admin().must(&format!("{dotted} -date-order dmy")).await;
     assert_eq!(session.value("SELECT l FROM every WHERE c = 9 AND g IS NULL").await.unwrap(), "2025-04-03");
     grid.admin().must(&import("sheet.csv", b"\xef\xbb\xbfJ,C\r\n\"a,b\",7\r\n")).await;
@@ -117,7 +117,7 @@ async fn an_import_is_retried_after_a_serialization_failure() {
     std::fs::write(folder.path().join("t.csv"), "id\n1\n2\n").unwrap();
     grid.admin().must(&import).await;
     std::fs::write(folder.path().join("t.csv"), "id\n3\n").unwrap();
-    refused(&grid, &import, "40001").await;
+    assert_admin_refused(&grid, &import, "40001").await;
     assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), 2);
     grid.finish().await;
 }
@@ -134,7 +134,7 @@ async fn an_export_with_an_audit_table_is_imported_without_its_trigger() {
     grid.admin().must(&format!("dbExport demo -to {}", folder.path().display())).await;
     session.batch("TRUNCATE t, audit").await.unwrap();
     let import = format!("dbImport demo -from {}", folder.path().display());
-    refused(&grid, &import, "pass -noTriggers").await;
+    assert_admin_refused(&grid, &import, "pass -noTriggers").await;
     grid.admin().must(&format!("{import} -noTriggers")).await;
     assert_eq!(session.number("SELECT count(*) FROM t JOIN audit USING (id)").await.unwrap(), 1);
     grid.finish().await;

@@ -10,7 +10,7 @@ use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::wait::{Stalls, eventually};
 
 /// Waits for the record of a change of the first set's leader.
-async fn recorded(grid: &Grid, from: usize, after_term: u64) -> Failover {
+async fn await_failover_record(grid: &Grid, from: usize, after_term: u64) -> Failover {
     eventually("the failover is on record", SETTLE, async || {
         let reply: FailoverLogReply =
             serde_json::from_str(&grid.admin().run(&["failoverLog", "--json"]).await.done()?)?;
@@ -33,7 +33,7 @@ async fn d06_d09_d12_a_failover_is_on_record_with_its_steps_when_the_old_leader_
     let old = grid.leader(1).await;
     grid.session(old).batch("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1)").await.unwrap();
     grid.instance(old).signal("STOP");
-    let silent = recorded(&grid, old, 0).await;
+    let silent = await_failover_record(&grid, old, 0).await;
     assert_eq!(silent.trigger, "silence");
     assert!(
         silent.detection_ms >= Some(300) && silent.election_ms.is_some() && silent.takeover_ms.is_some(),
@@ -52,10 +52,12 @@ async fn d06_d09_d12_a_failover_is_on_record_with_its_steps_when_the_old_leader_
     );
 
     grid.settled().await;
-    grid.leaders_spread().await;
-    let back = recorded(&grid, silent.new_leader["localhost.instance".len()..].parse().unwrap(), silent.term).await;
+    grid.await_leaders_spread().await;
+    let back =
+        await_failover_record(&grid, silent.new_leader["localhost.instance".len()..].parse().unwrap(), silent.term)
+            .await;
     grid.kill(old);
-    let ended = recorded(&grid, old, back.term).await;
+    let ended = await_failover_record(&grid, old, back.term).await;
     assert!(ended.at_ms > silent.at_ms && ended.new_leader != ended.old_leader, "{ended:?}");
 
     // Neither the new leader nor a majority is needed to read it.
@@ -113,7 +115,7 @@ async fn d02_d03_s24_each_instance_in_turn_is_made_the_only_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn d10_all_that_is_wrong_in_the_files_of_a_running_grid_is_told_at_once() {
+async fn d10_config_check_reports_all_errors_of_a_running_grid_at_once() {
     let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
     assert_eq!(grid.admin().must("configCheck").await, "Configuration: correct on 3 instances\n");
     let taken = format!("127.0.0.1:{}", grid.instance(1).sql_port);
@@ -143,7 +145,7 @@ async fn reads_locks_and_commits_leave_a_frozen_leader_before_their_connection_t
         "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t SELECT i, 0 FROM generate_series(1, 14) g(i)";
     grid.session(1).batch(setup).await.unwrap();
     for round in 1..=ROUNDS_MAX {
-        grid.leaders_spread().await;
+        grid.await_leaders_spread().await;
         let leader = grid.leader(1).await;
         // Two of these gateways hold a follower, and one holds no element.
         let mut clients = Vec::new();

@@ -21,7 +21,7 @@ const STATEMENTS_LONG: u64 = 50_000;
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// The most processor time between two looks.
-const DEAF_MAX: Duration = Duration::from_millis(100);
+const CANCEL_LATENCY_MAX: Duration = Duration::from_millis(100);
 
 /// Each type with its values, between bars.
 const TYPES: &[(&str, &str)] = &[
@@ -197,23 +197,23 @@ async fn fill(session: &mut Session) {
 }
 
 /// The most processor time that the instance takes for a statement after it was cancelled. It is cancelled at once and then ever later, until it ends before.
-async fn deaf_for(grid: &mut Grid, session: &mut Session, sql: &str) -> Duration {
+async fn cancel_latency(grid: &mut Grid, session: &mut Session, sql: &str) -> Duration {
     let (client, mut longest) = (&*session.client().await.unwrap(), Duration::ZERO);
-    for patience in (0..).map(|step| Duration::from_millis(5) + DEAF_MAX / 2 * step) {
+    for cancel_delay in (0..).map(|step| Duration::from_millis(5) + CANCEL_LATENCY_MAX / 2 * step) {
         let mut running = std::pin::pin!(client.batch_execute(sql));
-        if tokio::time::timeout(patience, &mut running).await.is_ok() {
+        if tokio::time::timeout(cancel_delay, &mut running).await.is_ok() {
             break;
         }
         client.cancel_token().cancel_query(tokio_postgres::NoTls).await.unwrap();
-        let before = grid.instance(1).processor_time();
+        let before = grid.instance(1).cpu_time();
         drop(running.await);
-        longest = longest.max(grid.instance(1).processor_time() - before);
+        longest = longest.max(grid.instance(1).cpu_time() - before);
     }
     longest
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_statement_ends_its_session_or_meets_a_bug() {
+async fn no_statement_ends_its_session_or_raises_an_internal_error() {
     let wanted = std::env::var("QUORATE_STATEMENTS").unwrap_or(STATEMENTS.to_string());
     let (first, end) = wanted.split_once("..").unwrap_or(("0", &wanted));
     run_seeds(first.parse().unwrap()..end.parse().unwrap()).await;
@@ -232,16 +232,16 @@ async fn run_seeds(seeds: Range<u64>) {
     for seed in seeds.clone() {
         let (sql, began) = (Generator::statement(&functions, seed), Instant::now());
         let ended = tokio::time::timeout(LIMIT, session.client().await.unwrap().batch_execute(&sql)).await;
-        if ended.is_ok() && began.elapsed() > DEAF_MAX {
+        if ended.is_ok() && began.elapsed() > CANCEL_LATENCY_MAX {
             // The least of several: other threads of the instance, and a machine that is slow, only add to it.
-            let mut deaf = Duration::MAX;
+            let mut latency = Duration::MAX;
             for _ in 0..3 {
-                if deaf > DEAF_MAX {
-                    deaf = deaf.min(deaf_for(&mut grid, &mut session, &sql).await);
+                if latency > CANCEL_LATENCY_MAX {
+                    latency = latency.min(cancel_latency(&mut grid, &mut session, &sql).await);
                 }
             }
-            if deaf > DEAF_MAX {
-                found.insert(format!("it goes on for {deaf:?} when it is cancelled"), format!("seed {seed}: {sql}"));
+            if latency > CANCEL_LATENCY_MAX {
+                found.insert(format!("it goes on for {latency:?} when it is cancelled"), format!("seed {seed}: {sql}"));
             }
             // A cancel request may still be on its way.
             session.disconnect();
@@ -252,8 +252,8 @@ async fn run_seeds(seeds: Range<u64>) {
                 continue;
             }
             Ok(Err(error)) => match error.as_db_error() {
-                Some(said) if !said.code().code().starts_with("XX") => continue,
-                Some(said) => said.message().chars().take(80).collect(),
+                Some(db_error) if !db_error.code().code().starts_with("XX") => continue,
+                Some(db_error) => db_error.message().chars().take(80).collect(),
                 None => format!(
                     "the session has ended: {}",
                     grid.log_text(1).rsplit("panicked at").next().unwrap().lines().next().unwrap()

@@ -10,41 +10,42 @@ use quorate_tests::namespaces::Hosts;
 use quorate_tests::wait::eventually;
 
 use crate::demo::ready;
-use crate::topology::{copying, fill, load_of, loads, shown};
+use crate::topology::{await_copying, await_element_counts, await_topology, fill, load_of};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_only_copy_depends_on_no_newcomer() {
+async fn the_only_copy_stays_available_when_new_copies_fail() {
     let mut grid = Grid::start_with(Options { managers: Some(1), k: 1, replica_sets: 1, ..Options::default() }).await;
     fill(&grid, "t", 8000).await;
     assert!(grid.admin().run(&["gridModify", "-k", "5", "-apply"]).await.err.starts_with("Error 43"));
     grid.admin().must("gridBalance -bandwidth 1").await;
     grid.admin().must("gridModify -k 3 -apply").await;
-    copying(&grid).await;
+    await_copying(&grid).await;
     grid.kill(2);
     grid.kill(3);
     grid.session(1).batch("DELETE FROM t WHERE id = 1").await.unwrap();
     grid.admin().must("gridBalance -bandwidth 0").await;
     grid.kill(1);
     (1..=3).for_each(|number| grid.restart(number));
-    assert_eq!(loads(&grid).await, [1; 3]);
+    assert_eq!(await_element_counts(&grid).await, [1; 3]);
     grid.settled().await;
     assert_eq!(grid.session(1).number("SELECT count(*) FROM t").await.unwrap(), 7999);
     grid.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lost_copies_are_those_that_are_dropped_and_nobody_waits_for_their_host() {
+async fn lowering_k_drops_lost_copies_without_waiting_for_their_host() {
     let mut grid = Grid::start_with(Options { managers: Some(1), ..Options::default() }).await;
     fill(&grid, "t", 30).await;
     // A preferred leader is the copy that stays, unless it is lost.
-    shown(&grid, "it leads a set", |reply| load_of(reply, 2).leaders == 1).await;
+    await_topology(&grid, "it leads a set", |reply| load_of(reply, 2).leaders == 1).await;
     grid.kill(2);
-    shown(&grid, "it is missed", |reply| load_of(reply, 2).status == "down").await;
+    await_topology(&grid, "it is missed", |reply| load_of(reply, 2).status == "down").await;
     grid.admin().must("gridModify -k 1 -apply -wait").await;
-    shown(&grid, "it has no copy, and is to get one", |reply| load_of(reply, 2).elements == 0 && !reply.done).await;
+    await_topology(&grid, "it has no copy, and is to get one", |reply| load_of(reply, 2).elements == 0 && !reply.done)
+        .await;
     assert_eq!(grid.session(1).number("SELECT count(*) FROM t").await.unwrap(), 30);
     grid.restart(2);
-    assert_eq!(loads(&grid).await, [1; 3]);
+    assert_eq!(await_element_counts(&grid).await, [1; 3]);
     grid.finish().await;
 }
 
@@ -115,10 +116,10 @@ mod long {
                 .await;
         assert!(grid.admin().run(&["gridModify", "-k", "4"]).await.err.starts_with("Error 4:"));
         Bank::create(&grid.gateways(), 500).await.unwrap();
-        let bank = Bank::start_persistent(&grid.gateways(), 500, 4, 1, 5);
+        let bank = Bank::start_retrying(&grid.gateways(), 500, 4, 1, 5);
         for (k, members) in [(3, 3), (5, 5), (3, 3), (1, 1), (2, 3), (3, 3), (2, 3), (1, 1)] {
             grid.admin().must(&format!("gridModify -k {k} -apply")).await;
-            assert_eq!(loads(&grid).await.iter().sum::<u64>(), 2 * members);
+            assert_eq!(await_element_counts(&grid).await.iter().sum::<u64>(), 2 * members);
             assert_eq!(grid.admin().display().await.unwrap().k, k);
             bank.progress(20).await;
             grid.verify().await;

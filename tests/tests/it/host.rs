@@ -14,19 +14,19 @@ use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::wait::eventually;
 
 /// One instance with everything in it.
-async fn alone(config: &str) -> Grid {
+async fn single_instance(config: &str) -> Grid {
     Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, config: config.to_owned(), ..Options::default() })
         .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_waits_for_the_reader_of_the_log_or_misses_it() {
-    let mut grid = alone("").await;
+async fn a_blocked_or_closed_log_reader_does_not_stop_an_instance() {
+    let mut grid = single_instance("").await;
     grid.session(1).batch("CREATE TABLE t (id bigint PRIMARY KEY)").await.unwrap();
     let restart = async |grid: &mut Grid, log: Stdio| {
         let instance = grid.instance(1);
         instance.signal("TERM");
-        let status = instance.ended(SETTLE).await;
+        let status = instance.await_exit(SETTLE).await;
         assert!(status.success(), "{status}");
         let mut command = instance.command();
         command.env("QUORATE_LOG", "trace").stderr(log);
@@ -63,12 +63,12 @@ async fn nobody_waits_for_the_reader_of_the_log_or_misses_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_instance_that_leads_and_serves_nobody_ends() {
-    let mut grid = alone("").await;
+async fn a_leader_that_serves_no_requests_exits() {
+    let mut grid = single_instance("").await;
     grid.expect_error("were not served");
     grid.kill(1);
     grid.restart_with(1, &["instance.serving=hold".to_owned()]);
-    let status = grid.instance(1).ended(SETTLE).await;
+    let status = grid.instance(1).await_exit(SETTLE).await;
     assert!(!status.success() && grid.log_text(1).contains("were not served for 10 s"), "{}", grid.log_text(1));
     grid.finish().await;
 }
@@ -80,14 +80,14 @@ async fn an_instance_can_be_stopped_at_any_moment_of_its_start() {
     let mut grid = Grid::start_with(options).await;
     let instance = grid.instance(1);
     instance.signal("TERM");
-    instance.ended(SETTLE).await;
+    instance.await_exit(SETTLE).await;
     // Up to 1.3 s in growing steps, so that several fall into the start on a machine of any speed.
     for moment in std::iter::successors(Some(30), |moment| Some(moment * 5 / 4)).take(18) {
         instance.start(&[]);
         // No wait for anything: the moment is what is tried.
         tokio::time::sleep(Duration::from_millis(moment)).await;
         instance.signal("TERM");
-        let status = instance.ended(SETTLE).await;
+        let status = instance.await_exit(SETTLE).await;
         // Before it watches for the signal, there is nothing that could end in another way.
         assert!(status.success() || status.signal() == Some(15), "stopped after {moment} ms: {status}");
     }
@@ -95,11 +95,11 @@ async fn an_instance_can_be_stopped_at_any_moment_of_its_start() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn more_clients_than_files_are_refused_and_the_others_served() {
-    let mut grid = alone("max_connections = 1000").await;
+async fn clients_beyond_the_open_file_limit_are_refused_and_the_others_served() {
+    let mut grid = single_instance("max_connections = 1000").await;
     let instance = grid.instance(1);
     instance.signal("TERM");
-    instance.ended(SETTLE).await;
+    instance.await_exit(SETTLE).await;
     let command = instance.command_with_files(400);
     let (peer_port, sql_port) = (instance.peer_port, instance.sql_port);
     instance.start_as(command);
@@ -134,11 +134,11 @@ async fn more_clients_than_files_are_refused_and_the_others_served() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn other_users_of_the_host_see_nothing_of_the_data() {
-    let mut grid = alone("").await;
+    let mut grid = single_instance("").await;
     grid.session(1).batch("CREATE TABLE t (id bigint PRIMARY KEY)").await.unwrap();
     let data = grid.instance(1).data();
     let mut seen = 0;
-    closed(&data, &mut seen);
+    assert_private(&data, &mut seen);
     assert!(seen > 10, "there are stores and a log");
     // As an older version left it.
     std::fs::set_permissions(&data, std::fs::Permissions::from_mode(0o755)).unwrap();
@@ -149,12 +149,12 @@ async fn other_users_of_the_host_see_nothing_of_the_data() {
     grid.finish().await;
 }
 
-fn closed(path: &Path, seen: &mut usize) {
+fn assert_private(path: &Path, seen: &mut usize) {
     // Stores remove files all the time.
     let Ok(metadata) = std::fs::symlink_metadata(path) else { return };
     assert_eq!(metadata.permissions().mode() & 0o077, 0, "{} is open to others", path.display());
     *seen += 1;
     if metadata.is_dir() {
-        std::fs::read_dir(path).unwrap().for_each(|entry| closed(&entry.unwrap().path(), seen));
+        std::fs::read_dir(path).unwrap().for_each(|entry| assert_private(&entry.unwrap().path(), seen));
     }
 }

@@ -36,13 +36,13 @@ async fn crash(grid: &mut Grid, victim: usize, through: usize, failpoint: &str) 
     grid.kill(victim);
     grid.restart_with(victim, &[format!("{failpoint}=exit")]);
     grid.settled().await;
-    grid.leaders_spread().await;
-    let told = match grid.session(through).batch("UPDATE spread SET v = v + 1").await {
+    grid.await_leaders_spread().await;
+    let client_result = match grid.session(through).batch("UPDATE spread SET v = v + 1").await {
         Ok(()) => Outcome::Ok,
         Err(Failure::Refused(..)) => Outcome::Refused,
         Err(Failure::Unknown(_)) => Outcome::Unknown,
     };
-    let status = grid.instance(victim).ended(Duration::from_secs(10)).await;
+    let status = grid.instance(victim).await_exit(Duration::from_secs(10)).await;
     assert!(!status.success(), "{failpoint} did not end instance{victim} by force");
     let (stalls, start) = (Stalls::watch(), Instant::now());
     let (sum, smallest, largest) = eventually("the transaction is decided", SETTLE, async || {
@@ -60,38 +60,38 @@ async fn crash(grid: &mut Grid, victim: usize, through: usize, failpoint: &str) 
     let again = grid.session(victim).number("SELECT sum(v) FROM spread").await.unwrap();
     assert_eq!(again, sum, "{failpoint}: the restarted instance sees another outcome");
     let after = sum / ROWS;
-    match told {
+    match client_result {
         Outcome::Ok => assert_eq!(after, before + 1, "{failpoint}: acknowledged, and not there"),
         Outcome::Refused => assert_eq!(after, before, "{failpoint}: refused, and there"),
         Outcome::Unknown => assert!(after == before || after == before + 1, "{failpoint}: done twice"),
     }
-    (before, after, told)
+    (before, after, client_result)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn t77_a_gateway_that_dies_before_all_prepared_leaves_nothing() {
     let mut grid = grid_with_rows().await;
-    let (before, after, told) = crash(&mut grid, 2, 2, "gateway.before_prepare").await;
+    let (before, after, client_result) = crash(&mut grid, 2, 2, "gateway.before_prepare").await;
     assert_eq!(after, before, "participants without a prepare record mean rollback");
-    assert_eq!(told, Outcome::Unknown, "the connection broke during a commit");
+    assert_eq!(client_result, Outcome::Unknown, "the connection broke during a commit");
     grid.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t77_what_one_participant_never_prepared_is_rolled_back() {
+async fn t77_a_transaction_that_one_participant_never_prepared_is_rolled_back() {
     let mut grid = with_rows(Grid::start_with(Options { proxied: true, ..Options::default() }).await).await;
     grid.kill(2);
     grid.restart_with(2, &["gateway.after_first_prepare=exit".to_owned()]);
     grid.settled().await;
     // Each instance leads one of the sets.
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     let mut session = grid.session(2);
     session.batch("BEGIN; UPDATE spread SET v = v + 1").await.unwrap();
     // The prepare for one of them stays on its way, until its sender is gone.
     grid.network().set(2, 3, Link::Silent);
-    let told = session.batch("COMMIT").await;
-    assert!(matches!(told, Err(Failure::Unknown(_))), "{told:?}");
-    assert!(!grid.instance(2).ended(Duration::from_secs(10)).await.success());
+    let client_result = session.batch("COMMIT").await;
+    assert!(matches!(client_result, Err(Failure::Unknown(_))), "{client_result:?}");
+    assert!(!grid.instance(2).await_exit(Duration::from_secs(10)).await.success());
     let (stalls, start) = (Stalls::watch(), Instant::now());
     let sum = eventually("the transaction is decided", SETTLE, async || {
         Ok(grid.session(1).number("SELECT sum(v) FROM spread").await?)
@@ -116,16 +116,16 @@ async fn t77_a_participant_that_dies_before_it_prepared_costs_a_block_a_retry_at
     grid.kill(3);
     grid.restart_with(3, &["element.before_prepare=exit".to_owned()]);
     grid.settled().await;
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     let mut session = grid.session(1);
     // Money from one half of the rows to the other, so from and to every set.
     session
         .batch(&format!("BEGIN; UPDATE spread SET v = v + CASE WHEN id <= {ROWS} / 2 THEN 1 ELSE -1 END"))
         .await
         .unwrap();
-    let told = session.batch("COMMIT").await;
-    assert!(!grid.instance(3).ended(Duration::from_secs(10)).await.success());
-    let moved = match &told {
+    let client_result = session.batch("COMMIT").await;
+    assert!(!grid.instance(3).await_exit(Duration::from_secs(10)).await.success());
+    let moved = match &client_result {
         Ok(()) => 1,
         Err(failure) => {
             assert!(failure.is_retryable(), "a retry is all that a block can be asked for: {failure}");
@@ -138,7 +138,7 @@ async fn t77_a_participant_that_dies_before_it_prepared_costs_a_block_a_retry_at
         let rows =
             eventually("the transaction is decided", SETTLE, async || Ok(grid.session(number).rows(sums).await?)).await;
         let expected = [0, -moved, moved, moved * ROWS].map(|sum| Some(sum.to_string()));
-        assert_eq!(rows[0], expected, "told {told:?}");
+        assert_eq!(rows[0], expected, "told {client_result:?}");
         if number == 2 {
             grid.restart(3);
             grid.settled().await;
@@ -151,8 +151,8 @@ async fn t77_a_participant_that_dies_before_it_prepared_costs_a_block_a_retry_at
 async fn a_gateway_that_dies_while_others_prepare_leaves_all_or_nothing() {
     let mut grid = grid_with_rows().await;
     // The other prepares are on their way: whether they arrive decides, and it decides for all.
-    let (_, _, told) = crash(&mut grid, 2, 2, "gateway.after_first_prepare").await;
-    assert_eq!(told, Outcome::Unknown, "the connection broke during a commit");
+    let (_, _, client_result) = crash(&mut grid, 2, 2, "gateway.after_first_prepare").await;
+    assert_eq!(client_result, Outcome::Unknown, "the connection broke during a commit");
     grid.finish().await;
 }
 
@@ -167,15 +167,18 @@ async fn t76_a_gateway_that_dies_after_all_prepared_has_committed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t74_t76_when_all_die_after_all_prepared_it_is_committed_at_their_return() {
+async fn t74_t76_a_fully_prepared_transaction_commits_after_all_instances_restart() {
     let mut grid = grid_with_rows().await;
     grid.kill(2);
     grid.restart_with(2, &["gateway.after_prepares=exit".to_owned()]);
     grid.settled().await;
-    grid.leaders_spread().await;
-    let told = grid.session(2).batch("UPDATE spread SET v = v + 1").await;
-    assert!(matches!(told, Err(Failure::Unknown(_))), "the connection broke during a commit: {told:?}");
-    assert!(!grid.instance(2).ended(Duration::from_secs(10)).await.success());
+    grid.await_leaders_spread().await;
+    let client_result = grid.session(2).batch("UPDATE spread SET v = v + 1").await;
+    assert!(
+        matches!(client_result, Err(Failure::Unknown(_))),
+        "the connection broke during a commit: {client_result:?}"
+    );
+    assert!(!grid.instance(2).await_exit(Duration::from_secs(10)).await.success());
     for number in [1, 3] {
         grid.kill(number);
     }
@@ -190,7 +193,7 @@ async fn t74_t76_when_all_die_after_all_prepared_it_is_committed_at_their_return
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t75_t78_a_participant_that_dies_while_the_outcome_is_found_out_takes_it_over_from_the_others() {
+async fn t75_t78_a_participant_that_dies_during_resolution_gets_the_outcome_from_the_others() {
     let mut grid = grid_with_rows().await;
     for (before, failpoint) in (0..).zip(["element.before_outcome", "element.after_outcome"]) {
         for (number, failpoint) in [(2, "gateway.after_prepares"), (3, failpoint)] {
@@ -198,12 +201,15 @@ async fn t75_t78_a_participant_that_dies_while_the_outcome_is_found_out_takes_it
             grid.restart_with(number, &[format!("{failpoint}=exit")]);
             grid.settled().await;
         }
-        grid.leaders_spread().await;
-        let told = grid.session(2).batch("UPDATE spread SET v = v + 1").await;
-        assert!(matches!(told, Err(Failure::Unknown(_))), "the connection broke during a commit: {told:?}");
+        grid.await_leaders_spread().await;
+        let client_result = grid.session(2).batch("UPDATE spread SET v = v + 1").await;
+        assert!(
+            matches!(client_result, Err(Failure::Unknown(_))),
+            "the connection broke during a commit: {client_result:?}"
+        );
         // The gateway is gone, so the participants ask each other, and one dies of it.
         for number in [2, 3] {
-            assert!(!grid.instance(number).ended(Duration::from_secs(10)).await.success());
+            assert!(!grid.instance(number).await_exit(Duration::from_secs(10)).await.success());
         }
         grid.restart(2);
         let committed = ROWS * (before + 1);
@@ -230,8 +236,8 @@ async fn a_participant_may_die_at_any_step() {
     for failpoint in
         ["element.before_prepare", "element.after_prepare", "element.before_outcome", "element.after_outcome"]
     {
-        let (_, _, told) = crash(&mut grid, 3, 1, failpoint).await;
-        assert_ne!(told, Outcome::Unknown, "{failpoint}: the gateway lives, and finds out");
+        let (_, _, client_result) = crash(&mut grid, 3, 1, failpoint).await;
+        assert_ne!(client_result, Outcome::Unknown, "{failpoint}: the gateway lives, and finds out");
     }
     grid.finish().await;
 }
@@ -243,15 +249,18 @@ async fn txid_status_tells_how_a_commit_ended_whose_gateway_died() {
         grid.kill(2);
         grid.restart_with(2, &[format!("{failpoint}=exit")]);
         grid.settled().await;
-        grid.leaders_spread().await;
+        grid.await_leaders_spread().await;
         let before = grid.session(1).number("SELECT sum(v) FROM spread").await.unwrap();
         let mut session = grid.session(2);
         session.batch("BEGIN; UPDATE spread SET v = v + 1").await.unwrap();
         let id = session.number("SELECT txid_current()").await.unwrap();
         assert_eq!(grid.session(1).value(&format!("SELECT txid_status({id})")).await.unwrap(), "in progress");
-        let told = session.batch("COMMIT").await;
-        assert!(matches!(told, Err(Failure::Unknown(_))), "the connection broke during a commit: {told:?}");
-        assert!(!grid.instance(2).ended(Duration::from_secs(10)).await.success());
+        let client_result = session.batch("COMMIT").await;
+        assert!(
+            matches!(client_result, Err(Failure::Unknown(_))),
+            "the connection broke during a commit: {client_result:?}"
+        );
+        assert!(!grid.instance(2).await_exit(Duration::from_secs(10)).await.success());
         grid.restart(2);
         grid.settled().await;
         // A commit is known everywhere; that nothing can come any more, the successor of the dead process makes certain.
@@ -276,7 +285,7 @@ async fn an_unknown_failpoint_is_refused_by_name() {
     let mut grid = Grid::start().await;
     grid.kill(1);
     grid.restart_with(1, &["no.such.point=exit".to_owned()]);
-    assert!(!grid.instance(1).ended(Duration::from_secs(10)).await.success());
+    assert!(!grid.instance(1).await_exit(Duration::from_secs(10)).await.success());
     assert!(grid.instance(1).log_text().contains("no.such.point"));
     grid.finish().await;
 }

@@ -67,7 +67,7 @@ impl Load {
     }
 }
 
-async fn becomes_true(grid: &Grid, gateway: usize, limit: Duration, query: &str) {
+async fn await_true(grid: &Grid, gateway: usize, limit: Duration, query: &str) {
     eventually(query, limit, async || {
         anyhow::ensure!(grid.session(gateway).value(query).await? == "t", "not yet");
         Ok(())
@@ -85,7 +85,7 @@ const FAMILY: &str = "CREATE TABLE parent (id int PRIMARY KEY, visits int DEFAUL
     CREATE TABLE child (id bigserial PRIMARY KEY, seat int UNIQUE, parent int REFERENCES parent ON DELETE CASCADE); CREATE INDEX ON child (parent)";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn races_and_kills_leave_no_duplicate_no_orphan_and_no_number_twice() {
+async fn races_and_kills_leave_no_duplicate_key_orphan_or_repeated_sequence_value() {
     let mut grid = Grid::start().await;
     sessions_with(&grid, FAMILY).await;
     let load = Load::start(&grid, 9, |rng| {
@@ -144,7 +144,7 @@ async fn upserts_children_and_updates_of_their_parent_do_not_fail_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_set_of_a_sequence_holds_at_every_gateway_at_once() {
+async fn setval_and_restart_take_effect_at_every_gateway_at_once() {
     let grid = Grid::start().await;
     let [mut a, mut b, _] =
         sessions_with(&grid, "CREATE TABLE t (id bigint GENERATED ALWAYS AS IDENTITY (CACHE 1000))").await;
@@ -164,7 +164,7 @@ async fn what_is_set_of_a_sequence_holds_at_every_gateway_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_of_a_busy_table_get_through_and_its_writers_wait() {
+async fn ddl_on_a_busy_table_completes_while_its_writers_wait() {
     let grid = Grid::start().await;
     let [mut admin, ..] = sessions_with(
         &grid,
@@ -314,7 +314,7 @@ async fn a_large_delete_in_a_block_waits_for_locks_and_holds_its_rows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn very_many_children_get_their_numbers_in_one_statement() {
+async fn one_statement_assigns_sequence_values_to_very_many_child_rows() {
     // In one set the counter lies among all that the statement reads.
     let grid = Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await;
     let mut session = grid.session(1);
@@ -353,7 +353,7 @@ mod long {
         let load =
             Load::start(&grid, 2, |rng| format!("UPDATE t SET n = -n WHERE id = {}", rng.random_range(0..1_000_000)));
         let killing = async {
-            becomes_true(
+            await_true(
                 &grid,
                 2,
                 SETTLE,
@@ -365,8 +365,7 @@ mod long {
         let (cut_off, ()) = tokio::join!(doomed.batch("CREATE INDEX by_n ON t (n)"), killing);
         assert!(matches!(cut_off, Err(Failure::Unknown(_))), "{cut_off:?}");
         grid.restart(1);
-        becomes_true(&grid, 2, 10 * SETTLE, "SELECT indisvalid FROM pg_index WHERE indexrelid = 'by_n'::regclass")
-            .await;
+        await_true(&grid, 2, 10 * SETTLE, "SELECT indisvalid FROM pg_index WHERE indexrelid = 'by_n'::regclass").await;
         load.finish().await;
         let plan = format!("{:?}", other.rows("EXPLAIN SELECT id FROM t WHERE n IN (7, -7)").await);
         assert!(plan.contains("Index only scan on t using by_n"), "{plan}");

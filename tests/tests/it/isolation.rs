@@ -20,11 +20,11 @@ const STEP_MAX: Duration = Duration::from_secs(30);
 /// Within one tick of their clocks, two replica sets may order two steps either way. Both are serializable, but a script says one.
 const CLOCK_TICK: Duration = Duration::from_millis(1);
 const ARROW: &str = " ⇒ ";
-const ELSEWHERE: &str = "   PostgreSQL";
+const POSTGRES_MARKER: &str = "   PostgreSQL";
 const SETUP: &str =
     "DROP TABLE IF EXISTS u, t; CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 10), (2, 20)";
 
-struct Player {
+struct ScriptSession {
     session: Arc<Mutex<Session>>,
     process_id: i64,
     /// The step that has not ended, by its place.
@@ -61,36 +61,37 @@ fn may_wait(sql: &str) -> bool {
     !sql.ends_with("NOWAIT")
 }
 
-async fn play(gateways: &Gateways, level: &str, steps: &[(usize, &str)]) -> Vec<String> {
-    let mut referee = gateways.session(0);
-    referee.batch(SETUP).await.unwrap();
-    let mut players = Vec::new();
+async fn run_steps(gateways: &Gateways, level: &str, steps: &[(usize, &str)]) -> Vec<String> {
+    let mut observer = gateways.session(0);
+    observer.batch(SETUP).await.unwrap();
+    let mut script_sessions = Vec::new();
     for number in 0..SESSIONS {
         let mut session = gateways.session(number);
         session.batch(&format!("SET default_transaction_isolation = '{level}'")).await.unwrap();
         let process_id = session.number("SELECT pg_backend_pid()").await.unwrap();
-        players.push(Player { session: Arc::new(Mutex::new(session)), process_id, running: None });
+        script_sessions.push(ScriptSession { session: Arc::new(Mutex::new(session)), process_id, running: None });
     }
     let mut outcomes = vec![String::new(); steps.len()];
     for (at, (number, sql)) in steps.iter().enumerate() {
         tokio::time::sleep(CLOCK_TICK).await;
-        let player = &mut players[number - 1];
+        let script_session = &mut script_sessions[number - 1];
         // After ROLLBACK TO, a session may be shown as waiting for a moment longer than it does.
-        if let Some((step, running)) = player.running.take() {
+        if let Some((step, running)) = script_session.running.take() {
             let ended = tokio::time::timeout(STEP_MAX, running).await;
             outcomes[step] +=
                 &ended.unwrap_or_else(|_| panic!("{level}: session {number} still waits before {sql}")).unwrap();
         }
-        player.running = Some((at, tokio::spawn(outcome(player.session.clone(), (*sql).to_owned()))));
+        script_session.running = Some((at, tokio::spawn(outcome(script_session.session.clone(), (*sql).to_owned()))));
         // The one that has moved first: it may set the others free.
         for turn in std::iter::once(number - 1).chain(0..SESSIONS) {
-            let (player, began) = (&mut players[turn], Instant::now());
-            while let Some((step, running)) = &mut player.running {
+            let (script_session, began) = (&mut script_sessions[turn], Instant::now());
+            while let Some((step, running)) = &mut script_session.running {
                 if let Ok(ended) = tokio::time::timeout(Duration::from_millis(5), running).await {
                     outcomes[*step] += &ended.unwrap();
-                    player.running = None;
+                    script_session.running = None;
                 } else if may_wait(steps[*step].1)
-                    && referee.value(&format!("SELECT pg_blocking_pids({})", player.process_id)).await.unwrap() != "{}"
+                    && observer.value(&format!("SELECT pg_blocking_pids({})", script_session.process_id)).await.unwrap()
+                        != "{}"
                 {
                     "waits, ".clone_into(&mut outcomes[*step]);
                     break;
@@ -99,9 +100,9 @@ async fn play(gateways: &Gateways, level: &str, steps: &[(usize, &str)]) -> Vec<
             }
         }
     }
-    for player in players {
-        assert!(player.running.is_none(), "{level}: a session waits at the end of {steps:?}");
-        player.session.lock().await.batch("ROLLBACK; SELECT pg_advisory_unlock_all()").await.unwrap();
+    for script_session in script_sessions {
+        assert!(script_session.running.is_none(), "{level}: a session waits at the end of {steps:?}");
+        script_session.session.lock().await.batch("ROLLBACK; SELECT pg_advisory_unlock_all()").await.unwrap();
     }
     outcomes
 }
@@ -110,7 +111,7 @@ async fn play(gateways: &Gateways, level: &str, steps: &[(usize, &str)]) -> Vec<
 async fn at_levels(gateways: &Gateways, levels: &[&str], steps: &[(usize, &str)]) -> Vec<String> {
     let mut all = Vec::new();
     for level in levels {
-        all.push(play(gateways, level, steps).await);
+        all.push(run_steps(gateways, level, steps).await);
     }
     let joined = |at: usize| match all.iter().all(|outcomes| outcomes[at] == all[0][at]) {
         true => all[0][at].clone(),
@@ -136,7 +137,7 @@ async fn check(name: &str, levels: &[&str]) {
             tokio::join!(at_levels(&gateways[0], levels, &steps), at_levels(&gateways[1], levels, &steps));
         for (((number, sql), own), theirs) in steps.iter().zip(own).zip(theirs) {
             lines.push(format!("{number}: {sql}{ARROW}{own}"));
-            lines.extend((own != theirs).then(|| format!("{ELSEWHERE}{ARROW}{theirs}")));
+            lines.extend((own != theirs).then(|| format!("{POSTGRES_MARKER}{ARROW}{theirs}")));
         }
         let is_updated = std::env::var_os("UPDATE_GOLDENFILES").is_some();
         assert!(is_updated || lines.join("\n") == scenario, "expected:\n{scenario}\n\ngot:\n{}", lines.join("\n"));

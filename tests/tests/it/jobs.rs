@@ -3,8 +3,8 @@
 use quorate_tests::grid::{Grid, Options};
 use quorate_tests::s3::S3;
 
-use crate::backups::job;
-use crate::distribution::{map, refused};
+use crate::backups::await_job;
+use crate::distribution::{assert_admin_refused, await_map};
 
 async fn single_instance(failpoints: &[&str]) -> Grid {
     let failpoints = failpoints.iter().map(|failpoint| (1, (*failpoint).to_owned())).collect();
@@ -29,20 +29,21 @@ async fn a_backup_goes_to_the_endpoint_that_it_names_and_waits_while_its_key_is_
     let (mut grid, named, other) = (single_instance(&[]).await, S3::start().await, S3::start().await);
     let location = named.signed_location();
     restart_with_key(&mut grid, "key", &other).await;
-    refused(&grid, &format!("dbBackup demo -to {}", location.replace("http://", "")), "must be a URL").await;
+    assert_admin_refused(&grid, &format!("dbBackup demo -to {}", location.replace("http://", "")), "must be a URL")
+        .await;
     grid.admin().must(&format!("dbBackup demo -to {location} -continuous")).await;
     assert!(!named.objects().is_empty() && other.objects().is_empty());
 
     // As `echo key | base64` makes a secret.
     restart_with_key(&mut grid, "key\n", &other).await;
     let says_why = "AWS_ACCESS_KEY_ID contains a line break";
-    job(&grid, "it waits for a valid key", |job| job.state == "waiting" && job.message.contains(says_why)).await;
-    refused(&grid, &format!("dbRestore demo -from {location} -list"), says_why).await;
+    await_job(&grid, "it waits for a valid key", |job| job.state == "waiting" && job.message.contains(says_why)).await;
+    assert_admin_refused(&grid, &format!("dbRestore demo -from {location} -list"), says_why).await;
     grid.session(1).batch("INSERT INTO t VALUES (2)").await.unwrap();
     let epoch = grid.session(1).number("CALL epoch_create()").await.unwrap() as u64;
 
     restart_with_key(&mut grid, "key", &other).await;
-    job(&grid, "it catches up", |job| job.last_good.is_some_and(|good| good.epoch >= epoch)).await;
+    await_job(&grid, "it catches up", |job| job.last_good.is_some_and(|good| good.epoch >= epoch)).await;
     grid.finish().await;
 }
 
@@ -51,14 +52,15 @@ async fn a_panic_in_a_job_is_reported_and_the_instance_keeps_serving() {
     let mut grid = single_instance(&["job.backup=panic", "job.distribution=panic"]).await;
     let folder = tempfile::tempdir().unwrap();
     let backup = format!("dbBackup demo -to {}", folder.path().display());
-    refused(&grid, &backup, "internal error: failpoint job.backup").await;
+    assert_admin_refused(&grid, &backup, "internal error: failpoint job.backup").await;
     grid.admin().must("dbDistribute demo -replicaSets 2 -apply -nowait").await;
-    map(&grid, "it shows the panic", |reply| reply.state.contains("internal error: failpoint job.distribution")).await;
+    await_map(&grid, "it shows the panic", |reply| reply.state.contains("internal error: failpoint job.distribution"))
+        .await;
     grid.session(1).batch("INSERT INTO t VALUES (2)").await.unwrap();
 
     grid.kill(1);
     grid.restart(1);
-    map(&grid, "the distribution is finished", |reply| reply.goal == 0).await;
+    await_map(&grid, "the distribution is finished", |reply| reply.goal == 0).await;
     grid.admin().must(&backup).await;
     assert_eq!(grid.session(1).number("SELECT count(*) FROM t").await.unwrap(), 2);
     grid.expect_error("panicked at");

@@ -24,7 +24,7 @@ async fn t40_each_instance_killed_once_under_transfers() {
     let gateways = grid.gateways();
     Bank::create(&gateways, ACCOUNTS).await.unwrap();
     // Each transfer is repeated until it is done, a bounded number of times.
-    let bank = Bank::start_persistent(&gateways, ACCOUNTS, 6, 2, 11);
+    let bank = Bank::start_retrying(&gateways, ACCOUNTS, 6, 2, 11);
     bank.progress(200).await;
     for number in 1..=3 {
         grid.kill(number);
@@ -38,7 +38,7 @@ async fn t40_each_instance_killed_once_under_transfers() {
     }
     let counts = bank.finish().await.unwrap();
     assert!(counts.totals.load(Ordering::Relaxed) > 0, "the readers never read anything");
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     grid.finish().await;
 }
 
@@ -64,7 +64,7 @@ async fn t71_t104_all_instances_killed_at_once_lose_nothing_acknowledged() {
 }
 
 /// Inserts rows with ids of its own, as fast as it can, and notes what was inserted and the longest time between two successes.
-async fn inserts(
+async fn run_inserts(
     mut session: Session,
     first: i64,
     noted: Arc<Acknowledged>,
@@ -86,14 +86,20 @@ async fn inserts(
             }
             Err(Failure::Unknown(_)) => Outcome::Unknown,
         };
-        noted.note(id, outcome);
+        noted.record(id, outcome);
         id += 1;
     }
     stall.fetch_max(last.elapsed().as_millis() as u64, Ordering::Relaxed);
 }
 
 /// Reads rows by key, as fast as it can, and notes how often it succeeded and the longest time between two successes.
-async fn reads(mut session: Session, keys: i64, done: Arc<AtomicU64>, stop: Arc<AtomicBool>, stall: Arc<AtomicU64>) {
+async fn run_reads(
+    mut session: Session,
+    keys: i64,
+    done: Arc<AtomicU64>,
+    stop: Arc<AtomicBool>,
+    stall: Arc<AtomicU64>,
+) {
     let (mut key, mut last) = (1, Instant::now());
     while !stop.load(Ordering::Relaxed) {
         match session.number(&format!("SELECT v FROM settled WHERE id = {key}")).await {
@@ -137,13 +143,13 @@ async fn t39_d05_a_lost_leader_stalls_sessions_elsewhere_for_less_than_two_secon
         let mut clients = JoinSet::new();
         for survivor in (1..=3).filter(|number| *number != victim) {
             let session = grid.session(survivor);
-            clients.spawn(reads(session, ACCOUNTS, read.clone(), stop.clone(), read_stall.clone()));
+            clients.spawn(run_reads(session, ACCOUNTS, read.clone(), stop.clone(), read_stall.clone()));
         }
         for client in 0..6_usize {
             // Sessions on the surviving instances only: they must not even need to reconnect.
             let survivor = (1..=3).filter(|number| *number != victim).nth(client % 2).unwrap();
             let first = (i64::from(set) << 40) | (client as i64) << 32;
-            clients.spawn(inserts(grid.session(survivor), first, noted.clone(), stop.clone(), stall.clone()));
+            clients.spawn(run_inserts(grid.session(survivor), first, noted.clone(), stop.clone(), stall.clone()));
         }
         let reached = async |count: usize| {
             eventually(&format!("{count} acknowledged inserts"), SETTLE, async || {
@@ -175,6 +181,6 @@ async fn t39_d05_a_lost_leader_stalls_sessions_elsewhere_for_less_than_two_secon
         let found = ids(&gateways).await.into_iter().filter(|id| id >> 40 == i64::from(set)).collect();
         noted.check(&found).unwrap();
     }
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     grid.finish().await;
 }

@@ -14,7 +14,7 @@ use tokio::sync::Mutex;
 const CUT_OFF: Duration = Duration::from_secs(8);
 
 /// Waits until the status satisfies a condition.
-pub(super) async fn until(
+pub(super) async fn await_status(
     grid: &Grid,
     database: &str,
     what: &str,
@@ -134,7 +134,7 @@ async fn t01_t02_t03_t04_t53_a_second_database_goes_up_and_down_step_by_step() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t11_t44_a_failed_creation_shows_when_and_why_and_is_repeated_on_request() {
+async fn t11_t44_a_failed_creation_shows_when_and_why_and_is_retried_on_request() {
     let mut grid = Grid::start().await;
     let last = grid.status().await.unwrap().elements.iter().map(|element| element.number).max().unwrap();
     // Where instance 2 wants to make the directory of its element there is a file.
@@ -145,7 +145,7 @@ async fn t11_t44_a_failed_creation_shows_when_and_why_and_is_repeated_on_request
     }
     grid.expect_error("create failed");
     grid.admin().run(&["dbCreate", "other", "--replica-sets", "1"]).await.done().unwrap();
-    let failed = until(&grid, "other", "the creation fails on one instance", |status| {
+    let failed = await_status(&grid, "other", "the creation fails on one instance", |status| {
         count(status, "create failed") == 1 && count(status, "loaded") == 2
     })
     .await;
@@ -168,7 +168,7 @@ async fn t11_t44_a_failed_creation_shows_when_and_why_and_is_repeated_on_request
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t48_t49_t50_steps_that_fail_or_hang_are_shown_and_repeated() {
+async fn t48_t49_t50_steps_that_fail_or_hang_are_shown_and_retried() {
     let mut grid = Grid::start().await;
     for failpoint in ["element.open=fail", "element.close=fail"] {
         grid.kill(2);
@@ -182,7 +182,7 @@ async fn t48_t49_t50_steps_that_fail_or_hang_are_shown_and_repeated() {
             grid.settled().await;
             grid.admin().run(&["dbClose", DATABASE]).await.done().unwrap();
         }
-        let failed = until(&grid, DATABASE, word, |status| count(status, word) == 1).await;
+        let failed = await_status(&grid, DATABASE, word, |status| count(status, word) == 1).await;
         assert!(
             failed.next_steps.iter().any(|next| next.contains(&format!("{step} {DATABASE}"))),
             "{:?}",
@@ -206,7 +206,7 @@ async fn t48_t49_t50_steps_that_fail_or_hang_are_shown_and_repeated() {
     grid.restart_with(2, &["element.close=hold".to_owned()]);
     grid.settled().await;
     grid.admin().run(&["dbClose", DATABASE]).await.done().unwrap();
-    until(&grid, DATABASE, "three elements keep closing", |status| {
+    await_status(&grid, DATABASE, "three elements keep closing", |status| {
         count(status, "closing") == 3 && count(status, "loaded") == 6
     })
     .await;
@@ -222,7 +222,7 @@ async fn t48_t49_t50_steps_that_fail_or_hang_are_shown_and_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_destruction_that_failed_is_repeated_and_ends() {
+async fn a_failed_destruction_is_retried_and_completes() {
     let mut grid = Grid::start().await;
     grid.admin().run(&["dbCreate", "other", "--replica-sets", "1", "-wait"]).await.done().unwrap();
     grid.kill(3);
@@ -320,7 +320,7 @@ async fn t60_open_transactions_are_found_and_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sessions_are_disconnected_with_as_much_regard_as_asked_for() {
+async fn db_disconnect_ends_sessions_according_to_its_mode() {
     let grid = Grid::start().await;
     let (mut working, mut idle) = (grid.session(2), grid.session(3));
     working.batch("CREATE TABLE t (id bigint PRIMARY KEY)").await.unwrap();
@@ -365,7 +365,7 @@ async fn sessions_are_disconnected_with_as_much_regard_as_asked_for() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_way_that_was_begun_is_gone_to_its_end_although_the_active_management_instance_dies() {
+async fn a_lifecycle_step_completes_although_the_active_manager_dies() {
     let mut grid = Grid::start().await;
     for (round, step) in
         ["dbCreate", "dbOpen", "dbClose", "dbUnload", "dbLoad", "dbUnload", "dbDestroy"].iter().enumerate()
@@ -404,7 +404,7 @@ async fn a_way_that_was_begun_is_gone_to_its_end_although_the_active_management_
             grid.restart(active);
         }
         if *step != "dbDestroy" {
-            until(&grid, "other", &format!("{step} is done by all"), |status| status.settled).await;
+            await_status(&grid, "other", &format!("{step} is done by all"), |status| status.settled).await;
         }
         grid.settled().await;
     }
@@ -418,7 +418,7 @@ async fn a_way_that_was_begun_is_gone_to_its_end_although_the_active_management_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_half_made_or_half_removed_when_instances_died_is_made_and_removed() {
+async fn creation_and_destruction_complete_after_instances_die_midway() {
     let mut grid = Grid::start().await;
     // One dies while it makes its elements, then all of them do.
     for (name, dying) in [("one", &[2][..]), ("all", &[1, 2, 3])] {
@@ -444,7 +444,8 @@ async fn what_was_half_made_or_half_removed_when_instances_died_is_made_and_remo
             grid.restart(*number);
         }
         let made =
-            until(&grid, name, "all elements are made", |status| status.settled && count(status, "loaded") == 9).await;
+            await_status(&grid, name, "all elements are made", |status| status.settled && count(status, "loaded") == 9)
+                .await;
         let numbers: BTreeSet<u64> = made.elements.iter().map(|element| element.number).collect();
         assert_eq!(
             numbers.last().unwrap() - numbers.first().unwrap(),
@@ -458,7 +459,7 @@ async fn what_was_half_made_or_half_removed_when_instances_died_is_made_and_remo
     grid.restart_with(3, &["element.while_destroying=exit".to_owned()]);
     grid.settled().await;
     grid.admin().run(&["dbDestroy", "all"]).await.done().unwrap();
-    assert!(!grid.instance(3).ended(SETTLE).await.success());
+    assert!(!grid.instance(3).await_exit(SETTLE).await.success());
     grid.restart(3);
     eventually("nothing is left of it", SETTLE, async || {
         let gone = grid.admin().run(&["dbStatus", "all"]).await;
@@ -474,9 +475,9 @@ async fn what_was_half_made_or_half_removed_when_instances_died_is_made_and_remo
 async fn t103_an_instance_that_starts_cut_off_joins_when_it_can() {
     let mut grid = Grid::start_with(Options { proxied: true, ..Options::default() }).await;
     grid.kill(3);
-    until(&grid, DATABASE, "its elements are down", |status| count(status, "down") == 3).await;
+    await_status(&grid, DATABASE, "its elements are down", |status| count(status, "down") == 3).await;
     // Cut off from the others it can neither register nor catch up, and goes on trying.
-    grid.link_all(3, Link::Silent);
+    grid.set_all_links(3, Link::Silent);
     grid.restart(3);
     eventually("it begins to load", SETTLE, async || {
         anyhow::ensure!(grid.log_text(3).contains("status=\"loading\""), "not yet");
@@ -490,7 +491,7 @@ async fn t103_an_instance_that_starts_cut_off_joins_when_it_can() {
         assert!(its.into_iter().all(|element| element.status == "down"), "{:?}", rows(&status));
     }
     grid.network().heal();
-    until(&grid, DATABASE, "all are open", |status| count(status, "opened") == 9).await;
+    await_status(&grid, DATABASE, "all are open", |status| count(status, "opened") == 9).await;
     assert!(grid.instance(3).is_running(), "nobody would have started it again");
     grid.finish().await;
 }

@@ -6,7 +6,7 @@ use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::wait::{Stalls, eventually};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_connection_more_than_allowed_is_refused_and_a_free_place_can_be_taken() {
+async fn a_connection_over_the_limit_is_refused_until_another_closes() {
     let grid = Grid::start_with(Options { config: "max_connections = 5".to_owned(), ..Options::default() }).await;
     let place = async || {
         let mut session = grid.session(1);

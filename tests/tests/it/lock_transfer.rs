@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::SinkExt as _;
 use quorate_tests::grid::{Grid, Options, SETTLE};
 
-use crate::levels::waits;
+use crate::isolation_levels::await_lock_wait;
 
 async fn start() -> Grid {
     let config = "transaction_memory = '1MiB'".to_owned();
@@ -28,7 +28,7 @@ async fn a_leader_move_and_a_drain_keep_all_locks_and_fail_no_transaction() {
         SELECT FROM p WHERE id = 3 FOR KEY SHARE";
     holder.batch(locks).await.unwrap();
     let operator = async {
-        waits(&grid, waiter_id).await;
+        await_lock_wait(&grid, waiter_id).await;
         grid.admin().must(&format!("dbSwitch demo localhost.instance{next}")).await;
         let copy = loader.client().await.unwrap().copy_in::<_, Bytes>("COPY bulk FROM STDIN").await.unwrap();
         let (mut copy, row) = (std::pin::pin!(copy), Bytes::from("x".repeat(100_000) + "\n"));
@@ -46,7 +46,7 @@ async fn a_leader_move_and_a_drain_keep_all_locks_and_fail_no_transaction() {
     tokio::join!(waiter.batch("UPDATE p SET n = n + 10 WHERE id = 1"), operator).0.unwrap();
     let state = "SELECT concat((SELECT sum(n) FROM p), ' ', (SELECT sum(p) FROM c))";
     assert_eq!(holder.value(state).await.unwrap(), "11 3");
-    assert!(grid.instance(next).ended(SETTLE).await.success());
+    assert!(grid.instance(next).await_exit(SETTLE).await.success());
     grid.restart(next);
     grid.settled().await;
     grid.finish().await;

@@ -12,7 +12,7 @@ use quorate_tests::sql::Session;
 use quorate_tests::wait::{Stalls, eventually};
 
 /// Waits until all elements of a database but those on the stopped instance have this status, and the advice is to start that one.
-async fn others_are(grid: &Grid, database: &str, stopped: usize, wanted: &str) {
+async fn await_other_elements(grid: &Grid, database: &str, stopped: usize, wanted: &str) {
     let name = format!("instance{stopped}");
     eventually(&format!("the other elements of {database} are {wanted}"), SETTLE, async || {
         let status = grid.admin().status(database).await?;
@@ -28,7 +28,7 @@ async fn others_are(grid: &Grid, database: &str, stopped: usize, wanted: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t115_t117_what_one_recorded_the_next_one_knows() {
+async fn t115_t117_a_new_active_manager_has_all_recorded_changes() {
     let mut grid = Grid::start().await;
     for round in 0..2 {
         let before = grid.admin().display().await.unwrap();
@@ -77,9 +77,9 @@ async fn t115_t117_what_one_recorded_the_next_one_knows() {
     grid.kill(standby);
     let created = grid.admin().run(&["dbCreate", "other", "--replica-sets", "3", "--wait=2"]).await;
     assert_eq!(created.code, 4, "not everything can be made now, so waiting for it ends with the time: {created:?}");
-    others_are(&grid, "other", standby, "loaded").await;
+    await_other_elements(&grid, "other", standby, "loaded").await;
     grid.admin().run(&["dbOpen", "other"]).await.done().unwrap();
-    others_are(&grid, "other", standby, "opened").await;
+    await_other_elements(&grid, "other", standby, "opened").await;
     let mut gateways = grid.gateways();
     "other".clone_into(&mut gateways.database);
     eventually("the new database takes sessions", SETTLE, async || {
@@ -106,7 +106,7 @@ async fn t115_t117_what_one_recorded_the_next_one_knows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_majority_of_the_management_instances_nothing_is_changed_and_that_is_said() {
+async fn changes_are_refused_without_a_management_majority() {
     let mut grid = Grid::start().await;
     let shown = grid.admin().display().await.unwrap();
     let standbys = shown.instances.iter().filter(|instance| instance.management && !instance.active);
@@ -135,7 +135,7 @@ async fn without_a_majority_of_the_management_instances_nothing_is_changed_and_t
 }
 
 /// The time within which everybody is to have what was recorded, and what the machine held up meanwhile.
-async fn a_second() {
+async fn sleep_one_second() {
     let (stalls, start) = (Stalls::watch(), Instant::now());
     while let Some(left) = (Duration::from_secs(1) + stalls.total()).checked_sub(start.elapsed()) {
         tokio::time::sleep(left).await;
@@ -143,10 +143,10 @@ async fn a_second() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_instance_that_is_back_shows_what_was_recorded_last() {
+async fn the_first_restarted_instance_shows_the_last_recorded_state() {
     let mut grid = Grid::start().await;
     grid.admin().run(&["dbClose", DATABASE]).await.done().unwrap();
-    a_second().await;
+    sleep_one_second().await;
     (1..=3).for_each(|number| grid.kill(number));
     grid.restart(1);
     let admin = Admin::new([grid.instance(1).peer_port]);
@@ -164,16 +164,16 @@ async fn the_first_instance_that_is_back_shows_what_was_recorded_last() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t115_a_standby_has_what_was_recorded_within_a_second() {
+async fn t115_a_standby_has_recorded_changes_within_a_second() {
     let mut grid = Grid::start_with(Options { proxied: true, ..Options::default() }).await;
     let shown = grid.admin().display().await.unwrap();
     let standby = shown.instances.iter().find(|instance| instance.management && !instance.active).unwrap();
     let standby = standby.number as usize;
     grid.admin().run(&["dbClose", DATABASE]).await.done().unwrap();
     let recorded = grid.admin().display().await.unwrap().sequence;
-    a_second().await;
+    sleep_one_second().await;
     // Cut off from the others it can tell only what it has itself.
-    grid.link_all(standby, Link::Silent);
+    grid.set_all_links(standby, Link::Silent);
     let alone = Admin::new([grid.instance(standby).peer_port]).run(&["--json", "gridDisplay"]).await;
     assert_eq!(alone.code, 3, "{alone:?}");
     let alone: GridDisplayReply = serde_json::from_str(&alone.out).unwrap();
@@ -184,7 +184,7 @@ async fn t115_a_standby_has_what_was_recorded_within_a_second() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_waits_for_a_manager_that_hangs() {
+async fn commands_do_not_wait_for_a_hung_manager() {
     let mut grid = Grid::start().await;
     let shown = grid.admin().display().await.unwrap();
     let active = shown.instances.iter().find(|instance| instance.active).unwrap().number as usize;
@@ -205,7 +205,7 @@ async fn nobody_waits_for_a_manager_that_hangs() {
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_are_compared_while_a_new_leader_is_elected() {
     let mut grid = Grid::start().await;
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     let shown = grid.admin().display().await.unwrap();
     let active = shown.instances.iter().find(|instance| instance.active).unwrap().number as usize;
     let frozen = active % 3 + 1;
@@ -223,13 +223,13 @@ async fn copies_are_compared_while_a_new_leader_is_elected() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_management_instance_is_enough_and_databases_work_without_it() {
-    let mut grid = managed_by(1, 3, 1).await;
+    let mut grid = grid_with_managers(1, 3, 1).await;
     let mut session = grid.session(2);
     session.batch("CREATE TABLE t (id bigint PRIMARY KEY)").await.unwrap();
     grid.admin().run(&["dbCreate", "other", "--replica-sets", "1", "--wait=25"]).await.done().unwrap();
     grid.kill(1);
     for id in 1..=100 {
-        undisturbed(&mut session, &format!("INSERT INTO t VALUES ({id})")).await;
+        run_with_retries(&mut session, &format!("INSERT INTO t VALUES ({id})")).await;
     }
     let status = grid.admin().run(&["dbStatus", DATABASE]).await;
     assert_eq!(status.code, 3, "{status:?}");
@@ -246,7 +246,7 @@ const ROWS: i64 = 16;
 const MANAGERS: usize = 3;
 
 /// Instances of which the first ones manage, with an open database.
-async fn managed_by(managers: usize, instances: usize, replica_sets: u32) -> Grid {
+async fn grid_with_managers(managers: usize, instances: usize, replica_sets: u32) -> Grid {
     Grid::start_with(Options { instances, managers: Some(managers), replica_sets, ..Options::default() }).await
 }
 
@@ -259,7 +259,7 @@ async fn sets_of(grid: &Grid, managing: bool) -> BTreeSet<u32> {
 }
 
 /// Runs a statement that is refused with nothing but 40001.
-async fn undisturbed(session: &mut Session, sql: &str) {
+async fn run_with_retries(session: &mut Session, sql: &str) {
     let mut tries = 1;
     while let Err(failure) = session.batch(sql).await {
         assert!(failure.is_retryable() && tries < 20, "{sql}: {failure}");
@@ -274,7 +274,7 @@ mod long {
     async fn t118_t119_databases_work_without_any_management_instance() {
         const ROUNDS: i64 = 30;
         // Of the two sets one lies on the management instances, and the other one on the others.
-        let mut grid = managed_by(MANAGERS, 6, 2).await;
+        let mut grid = grid_with_managers(MANAGERS, 6, 2).await;
         let shown = grid.admin().display().await.unwrap();
         assert_eq!(shown.instances.iter().filter(|instance| instance.management).count(), MANAGERS);
         let (lost, kept) = (sets_of(&grid, true).await, sets_of(&grid, false).await);
@@ -306,10 +306,10 @@ mod long {
         for round in 1..=ROUNDS {
             let session = &mut sessions[round as usize % 3];
             for id in &ids {
-                undisturbed(session, &format!("DELETE FROM t WHERE id = {id}")).await;
-                undisturbed(session, &format!("INSERT INTO t VALUES ({id}, {round})")).await;
-                undisturbed(session, &format!("UPDATE t SET v = v + 1 WHERE id = {id}")).await;
-                undisturbed(session, &format!("SELECT v FROM t WHERE id = {id}")).await;
+                run_with_retries(session, &format!("DELETE FROM t WHERE id = {id}")).await;
+                run_with_retries(session, &format!("INSERT INTO t VALUES ({id}, {round})")).await;
+                run_with_retries(session, &format!("UPDATE t SET v = v + 1 WHERE id = {id}")).await;
+                run_with_retries(session, &format!("SELECT v FROM t WHERE id = {id}")).await;
             }
         }
         let admin = Admin::new([grid.instance(4).peer_port]);

@@ -1,7 +1,7 @@
 //! `quorate migrate --follow` moves a database that stays in use, and never loses a change silently.
 
+pub(crate) mod breakpoints;
 mod losses;
-pub(crate) mod stepped;
 
 use std::process::Stdio;
 
@@ -169,7 +169,7 @@ async fn a_difference_stops_the_migration_and_leaves_the_source_open() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn no_commit_is_lost_on_the_way_back_under_load() {
+async fn no_commit_is_lost_in_a_cutback_under_load() {
     const APPLYING: &str = "Applying the grid's changes";
     let (source, grid) = servers().await;
     let mut old = source.gateways().only(0);

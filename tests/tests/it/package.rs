@@ -88,12 +88,12 @@ impl Machines {
         let [user, start] =
             ["User=", "ExecStart="].map(|key| unit.lines().find_map(|line| line.strip_prefix(key)).unwrap());
         let path = self.folder.join(format!("{host}.notify"));
-        let (socket, mut said) = (UnixDatagram::bind(&path).unwrap(), [0; 7]);
+        let (socket, mut printed) = (UnixDatagram::bind(&path).unwrap(), [0; 7]);
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o666)).unwrap();
         let line = format!("cd /; exec setpriv --reuid {user} --regid {user} --init-groups {start} --exit-with-parent");
         let service = self.command(host, &line).env("NOTIFY_SOCKET", path).stdin(Stdio::piped()).spawn().unwrap();
-        tokio::time::timeout(SETTLE, socket.recv(&mut said)).await.unwrap().unwrap();
-        assert_eq!(&said, b"READY=1");
+        tokio::time::timeout(SETTLE, socket.recv(&mut printed)).await.unwrap().unwrap();
+        assert_eq!(&printed, b"READY=1");
         service
     }
 }

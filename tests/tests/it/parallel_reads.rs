@@ -13,7 +13,7 @@ const ROWS: &str = "INSERT INTO t SELECT g, g / 30 * 2, g FROM generate_series(0
 #[tokio::test(flavor = "multi_thread")]
 async fn a_phantom_in_an_index_range_conflicts_in_every_replica_set() {
     let grid = Grid::start().await;
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     let (mut reader, mut other) = (grid.session(1), grid.session(2));
     reader.batch(TABLE).await.unwrap();
     reader.batch(ROWS).await.unwrap();
@@ -36,12 +36,12 @@ async fn a_phantom_in_an_index_range_conflicts_in_every_replica_set() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_index_probe_and_its_rows_take_three_round_trips_however_many_replica_sets_there_are() {
     let grid = Grid::start_with(Options { proxied: true, replica_sets: 6, ..Options::default() }).await;
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     let mut session = grid.session(1);
     session.batch(TABLE).await.unwrap();
     session.batch(ROWS).await.unwrap();
     let one_way = Duration::from_millis(40);
-    grid.link_all(1, Link::Open(one_way));
+    grid.set_all_links(1, Link::Open(one_way));
     let keys = Vec::from_iter((60..90).map(|id| id.to_string())).join(", ");
     for level in ["serializable", "read committed"] {
         session.batch(&format!("SET default_transaction_isolation = '{level}'")).await.unwrap();
@@ -57,6 +57,6 @@ async fn an_index_probe_and_its_rows_take_three_round_trips_however_many_replica
             .await;
         }
     }
-    grid.link_all(1, Link::Open(Duration::ZERO));
+    grid.set_all_links(1, Link::Open(Duration::ZERO));
     grid.finish().await;
 }

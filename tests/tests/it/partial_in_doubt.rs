@@ -7,10 +7,10 @@ use quorate_tests::sql::Session;
 use quorate_tests::wait::eventually;
 
 /// Far below the 30 s for which a read waits for an intent.
-const PROMPTLY: Duration = Duration::from_secs(12);
+const READ_TIMEOUT: Duration = Duration::from_secs(12);
 
 async fn ids(session: &mut Session, sql: &str) -> Vec<i64> {
-    let rows = tokio::time::timeout(PROMPTLY, session.rows(sql)).await.expect(sql).expect(sql);
+    let rows = tokio::time::timeout(READ_TIMEOUT, session.rows(sql)).await.expect(sql).expect(sql);
     rows.iter().map(|row| row[0].as_ref().unwrap().parse().unwrap()).collect()
 }
 
@@ -49,8 +49,8 @@ mod long {
             named.map(|(_, command)| command.to_owned()).ok_or_else(|| anyhow::anyhow!("{steps:?}"))
         })
         .await;
-        let question = grid.admin().run(&eviction.split(' ').collect::<Vec<_>>()).await;
-        let shown = format!("{}{}", question.out, question.err);
+        let prompt = grid.admin().run(&eviction.split(' ').collect::<Vec<_>>()).await;
+        let shown = format!("{}{}", prompt.out, prompt.err);
         assert!(shown.contains("idle") && !shown.contains("could not be counted"), "{shown}");
 
         grid.restart(3);

@@ -17,12 +17,12 @@ async fn pgbench(grid: &mut Grid, number: usize, arguments: &[&str]) -> String {
         .await
         .expect("pgbench ends")
         .expect("pgbench is installed");
-    let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "pgbench {arguments:?}: {said}");
-    said
+    let printed = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "pgbench {arguments:?}: {printed}");
+    printed
 }
 
-async fn books_balance(session: &mut Session) -> i64 {
+async fn assert_balances_agree(session: &mut Session) -> i64 {
     let accounts = session.number("SELECT sum(abalance) FROM pgbench_accounts").await.unwrap();
     for sum in
         ["sum(tbalance) FROM pgbench_tellers", "sum(bbalance) FROM pgbench_branches", "sum(delta) FROM pgbench_history"]
@@ -39,13 +39,13 @@ async fn pgbench_loads_runs_and_balances() {
     pgbench(&mut grid, 1, &["-i", "-q", "-I", "dtpg", "-s", "2"]).await;
     assert_eq!(grid.session(2).number("SELECT count(*) FROM pgbench_accounts").await.unwrap(), 200_000);
     for (gateway, script) in [(1, "select-only"), (2, "simple-update"), (3, "tpcb-like")] {
-        let said = pgbench(
+        let printed = pgbench(
             &mut grid,
             gateway,
             &["-n", "-M", "prepared", "-c", "8", "-j", "2", "-T", "5", "--max-tries", "0", "-b", script],
         )
         .await;
-        assert!(said.contains("number of failed transactions: 0 "), "{script}: {said}");
+        assert!(printed.contains("number of failed transactions: 0 "), "{script}: {printed}");
     }
     // simple-update leaves tellers and branches alone, so the books only balance without its rows.
     let mut session = grid.session(1);
@@ -55,7 +55,7 @@ async fn pgbench_loads_runs_and_balances() {
         .unwrap();
     session.batch("UPDATE pgbench_tellers SET tbalance = 0; UPDATE pgbench_branches SET bbalance = 0").await.unwrap();
     pgbench(&mut grid, 2, &["-n", "-M", "extended", "-c", "8", "-j", "2", "-t", "100", "--max-tries", "1000"]).await;
-    assert_eq!(books_balance(&mut session).await, 800);
+    assert_eq!(assert_balances_agree(&mut session).await, 800);
     grid.finish().await;
 }
 
@@ -64,7 +64,7 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "needs pgbench"]
-    async fn the_books_balance_after_each_other_instance_was_killed_in_mid_run() {
+    async fn balances_agree_after_each_other_instance_is_killed_mid_run() {
         let mut grid = Grid::start().await;
         pgbench(&mut grid, 1, &["-i", "-q", "-I", "dtpg", "-s", "1"]).await;
         let port = grid.instance(1).sql_port.to_string();
@@ -106,15 +106,15 @@ mod long {
             .await
             .expect("pgbench ends")
             .unwrap();
-        let said = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        assert!(output.status.success(), "{said}");
-        let done = said
+        let printed = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        assert!(output.status.success(), "{printed}");
+        let done = printed
             .split("actually processed: ")
             .nth(1)
             .and_then(|rest| rest.split_whitespace().next())
             .expect("pgbench says how many");
         let done: i64 = done.trim_end_matches(|mark: char| !mark.is_ascii_digit()).parse().unwrap();
-        let rows = books_balance(&mut grid.session(3)).await;
+        let rows = assert_balances_agree(&mut grid.session(3)).await;
         assert!(rows >= done, "{done} transactions were acknowledged, {rows} are there");
         assert!(
             rows <= done + 8,

@@ -42,7 +42,7 @@ async fn a_pipeline_of_changes_by_key_takes_one_round_trip() {
     let mut session = grid.session(follower);
     session.batch(TABLES).await.unwrap();
     let one_way = Duration::from_millis(75);
-    grid.link_all(follower, Link::Open(one_way));
+    grid.set_all_links(follower, Link::Open(one_way));
     let session = tokio::sync::Mutex::new(session);
     for (level, texts) in [("READ COMMITTED", &[UPDATE, INSERT, UPDATE, DELETE][..]), ("SERIALIZABLE", &[UPDATE])] {
         eventually("the pipeline takes one round trip", SETTLE, async || {
@@ -62,7 +62,7 @@ async fn a_pipeline_of_changes_by_key_takes_one_round_trip() {
         })
         .await;
     }
-    grid.link_all(follower, Link::Open(Duration::ZERO));
+    grid.set_all_links(follower, Link::Open(Duration::ZERO));
     grid.finish().await;
 }
 

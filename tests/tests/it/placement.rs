@@ -11,8 +11,8 @@ use quorate_tests::grid::{Grid, Options};
 use quorate_tests::sql::{Gateways, Session};
 use quorate_tests::wait::{Stalls, eventually};
 
-use crate::distribution::{ALL_KINDS, contents, refused, stored};
-use crate::losses::last_resort;
+use crate::distribution::{ALL_KINDS, assert_admin_refused, contents, rows_per_set};
+use crate::lost_replica_sets::last_resort_command;
 use crate::probes::{get, get_from_host};
 
 /// A grid whose database has automatic placement, and [`ALL_KINDS`]. Only `parent` and `heap` are at home.
@@ -25,10 +25,10 @@ async fn with_homes(options: Options) -> Grid {
 }
 
 /// The tables that the eviction of an instance would lose whole, each with its rows if they were counted.
-async fn lost_whole(grid: &Grid, instance: usize) -> Vec<(String, Option<u64>)> {
-    let said =
+async fn fully_lost_tables(grid: &Grid, instance: usize) -> Vec<(String, Option<u64>)> {
+    let printed =
         grid.admin().must(&format!("--json dbDistribute demo -evict localhost.instance{instance} -dryRun")).await;
-    let tables = serde_json::from_str::<DbDistributeReply>(&said).unwrap().loss.unwrap().tables;
+    let tables = serde_json::from_str::<DbDistributeReply>(&printed).unwrap().loss.unwrap().tables;
     assert!(tables.iter().any(|lost| lost.table == "child" && lost.home_slot.is_none()), "{tables:?}");
     let whole = tables.into_iter().filter(|lost| !["child", "skewed"].contains(&&*lost.table));
     let whole = whole.inspect(|it| assert_eq!(it.home_slot, Some(0)));
@@ -36,11 +36,11 @@ async fn lost_whole(grid: &Grid, instance: usize) -> Vec<(String, Option<u64>)> 
 }
 
 /// The output and the notices of a query that may give a partial result.
-async fn partially(grid: &mut Grid, gateway: usize, query: &str) -> [String; 2] {
+async fn query_partial_results(grid: &mut Grid, gateway: usize, query: &str) -> [String; 2] {
     let mut shell = tokio::process::Command::new(quorate_tests::instance::program("quorate"));
     shell.args(["sql", "-qAt", &format!("postgres://127.0.0.1:{}/demo", grid.instance(gateway).sql_port)]);
-    let said = shell.args(["-c", "SET partial_results = on", "-c", query]).output().await.unwrap();
-    [said.stdout, said.stderr].map(|text| String::from_utf8_lossy(&text).trim().to_owned())
+    let printed = shell.args(["-c", "SET partial_results = on", "-c", query]).output().await.unwrap();
+    [printed.stdout, printed.stderr].map(|text| String::from_utf8_lossy(&text).trim().to_owned())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -53,8 +53,8 @@ async fn a_home_needs_no_other_set_and_its_eviction_names_its_tables() {
     grid.session(home).batch(rowless).await.unwrap();
     grid.session(home).batch("CREATE TABLE skewed (id int PRIMARY KEY) DISTRIBUTE BY HASH (id)").await.unwrap();
     let whole = |rows| vec![("heap".to_owned(), rows), ("parent".to_owned(), rows)];
-    assert_eq!(lost_whole(&grid, home).await, whole(Some(300)));
-    assert_eq!(lost_whole(&grid, second).await, []);
+    assert_eq!(fully_lost_tables(&grid, home).await, whole(Some(300)));
+    assert_eq!(fully_lost_tables(&grid, second).await, []);
 
     // Catalog checks, duplicated parents, unique checks and counters must all stay at the home.
     for gateway in [home, second, third] {
@@ -74,16 +74,16 @@ async fn a_home_needs_no_other_set_and_its_eviction_names_its_tables() {
         let refusal = grid.session(gateway).batch("ALTER TABLE heap DISTRIBUTE BY HASH").await.unwrap_err();
         assert_eq!(refusal.code(), Some("58000"), "{refusal}");
         session.batch("COMMIT").await.unwrap();
-        assert_eq!(partially(&mut grid, gateway, "SELECT count(*) FROM heap").await, ["300", ""]);
+        assert_eq!(query_partial_results(&mut grid, gateway, "SELECT count(*) FROM heap").await, ["300", ""]);
         grid.restart(down);
         grid.settled().await;
     }
 
     grid.kill(home);
-    let command = last_resort(&grid).await;
+    let command = last_resort_command(&grid).await;
     let notice = "NOTICE:  the result is partial: replica set 1 is down";
-    assert_eq!(partially(&mut grid, second, "SELECT n FROM heap").await, ["", notice]);
-    assert_eq!(lost_whole(&grid, home).await, whole(None));
+    assert_eq!(query_partial_results(&mut grid, second, "SELECT n FROM heap").await, ["", notice]);
+    assert_eq!(fully_lost_tables(&grid, home).await, whole(None));
     let asked = grid.admin().run(&command.split(' ').collect::<Vec<_>>()).await;
     let screen = format!("{}{}", asked.out, asked.err);
     assert!(screen.lines().any(|line| line.split_whitespace().eq(["heap", "all"])), "{screen}");
@@ -105,7 +105,7 @@ async fn slot_moves_copies_and_restores_carry_a_home_and_the_option() {
     grid.admin().must(&format!("dbDistribute demo -remove localhost.instance{home} -apply")).await;
     grid.admin().must(&format!("dbDistribute demo -add localhost.instance{home} -apply")).await;
     assert_eq!(contents(&grid).await, before);
-    assert_eq!(lost_whole(&grid, home).await, []);
+    assert_eq!(fully_lost_tables(&grid, home).await, []);
 
     let backups = tempfile::tempdir().unwrap();
     let location = backups.path().display();
@@ -250,8 +250,9 @@ async fn advice_comes_from_all_gateways_and_gives_tenants_homes_that_commit_in_o
     assert_eq!(proposed.matches("DISTRIBUTE BY HOME").count(), 2, "{proposed}");
     let console = get_from_host("localhost", &address, "/console/placement").await.unwrap().1;
     let shown = [grid.admin().must("dbAdvise demo").await, console];
-    let stranger = "CREATE ROLE ann; SET LOCAL ROLE ann; SELECT 1 / (1 - count(*) / 2) FROM quorate_placement_advice";
-    sessions[0].batch(stranger).await.unwrap();
+    let as_other_role =
+        "CREATE ROLE ann; SET LOCAL ROLE ann; SELECT 1 / (1 - count(*) / 2) FROM quorate_placement_advice";
+    sessions[0].batch(as_other_role).await.unwrap();
     for statement in proposed.split(';') {
         assert!(shown.iter().all(|text| text.contains(statement)), "{shown:?}");
         sessions[0].batch(statement).await.unwrap();
@@ -273,7 +274,7 @@ async fn advice_comes_from_all_gateways_and_gives_tenants_homes_that_commit_in_o
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn advised_slot_moves_part_tenants_that_share_a_replica_set() {
+async fn advised_slot_moves_separate_tenants_that_share_a_replica_set() {
     let mut grid =
         Grid::start_with(Options { instances: 2, managers: Some(1), k: 1, replica_sets: 2, ..Options::default() })
             .await;
@@ -283,8 +284,8 @@ async fn advised_slot_moves_part_tenants_that_share_a_replica_set() {
     let mut sessions = [grid.session(1), grid.session(2)];
     let schema = "CREATE TABLE note (tenant int, id int, PRIMARY KEY (tenant, id)) DISTRIBUTE BY HASH (tenant)";
     sessions[0].batch(schema).await.unwrap();
-    refused(&grid, "dbDistribute demo -slots 4096=1 -apply", "there is no slot 4096").await;
-    refused(&grid, "dbDistribute demo -slots 1=3 -apply", "has no replica set 3").await;
+    assert_admin_refused(&grid, "dbDistribute demo -slots 4096=1 -apply", "there is no slot 4096").await;
+    assert_admin_refused(&grid, "dbDistribute demo -slots 1=3 -apply", "has no replica set 3").await;
     let crowded = Vec::from_iter((2..4096).map(|slot| format!("{slot}=1"))).join(",");
     assert!(
         grid.admin().must(&format!("dbDistribute demo -slots {crowded}")).await.contains("Pending: -slots 2=1,3=1")
@@ -293,14 +294,14 @@ async fn advised_slot_moves_part_tenants_that_share_a_replica_set() {
     for id in 0..240 {
         sessions[id / 120].batch(&format!("INSERT INTO note VALUES ({}, {id})", id % 4)).await.unwrap();
     }
-    assert_eq!(stored(&grid, "note").await, [240, 0]);
+    assert_eq!(rows_per_set(&grid, "note").await, [240, 0]);
 
     let advice = grid.admin().must("dbAdvise demo").await;
     assert!(advice.contains("has 100 % of the work. To lower that to 50 %"), "{advice}");
     let console = get_from_host("localhost", &address, "/console/placement").await.unwrap().1;
     assert!(console.contains(r#""replica_set":2"#), "{console}");
     grid.admin().must(advice.rsplit_once("quorate-admin ").unwrap().1.trim()).await;
-    assert_eq!(stored(&grid, "note").await, [120, 120]);
+    assert_eq!(rows_per_set(&grid, "note").await, [120, 120]);
     for tenant in 0..4 {
         let count = format!("SELECT count(*) FROM note WHERE tenant = {tenant}");
         assert_eq!(sessions[tenant % 2].number(&count).await.unwrap(), 60);
@@ -313,7 +314,7 @@ async fn advised_slot_moves_part_tenants_that_share_a_replica_set() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_move_shows_progress_fires_no_trigger_and_outlasts_a_slot_move_and_a_backup() {
     let grid = with_homes(Options { managers: Some(1), k: 1, ..Options::default() }).await;
-    let (mut admin, mut mover, mut brake) = (grid.session(1), grid.session(2), grid.session(3));
+    let (mut admin, mut mover, mut blocker) = (grid.session(1), grid.session(2), grid.session(3));
     let more = "INSERT INTO parent (id, kind) SELECT generate_series(301, 6000), 0;
         INSERT INTO heap SELECT generate_series(301, 3000);
         CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'fired'; END $$;
@@ -323,20 +324,20 @@ async fn a_table_move_shows_progress_fires_no_trigger_and_outlasts_a_slot_move_a
     let location = backups.path().display();
 
     // A serializable block takes no table lock, so the move begins, and its backfill stops at this row.
-    brake.batch("BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT FROM parent WHERE id = 5999 FOR UPDATE").await.unwrap();
+    blocker.batch("BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT FROM parent WHERE id = 5999 FOR UPDATE").await.unwrap();
     let meanwhile = async {
-        becomes(&grid, "SELECT count(*) FROM pg_stat_progress_create_index WHERE tuples_done > 0", "1").await;
+        await_value(&grid, "SELECT count(*) FROM pg_stat_progress_create_index WHERE tuples_done > 0", "1").await;
         grid.admin().must(&format!("dbBackup demo -to {location}")).await;
         grid.admin().must("dbDistribute demo --replica-sets 2 -apply").await;
         assert_eq!(contents(&grid).await, before);
-        brake.batch("ROLLBACK").await.unwrap();
+        blocker.batch("ROLLBACK").await.unwrap();
     };
     tokio::join!(mover.batch("ALTER TABLE parent DISTRIBUTE BY HASH"), meanwhile).0.unwrap();
     assert_eq!(contents(&grid).await, before);
 
     admin.batch("ALTER TABLE heap DISTRIBUTE BY HASH").await.unwrap();
     for (table, rows) in [("parent", 6000), ("heap", 3000)] {
-        let stored = stored(&grid, table).await;
+        let stored = rows_per_set(&grid, table).await;
         assert!(stored.iter().sum::<u64>() == rows && stored.iter().all(|it| *it > rows / 3), "{table}: {stored:?}");
     }
 
@@ -345,7 +346,7 @@ async fn a_table_move_shows_progress_fires_no_trigger_and_outlasts_a_slot_move_a
     let restored = Gateways { database: "restored".to_owned(), ..grid.gateways() };
     let state = "SELECT concat_ws(' ', distribution, (SELECT count(*) FROM parent), \
         (SELECT id FROM parent WHERE email = '77@x')) FROM quorate_tables WHERE tablename = 'parent'";
-    eventually("the restored database completes the move", PATIENCE, async || {
+    eventually("the restored database completes the move", PLACEMENT_TIMEOUT, async || {
         let found = restored.only(0).value(state).await?;
         assert!(found.ends_with(" 6000 77"), "{found}");
         anyhow::ensure!(found.starts_with("HASH (id)"), "{found}");
@@ -382,7 +383,7 @@ async fn writes_to_a_duplicated_table_need_every_set_and_those_with_a_placed_ind
 }
 
 /// Without a snapshot, the second count would fail with 40001.
-async fn reads_one_snapshot(grid: &Grid, gateway: usize, mode: &str, table: &str) {
+async fn assert_reads_one_snapshot(grid: &Grid, gateway: usize, mode: &str, table: &str) {
     let (mut reader, count) = (grid.session(gateway), format!("SELECT count(*) FROM {table}"));
     reader.batch(&format!("BEGIN {mode}")).await.unwrap();
     let before = reader.number(&count).await.unwrap();
@@ -413,7 +414,7 @@ async fn a_snapshot_needs_only_the_sets_that_it_can_read() {
 
     grid.kill(third);
     for mode in ["READ ONLY", "ISOLATION LEVEL REPEATABLE READ"] {
-        reads_one_snapshot(&grid, home, mode, "near").await;
+        assert_reads_one_snapshot(&grid, home, mode, "near").await;
     }
 
     // A result of over 4 MiB needs a snapshot, but only of its own table's set.
@@ -495,10 +496,10 @@ async fn a_gateway_without_an_element_needs_one_request_for_a_write_and_notices_
 
 const PLACED: &str = "SELECT string_agg(distribution, ', ' ORDER BY tablename) FROM quorate_tables";
 const MOVES_OF_SALE: &str = "SELECT count(*) FROM pg_stat_progress_create_index WHERE relid = 'sale'::regclass";
-const PATIENCE: Duration = Duration::from_secs(120);
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(120);
 
-async fn becomes(grid: &Grid, query: &str, wanted: &str) {
-    eventually(query, PATIENCE, async || {
+async fn await_value(grid: &Grid, query: &str, wanted: &str) {
+    eventually(query, PLACEMENT_TIMEOUT, async || {
         let found = grid.session(1).value(query).await?;
         anyhow::ensure!(found == wanted, "{found}");
         Ok(())
@@ -506,8 +507,8 @@ async fn becomes(grid: &Grid, query: &str, wanted: &str) {
     .await;
 }
 
-async fn is_logged(grid: &Grid, words: &[&str]) {
-    eventually(words[0], PATIENCE, async || {
+async fn await_log(grid: &Grid, words: &[&str]) {
+    eventually(words[0], PLACEMENT_TIMEOUT, async || {
         let logs = (1..=grid.size()).map(|number| grid.log_text(number)).collect::<String>();
         anyhow::ensure!(logs.lines().any(|line| words.iter().all(|word| line.contains(word))));
         Ok(())
@@ -517,7 +518,7 @@ async fn is_logged(grid: &Grid, words: &[&str]) {
 
 /// Runs `operate` beside clients that never retry, and whose tables the advisor wants to spread. If `is_timed`, none of
 /// their transactions may take a second.
-async fn beside_busy_shops(is_timed: bool, operate: impl AsyncFnOnce(&Grid, &mut Session)) {
+async fn with_busy_clients(is_timed: bool, operate: impl AsyncFnOnce(&Grid, &mut Session)) {
     let grid = Grid::start_with(Options { instances: 3, managers: Some(1), k: 1, ..Options::default() }).await;
     let mut admin = grid.session(1);
     admin.batch("ALTER DATABASE demo PLACEMENT auto").await.unwrap();
@@ -565,14 +566,14 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "slow: make test-long runs it"]
     async fn a_busy_database_spreads_by_default_and_no_client_waits_for_a_second() {
-        beside_busy_shops(true, async |grid, admin| {
+        with_busy_clients(true, async |grid, admin| {
             // An open writer makes the first attempt wait for as long as it ever does.
             let mut writer = grid.session(2);
             writer.batch("BEGIN; INSERT INTO sale VALUES (1, -30001)").await.unwrap();
             admin.batch("ALTER DATABASE demo RESET quorate.placement_moves").await.unwrap();
-            is_logged(grid, &["automatic table moves were interrupted", "lock timeout"]).await;
+            await_log(grid, &["automatic table moves were interrupted", "lock timeout"]).await;
             writer.batch("COMMIT").await.unwrap();
-            becomes(grid, PLACED, "HOME, HASH (shop), HASH (id)").await;
+            await_value(grid, PLACED, "HOME, HASH (shop), HASH (id)").await;
         })
         .await;
     }
@@ -580,13 +581,13 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "slow: make test-long runs it"]
     async fn a_busy_database_spreads_by_itself_except_while_paused_pinned_or_altered() {
-        beside_busy_shops(false, async |grid, admin| {
-            becomes(grid, "SELECT count(*) FROM quorate_placement_advice WHERE tablename = 'sale'", "1").await;
+        with_busy_clients(false, async |grid, admin| {
+            await_value(grid, "SELECT count(*) FROM quorate_placement_advice WHERE tablename = 'sale'", "1").await;
             assert_eq!(admin.value(PLACED).await.unwrap(), "HOME, HOME, HOME");
             admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
-            becomes(grid, MOVES_OF_SALE, "1").await;
+            await_value(grid, MOVES_OF_SALE, "1").await;
             admin.batch("ALTER TABLE sale ADD note text").await.unwrap();
-            becomes(grid, PLACED, "HOME, HASH (shop), HASH (id)").await;
+            await_value(grid, PLACED, "HOME, HASH (shop), HASH (id)").await;
             // The advisor's choice forbids no DDL.
             admin
                 .batch("ALTER TABLE sale DROP CONSTRAINT sale_pkey; ALTER TABLE sale ALTER shop DROP NOT NULL")
@@ -598,32 +599,32 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "slow: make test-long runs it"]
-    async fn an_automatic_move_gives_way_to_open_writers_and_outlasts_grants_and_comments() {
-        beside_busy_shops(false, async |grid, admin| {
-            let (mut writer, mut brake) = (grid.session(2), grid.session(3));
+    async fn an_automatic_move_yields_to_open_writers_and_survives_grants_and_comments() {
+        with_busy_clients(false, async |grid, admin| {
+            let (mut writer, mut blocker) = (grid.session(2), grid.session(3));
             writer.batch("BEGIN; INSERT INTO sale VALUES (1, -30001)").await.unwrap();
             admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
-            is_logged(grid, &["automatic table moves were interrupted", "lock timeout"]).await;
+            await_log(grid, &["automatic table moves were interrupted", "lock timeout"]).await;
             assert_eq!(admin.value(PLACED).await.unwrap(), "HOME, HOME, HOME");
 
             // A serializable block takes no table lock. The move can begin, and its backfill stops at this row.
             let lock = "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT FROM sale WHERE shop = 2 AND id = -1 FOR UPDATE";
-            brake.batch(lock).await.unwrap();
+            blocker.batch(lock).await.unwrap();
             writer.batch("COMMIT").await.unwrap();
-            becomes(grid, MOVES_OF_SALE, "1").await;
+            await_value(grid, MOVES_OF_SALE, "1").await;
             writer.batch("BEGIN; INSERT INTO sale VALUES (1, -30002)").await.unwrap();
             admin.batch("GRANT SELECT ON sale TO PUBLIC").await.unwrap();
-            brake.batch("ROLLBACK").await.unwrap();
+            blocker.batch("ROLLBACK").await.unwrap();
 
             // No attempt to end the move keeps the table's DDL lock while the writer is open.
-            is_logged(grid, &["could not complete a stalled index build", "lock timeout"]).await;
+            await_log(grid, &["could not complete a stalled index build", "lock timeout"]).await;
             admin.batch("COMMENT ON TABLE sale IS 'sales'").await.unwrap();
             assert_eq!(admin.value(MOVES_OF_SALE).await.unwrap(), "1");
             admin.batch("ALTER DATABASE demo SET quorate.placement_moves = off").await.unwrap();
             writer.batch("COMMIT").await.unwrap();
             let sale = "SELECT concat_ws(' ', distribution, obj_description(oid), (SELECT count(*) FROM sale WHERE id < 0), \
                 has_table_privilege('public', oid, 'SELECT')) FROM quorate_tables WHERE tablename = 'sale'";
-            becomes(grid, sale, "HASH (shop) sales 20002 t").await;
+            await_value(grid, sale, "HASH (shop) sales 20002 t").await;
         })
         .await;
     }
@@ -632,7 +633,7 @@ mod long {
     #[ignore = "slow: make test-long runs it"]
     async fn an_automatic_move_waits_for_statements_that_cannot_be_retried() {
         for kind in ["cursor", "COPY", "procedure"] {
-            beside_busy_shops(false, async |grid, admin| {
+            with_busy_clients(false, async |grid, admin| {
                 let routines = "CREATE FUNCTION sell(id int) RETURNS int LANGUAGE plpgsql
                         AS $$ BEGIN INSERT INTO sale VALUES (1, id); RETURN id; END $$;
                     CREATE FUNCTION on_import() RETURNS trigger LANGUAGE plpgsql
@@ -653,7 +654,7 @@ mod long {
                 // No statement has reached `sale` by the time that the move is due.
                 let postponed = async {
                     admin.batch("ALTER DATABASE demo SET quorate.placement_moves = on").await.unwrap();
-                    is_logged(grid, &["automatic table moves were interrupted", "lock timeout"]).await;
+                    await_log(grid, &["automatic table moves were interrupted", "lock timeout"]).await;
                     assert_eq!(admin.value(PLACED).await.unwrap(), "HOME, HOME, HOME, HOME");
                     idle.batch("SELECT pg_advisory_unlock(7)").await.unwrap();
                 };
@@ -674,7 +675,7 @@ mod long {
                     }
                     _ => tokio::join!(client.batch("CALL late()"), postponed).0.unwrap(),
                 }
-                becomes(grid, PLACED, "HOME, HOME, HASH (shop), HASH (id)").await;
+                await_value(grid, PLACED, "HOME, HOME, HASH (shop), HASH (id)").await;
                 assert_eq!(admin.number("SELECT count(*) FROM sale WHERE id < -30000").await.unwrap(), 2);
                 idle.batch("COMMIT").await.unwrap();
             })

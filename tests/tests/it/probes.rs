@@ -69,7 +69,7 @@ async fn a_load_balancer_finds_the_leader_of_the_home_also_after_a_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_instance_says_whether_it_is_ready_and_what_it_has_done() {
+async fn an_instance_reports_readiness_and_metrics() {
     let mut grid = Grid::start().await;
     let address = format!("127.0.0.1:{}", grid.port());
     grid.reconfigure(1, "http_listen", &address).await;

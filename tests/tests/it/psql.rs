@@ -20,7 +20,7 @@ up int DEFAULT -1 REFERENCES v, name varchar(9) UNIQUE CHECK (name IN ('a', 'b')
 CREATE UNIQUE INDEX v_odd ON v (lower(name) DESC, t) INCLUDE (n) WHERE up % 2 = 1; CREATE INDEX ON v (name varchar_pattern_ops)";
 
 /// Those that both servers answer with the same text.
-const ALIKE: &[&str] = &[
+const SAME_OUTPUT: &[&str] = &[
     r"\d",
     r"\dt",
     r"\di",
@@ -44,7 +44,7 @@ const ALIKE: &[&str] = &[
 
 /// Commands whose answers differ, each with a part that ours must contain. The servers have other databases, extensions
 /// and ports.
-const OWN: &[(&str, &str)] = &[
+const DIFFERENT_OUTPUT: &[(&str, &str)] = &[
     (r"\l", "\ndemo|quorate|UTF8|"),
     (r"\dx", "\nplpgsql|1.0|pg_catalog|"),
     (r"\conninfo", "You are connected to database \"demo\" as user \"quorate\""),
@@ -70,14 +70,14 @@ async fn psql(gateways: &Gateways, command: &str) -> Result<String, String> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn backslash_commands_of_psql_show_what_they_show_of_postgresql() {
+async fn psql_backslash_commands_match_postgresql() {
     let grid = Grid::start().await;
     let postgres = Postgres::start().await;
     let (ours, theirs) = (grid.gateways(), postgres.gateways());
     ours.session(0).batch(TABLES).await.unwrap();
     theirs.session(0).batch(TABLES).await.unwrap();
     let mut report = String::new();
-    for command in ALIKE {
+    for command in SAME_OUTPUT {
         let there = psql(&theirs, command).await.unwrap();
         let here = psql(&ours, command).await;
         if here.as_ref() != Ok(&there) {
@@ -85,7 +85,7 @@ async fn backslash_commands_of_psql_show_what_they_show_of_postgresql() {
             writeln!(report, "{command}\nhere:\n{here}\nPostgreSQL:\n{there}").unwrap();
         }
     }
-    for (command, expected) in OWN {
+    for (command, expected) in DIFFERENT_OUTPUT {
         let here = psql(&ours, command).await;
         if !here.as_ref().is_ok_and(|here| here.contains(*expected)) {
             let here = here.unwrap_or_else(|failure| failure);

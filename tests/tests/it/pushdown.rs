@@ -8,7 +8,7 @@ use quorate_tests::wait::Stalls;
 const ROWS: i64 = 30_000;
 
 /// A grid with a table of many rows, of which `n` counts from 1, and `other`, an empty one.
-async fn filled() -> Grid {
+async fn grid_with_rows() -> Grid {
     let grid = Grid::start().await;
     let mut session = grid.session(1);
     session
@@ -21,8 +21,8 @@ async fn filled() -> Grid {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scans_are_filtered_grouped_and_cut_short_where_the_rows_are() {
-    let grid = filled().await;
+async fn filters_grouping_and_limits_are_pushed_down() {
+    let grid = grid_with_rows().await;
     let mut session = grid.session(1);
     let plan: Vec<String> = session
         .rows("EXPLAIN SELECT n % 2, count(*), max(n) FROM t WHERE v LIKE '%7' GROUP BY 1")
@@ -67,7 +67,7 @@ async fn scans_are_filtered_grouped_and_cut_short_where_the_rows_are() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_error_about_a_row_is_reported_unless_an_own_write_hides_the_row() {
-    let grid = filled().await;
+    let grid = grid_with_rows().await;
     let mut session = grid.session(2);
     let filter = "SELECT count(*) FROM t WHERE 100000 / (n - 5000) > 1";
     let sum = "SELECT sum(100000 / (n - 5000)) FROM t";
@@ -104,8 +104,8 @@ async fn an_error_about_a_row_is_reported_unless_an_own_write_hides_the_row() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn own_writes_in_the_range_count() {
-    let grid = filled().await;
+async fn pushed_down_scans_see_own_writes() {
+    let grid = grid_with_rows().await;
     let mut session = grid.session(3);
     let count = "SELECT count(*) FROM t WHERE v LIKE 'mine%'";
     session
@@ -121,8 +121,8 @@ async fn own_writes_in_the_range_count() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_row_that_a_filter_would_have_kept_is_a_conflict() {
-    let grid = filled().await;
+async fn a_concurrent_write_that_matches_a_pushed_down_filter_conflicts() {
+    let grid = grid_with_rows().await;
     let (mut reader, mut writer) = (grid.session(1), grid.session(2));
     reader.batch("BEGIN; INSERT INTO other VALUES (1)").await.unwrap();
     assert_eq!(reader.number("SELECT count(*) FROM t WHERE v = 'new'").await.unwrap(), 0);
@@ -134,7 +134,7 @@ async fn a_row_that_a_filter_would_have_kept_is_a_conflict() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
 async fn a_scan_that_finds_nothing_can_be_cancelled_and_lets_others_work() {
-    let grid = filled().await;
+    let grid = grid_with_rows().await;
     let mut session = grid.session(1);
     // Half a minute in all.
     let slow = "SELECT count(*) FROM t WHERE length(replace(repeat(v, 2000), 'xx', 'y')) < 0";
@@ -168,7 +168,7 @@ async fn a_scan_that_finds_nothing_can_be_cancelled_and_lets_others_work() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn read_ahead_changes_neither_the_order_of_rows_nor_a_cursor_nor_a_conflict() {
-    let grid = filled().await;
+    let grid = grid_with_rows().await;
     let (mut session, mut other) = (grid.session(1), grid.session(2));
     let all = session.rows("SELECT n FROM t").await.unwrap();
     let numbers = Vec::from_iter(all.iter().map(|row| row[0].as_ref().unwrap().parse::<i64>().unwrap()));

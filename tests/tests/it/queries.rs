@@ -11,7 +11,7 @@ use quorate_tests::wait::Stalls;
 
 const ACCOUNTS: i64 = 40;
 /// What each account has at first.
-const OPENING: i64 = 1000;
+const OPENING_BALANCE: i64 = 1000;
 /// Changes that must have been committed while it was asked.
 const LOAD: u64 = 50;
 
@@ -19,7 +19,7 @@ const LOAD: u64 = 50;
 ///
 /// # Panics
 /// When that takes longer than a minute.
-fn ask_on(since: Instant, answers: usize, least: usize, changed: u64) -> bool {
+fn should_continue(since: Instant, answers: usize, least: usize, changed: u64) -> bool {
     let on = answers < least || changed < LOAD;
     assert!(!on || since.elapsed() < Duration::from_secs(60), "{answers} answers, {changed} changes");
     on
@@ -28,7 +28,7 @@ fn ask_on(since: Instant, answers: usize, least: usize, changed: u64) -> bool {
 const MOVED: &str = "SELECT coalesce(sum(amount), 0) FROM transfer";
 
 /// Counts a reader that is asked to try again.
-fn refused_for_once(failure: &Failure, lost: &mut usize) {
+fn count_retryable_failure(failure: &Failure, lost: &mut usize) {
     assert!(failure.is_retryable(), "{failure}");
     *lost += 1;
 }
@@ -44,13 +44,13 @@ async fn a_join_sees_one_snapshot_while_money_moves() {
          LEFT JOIN (SELECT target, sum(amount) AS amount FROM transfer GROUP BY target) i ON i.target = a.id \
          LEFT JOIN (SELECT source, sum(amount) AS amount FROM transfer GROUP BY source) o ON o.source = a.id";
     let (start, mut round) = (Instant::now(), 0);
-    while ask_on(start, round, 15, bank.committed()) {
+    while should_continue(start, round, 15, bank.committed()) {
         // Rows that it reads change all the time, and it never fails for that.
         let rows = gateways.session(round).rows(query).await.unwrap();
         assert_eq!(rows.len(), ACCOUNTS as usize);
         for row in rows {
             let number = |at: usize| row[at].as_ref().unwrap().parse::<i64>().unwrap();
-            assert_eq!(number(1), OPENING + number(2), "account {}", number(0));
+            assert_eq!(number(1), OPENING_BALANCE + number(2), "account {}", number(0));
         }
         round += 1;
     }
@@ -65,7 +65,7 @@ async fn a_read_only_block_sees_one_snapshot_while_money_moves() {
     Bank::create(&gateways, ACCOUNTS).await.unwrap();
     let bank = Bank::start(&gateways, ACCOUNTS, 6, 0, 22);
     let (start, mut round, mut lost) = (Instant::now(), 0, 0);
-    while ask_on(start, round - lost, 10, bank.committed()) {
+    while should_continue(start, round - lost, 10, bank.committed()) {
         let seen = async {
             let mut session = gateways.session(round);
             session.batch("BEGIN READ ONLY").await?;
@@ -83,11 +83,11 @@ async fn a_read_only_block_sees_one_snapshot_while_money_moves() {
         };
         match seen.await {
             Ok((moved, total, sum, again, later)) => {
-                assert_eq!((total, sum, again), (ACCOUNTS * OPENING, total, moved));
+                assert_eq!((total, sum, again), (ACCOUNTS * OPENING_BALANCE, total, moved));
                 assert!(later >= moved, "{later} after {moved}");
             }
             // When a disk is held up there is no common snapshot to be had, and what was read is validated like any other transaction.
-            Err(failure) => refused_for_once(&failure, &mut lost),
+            Err(failure) => count_retryable_failure(&failure, &mut lost),
         }
         round += 1;
     }
@@ -126,14 +126,14 @@ async fn a_result_too_large_to_be_held_back_streams_to_its_end_while_its_rows_ch
         });
     }
     let (start, mut round, mut lost) = (Instant::now(), 0, 0);
-    while ask_on(start, round - lost, 4, changed.load(Ordering::Relaxed)) {
+    while should_continue(start, round - lost, 4, changed.load(Ordering::Relaxed)) {
         match gateways.session(round).rows("SELECT v, t FROM wide").await {
             Ok(rows) => {
                 assert_eq!(rows.len(), ROWS as usize);
                 let sum: i64 = rows.iter().map(|row| row[0].as_ref().unwrap().parse::<i64>().unwrap()).sum();
                 assert_eq!(sum, 0);
             }
-            Err(failure) => refused_for_once(&failure, &mut lost),
+            Err(failure) => count_retryable_failure(&failure, &mut lost),
         }
         round += 1;
     }
@@ -166,7 +166,7 @@ async fn a_query_sees_its_transactions_own_writes_and_is_refused_when_it_is_outd
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn endless_joins_end_in_time_and_hold_nobody_up() {
+async fn endless_joins_end_in_time_and_block_no_other_session() {
     let grid = Grid::start().await;
     let mut other = grid.session(1);
     // All pairs, or those that a condition picks: with equal keys to find them by, and without. In the last case the first few thousand rows have no partner.

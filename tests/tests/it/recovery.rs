@@ -12,7 +12,7 @@ use quorate_proto::admin::DatabaseStatus;
 use quorate_tests::check::bank::Bank;
 use quorate_tests::grid::{DATABASE, Grid, Options, SETTLE};
 use quorate_tests::proxy::Link;
-use quorate_tests::sql::{Failure, retried};
+use quorate_tests::sql::{Failure, with_retries};
 use quorate_tests::wait::{Stalls, eventually};
 
 const ACCOUNTS: i64 = 60;
@@ -39,7 +39,7 @@ fn instances_of(status: &DatabaseStatus, set: u32) -> Vec<usize> {
 
 /// Waits until the status shows two elements as down, and the database as loaded all the same. The active management instance may be among those
 /// that were killed, and its successor has to hear from everybody first.
-async fn two_are_down(grid: &Grid) {
+async fn await_two_down(grid: &Grid) {
     eventually("two elements are down, and no more", SETTLE, async || {
         let status = grid.status().await?;
         let down = status.elements.iter().filter(|element| element.status == "down").count();
@@ -53,10 +53,8 @@ async fn two_are_down(grid: &Grid) {
 /// vanish in the middle of that.
 async fn between_flushes(element: &Path) {
     eventually("its last flush is neither new nor old", SETTLE, async || {
-        let newest = files_of_rows(element)?
-            .into_iter()
-            .map(|file| file.metadata()?.modified())
-            .collect::<Result<Vec<_>, _>>()?;
+        let newest =
+            data_files(element)?.into_iter().map(|file| file.metadata()?.modified()).collect::<Result<Vec<_>, _>>()?;
         let age = newest.into_iter().max().context("nothing was flushed yet")?.elapsed()?;
         anyhow::ensure!((2..24).contains(&age.as_secs()), "{age:?} ago");
         Ok(())
@@ -65,7 +63,7 @@ async fn between_flushes(element: &Path) {
 }
 
 /// The files in which an element keeps its rows.
-fn files_of_rows(element: &Path) -> anyhow::Result<Vec<PathBuf>> {
+fn data_files(element: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let current = std::fs::read_to_string(element.join("CURRENT"))?;
     let files = std::fs::read_dir(element.join(current.trim()))?.map(|entry| Ok(entry?.path()));
     let files = files.collect::<anyhow::Result<Vec<_>>>()?;
@@ -95,7 +93,7 @@ fn purged_sets(grid: &Grid, number: usize) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_that_vanish_under_a_flush_cost_their_element_and_not_the_instance() {
+async fn files_that_vanish_during_a_flush_fail_their_element_and_not_the_instance() {
     // Nobody can take over, so the element goes on until it needs a new file: to flush by the clock, or because its buffers are full.
     for (config, rows) in [(RETENTION, 10), ("", 2000)] {
         let options = Options { instances: 1, k: 1, replica_sets: 2, config: config.to_owned(), ..Options::default() };
@@ -120,7 +118,7 @@ async fn files_that_vanish_under_a_flush_cost_their_element_and_not_the_instance
 
 /// Changes a byte in the middle of the largest file of rows of an element, and says which file.
 fn damage(element: &Path) -> String {
-    let rows = files_of_rows(element).unwrap().into_iter();
+    let rows = data_files(element).unwrap().into_iter();
     let largest = rows.max_by_key(|file| file.metadata().unwrap().len()).expect("rows were flushed");
     let mut bytes = std::fs::read(&largest).unwrap();
     let middle = bytes.len() / 2;
@@ -130,7 +128,7 @@ fn damage(element: &Path) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damage_that_only_reading_finds_costs_one_more_start() {
+async fn corruption_found_by_a_read_is_repaired_after_one_restart() {
     let mut grid = Grid::start().await;
     let mut session = grid.session(1);
     session.batch("CREATE TABLE t (id bigint PRIMARY KEY, v text) DISTRIBUTE BY HASH (id)").await.unwrap();
@@ -144,7 +142,7 @@ async fn damage_that_only_reading_finds_costs_one_more_start() {
     let damaged = status.elements.iter().find(|e| e.instance == "instance3" && e.replica_set == 2).unwrap().number;
     // A clean stop writes all rows to files.
     grid.instance(3).signal("TERM");
-    assert!(grid.instance(3).ended(Duration::from_secs(30)).await.success());
+    assert!(grid.instance(3).await_exit(Duration::from_secs(30)).await.success());
     let file = damage(&grid.instance(3).data().join("elements").join(damaged.to_string()));
     grid.expect_error("shutting down to protect the data");
     grid.expect_error("files lost or damaged");
@@ -154,7 +152,7 @@ async fn damage_that_only_reading_finds_costs_one_more_start() {
     while grid.instance(3).is_running() && Instant::now() < deadline {
         grid.admin().run(&["dbVerify", DATABASE]).await;
     }
-    assert!(!grid.instance(3).ended(SETTLE).await.success());
+    assert!(!grid.instance(3).await_exit(SETTLE).await.success());
     grid.restart(3);
     eventually("another element has taken its place", Duration::from_secs(60), async || {
         let status = grid.status().await?;
@@ -187,7 +185,7 @@ async fn t39_t41_t55_t56_t57_d07_an_element_that_was_away_catches_up_from_the_lo
     let handed_before = handed_over(&grid);
     let mut session = grid.session(here);
     // Changes of tables and rows go on without it.
-    retried(SETTLE, || async {
+    with_retries(SETTLE, || async {
         let mut session = grid.session(here);
         session
             .batch("CREATE TABLE IF NOT EXISTS meanwhile (id bigint PRIMARY KEY, v text) DISTRIBUTE BY HASH (id)")
@@ -217,7 +215,7 @@ async fn t39_t41_t55_t56_t57_d07_an_element_that_was_away_catches_up_from_the_lo
         assert_eq!(element.message, "caught up from the log", "{element:?}");
     }
     assert_eq!(copies_sent(&grid), 0, "nobody copied anything");
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     // It has come back as a follower: it leads its share again since its successor gave that up, and not before.
     assert!(handed_over(&grid) > handed_before, "nobody handed over leadership");
     grid.settled().await;
@@ -232,7 +230,7 @@ async fn t39_t41_t55_t56_t57_d07_an_element_that_was_away_catches_up_from_the_lo
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t73_t79_the_newest_element_decides_what_the_others_get() {
+async fn t73_t79_lagging_elements_recover_from_the_newest_one() {
     let mut grid = Grid::start_with(Options { replica_sets: 1, ..Options::default() }).await;
     grid.session(1).batch("CREATE TABLE t (id bigint PRIMARY KEY)").await.unwrap();
     let newest = grid.leader(1).await;
@@ -240,7 +238,7 @@ async fn t73_t79_the_newest_element_decides_what_the_others_get() {
     grid.kill(oldest);
     let mut session = grid.session(newest);
     for id in 1..=50 {
-        retried(SETTLE, || async { grid.session(newest).batch(&format!("INSERT INTO t VALUES ({id})")).await })
+        with_retries(SETTLE, || async { grid.session(newest).batch(&format!("INSERT INTO t VALUES ({id})")).await })
             .await
             .unwrap();
     }
@@ -277,7 +275,7 @@ async fn t42_d08_failures_in_several_replica_sets_at_once_and_again() {
     let gateways = grid.gateways();
     Bank::create(&gateways, ACCOUNTS).await.unwrap();
     // Each client insists on its transfer, so that no set is passed over.
-    let bank = Bank::start_persistent(&gateways, ACCOUNTS, 6, 1, 41);
+    let bank = Bank::start_retrying(&gateways, ACCOUNTS, 6, 1, 41);
     bank.progress(100).await;
     // The leaders of both sets, and after their return the leaders of then.
     for _ in 0..2 {
@@ -294,7 +292,7 @@ async fn t42_d08_failures_in_several_replica_sets_at_once_and_again() {
             Ok(())
         })
         .await;
-        two_are_down(&grid).await;
+        await_two_down(&grid).await;
         for victim in victims {
             grid.restart(victim);
         }
@@ -324,7 +322,7 @@ async fn d08_the_successor_of_a_lost_leader_may_be_lost_too() {
         lost.push(victim);
         bank.progress(100).await;
     }
-    two_are_down(&grid).await;
+    await_two_down(&grid).await;
     lost.iter().for_each(|number| grid.restart(*number));
     grid.settled().await;
     bank.finish().await.unwrap();
@@ -332,10 +330,10 @@ async fn d08_the_successor_of_a_lost_leader_may_be_lost_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t18_an_open_transaction_whose_link_breaks_is_rolled_back_and_its_repetition_succeeds() {
+async fn t18_an_open_transaction_whose_link_breaks_is_rolled_back_and_its_retry_succeeds() {
     let mut grid = Grid::start_with(Options { proxied: true, ..Options::default() }).await;
     // Each instance leads a set, so that the transaction needs the link.
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     let mut session = grid.session(1);
     session.batch("CREATE TABLE t (id bigint PRIMARY KEY, v bigint) DISTRIBUTE BY HASH (id)").await.unwrap();
     session.batch("INSERT INTO t SELECT i, 0 FROM generate_series(1, 12) AS g(i)").await.unwrap();
@@ -355,7 +353,7 @@ async fn t18_an_open_transaction_whose_link_breaks_is_rolled_back_and_its_repeti
     if let Err(failure) = outcome {
         assert!(failure.is_retryable(), "{failure}");
         session.batch("ROLLBACK").await.unwrap();
-        retried(SETTLE, || async {
+        with_retries(SETTLE, || async {
             let mut session = grid.session(1);
             session.batch("BEGIN; UPDATE t SET v = v + 1; UPDATE t SET v = v + 1; COMMIT").await
         })
@@ -370,20 +368,20 @@ async fn t18_an_open_transaction_whose_link_breaks_is_rolled_back_and_its_repeti
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t18_an_open_transaction_that_others_overtook_while_it_was_cut_off_is_refused_and_its_repetition_succeeds() {
+async fn t18_a_disconnected_transaction_that_others_overtook_is_refused_and_its_retry_succeeds() {
     let grid = Grid::start_with(Options { proxied: true, ..Options::default() }).await;
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     let mut session = grid.session(1);
     session.batch("CREATE TABLE t (id bigint PRIMARY KEY, v bigint) DISTRIBUTE BY HASH (id)").await.unwrap();
     session.batch("INSERT INTO t SELECT i, 0 FROM generate_series(1, 12) AS g(i)").await.unwrap();
     session.batch("BEGIN; UPDATE t SET v = v + 1; SELECT * FROM t FOR UPDATE").await.unwrap();
-    grid.link_all(1, Link::Silent);
+    grid.set_all_links(1, Link::Silent);
     // The others have a majority of each set. Locks of a gateway that is silent hold nobody up for long.
-    retried(SETTLE, || async { grid.session(2).batch("UPDATE t SET v = v + 10").await }).await.unwrap();
+    with_retries(SETTLE, || async { grid.session(2).batch("UPDATE t SET v = v + 10").await }).await.unwrap();
     grid.network().heal();
     grid.settled().await;
     assert_eq!(session.refused("COMMIT").await, "40001");
-    retried(SETTLE, || async { grid.session(1).batch("UPDATE t SET v = v + 1").await }).await.unwrap();
+    with_retries(SETTLE, || async { grid.session(1).batch("UPDATE t SET v = v + 1").await }).await.unwrap();
     assert_eq!(grid.session(3).number("SELECT sum(v) FROM t").await.unwrap(), 132, "nothing of the first try is there");
     grid.finish().await;
 }
@@ -397,7 +395,7 @@ async fn t27_an_outage_of_five_seconds_heals_without_an_operator() {
     let bank = Bank::start(&gateways, ACCOUNTS, 6, 1, 51);
     bank.progress(100).await;
     let healed = Instant::now() + Duration::from_secs(5);
-    grid.link_all(isolated, Link::Silent);
+    grid.set_all_links(isolated, Link::Silent);
     bank.progress(20).await;
     tokio::time::sleep_until(healed.into()).await;
     grid.network().heal();
@@ -409,7 +407,7 @@ async fn t27_an_outage_of_five_seconds_heals_without_an_operator() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs an idle machine"]
-async fn t17_t102_nobody_gets_into_a_stopped_instance_and_everybody_into_the_next() {
+async fn t17_t102_a_stopped_instance_refuses_connections_and_clients_reach_the_next() {
     let mut grid = Grid::start().await;
     grid.kill(1);
     let (stalls, start) = (Stalls::watch(), Instant::now());
@@ -448,7 +446,7 @@ async fn t14_t15_t16_t20_t22_an_instance_that_ends_itself_costs_others_a_retry_a
     grid.expect_error("panicked at");
     grid.restart_with(broken, &["element.after_prepare=panic".to_owned()]);
     grid.settled().await;
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     let survivors: Vec<usize> = (1..=3).filter(|number| *number != broken).collect();
     let others = quorate_tests::sql::Gateways {
         ports: survivors.iter().map(|number| gateways.ports[number - 1]).collect(),
@@ -456,8 +454,8 @@ async fn t14_t15_t16_t20_t22_an_instance_that_ends_itself_costs_others_a_retry_a
     };
     let mut single = grid.session(survivors[0]);
     // Each transfer is repeated until it is done, a bounded number of times.
-    let bank = Bank::start_persistent(&others, ACCOUNTS, 4, 1, 61);
-    assert!(!grid.instance(broken).ended(SETTLE).await.success());
+    let bank = Bank::start_retrying(&others, ACCOUNTS, 4, 1, 61);
+    assert!(!grid.instance(broken).await_exit(SETTLE).await.success());
     let (stalls, ended) = (Stalls::watch(), Instant::now());
     let before = bank.committed();
     // Single statements are repeated by the gateway itself.
@@ -472,7 +470,7 @@ async fn t14_t15_t16_t20_t22_an_instance_that_ends_itself_costs_others_a_retry_a
     assert!(bank.committed() > before && stalled < limit, "others stood still for {stalled:?}, of {limit:?}");
     grid.restart(broken);
     grid.settled().await;
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     bank.progress(100).await;
     // The same voter once more, without a word: its groups go on with the two others.
     grid.kill(broken);
@@ -488,7 +486,7 @@ async fn t14_t15_t16_t20_t22_an_instance_that_ends_itself_costs_others_a_retry_a
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_instance_that_is_starting_founds_no_second_grid() {
+async fn a_starting_instance_bootstraps_no_second_grid() {
     let mut grid = Grid::start().await;
     // A member waits a while for a frozen one when it starts.
     grid.instance(2).signal("STOP");
@@ -510,7 +508,7 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "slow: make test-long runs it"]
-    async fn t58_t59_t60_the_files_of_running_elements_are_deleted_under_load_and_nobody_notices() {
+    async fn t58_t59_t60_deleting_the_files_of_running_elements_under_load_does_not_affect_clients() {
         let mut grid = Grid::start_with(Options { config: RETENTION.to_owned(), ..Options::default() }).await;
         let gateways = grid.gateways();
         Bank::create(&gateways, ACCOUNTS).await.unwrap();
@@ -537,7 +535,7 @@ mod long {
             grid.instance(number).signal("TERM");
         }
         for number in 1..=3 {
-            assert!(grid.instance(number).ended(Duration::from_secs(30)).await.success());
+            assert!(grid.instance(number).await_exit(Duration::from_secs(30)).await.success());
             let file = grid.instance(number).data().with_file_name("quorate.toml");
             let text = std::fs::read_to_string(&file).unwrap();
             let usual: Vec<&str> = text.lines().filter(|line| *line != RETENTION).collect();

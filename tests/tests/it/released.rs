@@ -19,16 +19,16 @@ use quorate_tests::wait::eventually;
 
 use crate::distribution::{ALL_KINDS, contents};
 use crate::formats::{NEWEST_LEVEL, write_format_4};
-use crate::topology::second_returns_among_strangers;
+use crate::topology::replace_first_while_second_is_down;
 
 /// The first release; it knows no feature levels.
-const FIRST: &str = "496a7fb";
+const RELEASE_LEVEL_1: &str = "496a7fb";
 /// The release of feature level 2.
-const SECOND: &str = "83fbcf3";
+const RELEASE_LEVEL_2: &str = "83fbcf3";
 /// The release of feature level 3.
-const THIRD: &str = "848f68a";
+const RELEASE_LEVEL_3: &str = "848f68a";
 /// The release of feature level 4.
-const FOURTH: &str = "1ce2ff3";
+const RELEASE_LEVEL_4: &str = "1ce2ff3";
 const ACCOUNTS: i64 = 60;
 const QUERIES_3: &str = include_str!("../../formats/queries3.sql");
 const QUERIES_4: &str = include_str!("../../formats/queries4.sql");
@@ -53,7 +53,7 @@ const NEEDS_LEVEL_3: [(&str, &str); 16] = [
 ];
 
 /// Ends an instance as an operator would, and starts it with another program.
-async fn change_program(grid: &mut Grid, number: usize, program: Option<&Path>) {
+async fn restart_with_binary(grid: &mut Grid, number: usize, program: Option<&Path>) {
     let up_since = async |grid: &Grid| {
         let (known, name) = (grid.admin().display().await?.instances, format!("instance{number}"));
         anyhow::Ok(known.iter().find(|it| it.name == name && it.up).map(|it| it.since_ms))
@@ -61,7 +61,7 @@ async fn change_program(grid: &mut Grid, number: usize, program: Option<&Path>) 
     let before = eventually("the grid is shown", SETTLE, async || up_since(grid).await).await;
     let instance = grid.instance(number);
     instance.signal("TERM");
-    assert!(instance.ended(SETTLE).await.success(), "instance{number} stops cleanly");
+    assert!(instance.await_exit(SETTLE).await.success(), "instance{number} stops cleanly");
     instance.set_program(program);
     grid.restart(number);
     // A sole manager has nobody to record its stop: until its first report it shows its elements as they were.
@@ -71,7 +71,7 @@ async fn change_program(grid: &mut Grid, number: usize, program: Option<&Path>) 
     })
     .await;
     grid.settled().await;
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
 }
 
 /// Everything that clients can bring into the log of a replica set, so that programs of both kinds apply it: schema changes, large transactions in batches,
@@ -126,10 +126,10 @@ async fn finalize(grid: &mut Grid) {
 async fn assert_third_refuses(grid: &mut Grid, old: &Path) {
     let instance = grid.instance(3);
     instance.signal("TERM");
-    assert!(instance.ended(SETTLE).await.success());
+    assert!(instance.await_exit(SETTLE).await.success());
     instance.set_program(Some(old));
     grid.restart(3);
-    let (ended, log) = (grid.instance(3).ended(SETTLE).await, grid.log_text(3));
+    let (ended, log) = (grid.instance(3).await_exit(SETTLE).await, grid.log_text(3));
     assert!(!ended.success() && log.contains(&format!("has format {NEWEST_LEVEL}")), "{log}");
 }
 
@@ -176,17 +176,17 @@ async fn assert_change_is_streamed(grid: &Grid, writer: usize, reader: usize, no
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries"]
 async fn a_grid_at_level_4_keeps_its_features_while_it_is_upgraded_under_load_and_back() {
-    let (released, backups) = (Released::unpack(FOURTH), tempfile::tempdir().unwrap());
+    let (released, backups) = (Released::unpack(RELEASE_LEVEL_4), tempfile::tempdir().unwrap());
     let (old, backups) = (released.server(), backups.path());
     let config = "leaders_follow_load = false".to_owned();
     let mut grid = Grid::start_with(Options { program: Some(old.clone()), config, ..Options::default() }).await;
     grid.session(1).batch(ALL_KINDS).await.unwrap();
     let (before, gateways) = (contents(&grid).await, grid.gateways());
     Bank::create(&gateways, ACCOUNTS).await.unwrap();
-    let bank = Bank::start_persistent(&gateways, ACCOUNTS, 2, 1, 18);
+    let bank = Bank::start_retrying(&gateways, ACCOUNTS, 2, 1, 18);
 
     // This version writes the definitions, and the released one uses them.
-    change_program(&mut grid, 1, None).await;
+    restart_with_binary(&mut grid, 1, None).await;
     let mut session = grid.session(1);
     for statement in include_str!("../../formats/format4.sql").split_terminator(";\n") {
         session.batch(statement).await.unwrap_or_else(|failure| panic!("{statement}: {failure}"));
@@ -198,14 +198,14 @@ async fn a_grid_at_level_4_keeps_its_features_while_it_is_upgraded_under_load_an
     use_level_2(&grid, 1, "mixed", backups).await;
     assert_gateways_agree(&grid, QUERIES_4).await;
     for number in [2, 3] {
-        change_program(&mut grid, number, None).await;
+        restart_with_binary(&mut grid, number, None).await;
     }
     await_finalizable(&grid, 4).await;
     use_level_2(&grid, 2, "upgraded", backups).await;
-    assert_eq!(grid.admin().using(&released.admin()).status("demo").await.unwrap().open, "open");
+    assert_eq!(grid.admin().with_program(&released.admin()).status("demo").await.unwrap().open, "open");
 
     // The released version reads what this one wrote, as a gateway, a leader and the active manager.
-    change_program(&mut grid, 3, Some(&old)).await;
+    restart_with_binary(&mut grid, 3, Some(&old)).await;
     assert_not_finalizable(&grid, 4).await;
     grid.admin().must("mgmtActiveSwitch localhost.instance3").await;
     use_level_2(&grid, 3, "back", backups).await;
@@ -213,13 +213,13 @@ async fn a_grid_at_level_4_keeps_its_features_while_it_is_upgraded_under_load_an
     grid.admin().must(&format!("dbBackup demo -to {} -verify", backups.display())).await;
     bank.progress(50).await;
 
-    change_program(&mut grid, 3, None).await;
+    restart_with_binary(&mut grid, 3, None).await;
     finalize(&mut grid).await;
     assert_third_refuses(&mut grid, &old).await;
     grid.instance(3).set_program(None);
     grid.restart(3);
     grid.settled().await;
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     assert_change_is_streamed(&grid, 3, 1, "after finalizing").await;
     assert_gateways_agree(&grid, QUERIES_4).await;
     assert_eq!(contents(&grid).await, before);
@@ -230,17 +230,17 @@ async fn a_grid_at_level_4_keeps_its_features_while_it_is_upgraded_under_load_an
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries"]
 async fn a_grid_at_level_3_keeps_its_features_while_it_is_upgraded_under_load_and_back() {
-    let (released, backups) = (Released::unpack(THIRD), tempfile::tempdir().unwrap());
+    let (released, backups) = (Released::unpack(RELEASE_LEVEL_3), tempfile::tempdir().unwrap());
     let (old, backups) = (released.server(), backups.path());
     let config = "leaders_follow_load = false".to_owned();
     let mut grid = Grid::start_with(Options { program: Some(old.clone()), config, ..Options::default() }).await;
     grid.session(1).batch(ALL_KINDS).await.unwrap();
     let (before, gateways) = (contents(&grid).await, grid.gateways());
     Bank::create(&gateways, ACCOUNTS).await.unwrap();
-    let bank = Bank::start_persistent(&gateways, ACCOUNTS, 2, 1, 17);
+    let bank = Bank::start_retrying(&gateways, ACCOUNTS, 2, 1, 17);
 
     // This version writes the definitions, and the released one uses them.
-    change_program(&mut grid, 1, None).await;
+    restart_with_binary(&mut grid, 1, None).await;
     let mut session = grid.session(1);
     for statement in include_str!("../../formats/format3.sql").split_terminator(";\n") {
         session.batch(statement).await.unwrap_or_else(|failure| panic!("{statement}: {failure}"));
@@ -254,26 +254,26 @@ async fn a_grid_at_level_3_keeps_its_features_while_it_is_upgraded_under_load_an
     use_level_2(&grid, 1, "mixed", backups).await;
     assert_gateways_agree(&grid, QUERIES_3).await;
     for number in [2, 3] {
-        change_program(&mut grid, number, None).await;
+        restart_with_binary(&mut grid, number, None).await;
     }
     await_finalizable(&grid, 3).await;
     use_level_2(&grid, 2, "upgraded", backups).await;
-    assert_eq!(grid.admin().using(&released.admin()).status("demo").await.unwrap().open, "open");
+    assert_eq!(grid.admin().with_program(&released.admin()).status("demo").await.unwrap().open, "open");
 
-    change_program(&mut grid, 3, Some(&old)).await;
+    restart_with_binary(&mut grid, 3, Some(&old)).await;
     assert_not_finalizable(&grid, 3).await;
     grid.admin().must("mgmtActiveSwitch localhost.instance3").await;
     use_level_2(&grid, 3, "back", backups).await;
     grid.admin().must(&format!("dbBackup demo -to {} -verify", backups.display())).await;
     bank.progress(50).await;
 
-    change_program(&mut grid, 3, None).await;
+    restart_with_binary(&mut grid, 3, None).await;
     finalize(&mut grid).await;
     assert_third_refuses(&mut grid, &old).await;
     grid.instance(3).set_program(None);
     grid.restart(3);
     grid.settled().await;
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     assert_gateways_agree(&grid, QUERIES_3).await;
     assert_eq!(contents(&grid).await, before);
     bank.finish().await.unwrap();
@@ -283,14 +283,14 @@ async fn a_grid_at_level_3_keeps_its_features_while_it_is_upgraded_under_load_an
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries"]
 async fn a_grid_is_upgraded_under_load_and_back() {
-    let released = Released::unpack(FIRST);
+    let released = Released::unpack(RELEASE_LEVEL_1);
     let old = released.server();
     // So little that the larger transactions are sent ahead in batches.
     let config = "transaction_memory = \"1MiB\"".to_owned();
     let mut grid = Grid::start_with(Options { program: Some(old.clone()), config, ..Options::default() }).await;
     let gateways = grid.gateways();
     Bank::create(&gateways, ACCOUNTS).await.unwrap();
-    let bank = Bank::start_persistent(&gateways, ACCOUNTS, 4, 1, 15);
+    let bank = Bank::start_retrying(&gateways, ACCOUNTS, 4, 1, 15);
     bank.progress(100).await;
 
     // Restarts may gather the clients at one gateway. An instance gets the key when it has run the old program for the last time.
@@ -299,7 +299,7 @@ async fn a_grid_is_upgraded_under_load_and_back() {
 
     // One log, applied by both programs: every comparison of replicas checks that they do the same.
     for number in 1..=3 {
-        change_program(&mut grid, number, None).await;
+        restart_with_binary(&mut grid, number, None).await;
         write_all_kinds(&grid, number % 3 + 1, &format!("kinds{number}")).await;
         bank.progress(100).await;
         grid.verify().await;
@@ -313,7 +313,7 @@ async fn a_grid_is_upgraded_under_load_and_back() {
 
     // The way back, which leads over the same data.
     for number in [2, 3] {
-        change_program(&mut grid, number, Some(&old)).await;
+        restart_with_binary(&mut grid, number, Some(&old)).await;
         bank.progress(100).await;
     }
     write_all_kinds(&grid, 2, "back").await;
@@ -322,7 +322,7 @@ async fn a_grid_is_upgraded_under_load_and_back() {
 
     keep_spread(&mut grid, 2);
     for number in [2, 3] {
-        change_program(&mut grid, number, None).await;
+        restart_with_binary(&mut grid, number, None).await;
     }
     finalize(&mut grid).await;
     bank.progress(100).await;
@@ -331,7 +331,7 @@ async fn a_grid_is_upgraded_under_load_and_back() {
     grid.instance(3).set_program(None);
     grid.restart(3);
     grid.settled().await;
-    grid.leaders_spread().await;
+    grid.await_leaders_spread().await;
     write_all_kinds(&grid, 3, "after").await;
     // The released program wrote this table.
     let mut session = grid.session(3);
@@ -346,10 +346,11 @@ async fn a_grid_is_upgraded_under_load_and_back() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries"]
 async fn operators_tools_of_both_versions_understand_both_grids() {
-    let released = Released::unpack(FIRST);
+    let released = Released::unpack(RELEASE_LEVEL_1);
     let mut grid = Grid::start_with(Options { program: Some(released.server()), ..Options::default() }).await;
     for number in 1..=3 {
-        for (name, tool) in [("today's", grid.admin()), ("the released", &grid.admin().using(&released.admin()))] {
+        for (name, tool) in [("today's", grid.admin()), ("the released", &grid.admin().with_program(&released.admin()))]
+        {
             eventually(&format!("{name} tool shows a healthy grid"), SETTLE, async || {
                 let health = tool.status("demo").await?.health;
                 anyhow::ensure!(health == "Normal", "{health}");
@@ -357,7 +358,7 @@ async fn operators_tools_of_both_versions_understand_both_grids() {
             })
             .await;
         }
-        change_program(&mut grid, number, None).await;
+        restart_with_binary(&mut grid, number, None).await;
         // Managers of both kinds are looked at, and none is given a command that would end an older one.
         eventually("mgmtExamine finds all well", SETTLE, async || {
             let shown = grid.admin().run(&["mgmtExamine"]).await.done()?;
@@ -379,7 +380,7 @@ async fn operators_tools_of_both_versions_understand_both_grids() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries"]
 async fn an_instance_that_missed_the_end_of_the_upgrade_finds_the_grid_by_its_configuration() {
-    let released = Released::unpack(FIRST);
+    let released = Released::unpack(RELEASE_LEVEL_1);
     let program = Some(released.server());
     let mut grid = Grid::start_with(Options {
         instances: 2,
@@ -391,18 +392,18 @@ async fn an_instance_that_missed_the_end_of_the_upgrade_finds_the_grid_by_its_co
     })
     .await;
     for number in [2, 1] {
-        change_program(&mut grid, number, None).await;
+        restart_with_binary(&mut grid, number, None).await;
     }
     grid.kill(2);
     eventually("it is finalised", SETTLE, async || grid.admin().run(&["gridUpgrade", "-finalize"]).await.done()).await;
-    second_returns_among_strangers(grid).await;
+    replace_first_while_second_is_down(grid).await;
 }
 
 /// That version would ignore the home in a table's descriptor, and look for the rows in other replica sets.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries"]
 async fn a_grid_at_level_3_refuses_a_restored_table_that_has_a_home() {
-    let (released, backups) = (Released::unpack(THIRD), tempfile::tempdir().unwrap());
+    let (released, backups) = (Released::unpack(RELEASE_LEVEL_3), tempfile::tempdir().unwrap());
     let (options, location) = (Options { instances: 1, k: 1, ..Options::default() }, backups.path().display());
     let new = Grid::start_with(options.clone()).await;
     new.session(1).batch("ALTER DATABASE demo PLACEMENT auto").await.unwrap();
@@ -428,16 +429,16 @@ mod long {
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "needs the released binaries"]
     async fn a_grid_at_level_2_keeps_its_features_while_it_is_upgraded_under_load_and_back() {
-        let (released, backups) = (Released::unpack(SECOND), tempfile::tempdir().unwrap());
+        let (released, backups) = (Released::unpack(RELEASE_LEVEL_2), tempfile::tempdir().unwrap());
         let (old, backups) = (released.server(), backups.path());
         let config = "transaction_memory = \"1MiB\"\nleaders_follow_load = false".to_owned();
         let mut grid = Grid::start_with(Options { program: Some(old.clone()), config, ..Options::default() }).await;
         grid.session(1).batch(ALL_KINDS).await.unwrap();
         let (before, gateways) = (contents(&grid).await, grid.gateways());
         Bank::create(&gateways, ACCOUNTS).await.unwrap();
-        let bank = Bank::start_persistent(&gateways, ACCOUNTS, 2, 1, 16);
+        let bank = Bank::start_retrying(&gateways, ACCOUNTS, 2, 1, 16);
 
-        change_program(&mut grid, 1, None).await;
+        restart_with_binary(&mut grid, 1, None).await;
         write_all_kinds(&grid, 1, "kinds").await;
         use_level_2(&grid, 1, "mixed", backups).await;
         grid.session(1).batch("CREATE TABLE plain (n numeric, a int[], v text)").await.unwrap();
@@ -449,15 +450,15 @@ mod long {
         assert_eq!(grid.session(1).number(new_filter).await.unwrap(), 4000);
         grid.verify().await;
         for number in [2, 3] {
-            change_program(&mut grid, number, None).await;
+            restart_with_binary(&mut grid, number, None).await;
         }
         await_finalizable(&grid, 2).await;
         use_level_2(&grid, 2, "upgraded", backups).await;
         bank.progress(50).await;
-        assert_eq!(grid.admin().using(&released.admin()).status("demo").await.unwrap().open, "open");
+        assert_eq!(grid.admin().with_program(&released.admin()).status("demo").await.unwrap().open, "open");
 
         // The released version reads what this one wrote, as a gateway, a leader and the active manager.
-        change_program(&mut grid, 3, Some(&old)).await;
+        restart_with_binary(&mut grid, 3, Some(&old)).await;
         assert_not_finalizable(&grid, 2).await;
         grid.admin().must("mgmtActiveSwitch localhost.instance3").await;
         assert_eq!(grid.session(3).number("SELECT n FROM upgraded WHERE n = 7").await.unwrap(), 7);
@@ -465,14 +466,14 @@ mod long {
         grid.admin().must(&format!("dbBackup demo -to {} -verify", backups.display())).await;
         grid.verify().await;
 
-        change_program(&mut grid, 3, None).await;
+        restart_with_binary(&mut grid, 3, None).await;
         finalize(&mut grid).await;
         bank.progress(50).await;
         assert_third_refuses(&mut grid, &old).await;
         grid.instance(3).set_program(None);
         grid.restart(3);
         grid.settled().await;
-        grid.leaders_spread().await;
+        grid.await_leaders_spread().await;
         use_level_2(&grid, 3, "finalized", backups).await;
         for (statement, _) in NEEDS_LEVEL_3 {
             grid.session(1).batch(statement).await.unwrap_or_else(|failure| panic!("{statement}: {failure}"));

@@ -9,8 +9,8 @@ use quorate_replication::Lsn;
 use quorate_tests::check::bank::Bank;
 use quorate_tests::check::mirror::Mirror;
 use quorate_tests::grid::{Grid, Options, SETTLE};
-use quorate_tests::replication::Replicator;
-use quorate_tests::sql::{Session, retried};
+use quorate_tests::replication::ReplicationClient;
+use quorate_tests::sql::{Session, with_retries};
 use quorate_tests::wait::eventually;
 
 use crate::{backups, distribution, durability, probes};
@@ -44,10 +44,10 @@ async fn position(session: &mut Session, query: &str) -> Lsn {
 }
 
 async fn must(grid: &Grid, sql: &str) {
-    retried(SETTLE, || async { grid.session(1).batch(sql).await }).await.unwrap();
+    with_retries(SETTLE, || async { grid.session(1).batch(sql).await }).await.unwrap();
 }
 
-async fn warning(grid: &Grid, part: &str) {
+async fn await_warning(grid: &Grid, part: &str) {
     eventually(part, SETTLE, async || {
         let warnings = grid.status().await?.warnings;
         ensure!(warnings.iter().any(|warning| warning.contains(part)), "{warnings:?}");
@@ -58,10 +58,10 @@ async fn warning(grid: &Grid, part: &str) {
 
 /// Checks that the slot `s` is lost, and that the remedy works. Returns the start of the new slot.
 async fn replace_lost_slot(grid: &Grid, cause: &str) -> Lsn {
-    warning(grid, &format!("replication slot s is lost because {cause}")).await;
+    await_warning(grid, &format!("replication slot s is lost because {cause}")).await;
     let mut session = grid.session(1);
     assert_eq!(session.value("SELECT wal_status FROM pg_replication_slots").await.unwrap(), "lost");
-    let mut consumer = Replicator::connect(grid.gateways().ports[0], "demo").await.unwrap();
+    let mut consumer = ReplicationClient::connect(grid.gateways().ports[0], "demo").await.unwrap();
     let error = consumer.start("s", Lsn(0), "").await.unwrap_err().to_string();
     assert!(error.starts_with("55000") && error.contains(cause) && error.contains("copy the tables again"), "{error}");
     session.batch("SELECT pg_drop_replication_slot('s')").await.unwrap();
@@ -103,7 +103,7 @@ async fn nothing_is_missing_after_kills_ddl_and_moves_under_load() {
     for sets in [5, 2] {
         bank.progress(100).await;
         grid.admin().must(&format!("dbDistribute demo -replicaSets {sets} -apply -nowait")).await;
-        distribution::map(&grid, "it is done", |reply| reply.goal == 0).await;
+        distribution::await_map(&grid, "it is done", |reply| reply.goal == 0).await;
         bank.progress(50).await;
         if sets == 5 {
             mirror.progress(150).await;
@@ -129,7 +129,7 @@ async fn a_slot_continues_after_a_rollback_at_durability_0() {
     grid.cut_power(&[1, 2, 3]);
     drop(bank);
     (1..=3).for_each(|number| grid.restart(number));
-    durability::go_back(&grid).await;
+    durability::epoch_rollback(&grid).await;
     durability::open(&grid).await;
     assert!(grid.status().await.unwrap().durability.unwrap().went_back.is_some());
     must(&grid, "UPDATE account SET balance = balance + CASE id WHEN 1 THEN 1 ELSE -1 END WHERE id < 3").await;
@@ -148,7 +148,7 @@ async fn a_slot_that_retains_too_much_is_reported_and_then_lost() {
     session.batch("ALTER DATABASE demo SET max_slot_wal_keep_size = '5MB'").await.unwrap();
     session.batch(SLOT).await.unwrap();
     session.batch(&insert_mib(3)).await.unwrap();
-    warning(&grid, "replication slot s retains 3 of at most 5 MiB").await;
+    await_warning(&grid, "replication slot s retains 3 of at most 5 MiB").await;
     assert!(grid.admin().must("dbStatus demo").await.contains("Replication slot s: inactive, 3"));
     let metrics = probes::get(&address, "/metrics").await.unwrap().1;
     assert!(metrics.contains("quorate_replication_slot_retained_bytes{database=\"demo\",slot=\"s\"} 3"), "{metrics}");
@@ -158,7 +158,7 @@ async fn a_slot_that_retains_too_much_is_reported_and_then_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_costs_a_slot_that_lags_and_still_takes_deletes() {
+async fn a_full_disk_invalidates_a_lagging_slot_and_still_accepts_deletes() {
     let (mut grid, mut session) = with_table(single()).await;
     session.batch(SLOT).await.unwrap();
     session.batch(&insert_mib(17)).await.unwrap();
@@ -181,7 +181,7 @@ async fn an_eviction_and_a_restore_lose_slots_and_positions_never_repeat() {
     session.batch(&insert_mib(1)).await.unwrap();
     let before = position(&mut session, "SELECT pg_current_wal_lsn()").await;
     grid.admin().must("dbDistribute demo -evict localhost.instance2 -apply -yes").await;
-    distribution::map(&grid, "it is done", |reply| reply.goal == 0).await;
+    distribution::await_map(&grid, "it is done", |reply| reply.goal == 0).await;
     assert!(replace_lost_slot(&grid, cause).await > before);
 
     let location = grid.folder().join("backups");
@@ -258,13 +258,14 @@ async fn tables_that_appear_while_the_first_slot_is_created_are_captured() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_role_with_the_attribute_gets_a_replication_connection() {
-    let grid = crate::doors::secured(single()).await;
+    let grid = crate::access::secured_grid(single()).await;
     let mut session = grid.session(1);
     let roles = "CREATE ROLE feeder LOGIN REPLICATION PASSWORD 'secret'; CREATE ROLE member LOGIN PASSWORD 'secret' \
         IN ROLE feeder";
     session.batch(roles).await.unwrap();
     let port = grid.gateways().ports[0];
-    let login = async |role: &str| Replicator::open(&format!("postgres://{role}:secret@127.0.0.1:{port}/demo")).await;
+    let login =
+        async |role: &str| ReplicationClient::open(&format!("postgres://{role}:secret@127.0.0.1:{port}/demo")).await;
     let refusal = format!("{:#}", login("member").await.err().unwrap());
     assert!(refusal.contains("replication role"), "{refusal}");
     let mut consumer = login("feeder").await.unwrap();
@@ -303,7 +304,7 @@ mod long {
         grid.restart(gateway);
         grid.settled().await;
         let (memory_before, size_before) = (grid.instance(gateway).peak_memory(), size(&grid).await.unwrap());
-        let mut consumer = Replicator::connect(grid.gateways().ports[gateway - 1], "demo").await.unwrap();
+        let mut consumer = ReplicationClient::connect(grid.gateways().ports[gateway - 1], "demo").await.unwrap();
         consumer.run("SET wal_sender_timeout = 0").await.unwrap();
         consumer.start("s", Lsn(0), "").await.unwrap();
         let mut changes = 0;

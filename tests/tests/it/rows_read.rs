@@ -7,7 +7,7 @@ use quorate_tests::wait::eventually;
 use serde_json::Value;
 use tokio_postgres::types::Type;
 
-use crate::statistics::SAMPLED;
+use crate::statistics::SAMPLE_TIMEOUT;
 
 const FORUM: &str = include_str!("../../../bench/forum.sql");
 /// The last statements read whole tables on purpose.
@@ -45,7 +45,7 @@ async fn load(session: &mut Session, setup: &str, members: i64) {
 
 async fn await_statistics(grid: &Grid, members: i64) {
     for (table, each) in [("member", 1), ("tag", 1), ("post", 10), ("post_tag", 20), ("reply", 50)] {
-        eventually(&format!("the statistics of {table} are refreshed"), SAMPLED, async || {
+        eventually(&format!("the statistics of {table} are refreshed"), SAMPLE_TIMEOUT, async || {
             let query = format!("SELECT reltuples::bigint FROM pg_class WHERE relname = '{table}'");
             let estimate = grid.session(1).number(&query).await?;
             ensure!(estimate * 2 >= members * each, "{estimate}");

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use quorate_tests::grid::{DATABASE, Grid, Options};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_over_all_sets_leaves_out_what_was_taken_back() {
+async fn a_commit_over_all_sets_omits_writes_rolled_back_to_a_savepoint() {
     let grid = Grid::start().await;
     let (mut session, mut other) = (grid.session(1), grid.session(2));
     session
@@ -50,7 +50,7 @@ async fn a_commit_over_all_sets_leaves_out_what_was_taken_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_savepoint_takes_back_is_bounded_by_the_memory_of_a_transaction() {
+async fn savepoint_rollback_is_bounded_by_transaction_memory() {
     let options = Options { config: "transaction_memory = \"1MiB\"".to_owned(), ..Options::default() };
     let grid = Grid::start_with(options).await;
     let (mut session, mut other) = (grid.session(1), grid.session(2));
@@ -99,8 +99,12 @@ async fn psql_goes_on_after_an_error_with_on_error_rollback() {
         .unwrap();
     psql.stdin.take().unwrap().write_all(script.as_bytes()).unwrap();
     let output = psql.wait_with_output().unwrap();
-    let told = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(told.ends_with("INSERT 0 1\nINSERT 0 1\nCOMMIT\n"), "{told}{}", String::from_utf8_lossy(&output.stderr));
+    let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(
+        stdout.ends_with("INSERT 0 1\nINSERT 0 1\nCOMMIT\n"),
+        "{stdout}{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     assert_eq!(grid.session(2).number("SELECT sum(a) FROM t").await.unwrap(), 3);
     grid.finish().await;
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use quorate_tests::grid::{Grid, SETTLE};
-use quorate_tests::sql::{Failure, Session, retried};
+use quorate_tests::sql::{Failure, Session, with_retries};
 use quorate_tests::wait::eventually;
 use tokio::task::JoinSet;
 
@@ -87,7 +87,7 @@ async fn change(session: &mut Session, round: i64, ddl: &str) -> Result<i64, Fai
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn statements_that_come_to_no_row_see_what_another_gateway_made_of_their_table() {
+async fn statements_that_touch_no_row_see_ddl_from_another_gateway() {
     let grid = Grid::start().await;
     let (mut changes, mut asks) = (grid.session(1), grid.session(2));
     for (change, statement, expected) in [
@@ -115,7 +115,7 @@ async fn statements_that_come_to_no_row_see_what_another_gateway_made_of_their_t
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_row_with_a_column_that_the_plan_lacks_is_a_lost_race_and_no_damage() {
+async fn a_row_with_a_column_that_the_plan_lacks_is_a_serialization_failure() {
     let grid = Grid::start().await;
     let (mut late, mut other) = (grid.session(1), grid.session(1));
     late.batch("CREATE TABLE t (id int PRIMARY KEY, v int); CREATE TABLE u (id int); INSERT INTO t VALUES (1, 0)")
@@ -177,7 +177,7 @@ mod long {
         }
         stop.store(true, Ordering::Relaxed);
         let acknowledged: i64 = writers.join_all().await.into_iter().sum();
-        found += retried(SETTLE, async || count(&mut grid.session(3), ROUNDS).await).await.unwrap();
+        found += with_retries(SETTLE, async || count(&mut grid.session(3), ROUNDS).await).await.unwrap();
         assert_eq!(found, acknowledged, "rows found in all tables together, and rows acknowledged");
         grid.finish().await;
     }

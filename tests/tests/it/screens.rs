@@ -17,12 +17,12 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate_tests::admin::Ended;
+use quorate_tests::admin::CommandOutput;
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::instance::program;
 use quorate_tests::wait::eventually;
 
-fn agrees(wanted: &[String], screen: &str) -> bool {
+fn screen_matches(wanted: &[String], screen: &str) -> bool {
     let shown: Vec<&str> = screen.lines().filter(|line| !line.is_empty() && !line.starts_with("--")).collect();
     shown.len() == wanted.len()
         && wanted.iter().zip(shown).all(|(wanted, shown)| {
@@ -33,14 +33,14 @@ fn agrees(wanted: &[String], screen: &str) -> bool {
         })
 }
 
-async fn paste(screen: &str) {
+async fn run_recommended_commands(screen: &str) {
     let (_, commands) = screen.split_once("Recommended commands:\n").unwrap();
     let path = format!("{}:/usr/bin:/bin", program("quorate-admin").parent().unwrap().display());
     let ended = tokio::process::Command::new("sh").args(["-ec", commands]).env("PATH", path).output().await.unwrap();
     assert!(ended.status.success(), "{commands}{ended:?}");
 }
 
-async fn sql(port: u16, statements: &str) -> Ended {
+async fn sql(port: u16, statements: &str) -> CommandOutput {
     let mut client = tokio::process::Command::new(program("quorate"));
     let ended = client
         .args(["sql", "-qAt", &format!("postgres://127.0.0.1:{port}/demo"), "-c", statements])
@@ -48,7 +48,7 @@ async fn sql(port: u16, statements: &str) -> Ended {
         .await
         .unwrap();
     let [out, err] = [ended.stdout, ended.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
-    Ended { code: ended.status.code().unwrap(), out, err }
+    CommandOutput { code: ended.status.code().unwrap(), out, err }
 }
 
 async fn act(grid: &mut Grid, action: &str, screen: &str) {
@@ -63,7 +63,7 @@ async fn act(grid: &mut Grid, action: &str, screen: &str) {
             };
             eventually("all have heard", SETTLE, heard).await;
         }
-        "paste" => paste(screen).await,
+        "paste" => run_recommended_commands(screen).await,
         "kill" => numbers.for_each(|number| grid.kill(number)),
         "cut" => grid.cut_power(&numbers.collect::<Vec<_>>()),
         "lose" => numbers.for_each(|number| grid.lose(number)),
@@ -80,7 +80,7 @@ async fn act(grid: &mut Grid, action: &str, screen: &str) {
     }
 }
 
-async fn follow(grid: &mut Grid, script: &str) {
+async fn run_script(grid: &mut Grid, script: &str) {
     let mut lines = script.lines().filter(|line| !line.is_empty() && !line.starts_with("//")).peekable();
     let (mut screen, mut sequence) = (String::new(), 0);
     while let Some(line) = lines.next() {
@@ -111,7 +111,7 @@ async fn follow(grid: &mut Grid, script: &str) {
             let shown = notes.map(|line| format!("{line}\n")).collect::<String>() + &ended.out;
             let exit = if ended.code == 0 { String::new() } else { format!("[exit {}]", ended.code) };
             anyhow::ensure!(
-                agrees(&wanted, &format!("{shown}{exit}")),
+                screen_matches(&wanted, &format!("{shown}{exit}")),
                 "{line}\n{shown}{exit}\nwanted:\n{}",
                 wanted.join("\n")
             );
@@ -149,7 +149,7 @@ async fn run(managers: usize, script: &str) {
         assert_eq!(session.number("SELECT count(*) FROM t").await.unwrap(), rows);
     };
     let operator = async {
-        follow(&mut grid, script).await;
+        run_script(&mut grid, script).await;
         grid.admin().must("dbCreate later --wait=25").await;
         ended.store(true, Ordering::Relaxed);
     };
@@ -173,14 +173,14 @@ async fn t121_t128_t129_t130_t132_lost_managers_are_replaced_while_a_majority_li
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t123_t136_what_was_recommended_repairs_the_loss_of_most_managers_and_of_all() {
+async fn t123_t136_the_recommended_commands_repair_the_loss_of_most_or_all_managers() {
     run(3, include_str!("../../screens/lost_managers")).await;
 }
 
 /// Runs a script on so many instances that all manage, and hold two replica sets.
 async fn run_on_data(instances: usize, script: &str) {
     let mut grid = Grid::start_with(Options { instances, replica_sets: 2, ..Options::default() }).await;
-    follow(&mut grid, script).await;
+    run_script(&mut grid, script).await;
     grid.finish().await;
 }
 
@@ -190,9 +190,9 @@ async fn two_of_three_copies_are_lost_and_the_third_is_revived() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t137_t138_t140_t141_t142_the_grid_is_written_down_before_a_machine_is_touched() {
+async fn t137_t138_t140_t141_t142_the_model_is_defined_before_any_host_is_set_up() {
     let mut grid = Grid::start_with(Options { replica_sets: 2, ..Options::default() }).await;
-    follow(&mut grid, include_str!("../../screens/model")).await;
+    run_script(&mut grid, include_str!("../../screens/model")).await;
     grid.admin().must("modelApply -wait").await;
     assert!(grid.status().await.unwrap().elements.iter().any(|it| it.instance == "instance4" && it.replica_set > 0));
 
@@ -219,11 +219,11 @@ async fn t10_two_of_three_copies_are_lost_and_their_set_is_evicted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t12_t81_t83_t85_t87_t88_a_set_fails_at_durability_0_and_all_go_back() {
+async fn t12_t81_t83_t85_t87_t88_a_set_failure_at_durability_0_rolls_all_sets_back_to_an_epoch() {
     // Epochs are made when the script says so.
     let config = "epoch_interval = '8760h'\nreplica_set_timeout = '3s'".to_owned();
     let options = Options { instances: 6, replica_sets: 2, config, power_cuts: true, ..Options::default() };
     let mut grid = Grid::start_with(Options { managers: Some(3), ..options }).await;
-    follow(&mut grid, include_str!("../../screens/durability_0")).await;
+    run_script(&mut grid, include_str!("../../screens/durability_0")).await;
     grid.finish().await;
 }

@@ -5,8 +5,8 @@ use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::sql::Session;
 use quorate_tests::wait::eventually;
 
-use crate::distribution::map;
-use crate::losses::last_resort;
+use crate::distribution::await_map;
+use crate::lost_replica_sets::last_resort_command;
 
 /// Sequences of every kind, with their counters at home.
 const SCHEMA: &str = "CREATE SCHEMA shop; CREATE TABLE shop.invoice (id serial PRIMARY KEY); \
@@ -15,23 +15,23 @@ const SCHEMA: &str = "CREATE SCHEMA shop; CREATE TABLE shop.invoice (id serial P
     CREATE SEQUENCE raised; CREATE SEQUENCE lowered AS int; CREATE SEQUENCE restarted";
 
 /// Draws values in one statement, and returns the last.
-async fn draw(session: &mut Session, sequence: &str, count: u32) -> i64 {
+async fn next_values(session: &mut Session, sequence: &str, count: u32) -> i64 {
     let values = format!("SELECT count(nextval('{sequence}')) FROM generate_series(1, {count})");
     session.batch(&values).await.unwrap();
     session.number(&format!("SELECT currval('{sequence}')")).await.unwrap()
 }
 
 /// A number of values that exceeds the largest block. For `small` it exceeds the first bound too.
-fn beyond_a_block(sequence: &str) -> u32 {
+fn count_exceeding_cached_range(sequence: &str) -> u32 {
     if sequence == "small" { 2500 } else { 17_000 }
 }
 
 /// The loss that an eviction or revival would cause.
 pub(super) async fn dry_run(grid: &Grid, command: &str) -> anyhow::Result<Loss> {
     let words = command.split(' ').filter(|word| *word != "-apply");
-    let said =
+    let printed =
         grid.admin().run(&Vec::from_iter(["--json"].into_iter().chain(words).chain(["-dryRun"]))).await.done()?;
-    serde_json::from_str::<DbDistributeReply>(&said)?.loss.ok_or_else(|| anyhow::anyhow!("no loss in {said}"))
+    serde_json::from_str::<DbDistributeReply>(&printed)?.loss.ok_or_else(|| anyhow::anyhow!("no loss in {printed}"))
 }
 
 /// Waits until the command would leave no sequence without a bound.
@@ -60,14 +60,14 @@ async fn no_sequence_repeats_a_value_after_its_home_is_evicted_with_a_set_that_w
     let eviction = format!("dbDistribute demo -evict localhost.instance{home} -evict localhost.instance{third}");
     await_bounds(&grid, &eviction).await;
     session.batch("ALTER SEQUENCE narrowed MAXVALUE 999999 CYCLE").await.unwrap();
-    draw(&mut session, "narrowed", 100).await;
+    next_values(&mut session, "narrowed", 100).await;
     assert_eq!(dry_run(&grid, &eviction).await.unwrap().unbounded_sequences, ["public.narrowed"]);
 
     // `small` passes its bound, and cannot wait for the set that is down.
     grid.kill(third);
     let mut last = vec![("raised", 5_000_000_000), ("lowered", 70_000), ("unused", 0)];
     for sequence in ["shop.invoice_id_seq", "countdown_id_seq", "cached", "small", "odd", "restarted"] {
-        last.push((sequence, draw(&mut session, sequence, beyond_a_block(sequence)).await));
+        last.push((sequence, next_values(&mut session, sequence, count_exceeding_cached_range(sequence)).await));
     }
     grid.lose(home);
     grid.lose(third);
@@ -75,9 +75,9 @@ async fn no_sequence_repeats_a_value_after_its_home_is_evicted_with_a_set_that_w
         grid.admin().run(&Vec::from_iter(eviction.split(' ').chain(["-apply", "-yes", "-nowait"]))).await.done()
     })
     .await;
-    let notes = map(&grid, "it is recovered", |reply| reply.goal == 0).await.notes;
+    let notes = await_map(&grid, "it is recovered", |reply| reply.goal == 0).await.notes;
     for (sequence, last) in last {
-        let next = draw(&mut session, sequence, 1).await;
+        let next = next_values(&mut session, sequence, 1).await;
         assert!(next.abs() > last.abs() && next.abs() < last.abs() + 20_000_000, "{sequence}: {next} after {last}");
         assert!(sequence != "odd" || next % 2 == 1, "{next} is even");
     }
@@ -94,31 +94,31 @@ mod long {
         let options =
             Options { instances: 7, managers: Some(1), dedicated: true, replica_sets: 2, ..Options::default() };
         let mut grid = Grid::start_with(options).await;
-        let entries = map(&grid, "it is shown", |_| true).await.map;
+        let entries = await_map(&grid, "it is shown", |_| true).await.map;
         let of_home = entries.iter().filter(|entry| entry.replica_set == 1);
         let home = Vec::from_iter(of_home.map(|entry| entry.instance["instance".len()..].parse::<usize>().unwrap()));
         let gateway = grid.leader(2).await;
         grid.session(gateway).batch("ALTER DATABASE demo PLACEMENT auto").await.unwrap();
         let mut session = grid.session(gateway);
         session.batch(SCHEMA).await.unwrap();
-        draw(&mut session, "small", 1).await;
+        next_values(&mut session, "small", 1).await;
 
         grid.kill(home[0]);
         session.batch("SELECT setval('raised', 5000000000)").await.unwrap();
         let mut last = vec![("raised", 5_000_000_000)];
         for sequence in ["shop.invoice_id_seq", "small"] {
-            last.push((sequence, draw(&mut session, sequence, beyond_a_block(sequence)).await));
+            last.push((sequence, next_values(&mut session, sequence, count_exceeding_cached_range(sequence)).await));
         }
         home[1..].iter().for_each(|number| grid.lose(*number));
         grid.restart(home[0]);
         eventually("a revival is advised", SETTLE, async || {
-            anyhow::ensure!(last_resort(&grid).await == "dbRevive demo");
+            anyhow::ensure!(last_resort_command(&grid).await == "dbRevive demo");
             grid.admin().run(&["dbRevive", "demo", "-yes", "-nowait"]).await.done()
         })
         .await;
-        map(&grid, "it is recovered", |reply| reply.goal == 0).await;
+        await_map(&grid, "it is recovered", |reply| reply.goal == 0).await;
         for (sequence, last) in last {
-            let next = draw(&mut session, sequence, 1).await;
+            let next = next_values(&mut session, sequence, 1).await;
             assert!(next > last, "{sequence}: {next} after {last}");
         }
     }

@@ -3,7 +3,7 @@
 use quorate_tests::grid::Grid;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_one_gateway_acknowledged_every_other_reads_at_once() {
+async fn an_acknowledged_write_is_visible_at_every_gateway_at_once() {
     let grid = Grid::start().await;
     grid.session(1)
         .batch("CREATE TABLE note (id bigint PRIMARY KEY, text text NOT NULL) DISTRIBUTE BY HASH (id)")
@@ -96,7 +96,7 @@ async fn copy_goes_into_a_table_that_was_changed_through_another_instance() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_result_taken_in_parts_shows_what_was_there_when_it_began() {
+async fn a_portal_keeps_its_snapshot_across_fetches() {
     let grid = Grid::start().await;
     let mut session = grid.session(1);
     session
@@ -132,7 +132,7 @@ async fn a_result_taken_in_parts_shows_what_was_there_when_it_began() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_prepared_change_whose_result_looks_otherwise_now_changes_nothing() {
+async fn a_prepared_write_whose_result_type_changed_fails_without_effect() {
     let grid = Grid::start().await;
     let mut session = grid.session(1);
     session.batch("CREATE TABLE t (id bigint PRIMARY KEY)").await.unwrap();
@@ -149,7 +149,7 @@ async fn a_prepared_change_whose_result_looks_otherwise_now_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn prepared_statements_see_tables_that_were_made_anew() {
+async fn prepared_statements_see_recreated_tables() {
     let grid = Grid::start().await;
     let mut session = grid.session(1);
     session.batch("CREATE TABLE t (id bigint PRIMARY KEY, v bigint)").await.unwrap();

@@ -10,7 +10,7 @@ use quorate_tests::wait::eventually;
 use super::probes;
 
 /// The sampler pauses for up to 50 times the elapsed time of each sample, which is long on a busy machine.
-pub(super) const SAMPLED: Duration = Duration::from_secs(240);
+pub(super) const SAMPLE_TIMEOUT: Duration = Duration::from_secs(240);
 
 async fn load(session: &mut Session, ids: std::ops::Range<i64>) {
     let (first, last) = (ids.start, ids.end - 1);
@@ -20,7 +20,7 @@ async fn load(session: &mut Session, ids: std::ops::Range<i64>) {
 
 /// Waits until the session's gateway estimates about so many rows for a table.
 async fn await_estimate(grid: &Grid, gateway: usize, table: &str, rows: i64) {
-    eventually(&format!("gateway {gateway} estimates {rows} rows in {table}"), SAMPLED, async || {
+    eventually(&format!("gateway {gateway} estimates {rows} rows in {table}"), SAMPLE_TIMEOUT, async || {
         let query = format!("SELECT reltuples::bigint FROM pg_class WHERE relname = '{table}'");
         let estimate = grid.session(gateway).number(&query).await?;
         ensure!(estimate * 3 >= rows * 2 && estimate * 2 <= rows * 3, "{estimate}");
@@ -79,7 +79,7 @@ async fn a_table_is_sampled_after_a_bulk_load_and_before_its_first_query() {
     session.batch("CREATE TABLE t (id int PRIMARY KEY, kind int, n int)").await.unwrap();
     load(&mut session, 0..30_000).await;
     // Reading the estimate would itself request a sample.
-    eventually("the table is sampled", SAMPLED, async || {
+    eventually("the table is sampled", SAMPLE_TIMEOUT, async || {
         let (_, metrics) = probes::get(&address, "/metrics").await?;
         let samples = metrics.lines().find_map(|line| line.strip_prefix("quorate_table_samples_total "));
         ensure!(samples.is_some_and(|samples| samples != "0"), "{samples:?}");

@@ -56,7 +56,7 @@ async fn assert_large_rows(grid: &Grid, gateway: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn they_survive_a_kill_a_redistribution_a_restore_and_an_export() {
+async fn stored_types_survive_a_kill_a_redistribution_a_restore_and_an_export() {
     let (mut grid, folder) = (Grid::start_with(Options::slow_elections()).await, tempfile::tempdir().unwrap());
     std::fs::create_dir(folder.path().join("backup")).unwrap();
     let (mut session, folder) = (grid.session(1), folder.path().display());
@@ -112,7 +112,7 @@ mod long {
         };
         let before = term().await;
         // The row takes longer than an election timeout.
-        grid.link_all(leader, Link::Limited { bytes_per_second: 8 << 20 });
+        grid.set_all_links(leader, Link::Limited { bytes_per_second: 8 << 20 });
         session.batch("INSERT INTO large SELECT repeat('x', 16000000)").await.unwrap();
         assert_eq!(term().await, before);
         grid.finish().await;

@@ -18,7 +18,7 @@ fn reason(status: &Supervised) -> &str {
     &status.changes.last().unwrap().reason
 }
 
-fn has_been(status: &Supervised, state: &str, why: &str) -> bool {
+fn history_contains(status: &Supervised, state: &str, why: &str) -> bool {
     status.changes.iter().any(|change| change.state == state && change.reason.contains(why))
 }
 
@@ -46,12 +46,12 @@ async fn t45_t46_s01_s02_s03_s04_s16_s20_s25_s26_on_every_host_a_crash_is_repair
     }
     grid.settled().await;
     Bank::create(&grid.gateways(), 30).await.unwrap();
-    let bank = Bank::start_persistent(&grid.gateways(), 30, 3, 1, 5);
+    let bank = Bank::start_retrying(&grid.gateways(), 30, 3, 1, 5);
     for (number, supervisor) in (1..).zip(&all) {
         let first = supervisor.until("opened").await;
         assert!(signal(first.process_id, "KILL"));
         let second = supervisor.until_restarted(&first).await;
-        assert!(second.restarts == 1 && has_been(&second, "starting", "signal: 9"), "{second:?}");
+        assert!(second.restarts == 1 && history_contains(&second, "starting", "signal: 9"), "{second:?}");
         bank.progress(20).await;
 
         let (name, port) = (&supervisor.instance, grid.instance(number).peer_port);
@@ -90,7 +90,7 @@ async fn t45_t46_s01_s02_s03_s04_s16_s20_s25_s26_on_every_host_a_crash_is_repair
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn s08_s13_s21_s22_s23_s34_a_stop_on_purpose_is_told_from_a_crash_whoever_started_the_process() {
+async fn s08_s13_s21_s22_s23_s34_an_intended_stop_is_distinguished_from_a_crash_however_the_process_started() {
     let (mut grid, mut supervisor) = single("").await;
     let first = supervisor.until("opened").await;
     let state: serde_json::Value =
@@ -98,11 +98,11 @@ async fn s08_s13_s21_s22_s23_s34_a_stop_on_purpose_is_told_from_a_crash_whoever_
     assert_eq!((&state["state"], &state["pid"]), (&"opened".into(), &first.process_id.into()));
 
     let second = supervisor.command().output().unwrap();
-    let said = String::from_utf8_lossy(&second.stderr);
-    assert!(!second.status.success() && said.contains("is a supervisor already running here?"), "{said}");
-    assert!(said.contains("Address already in use"), "{said}");
+    let printed = String::from_utf8_lossy(&second.stderr);
+    assert!(!second.status.success() && printed.contains("is a supervisor already running here?"), "{printed}");
+    assert!(printed.contains("Address already in use"), "{printed}");
     grid.restart(1);
-    assert!(!grid.instance(1).ended(SETTLE).await.success());
+    assert!(!grid.instance(1).await_exit(SETTLE).await.success());
 
     supervisor.end("KILL").await;
     assert_eq!(grid.session(1).number("SELECT id FROM t").await.unwrap(), 7);
@@ -147,15 +147,18 @@ async fn s12_an_instance_that_hangs_is_killed_and_one_that_keeps_failing_is_an_a
     let (first, frozen) = (supervisor.until("opened").await, Instant::now());
     assert!(signal(first.process_id, "STOP"));
     let second = supervisor.until_restarted(&first).await;
-    assert!(has_been(&second, "stopping", "has not answered a probe within 5000 ms"), "{second:?}");
+    assert!(history_contains(&second, "stopping", "has not answered a probe within 5000 ms"), "{second:?}");
     assert!(supervisor.log_text().contains("it did not stop within 1000 ms, and is being killed"));
     assert!(frozen.elapsed() > Duration::from_millis(5900));
 
     assert!(signal(second.process_id, "KILL"));
     supervisor.until("failed").await;
     eventually("the alarm is raised", SETTLE, async || {
-        let said = std::fs::read_to_string(&alarm)?;
-        ensure!(said.starts_with("localhost.instance1: ") && said.contains("after 1 restarts within 300 s"), "{said}");
+        let printed = std::fs::read_to_string(&alarm)?;
+        ensure!(
+            printed.starts_with("localhost.instance1: ") && printed.contains("after 1 restarts within 300 s"),
+            "{printed}"
+        );
         Ok(())
     })
     .await;
@@ -180,8 +183,8 @@ async fn s11_a_supervisor_that_keeps_crashing_keeps_its_instance_and_raises_an_a
         assert_eq!(supervisor.until("opened").await.process_id, process);
     }
     eventually("the fifth crash raises the only alarm", SETTLE, async || {
-        let said = std::fs::read_to_string(&alarms)?;
-        ensure!(said == "its supervisor has crashed 5 times within two minutes\n", "{said}");
+        let printed = std::fs::read_to_string(&alarms)?;
+        ensure!(printed == "its supervisor has crashed 5 times within two minutes\n", "{printed}");
         Ok(())
     })
     .await;
@@ -236,7 +239,10 @@ async fn s05_s15_s33_nothing_is_restarted_that_cannot_run_or_was_not_seen_to_fai
     .await;
     limit_files(512);
     let later = supervisor.until("opened").await;
-    assert!(has_been(&later, "unknown", "Too many open files") && later.process_id == first.process_id, "{later:?}");
+    assert!(
+        history_contains(&later, "unknown", "Too many open files") && later.process_id == first.process_id,
+        "{later:?}"
+    );
     finish(grid, [supervisor]).await;
 }
 
@@ -246,29 +252,29 @@ async fn d04_probes_come_at_an_interval_that_can_be_changed_meanwhile() {
     // A busy machine only makes them rarer.
     let time_of = async |probes: u64| {
         let (began, before) = (Instant::now(), supervisor.status().await.unwrap().probes);
-        supervisor.until_it("probed", |status, _| status.probes > before + probes).await;
+        supervisor.until_change("probed", |status, _| status.probes > before + probes).await;
         began.elapsed()
     };
     assert!(time_of(10).await >= Duration::from_millis(800));
     grid.configure(1, "probe_interval", "1s");
     grid.configure(1, "stop_timeout", "70s");
-    let warned = supervisor.until_it("warned of", |status, _| !status.refused.is_empty()).await;
+    let warned = supervisor.until_change("warned of", |status, _| !status.refused.is_empty()).await;
     assert_eq!(warned.refused, ["stop_timeout and soft_stop_pct change only while the instance is stopped"]);
     assert!(time_of(2).await >= Duration::from_millis(1600));
     finish(grid, [supervisor]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_supervisor_locks_its_door_when_its_instance_is_told_to() {
+async fn a_supervisor_requires_certificates_once_its_instance_is_configured_with_them() {
     let (mut grid, supervisor) = single("").await;
     let (own, ann, vera) = (
-        grid.certify(Kind::Instance, "instance1"),
-        grid.certify(Kind::Operator, "ann"),
-        grid.certify(Kind::Viewer, "vera"),
+        grid.issue_certificates(Kind::Instance, "instance1"),
+        grid.issue_certificates(Kind::Operator, "ann"),
+        grid.issue_certificates(Kind::Viewer, "vera"),
     );
     grid.configure(1, "certificates", own.to_str().unwrap());
     let exec = async |who: Option<&Path>, action| {
-        grid.admin().showing(who).run(&["instanceExec", "-supervisor", &supervisor.address, action]).await
+        grid.admin().with_certificates(who).run(&["instanceExec", "-supervisor", &supervisor.address, action]).await
     };
     eventually("strangers are refused", SETTLE, async || {
         let ended = exec(None, "status").await;
@@ -279,12 +285,12 @@ async fn a_supervisor_locks_its_door_when_its_instance_is_told_to() {
     exec(Some(&vera), "status").await.done().unwrap();
     assert!(exec(Some(&vera), "stop").await.out.contains("This command is not permitted for "));
     exec(Some(&ann), "restart").await.done().unwrap();
-    grid.operate_with(Some(ann));
+    grid.set_operator_certificates(Some(ann));
     finish(grid, [supervisor]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_whose_supervisor_is_killed_half_way_can_be_repeated() {
+async fn a_command_whose_supervisor_is_killed_midway_can_be_retried() {
     let (grid, mut supervisor) = single("").await;
     for (action, state) in [("restart", "opened"), ("stop", "stopped")] {
         // So that the command has to wait for it.
@@ -299,7 +305,7 @@ async fn a_command_whose_supervisor_is_killed_half_way_can_be_repeated() {
         supervisor.end("KILL").await;
         assert!(signal(before.process_id, "CONT"));
         supervisor.start();
-        supervisor.until_it("looked at", |_, _| true).await;
+        supervisor.until_change("looked at", |_, _| true).await;
         supervisor.exec(action).await.done().unwrap();
         assert_ne!(supervisor.until(state).await.process_id, before.process_id);
     }
@@ -321,7 +327,7 @@ async fn a_wrong_file_blocks_its_own_instance_and_no_other() {
     .unwrap();
     std::fs::write(&garbage, "?").unwrap();
     supervisor.end("KILL").await;
-    supervisor.further_files = vec![garbage, typo];
+    supervisor.extra_configs = vec![garbage, typo];
     supervisor.start();
     assert_eq!(supervisor.until("opened").await.process_id, first.process_id);
     eventually("both are told of", SETTLE, async || {
@@ -341,8 +347,8 @@ fn d01_each_of_two_installations_says_where_it_is() {
     for name in ["old", "new"] {
         let installed = folder.path().canonicalize().unwrap().join(name);
         std::fs::hard_link(&built, &installed).unwrap();
-        let said = String::from_utf8(Command::new(&installed).arg("version").output().unwrap().stdout).unwrap();
-        assert_eq!(said, format!("quorate-admin {} at {}\n", env!("CARGO_PKG_VERSION"), installed.display()));
+        let printed = String::from_utf8(Command::new(&installed).arg("version").output().unwrap().stdout).unwrap();
+        assert_eq!(printed, format!("quorate-admin {} at {}\n", env!("CARGO_PKG_VERSION"), installed.display()));
     }
 }
 

@@ -20,8 +20,8 @@ async fn sysbench(port: u16, script: &str, command: &str) {
         .await
         .expect(script)
         .expect("sysbench is installed");
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && !said.contains("FATAL"), "{script} {command}: {said}");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && !printed.contains("FATAL"), "{script} {command}: {printed}");
 }
 
 mod long {

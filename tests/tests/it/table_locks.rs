@@ -11,7 +11,7 @@ use quorate_tests::grid::{Grid, Options};
 use quorate_tests::sql::{Failure, Session};
 use quorate_tests::wait::eventually;
 
-use crate::levels::waits;
+use crate::isolation_levels::await_lock_wait;
 
 const SCHEMA: &str = "ALTER DATABASE demo SET default_transaction_isolation = 'read committed';
     CREATE TYPE mood AS ENUM ('calm'); CREATE DOMAIN amount AS int;
@@ -41,7 +41,7 @@ async fn after_wait(
     let mut statement = std::pin::pin!(session.batch(sql));
     tokio::select! {
         ended = &mut statement => panic!("{sql} did not wait: {ended:?}"),
-        () = waits(grid, *process_id) => {}
+        () = await_lock_wait(grid, *process_id) => {}
     }
     tokio::join!(statement, meanwhile).0
 }
@@ -177,19 +177,19 @@ async fn a_routine_that_has_committed_waits_for_an_advisory_lock() {
     let grid = start(Options { instances: 1, managers: Some(1), k: 1, ..Options::default() }, "").await;
     let (mut holder, mut runner) = (grid.session(1), connect(&grid, 1).await);
     must(&mut holder, "SELECT pg_advisory_lock(1)").await;
-    let impatient = "DO $$ BEGIN COMMIT; SET LOCAL lock_timeout = '20ms';
+    let with_timeout = "DO $$ BEGIN COMMIT; SET LOCAL lock_timeout = '20ms';
         BEGIN PERFORM pg_advisory_lock(1); EXCEPTION WHEN lock_not_available THEN INSERT INTO c (p) VALUES (1); END;
         END $$";
-    must(&mut runner.0, impatient).await;
-    let patient = "DO $$ BEGIN INSERT INTO c (p) VALUES (2); COMMIT;
+    must(&mut runner.0, with_timeout).await;
+    let without_timeout = "DO $$ BEGIN INSERT INTO c (p) VALUES (2); COMMIT;
         PERFORM pg_advisory_xact_lock(1); INSERT INTO c (p) VALUES (4); END $$";
-    after_wait(&grid, &mut runner, patient, must(&mut holder, "SELECT pg_advisory_unlock(1)")).await.unwrap();
+    after_wait(&grid, &mut runner, without_timeout, must(&mut holder, "SELECT pg_advisory_unlock(1)")).await.unwrap();
     assert_eq!(holder.number("SELECT sum(p) FROM c WHERE pg_try_advisory_lock(1)").await.unwrap(), 7);
     grid.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_holder_of_an_advisory_lock_passes_ddl_that_waits_for_it() {
+async fn the_holder_of_an_advisory_lock_bypasses_ddl_that_waits_for_it() {
     let grid = start(Options { instances: 2, managers: Some(1), k: 1, ..Options::default() }, "").await;
     let (mut waiter, mut admin, mut holder) = (connect(&grid, 1).await, connect(&grid, 2).await, grid.session(2));
     must(&mut holder, "SELECT pg_advisory_lock(1)").await;
@@ -204,7 +204,7 @@ async fn the_holder_of_an_advisory_lock_passes_ddl_that_waits_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_block_that_only_locks_rows_passes_trigger_ddl_until_it_writes() {
+async fn a_block_that_only_locks_rows_bypasses_trigger_ddl_until_it_writes() {
     let more = "CREATE TABLE seen (op text); INSERT INTO c (p) VALUES (1), (2), (3);
         CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
             AS 'BEGIN INSERT INTO seen VALUES (TG_OP); RETURN NULL; END'";
@@ -242,7 +242,7 @@ async fn a_block_that_only_locks_rows_passes_trigger_ddl_until_it_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn cycles_end_and_a_dead_gateway_holds_nobody_up() {
+async fn deadlocks_are_broken_and_a_dead_gateway_blocks_no_session() {
     let mut grid = start(Options::default(), "CREATE TABLE q (id int)").await;
     let (mut first, mut admin, mut second) = (connect(&grid, 1).await, connect(&grid, 2).await, grid.session(3));
 
@@ -268,7 +268,7 @@ async fn cycles_end_and_a_dead_gateway_holds_nobody_up() {
     });
     tokio::select! {
         _ = &mut statements => panic!("the statements did not wait"),
-        () = async { waits(&grid, first.1).await; waits(&grid, admin.1).await } => {}
+        () = async { await_lock_wait(&grid, first.1).await; await_lock_wait(&grid, admin.1).await } => {}
     }
     grid.kill(3);
     statements.await;
@@ -370,7 +370,7 @@ async fn upserts_in_one_order_and_table_locks_beside_inserts_do_not_deadlock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn parents_are_held_beyond_the_limit_of_claims_in_moves_and_at_deferred_checks() {
+async fn parent_rows_stay_locked_beyond_the_key_share_limit_in_moves_and_at_deferred_checks() {
     // Long keys reach the limits of a replica set's key shares with few rows.
     let key = |number: &str| format!("repeat('k', 2000) || {number}");
     let more = format!(

@@ -20,58 +20,58 @@ fn torture(arguments: &[&str]) -> (i32, String) {
 /// The directory of a run stays unless it ends with one of the `expected` codes.
 fn run(line: &str, more: &[&str], expected: &[i32]) -> String {
     let mut folder = tempfile::Builder::new().prefix("quorate-torture-").tempdir().unwrap();
-    let (code, said) = torture(
+    let (code, report) = torture(
         &[&["run", "--out", folder.path().to_str().unwrap()], &line.split(' ').collect::<Vec<_>>()[..], more].concat(),
     );
     folder.disable_cleanup(!expected.contains(&code));
-    assert!(expected.contains(&code), "exit code {code}: {said}");
-    said
+    assert!(expected.contains(&code), "exit code {code}: {report}");
+    report
 }
 
 /// Runs until each of `wanted` was said, and gives all verdicts.
-fn hunt(line: &str, wanted: &[&str]) -> String {
-    let mut said = String::new();
+fn run_until_found(line: &str, wanted: &[&str]) -> String {
+    let mut report = String::new();
     for _ in 0..RUNS_MAX {
-        said += &run(line, &[], &[0, 1]);
-        if wanted.iter().all(|anomaly| said.contains(anomaly)) {
-            return said;
+        report += &run(line, &[], &[0, 1]);
+        if wanted.iter().all(|anomaly| report.contains(anomaly)) {
+            return report;
         }
     }
-    panic!("not all of {wanted:?} in {said}");
+    panic!("not all of {wanted:?} in {report}");
 }
 
 #[test]
 fn histories_stay_serializable_while_instances_are_killed() {
     let workloads = "--workloads list-append,bank --clients 3";
-    let said = run(&format!("--time 15s --fault-time 2s --seed 1 --faults kill,kill-all {workloads}"), &[], &[0]);
-    assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
+    let report = run(&format!("--time 15s --fault-time 2s --seed 1 --faults kill,kill-all {workloads}"), &[], &[0]);
+    assert!(report.starts_with("No anomaly found") && !report.contains(" 0 faults"), "{report}");
 }
 
 #[test]
 #[ignore = "needs libfaketime"]
-fn nothing_is_found_in_quorate() {
-    let said = run(
+fn no_anomaly_is_found_in_quorate() {
+    let report = run(
         "--time 44s --fault-time 2s --seed 1 \
          --faults power-cut,clock+partition,sync-error,freeze,large-loss,slow+flap,replace,drain",
         &[],
         &[0],
     );
-    assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
+    assert!(report.starts_with("No anomaly found") && !report.contains(" 0 faults"), "{report}");
 }
 
 #[test]
-fn nothing_is_found_at_read_committed() {
-    let said = run("--model read-committed --time 3s --faults none", &[], &[0]);
-    assert!(said.starts_with("No anomaly found") && said.contains("Model: read committed"), "{said}");
+fn no_anomaly_is_found_at_read_committed() {
+    let report = run("--model read-committed --time 3s --faults none", &[], &[0]);
+    assert!(report.starts_with("No anomaly found") && report.contains("Model: read committed"), "{report}");
 }
 
 #[test]
 fn foreign_keys_queues_and_migrations_need_no_retry_at_read_committed() {
     let mut folder = tempfile::Builder::new().prefix("quorate-torture-").disable_cleanup(true).tempdir().unwrap();
     let line = "run --model read-committed --time 3s --faults none --workloads parent-lock,queue --out";
-    let (code, said) =
+    let (code, report) =
         torture(&[&line.split(' ').collect::<Vec<_>>()[..], &[folder.path().to_str().unwrap()]].concat());
-    assert_eq!(code, 0, "{said}");
+    assert_eq!(code, 0, "{report}");
     // A leader that changes loses its locks, which may cost a retry.
     let chronicle: serde_json::Value =
         serde_json::from_slice(&std::fs::read(folder.path().join("run.json")).unwrap()).unwrap();
@@ -83,12 +83,12 @@ fn foreign_keys_queues_and_migrations_need_no_retry_at_read_committed() {
     folder.disable_cleanup(false);
 }
 
-fn without(rule: &str, line: &str, anomaly: &str) {
-    hunt(&format!("--failpoint rule.{rule}=break {line}"), &[anomaly]);
+fn assert_detects(rule: &str, line: &str, anomaly: &str) {
+    run_until_found(&format!("--failpoint rule.{rule}=break {line}"), &[anomaly]);
 }
 
 #[test]
-fn a_stored_run_is_judged_again_and_its_texts_stay_text() {
+fn a_stored_run_is_rechecked_and_its_report_escapes_html() {
     let folder = tempfile::tempdir().unwrap();
     let (directory, markup) = (folder.path().to_str().unwrap(), "</pre><script>");
     let episode = json!({"name": markup, "detail": markup, "begin": 0, "end": 1_000_000});
@@ -99,11 +99,11 @@ fn a_stored_run_is_judged_again_and_its_texts_stay_text() {
         "gateways": 1, "end": 9, "episodes": [episode], "leaders": [], "troubles": [markup]});
     std::fs::write(folder.path().join("run.json"), chronicle.to_string()).unwrap();
     std::fs::write(folder.path().join("bank.jsonl"), line.to_string()).unwrap();
-    let (code, said) = torture(&["check", directory]);
-    assert!(code == 1 && said.starts_with("Anomalies found: strange-error, wrong-total"), "{said}");
+    let (code, report) = torture(&["check", directory]);
+    assert!(code == 1 && report.starts_with("Anomalies found: strange-error, wrong-total"), "{report}");
     let page = std::fs::read_to_string(folder.path().join("report.html")).unwrap();
     assert!(page.contains("&#60;script") && !page.contains("<script"), "{page}");
-    assert!(said.contains("Not tried"), "{said}");
+    assert!(report.contains("Not tried"), "{report}");
 
     std::fs::write(folder.path().join("bank.jsonl"), "").unwrap();
     assert!(torture(&["check", directory]).1.contains("is not as the run left it"));
@@ -116,8 +116,8 @@ fn a_stored_run_is_judged_again_and_its_texts_stay_text() {
         (&["run", "--faults", "upgrade"], "only with --old-quorate"),
         (&["run", "--fault", "own", "true", "true"], "--gateway"),
     ] {
-        let (code, said) = torture(arguments);
-        assert!(code == 2 && said.contains(cause), "{arguments:?}: {said}");
+        let (code, report) = torture(arguments);
+        assert!(code == 2 && report.contains(cause), "{arguments:?}: {report}");
     }
 }
 
@@ -128,8 +128,8 @@ mod long {
     #[ignore = "slow: make test-long runs it"]
     fn weaker_levels_let_a_redistribution_pass_a_stream_of_migrations() {
         let faults = "--time 4s --fault-time 2s --seed 1 --faults redistribute";
-        let said = run(&format!("--model read-committed --clients 4 --workloads parent-lock {faults}"), &[], &[0]);
-        assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
+        let report = run(&format!("--model read-committed --clients 4 --workloads parent-lock {faults}"), &[], &[0]);
+        assert!(report.starts_with("No anomaly found") && !report.contains(" 0 faults"), "{report}");
     }
 
     #[test]
@@ -138,10 +138,10 @@ mod long {
         for placement in ["auto", "moving"] {
             let faults =
                 "--time 20s --fault-time 2s --seed 1 --faults kill,partition --workloads bank,list-append,unique";
-            let said = run(&format!("--model read-committed --placement {placement} {faults}"), &[], &[0]);
+            let report = run(&format!("--model read-committed --placement {placement} {faults}"), &[], &[0]);
             assert!(
-                said.starts_with("No anomaly found") && said.contains(": moved") == (placement == "moving"),
-                "{said}"
+                report.starts_with("No anomaly found") && report.contains(": moved") == (placement == "moving"),
+                "{report}"
             );
         }
     }
@@ -155,8 +155,8 @@ mod long {
             let workloads = "list-append,rw-register,bank,queue,join";
             let line =
                 format!("--model {model} --time 2s --fault-time 2s --seed 1 --faults {faults} --workloads {workloads}");
-            let said = run(&line, &[], &[0]);
-            assert!(said.starts_with("No anomaly found") && !said.contains(" 0 faults"), "{said}");
+            let report = run(&line, &[], &[0]);
+            assert!(report.starts_with("No anomaly found") && !report.contains(" 0 faults"), "{report}");
         }
     }
 
@@ -166,44 +166,55 @@ mod long {
         let line = |model, level| {
             format!("--model {model} --isolation {level} --time 3s --faults none --workloads list-append,rw-register")
         };
-        hunt(&line("repeatable-read", "read-committed"), &["G-single in list-append", "lost-update in rw-register"]);
-        hunt(&line("read-committed", "repeatable-read"), &["G-monotonic-realtime in list-append"]);
+        run_until_found(
+            &line("repeatable-read", "read-committed"),
+            &["G-single in list-append", "lost-update in rw-register"],
+        );
+        run_until_found(&line("read-committed", "repeatable-read"), &["G-monotonic-realtime in list-append"]);
     }
 
     #[test]
     #[ignore = "slow: make test-long runs it"]
     fn reads_that_are_not_validated_are_found() {
-        without("read_validation", "--time 2s --faults none --workloads write-skew", "G2-item in write-skew");
+        assert_detects("read_validation", "--time 2s --faults none --workloads write-skew", "G2-item in write-skew");
     }
 
     #[test]
     #[ignore = "slow: make test-long runs it"]
     fn read_locks_that_a_prepare_forgets_are_found() {
-        without("read_locks", "--time 3s --faults none --workloads write-skew --clients 30", "G2-item in write-skew");
+        assert_detects(
+            "read_locks",
+            "--time 3s --faults none --workloads write-skew --clients 30",
+            "G2-item in write-skew",
+        );
     }
 
     #[test]
     #[ignore = "slow: make test-long runs it"]
     fn a_commit_that_a_participant_refused_is_found() {
-        without("all_prepare", "--time 2s --faults none --workloads bank --clients 10", "wrong-total in bank");
-        without("all_prepare", "--time 2s --faults none --workloads join --clients 10", "fractured-read in join");
+        assert_detects("all_prepare", "--time 2s --faults none --workloads bank --clients 10", "wrong-total in bank");
+        assert_detects(
+            "all_prepare",
+            "--time 2s --faults none --workloads join --clients 10",
+            "fractured-read in join",
+        );
     }
 
     #[test]
     #[ignore = "slow: make test-long runs it"]
-    fn a_repetition_that_does_not_read_again_is_found() {
-        without("read_again", "--time 2s --faults none --workloads rw-register", "lost-update in rw-register");
+    fn a_retry_that_does_not_read_again_is_found() {
+        assert_detects("read_again", "--time 2s --faults none --workloads rw-register", "lost-update in rw-register");
     }
 
     #[test]
     #[ignore = "slow: make test-long runs it"]
     fn an_acknowledgement_before_the_fsync_is_found() {
-        without("fsync", "--time 2s --fault-time 2s --faults power-cut --workloads set", "lost in set");
+        assert_detects("fsync", "--time 2s --fault-time 2s --faults power-cut --workloads set", "lost in set");
     }
 
     #[tokio::test]
     #[ignore = "slow: make test-long runs it"]
-    async fn postgresql_shows_what_its_levels_are_known_for() {
+    async fn postgresql_shows_the_known_anomalies_of_its_isolation_levels() {
         // Room for the records of all transactions of a run: PostgreSQL lets write skew through once it has to sum them
         // up (docs/internals/testing.md).
         let room =
@@ -215,33 +226,33 @@ mod long {
                 postgres.gateways().ports[0]
             )
         };
-        hunt(
+        run_until_found(
             &at("read-committed"),
             &["G-single in list-append", "lost-update in rw-register", "wrong-total in bank", "duplicate in queue"],
         );
         // Not `schema`: a table that PostgreSQL rewrites looks empty to older snapshots, at every level.
         let workloads = "--workloads register,list-append,rw-register,long-fork,write-skew,bank,set,queue,unique,foreign-key,audit,join";
-        let said = hunt(
+        let report = run_until_found(
             &format!("{} {workloads}", at("repeatable-read")),
             &["G2-item in list-append", "G2-item in write-skew"],
         );
-        let mut found = said
+        let mut found = report
             .lines()
             .filter_map(|line| line.strip_prefix("Anomalies found: ")?.split(" (").next())
             .flat_map(|names| names.split(", "));
-        assert!(found.all(|name| name.starts_with("G2-item")), "{said}");
+        assert!(found.all(|name| name.starts_with("G2-item")), "{report}");
 
         for level in ["read-committed", "repeatable-read"] {
             run(&format!("{} --model {level} {workloads}", at(level)), &[], &[0]);
         }
 
         let own = ["--fault", "own", "echo struck $VICTIM >&2", "echo healed $VICTIM >&2"];
-        let said = run(&format!("{} {workloads} --fault-time 1s", at("serializable")), &own, &[0]);
-        let victims = |done| said.lines().filter_map(|line| line.strip_prefix(done)).collect::<Vec<_>>();
-        assert!(!victims("struck ").is_empty() && victims("struck ") == victims("healed "), "{said}");
+        let report = run(&format!("{} {workloads} --fault-time 1s", at("serializable")), &own, &[0]);
+        let victims = |done| report.lines().filter_map(|line| line.strip_prefix(done)).collect::<Vec<_>>();
+        assert!(!victims("struck ").is_empty() && victims("struck ") == victims("healed "), "{report}");
 
         let own = ["--fault", "own", "kill -HUP $PPID", "echo healed >&2"];
-        let said = run(&format!("{} --workloads set", at("serializable").replace("3s", "1h")), &own, &[0]);
-        assert!(said.contains("\nhealed\n"), "a hang-up ends a run in order: {said}");
+        let report = run(&format!("{} --workloads set", at("serializable").replace("3s", "1h")), &own, &[0]);
+        assert!(report.contains("\nhealed\n"), "a hang-up ends a run in order: {report}");
     }
 }

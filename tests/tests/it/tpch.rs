@@ -42,14 +42,14 @@ async fn load(session: &mut Session, table: &str, data: &[Bytes]) {
 }
 
 /// The answer with its time.
-async fn ask(session: &mut Session, query: &str) -> (Result<Vec<Row>, Failure>, Duration) {
+async fn timed_query(session: &mut Session, query: &str) -> (Result<Vec<Row>, Failure>, Duration) {
     let start = Instant::now();
     let answer = session.rows(query).await;
     (answer, start.elapsed())
 }
 
 /// An answer as it is compared: the keys of the rows as they came, where no more than these is settled, and the rows.
-fn compared(query: u32, mut rows: Vec<Row>) -> (Vec<Row>, Vec<Row>) {
+fn normalize(query: u32, mut rows: Vec<Row>) -> (Vec<Row>, Vec<Row>) {
     let Some((_, keys)) = TIES.iter().find(|(tied, _)| *tied == query) else { return (Vec::new(), rows) };
     let order = rows.iter().map(|row| keys.iter().map(|key| row[*key].clone()).collect()).collect();
     rows.sort();
@@ -61,7 +61,7 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "slow: make test-long runs it"]
-    async fn tpch_queries_answer_as_postgresql_does() {
+    async fn tpch_query_results_match_postgresql() {
         let grid = Grid::start().await;
         let postgres = Postgres::start().await;
         let (mut ours, mut theirs) = (grid.session(1), postgres.gateways().session(0));
@@ -83,11 +83,12 @@ mod long {
         let (mut report, mut total) = (String::new(), Duration::ZERO);
         for number in 1..=22 {
             let query = file(&format!("q{number:02}.sql"));
-            let ((here, took), (there, took_there)) = (ask(&mut ours, &query).await, ask(&mut theirs, &query).await);
+            let ((here, took), (there, took_there)) =
+                (timed_query(&mut ours, &query).await, timed_query(&mut theirs, &query).await);
             println!("q{number:02}: {took:?}, PostgreSQL {took_there:?}");
             total += took;
-            let there = compared(number, there.unwrap());
-            match here.map(|rows| compared(number, rows)) {
+            let there = normalize(number, there.unwrap());
+            match here.map(|rows| normalize(number, rows)) {
                 Ok(here) if here == there => {}
                 Ok((keys, rows)) => {
                     let first = keys.iter().zip(&there.0).chain(rows.iter().zip(&there.1)).find(|(a, b)| a != b);

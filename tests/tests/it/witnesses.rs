@@ -5,9 +5,9 @@ use quorate_tests::check::bank::Bank;
 use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::wait::eventually;
 
-use crate::topology::{copying, fill, leaves, loads};
+use crate::topology::{await_copying, await_deleted_exit, await_element_counts, fill};
 
-pub(super) async fn verdict(grid: &Grid, text: &str) {
+pub(super) async fn await_verdict(grid: &Grid, text: &str) {
     eventually(text, SETTLE, async || {
         let verdict = grid.status().await?.verdict;
         ensure!(verdict.contains(text), "{verdict}");
@@ -52,10 +52,10 @@ async fn a_witness_keeps_what_a_copy_lacks_up_to_its_limit_and_is_replaced_witho
     for part in 1..=10 {
         fill(&grid, &format!("more{part}"), 4000).await;
     }
-    verdict(&grid, "replica set 1 no longer tolerates the loss of localhost.instance3").await;
+    await_verdict(&grid, "replica set 1 no longer tolerates the loss of localhost.instance3").await;
     grid.kill(3);
     grid.restart(2);
-    verdict(&grid, "majority").await;
+    await_verdict(&grid, "majority").await;
     let refused = grid.session(1).refused("SELECT count(*) FROM few").await;
     assert!(["58000", "57P03"].contains(&&*refused), "nothing old is served: {refused}");
     grid.restart(3);
@@ -64,8 +64,8 @@ async fn a_witness_keeps_what_a_copy_lacks_up_to_its_limit_and_is_replaced_witho
 
     grid.admin().must("instanceReplace localhost.instance1 -instance instance4 -apply").await;
     grid.add(&[1, 4]).await;
-    assert_eq!(loads(&grid).await, [1; 3]);
-    leaves(&mut grid, 1).await;
+    assert_eq!(await_element_counts(&grid).await, [1; 3]);
+    await_deleted_exit(&mut grid, 1).await;
     let details: serde_json::Value =
         serde_json::from_str(&grid.admin().must("--json dbStatus demo -details").await).unwrap();
     let witness = &details["details"][0]["elements"][2];
@@ -86,7 +86,7 @@ async fn changes_of_k_that_bring_and_drop_a_witness_survive_kills() {
         let mut elements = grid.status().await.unwrap().elements;
         grid.admin().must("gridBalance -bandwidth 1").await;
         grid.admin().must(&format!("gridModify -k {k} -apply")).await;
-        copying(&grid).await;
+        await_copying(&grid).await;
         grid.session(1).batch(&format!("DELETE FROM t WHERE id = {k}")).await.unwrap();
         elements.extend(grid.status().await.unwrap().elements);
         let witness = &elements.iter().rfind(|element| element.witness).unwrap().instance;
@@ -98,7 +98,7 @@ async fn changes_of_k_that_bring_and_drop_a_witness_survive_kills() {
             grid.admin().run(&["gridBalance", "-bandwidth", "0"]).await.done()
         })
         .await;
-        assert_eq!(loads(&grid).await.iter().sum::<u64>(), 3);
+        assert_eq!(await_element_counts(&grid).await.iter().sum::<u64>(), 3);
         grid.settled().await;
     }
     assert_eq!(rows(&grid, "t").await, 5998);
@@ -109,7 +109,7 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn whoever_is_killed_and_whoever_returns_first_nothing_is_lost_under_load() {
+    async fn no_order_of_kills_and_restarts_loses_a_commit_under_load() {
         let mut grid = Grid::start_with(Options { k: 2, replica_sets: 1, ..Options::default() }).await;
         let kinds: Vec<bool> = grid.status().await.unwrap().elements.iter().map(|element| element.witness).collect();
         assert_eq!(kinds, [false, false, true]);

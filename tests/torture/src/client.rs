@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::history::Outcome;
 
 /// For an answer. Longer than a gateway waits for a replica set, so that its own verdict is heard and checked.
-const PATIENCE: Duration = Duration::from_secs(12);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(12);
 /// The longest pause of a client that dawdles: enough for a change of leader.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
@@ -48,7 +48,7 @@ impl Failure {
     }
 
     /// An answer that no state of the tables explains. It is an anomaly by itself.
-    pub fn absurd(text: String) -> Failure {
+    pub fn impossible_result(text: String) -> Failure {
         Failure { outcome: Outcome::Unknown, state: Some(SqlState::DATA_CORRUPTED), text }
     }
 }
@@ -88,11 +88,14 @@ impl From<tokio_postgres::Error> for Error {
     }
 }
 
-async fn answer<T>(asked: impl Future<Output = Result<T, impl Into<Error>>>, may_commit: bool) -> Result<T, Failure> {
-    let Error { state, text } = match tokio::time::timeout(PATIENCE, asked).await {
+async fn await_response<T>(
+    asked: impl Future<Output = Result<T, impl Into<Error>>>,
+    may_commit: bool,
+) -> Result<T, Failure> {
+    let Error { state, text } = match tokio::time::timeout(RESPONSE_TIMEOUT, asked).await {
         Ok(Ok(answer)) => return Ok(answer),
         Ok(Err(error)) => error.into(),
-        Err(_) => Error { state: None, text: format!("no answer in {PATIENCE:?}") },
+        Err(_) => Error { state: None, text: format!("no answer in {RESPONSE_TIMEOUT:?}") },
     };
     Err(Failure { outcome: outcome(state.as_ref(), may_commit), state, text })
 }
@@ -149,7 +152,7 @@ impl Session {
 }
 
 fn integers(rows: &TextRows) -> Result<Rows, Failure> {
-    let number = |word: &str| word.parse().map_err(|_| Failure::absurd(format!("{word:?} is no number")));
+    let number = |word: &str| word.parse().map_err(|_| Failure::impossible_result(format!("{word:?} is no number")));
     rows.iter().map(|row| row.iter().flat_map(|value| value.split_whitespace()).map(number).collect()).collect()
 }
 
@@ -160,7 +163,7 @@ pub struct Client {
     /// A BEGIN that goes out in one pipeline with the next statement.
     unsent: Option<String>,
     statements: Vec<String>,
-    dawdles: bool,
+    is_slow: bool,
     /// How it sends its statements.
     pub protocol: Protocol,
     /// How long it has dawdled so far.
@@ -170,18 +173,18 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects, and asks for a level of isolation. One that `dawdles` pauses between and in its operations.
+    /// Connects, and asks for a level of isolation. One that `is_slow` pauses between and in its operations.
     pub async fn connect(
         gateway: &Config,
         isolation: &str,
         protocol: Protocol,
-        dawdles: bool,
+        is_slow: bool,
         rng: StdRng,
     ) -> Result<Client, Failure> {
-        let mut session = answer(Session::open(gateway, protocol), false).await?;
-        answer(session.run(&[format!("SET default_transaction_isolation = '{isolation}'")]), false).await?;
+        let mut session = await_response(Session::open(gateway, protocol), false).await?;
+        await_response(session.run(&[format!("SET default_transaction_isolation = '{isolation}'")]), false).await?;
         let (statements, paused) = (Vec::new(), Duration::ZERO);
-        Ok(Client { session, in_block: false, unsent: None, statements, dawdles, protocol, paused, rng })
+        Ok(Client { session, in_block: false, unsent: None, statements, is_slow, protocol, paused, rng })
     }
 
     /// Runs a statement whose columns are integers, or texts of integers and blanks. A row is all its integers; NULL adds none.
@@ -215,7 +218,7 @@ impl Client {
         let begins = usize::from(self.unsent.is_some());
         let statements: Vec<String> = self.unsent.take().into_iter().chain(statements).collect();
         self.statements.extend_from_slice(&statements);
-        let results = answer(self.session.run(&statements), !self.in_block && may_write).await?;
+        let results = await_response(self.session.run(&statements), !self.in_block && may_write).await?;
         results[begins..].iter().map(integers).collect()
     }
 
@@ -226,14 +229,14 @@ impl Client {
 
     /// The values of all rows of a query outside any operation.
     pub async fn texts(&mut self, sql: &str) -> Result<Vec<String>, Failure> {
-        Ok(answer(self.session.run(&[sql.to_owned()]), false).await?.concat().concat())
+        Ok(await_response(self.session.run(&[sql.to_owned()]), false).await?.concat().concat())
     }
 
     /// The integer of an answer that must have exactly one.
     pub async fn number(&mut self, sql: impl Into<String>) -> Result<i64, Failure> {
         match self.numbers(sql).await?[..] {
             [number] => Ok(number),
-            ref other => Err(Failure::absurd(format!("one number was expected, not {other:?}"))),
+            ref other => Err(Failure::impossible_result(format!("one number was expected, not {other:?}"))),
         }
     }
 
@@ -257,8 +260,8 @@ impl Client {
 
     /// A place at which a client that dawdles may pause. Busy clients all get stuck in the first moment of a fault; it takes one that comes late
     /// to ask a deposed leader, or to read under one leader and commit under the next.
-    pub async fn dawdle(&mut self) {
-        if self.dawdles {
+    pub async fn maybe_pause(&mut self) {
+        if self.is_slow {
             let pause = PAUSE_MAX.mul_f64(self.rng.random::<f64>().powi(2));
             self.paused += pause;
             tokio::time::sleep(pause).await;
@@ -266,7 +269,7 @@ impl Client {
     }
 
     /// Ends an operation that has come to `result`: commits its block, if all is well. Gives the final result, and what was sent.
-    pub async fn conclude(&mut self, mut result: Result<(), Failure>) -> (Result<(), Failure>, Vec<String>) {
+    pub async fn finish_operation(&mut self, mut result: Result<(), Failure>) -> (Result<(), Failure>, Vec<String>) {
         if result.is_ok() && std::mem::take(&mut self.in_block) {
             result = self.execute("COMMIT").await;
         }
@@ -279,6 +282,6 @@ impl Client {
         self.unsent = None;
         is_alive
             && (!std::mem::take(&mut self.in_block)
-                || answer(self.session.run(&["ROLLBACK".to_owned()]), false).await.is_ok())
+                || await_response(self.session.run(&["ROLLBACK".to_owned()]), false).await.is_ok())
     }
 }

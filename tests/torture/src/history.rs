@@ -1,4 +1,4 @@
-//! What happened in a run, as it is stored: for each workload a line of JSON for each operation, and one [`Chronicle`] of all the rest.
+//! What happened in a run, as it is stored: for each workload a line of JSON for each operation, and one [`RunMetadata`] of all the rest.
 //!
 //! All times are nanoseconds on the one [`Clock`] of the rig. An operation's times enclose all of its messages, so a rig that is held up can only
 //! miss an anomaly, never invent one.
@@ -107,7 +107,7 @@ pub fn read<T: DeserializeOwned>(file: &Path) -> anyhow::Result<impl Iterator<It
 
 /// What happened beside the operations.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Chronicle {
+pub struct RunMetadata {
     /// The command that repeats the run.
     pub command: String,
     /// The model that the histories are checked against.
@@ -126,10 +126,11 @@ pub struct Chronicle {
     /// Whenever they were seen to have changed: the time, and for each replica set the instance that leads it.
     pub leaders: Vec<(u64, Vec<Option<usize>>)>,
     /// What went wrong that no history shows: a crash, a grid that did not recover, copies that differ.
-    pub troubles: Vec<String>,
+    #[serde(rename = "troubles")]
+    pub problems: Vec<String>,
 }
 
-impl Chronicle {
+impl RunMetadata {
     /// Its name in the directory of a run.
     pub const FILE: &str = "run.json";
 }

@@ -35,26 +35,26 @@ fn faults() -> String {
 }
 
 fn main() -> ExitCode {
-    obey(Command::parse()).unwrap_or_else(|error| {
+    run_command(Command::parse()).unwrap_or_else(|error| {
         eprintln!("quorate-torture: {error:#}");
         ExitCode::from(2)
     })
 }
 
-fn obey(command: Command) -> anyhow::Result<ExitCode> {
+fn run_command(command: Command) -> anyhow::Result<ExitCode> {
     let options = match command {
         Command::Run(options) => options,
-        Command::Check { directory, model } => return judge(&directory, model),
+        Command::Check { directory, model } => return check_run(&directory, model),
     };
     // One thread: the processors are for the database.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let directory = runtime.block_on(run::run(&options))?;
-    let judged = runtime.block_on(run::unless_signalled(runtime.spawn_blocking(move || judge(&directory, None))));
+    let checked = runtime.block_on(run::unless_signalled(runtime.spawn_blocking(move || check_run(&directory, None))));
     runtime.shutdown_background();
-    judged??
+    checked??
 }
 
-fn judge(directory: &Path, model: Option<Model>) -> anyhow::Result<ExitCode> {
+fn check_run(directory: &Path, model: Option<Model>) -> anyhow::Result<ExitCode> {
     let (verdict, page) = (Verdict::of(directory, model)?, directory.join("report.html"));
     std::fs::write(&page, Report(&verdict).to_string()).with_context(|| format!("write {}", page.display()))?;
     // Who stops reading has still the exit code.

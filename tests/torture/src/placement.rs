@@ -10,8 +10,8 @@ use rand::{Rng as _, SeedableRng as _};
 
 use crate::client::{Failure, Protocol};
 use crate::grid::DATABASE;
-use crate::run::tell;
-use crate::workload::Stage;
+use crate::run::print_progress;
+use crate::workload::RunContext;
 
 /// Between two changes.
 const PAUSE: Duration = Duration::from_millis(300);
@@ -30,30 +30,30 @@ pub enum Placement {
 
 impl Placement {
     /// Sets the database's option, before the tables are created.
-    pub async fn prepare(self, stage: &Stage) -> Result<(), Failure> {
+    pub async fn prepare(self, context: &RunContext) -> Result<(), Failure> {
         if self == Placement::Hash {
             return Ok(());
         }
-        let mut client = stage.connect(0, Protocol::Simple, false, &mut StdRng::seed_from_u64(stage.seed)).await?;
+        let mut client = context.connect(0, Protocol::Simple, false, &mut StdRng::seed_from_u64(context.seed)).await?;
         client.execute(format!("ALTER DATABASE {DATABASE} PLACEMENT auto")).await
     }
 
     /// Moves random tables until it is dropped, if they are to move.
-    pub async fn keep_moving(self, stage: &Stage) {
+    pub async fn keep_moving(self, context: &RunContext) {
         if self != Placement::Moving {
             return;
         }
-        let mut rng = StdRng::seed_from_u64(stage.seed);
+        let mut rng = StdRng::seed_from_u64(context.seed);
         for gateway in 0.. {
             tokio::time::sleep(PAUSE).await;
-            let Ok(mut client) = stage.connect(gateway, Protocol::Simple, false, &mut rng).await else { continue };
+            let Ok(mut client) = context.connect(gateway, Protocol::Simple, false, &mut rng).await else { continue };
             let clause = CLAUSES[rng.random_range(0..CLAUSES.len())];
             let Ok(tables) = client.texts("SELECT tablename FROM quorate_tables ORDER BY 1").await else { continue };
             let Some(table) = tables.choose(&mut rng) else { continue };
             let statement = format!("ALTER TABLE {table} {clause}");
             match client.execute(statement.clone()).await {
-                Ok(()) => tell(format_args!("{statement}: moved")),
-                Err(failure) => tell(format_args!("{statement}: {failure}")),
+                Ok(()) => print_progress(format_args!("{statement}: moved")),
+                Err(failure) => print_progress(format_args!("{statement}: {failure}")),
             }
         }
     }

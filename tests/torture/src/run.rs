@@ -20,13 +20,13 @@ use crate::check::Model;
 use crate::client::{Failure, Protocol};
 use crate::grid::operator::Operator;
 use crate::grid::{self, Grid};
-use crate::history::{Chronicle, Clock};
+use crate::history::{Clock, RunMetadata};
 use crate::nemesis::{Fault, Faults, Nemesis};
 use crate::placement::Placement;
-use crate::workload::{self, Kind, Stage};
+use crate::workload::{self, Kind, RunContext};
 
 /// Between two looks at who leads.
-const LEADERS_EVERY: Duration = Duration::from_millis(400);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// What is to be run.
 #[derive(Debug, clap::Args)]
@@ -85,7 +85,7 @@ fn duration(text: &str) -> anyhow::Result<Duration> {
 }
 
 /// Says how a run goes. It goes on, and heals, when nobody listens.
-pub(crate) fn tell(line: std::fmt::Arguments<'_>) {
+pub(crate) fn print_progress(line: std::fmt::Arguments<'_>) {
     drop(writeln!(std::io::stderr(), "{line}"));
 }
 
@@ -164,7 +164,7 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
     };
     let gateways = grid.as_ref().map_or_else(|| watch::channel(options.gateway.clone()).1, Grid::gateways);
     let count = gateways.borrow().len();
-    let stage = Stage {
+    let context = RunContext {
         gateways,
         isolation: options.isolation.as_deref().unwrap_or(options.model.level()).replace('-', " "),
         model: options.model,
@@ -173,20 +173,20 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
         clients: options.clients.map_or(count.max(9 / kinds.len()).max(3), usize::from),
         seed,
         directory,
-        over: CancellationToken::new(),
+        stop: CancellationToken::new(),
     };
     for number in 0..count {
-        stage
+        context
             .connect(number, Protocol::Simple, false, &mut StdRng::seed_from_u64(seed))
             .await
             .with_context(|| format!("connect to gateway {}", number + 1))?;
     }
-    options.placement.prepare(&stage).await.context("set the database's placement")?;
+    options.placement.prepare(&context).await.context("set the database's placement")?;
     let (mut prepared, mut clients) = (Vec::new(), Vec::new());
     for kind in kinds {
-        match (kind.prepare)(&stage).await {
+        match (kind.prepare)(&context).await {
             Err(error) if kind.is_optional && options.workloads.is_empty() && is_unsupported(&error) => {
-                tell(format_args!("Skipping the workload {}: {}", kind.name, error.root_cause()));
+                print_progress(format_args!("Skipping the workload {}: {}", kind.name, error.root_cause()));
             }
             result => {
                 clients.push(result.with_context(|| format!("prepare {}", kind.name))?);
@@ -198,55 +198,55 @@ pub async fn run(options: &Options) -> anyhow::Result<PathBuf> {
         // Without its tables a grid could not show which commits it has lost.
         grid.write_back().await?;
     }
-    let mut chronicle = Chronicle {
+    let mut metadata = RunMetadata {
         command: command(std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()), seed),
         model: options.model,
         faults: match grid {
             Some(_) => faults.iter().map(Faults::to_string).collect(),
             None => options.fault.iter().step_by(3).cloned().collect(),
         },
-        gateways: count.min(stage.clients),
-        ..Chronicle::default()
+        gateways: count.min(context.clients),
+        ..RunMetadata::default()
     };
-    tell(format_args!("{}", chronicle.command));
+    print_progress(format_args!("{}", metadata.command));
 
     let (clock, operator) = (Clock::default(), grid.as_ref().map(|grid| grid.operator.clone()));
     let nemesis = Nemesis {
         seed,
         length: options.fault_time,
         clock,
-        enough: stage.over.child_token(),
+        stop: context.stop.child_token(),
         interrupted: CancellationToken::new(),
     };
-    let raging = async {
-        let raged = match &mut grid {
-            Some(grid) => nemesis.rage(grid, &faults, &mut chronicle.episodes).await,
-            None => nemesis.rage(&mut (), options.fault.as_chunks::<3>().0, &mut chronicle.episodes).await,
+    let run_faults = async {
+        let fault_result = match &mut grid {
+            Some(grid) => nemesis.run(grid, &faults, &mut metadata.episodes).await,
+            None => nemesis.run(&mut (), options.fault.as_chunks::<3>().0, &mut metadata.episodes).await,
         };
-        chronicle.end = clock.now();
-        stage.over.cancel();
-        raged
+        metadata.end = clock.now();
+        context.stop.cancel();
+        fault_result
     };
-    let watching = stage.over.run_until_cancelled(watch_leaders(operator, clock, &mut chronicle.leaders));
-    let moving = stage.over.run_until_cancelled(options.placement.keep_moving(&stage));
+    let watching = context.stop.run_until_cancelled(watch_leaders(operator, clock, &mut metadata.leaders));
+    let moving = context.stop.run_until_cancelled(options.placement.keep_moving(&context));
     let working = join_all(clients.into_iter().map(|clients| clients(clock)));
     let (mut whole, worked, ..) = tokio::select! {
-        results = join4(raging, working, watching, moving) => results,
-        error = keep_time(options.time, &nemesis) => return error,
+        results = join4(run_faults, working, watching, moving) => results,
+        error = stop_after(options.time, &nemesis) => return error,
     };
     if let (Ok(()), Some(grid)) = (&whole, &mut grid) {
         whole = unless_signalled(grid.verify()).await.flatten();
     }
     for kind in prepared {
-        chronicle
+        metadata
             .workloads
-            .push((kind.name.to_owned(), workload::history_file(&stage.directory, kind.name).metadata()?.len()));
+            .push((kind.name.to_owned(), workload::history_file(&context.directory, kind.name).metadata()?.len()));
     }
-    chronicle.troubles =
+    metadata.problems =
         [whole].into_iter().chain(worked).filter_map(Result::err).map(|error| format!("{error:#}")).collect();
-    std::fs::write(stage.directory.join(Chronicle::FILE), serde_json::to_vec_pretty(&chronicle)?)
+    std::fs::write(context.directory.join(RunMetadata::FILE), serde_json::to_vec_pretty(&metadata)?)
         .context("write down the run")?;
-    Ok(stage.directory.clone())
+    Ok(context.directory.clone())
 }
 
 /// Whether the server refused a statement because it lacks the feature.
@@ -277,14 +277,14 @@ pub async fn unless_signalled<T>(work: impl Future<Output = T>) -> anyhow::Resul
 }
 
 /// Says when it is enough: after `time`, or at a signal. Returns only at a Ctrl-C after that signal.
-async fn keep_time<T>(time: Duration, nemesis: &Nemesis) -> anyhow::Result<T> {
+async fn stop_after<T>(time: Duration, nemesis: &Nemesis) -> anyhow::Result<T> {
     let is_over = tokio::time::timeout(time, signalled()).await.is_err();
-    nemesis.enough.cancel();
+    nemesis.stop.cancel();
     if is_over {
         signalled().await?;
     }
     nemesis.interrupted.cancel();
-    tell(format_args!("Healing, and reading once more. Ctrl-C again leaves everything as it is."));
+    print_progress(format_args!("Healing, and reading once more. Ctrl-C again leaves everything as it is."));
     tokio::signal::ctrl_c().await?;
     bail!("interrupted: nothing was judged, and a fault may not be healed")
 }
@@ -292,7 +292,7 @@ async fn keep_time<T>(time: Duration, nemesis: &Nemesis) -> anyhow::Result<T> {
 async fn watch_leaders(operator: Option<Operator>, clock: Clock, seen: &mut Vec<(u64, Vec<Option<usize>>)>) {
     let Some(operator) = operator else { return };
     loop {
-        let sets = tokio::time::timeout(LEADERS_EVERY * 3, operator.holders())
+        let sets = tokio::time::timeout(LEADER_POLL_INTERVAL * 3, operator.replica_set_members())
             .await
             .ok()
             .and_then(Result::ok)
@@ -302,7 +302,7 @@ async fn watch_leaders(operator: Option<Operator>, clock: Clock, seen: &mut Vec<
         if seen.last().is_none_or(|(_, known)| *known != leaders) {
             seen.push((clock.now(), leaders));
         }
-        tokio::time::sleep(LEADERS_EVERY).await;
+        tokio::time::sleep(LEADER_POLL_INTERVAL).await;
     }
 }
 

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::check::{Anomalies, Model};
 use crate::edn::{self, Edn};
-use crate::history::{self, Chronicle, Episode, Operation, Outcome, Record, seconds};
+use crate::history::{self, Episode, Operation, Outcome, Record, RunMetadata, seconds};
 use crate::workload::{self, Kind, history_file};
 
 /// Classes of SQLSTATE that a race or a fault explains. Any other is an anomaly.
@@ -20,9 +20,9 @@ const EXPECTED_CLASSES: [&str; 9] = ["02", "08", "23", "40", "53", "55", "57", "
 /// The judgement of a run.
 pub struct Verdict {
     /// What happened beside the operations.
-    pub chronicle: Chronicle,
+    pub metadata: RunMetadata,
     /// In the order of their names in the chronicle.
-    pub workloads: Vec<Judged>,
+    pub workloads: Vec<WorkloadResult>,
     /// All operations before the last reads, each with its gateway and shortened by its pauses, in the order of their ends.
     pub operations: Vec<Operation<usize>>,
     /// By SQLSTATE: how often, and the first text.
@@ -30,7 +30,7 @@ pub struct Verdict {
 }
 
 /// The judgement of one workload.
-pub struct Judged {
+pub struct WorkloadResult {
     /// Its name.
     pub name: &'static str,
     /// Operations before the last reads, by [`Outcome`].
@@ -43,11 +43,11 @@ pub struct Judged {
 
 /// How long an episode was felt, from its begin until the next one's, in nanoseconds.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Felt {
+pub struct FaultImpact {
     /// The longest time in which no gateway acknowledged anything.
-    pub by_all: u64,
+    pub longest_full_outage: u64,
     /// The longest in which one did not.
-    pub by_one: u64,
+    pub longest_gateway_outage: u64,
     /// Operations that ended with an unknown outcome.
     pub unknown: usize,
 }
@@ -55,19 +55,19 @@ pub struct Felt {
 impl Verdict {
     /// Judges a run, and writes its histories as EDN beside them. `model` replaces the one that the run recorded.
     pub fn of(directory: &Path, model: Option<Model>) -> anyhow::Result<Verdict> {
-        let file = directory.join(Chronicle::FILE);
+        let file = directory.join(RunMetadata::FILE);
         let read = std::fs::read(&file).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-        let chronicle = read.with_context(|| format!("name the directory of a finished run: {}", file.display()))?;
-        let mut verdict = Verdict { chronicle, workloads: Vec::new(), operations: Vec::new(), errors: BTreeMap::new() };
-        verdict.chronicle.model = model.unwrap_or(verdict.chronicle.model);
-        ensure!(!verdict.chronicle.workloads.is_empty(), "{} names no workload", file.display());
-        for (name, bytes) in verdict.chronicle.workloads.clone() {
+        let metadata = read.with_context(|| format!("name the directory of a finished run: {}", file.display()))?;
+        let mut verdict = Verdict { metadata, workloads: Vec::new(), operations: Vec::new(), errors: BTreeMap::new() };
+        verdict.metadata.model = model.unwrap_or(verdict.metadata.model);
+        ensure!(!verdict.metadata.workloads.is_empty(), "{} names no workload", file.display());
+        for (name, bytes) in verdict.metadata.workloads.clone() {
             let kind = workload::ALL
                 .iter()
                 .find(|kind| kind.name == name)
                 .with_context(|| format!("there is no workload {name:?}"))?;
             let file = history_file(directory, kind.name);
-            verdict.judge(kind, &file)?;
+            verdict.check_workload(kind, &file)?;
             ensure!(
                 file.metadata()?.len() == bytes,
                 "{} is not as the run left it, with {bytes} bytes",
@@ -78,19 +78,19 @@ impl Verdict {
         Ok(verdict)
     }
 
-    fn judge(&mut self, kind: &Kind, file: &Path) -> anyhow::Result<()> {
-        let mut judged = Judged {
+    fn check_workload(&mut self, kind: &Kind, file: &Path) -> anyhow::Result<()> {
+        let mut workload_result = WorkloadResult {
             name: kind.name,
             counts: [0; 3],
-            anomalies: (kind.check)(file, self.chronicle.model)?,
+            anomalies: (kind.check)(file, self.metadata.model)?,
             shown: HashMap::new(),
         };
         let mut edn = Edn::default();
         for (at, record) in history::read::<Record<Value>>(file)?.enumerate() {
             let record = record?;
             edn.add(&record);
-            if record.operation.begin < self.chronicle.end {
-                judged.counts[record.operation.outcome as usize] += 1;
+            if record.operation.begin < self.metadata.end {
+                workload_result.counts[record.operation.outcome as usize] += 1;
                 let begin = record.operation.begin.saturating_add(record.paused);
                 self.operations.push(Operation { begin, ..record.operation.with(record.gateway) });
             }
@@ -99,21 +99,21 @@ impl Verdict {
                 if let Some(state) =
                     record.state.as_ref().filter(|state| !EXPECTED_CLASSES.iter().any(|class| state.starts_with(class)))
                 {
-                    judged.anomalies.note(
+                    workload_result.anomalies.record(
                         "strange-error",
                         format!("No race and no fault explains {state}: {error}"),
                         [at],
                     );
                 }
             }
-            if judged.anomalies.0.iter().any(|anomaly| anomaly.operations.contains(&at)) {
-                judged.shown.insert(at, record);
+            if workload_result.anomalies.0.iter().any(|anomaly| anomaly.operations.contains(&at)) {
+                workload_result.shown.insert(at, record);
             }
         }
-        if judged.counts[Outcome::Ok as usize] == 0 {
-            self.chronicle.troubles.push(format!("no operation of {} succeeded, so nothing is shown", kind.name));
+        if workload_result.counts[Outcome::Ok as usize] == 0 {
+            self.metadata.problems.push(format!("no operation of {} succeeded, so nothing is shown", kind.name));
         }
-        self.workloads.push(judged);
+        self.workloads.push(workload_result);
         let file = file.with_extension("edn");
         File::create(&file)
             .and_then(|to| edn.write(BufWriter::new(to)))
@@ -122,13 +122,18 @@ impl Verdict {
 
     /// Nothing was found.
     pub fn is_good(&self) -> bool {
-        self.chronicle.troubles.is_empty() && self.workloads.iter().all(|judged| judged.anomalies.0.is_empty())
+        self.metadata.problems.is_empty()
+            && self.workloads.iter().all(|workload_result| workload_result.anomalies.0.is_empty())
     }
 
     /// In one line.
     pub fn headline(&self) -> String {
-        let mut names: Vec<&str> =
-            self.workloads.iter().flat_map(|judged| &judged.anomalies.0).map(|anomaly| &*anomaly.name).collect();
+        let mut names: Vec<&str> = self
+            .workloads
+            .iter()
+            .flat_map(|workload_result| &workload_result.anomalies.0)
+            .map(|anomaly| &*anomaly.name)
+            .collect();
         names.sort_unstable();
         names.dedup();
         match names[..] {
@@ -139,18 +144,18 @@ impl Verdict {
     }
 
     /// What it rests on, in one line.
-    pub fn extent(&self) -> String {
-        let (operations, faults) = (self.operations.len(), self.chronicle.episodes.len());
+    pub fn run_size(&self) -> String {
+        let (operations, faults) = (self.operations.len(), self.metadata.episodes.len());
         format!(
             "{operations} operations and {faults} fault{} in {:.0} s",
             if faults == 1 { "" } else { "s" },
-            seconds(self.chronicle.end)
+            seconds(self.metadata.end)
         )
     }
 
     /// Which faults the run was too short for, if any.
     pub fn caveat(&self) -> Option<String> {
-        let Chronicle { faults, episodes, .. } = &self.chronicle;
+        let RunMetadata { faults, episodes, .. } = &self.metadata;
         let left: Vec<&str> = faults
             .iter()
             .filter(|name| episodes.iter().all(|episode| episode.name != **name))
@@ -160,16 +165,16 @@ impl Verdict {
     }
 
     /// Each episode with how it was felt.
-    pub fn episodes(&self) -> impl Iterator<Item = (&Episode, Felt)> {
-        let Chronicle { episodes, end, gateways, .. } = &self.chronicle;
+    pub fn episodes(&self) -> impl Iterator<Item = (&Episode, FaultImpact)> {
+        let RunMetadata { episodes, end, gateways, .. } = &self.metadata;
         let untils = episodes.iter().skip(1).map(|next| next.begin).chain([*end]);
         episodes.iter().zip(untils).map(|(episode, until)| {
-            (episode, felt(&self.operations, *gateways, episode.begin, until.max(episode.begin)))
+            (episode, fault_impact(&self.operations, *gateways, episode.begin, until.max(episode.begin)))
         })
     }
 }
 
-fn felt(operations: &[Operation<usize>], gateways: usize, from: u64, until: u64) -> Felt {
+fn fault_impact(operations: &[Operation<usize>], gateways: usize, from: u64, until: u64) -> FaultImpact {
     let within = &operations
         [operations.partition_point(|done| done.end < from)..operations.partition_point(|done| done.end <= until)];
     let silence = |gateway: Option<usize>| {
@@ -182,9 +187,9 @@ fn felt(operations: &[Operation<usize>], gateways: usize, from: u64, until: u64)
             .fold((from, 0), |(last, longest), time| (time, longest.max(time - last)))
             .1
     };
-    Felt {
-        by_all: silence(None),
-        by_one: (1..=gateways).map(Some).map(silence).max().unwrap_or(0),
+    FaultImpact {
+        longest_full_outage: silence(None),
+        longest_gateway_outage: (1..=gateways).map(Some).map(silence).max().unwrap_or(0),
         unknown: within.iter().filter(|done| done.outcome == Outcome::Unknown).count(),
     }
 }
@@ -200,20 +205,20 @@ impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Servers have had a say in these.
         let plain = |text: &str| text.replace(|c: char| c.is_control() && c != '\n', " ");
-        writeln!(f, "{} ({})", self.headline(), self.extent())?;
-        writeln!(f, "Model: {}\n", self.chronicle.model)?;
+        writeln!(f, "{} ({})", self.headline(), self.run_size())?;
+        writeln!(f, "Model: {}\n", self.metadata.model)?;
         writeln!(f, "Workload           ok  refused  unknown")?;
-        for Judged { name, counts: [ok, refused, unknown], .. } in &self.workloads {
+        for WorkloadResult { name, counts: [ok, refused, unknown], .. } in &self.workloads {
             writeln!(f, "{name:12} {ok:8} {refused:8} {unknown:8}")?;
         }
-        for trouble in self.chronicle.troubles.iter().chain(&self.caveat()) {
-            writeln!(f, "\n{}", plain(trouble))?;
+        for problem in self.metadata.problems.iter().chain(&self.caveat()) {
+            writeln!(f, "\n{}", plain(problem))?;
         }
-        for judged in &self.workloads {
-            for anomaly in &judged.anomalies.0 {
-                writeln!(f, "\n{} in {}: {}", anomaly.name, judged.name, plain(&anomaly.text))?;
+        for workload_result in &self.workloads {
+            for anomaly in &workload_result.anomalies.0 {
+                writeln!(f, "\n{} in {}: {}", anomaly.name, workload_result.name, plain(&anomaly.text))?;
                 for (step, at) in anomaly.operations.iter().enumerate() {
-                    writeln!(f, "  line {}: {}", at + 1, summary(&judged.shown[at]))?;
+                    writeln!(f, "  line {}: {}", at + 1, summary(&workload_result.shown[at]))?;
                     anomaly.reasons.get(step).map_or(Ok(()), |reason| writeln!(f, "      {reason}"))?;
                 }
             }
@@ -227,11 +232,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fault_is_felt_as_long_as_nothing_is_acknowledged() {
+    fn an_outage_lasts_as_long_as_nothing_is_acknowledged() {
         use Outcome::{Ok, Refused, Unknown};
         let operations =
             [(1, 5, Ok), (2, 12, Ok), (2, 20, Unknown), (1, 25, Refused), (1, 40, Ok), (1, 60, Ok), (2, 90, Ok)];
         let operations = operations.map(|(what, end, outcome)| Operation { what, begin: 0, end, outcome });
-        assert_eq!(felt(&operations, 2, 10, 70), Felt { by_all: 28, by_one: 58, unknown: 1 });
+        assert_eq!(
+            fault_impact(&operations, 2, 10, 70),
+            FaultImpact { longest_full_outage: 28, longest_gateway_outage: 58, unknown: 1 }
+        );
     }
 }

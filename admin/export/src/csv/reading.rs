@@ -11,13 +11,13 @@ use encoding_rs::{Encoding, UTF_8};
 use super::decoding::{self, Utf8Reader};
 use super::header::{self, Field, Header};
 use super::records::{Record, Records};
-use super::values::{self, DateClue, Kind};
+use super::values::{self, DateOrderHint, Kind};
 use super::{CsvOptions, DateOrder};
 use crate::tables::Table;
 use crate::{Error, copy_text};
 
 /// The size of the sample that must contain the header, and of the pieces sent to COPY.
-const PIECE_BYTES: usize = 1 << 18;
+const CHUNK_BYTES: usize = 1 << 18;
 
 /// The first values that support each of two readings, or that fit both. Each is kept as a phrase for messages.
 #[derive(Default)]
@@ -46,7 +46,7 @@ impl Evidence {
 
 /// The findings of the first pass.
 #[derive(Default)]
-struct Survey {
+struct FirstPassStats {
     numbers: Evidence,
     dates: Evidence,
     /// An ambiguous date has dots. COPY reads the month first, but such dates usually start with the day.
@@ -58,7 +58,7 @@ struct Survey {
     empty_rows: u64,
 }
 
-impl Survey {
+impl FirstPassStats {
     fn add(&mut self, kind: Kind, text: &str, place: impl Fn() -> String) -> Result<(), Error> {
         let example = match kind {
             Kind::Text => return Ok(()),
@@ -79,11 +79,11 @@ impl Survey {
                     _ => &mut self.numbers.ambiguous,
                 }
             }
-            Kind::Date => match values::date_clue(text) {
-                DateClue::None => return Ok(()),
-                DateClue::Only(DateOrder::Mdy) => &mut self.dates.usual,
-                DateClue::Only(_) => &mut self.dates.other,
-                DateClue::Ambiguous { fits_month_first } => {
+            Kind::Date => match values::date_order_hint(text) {
+                DateOrderHint::None => return Ok(()),
+                DateOrderHint::Only(DateOrder::Mdy) => &mut self.dates.usual,
+                DateOrderHint::Only(_) => &mut self.dates.other,
+                DateOrderHint::Ambiguous { fits_month_first } => {
                     self.needs_conversion |= !fits_month_first;
                     if !self.has_dotted_date && values::is_dotted(text) {
                         self.has_dotted_date = true;
@@ -91,7 +91,7 @@ impl Survey {
                     }
                     &mut self.dates.ambiguous
                 }
-                DateClue::Serial => {
+                DateOrderHint::Serial => {
                     return Err(Error::Invalid(format!(
                         "{} is a spreadsheet's serial number; format the column as a date, and save the file again",
                         place()
@@ -132,12 +132,12 @@ impl Input {
             file.rewind()?;
         }
         let (mut start, mut sample) = (Vec::new(), Vec::new());
-        (&file).take(PIECE_BYTES as u64).read_to_end(&mut start)?;
+        (&file).take(CHUNK_BYTES as u64).read_to_end(&mut start)?;
         let encoding = decoding::detect(&start, options.encoding.as_deref())?;
         let decoded = Utf8Reader::new(&start[..], encoding).read_to_end(&mut sample);
         let header = header::find(&sample, table, options).map_err(|error| match decoded {
             // Invalid text may have cut the header short. The end of the sample can split a character, though.
-            Err(cause) if start.len() < PIECE_BYTES || sample.len() < PIECE_BYTES / 4 => cause.into(),
+            Err(cause) if start.len() < CHUNK_BYTES || sample.len() < CHUNK_BYTES / 4 => cause.into(),
             _ => error,
         })?;
         let kind = |field: &Field| if let Field::Column(column) = field { Some(Kind::of(column)) } else { None };
@@ -155,7 +155,7 @@ impl Input {
         if input.columns().is_empty() {
             return Err(Error::Invalid("-skip-column leaves no column to import".to_owned()));
         }
-        input.settle(&input.survey()?)?;
+        input.resolve_dialect(&input.first_pass()?)?;
         Ok(input)
     }
 
@@ -168,7 +168,7 @@ impl Input {
     /// Calls `visit` for each record below the header, until it returns `false`.
     fn scan(&self, mut visit: impl FnMut(&Record) -> Result<bool, Error>) -> Result<(), Error> {
         (&self.file).rewind()?;
-        let text = Utf8Reader::new(BufReader::with_capacity(PIECE_BYTES, &self.file), self.encoding);
+        let text = Utf8Reader::new(BufReader::with_capacity(CHUNK_BYTES, &self.file), self.encoding);
         let (mut records, mut record) = (Records::new(text, self.header.delimiter), Record::default());
         records.skip_to(self.header.line)?;
         records.read(&mut record)?;
@@ -203,13 +203,13 @@ impl Input {
         !record.is_blank() || (self.keeps_empty_rows && self.could_be_row(record))
     }
 
-    fn survey(&self) -> Result<Survey, Error> {
-        let mut survey = Survey::default();
+    fn first_pass(&self) -> Result<FirstPassStats, Error> {
+        let mut stats = FirstPassStats::default();
         self.scan(|record| {
             let (line, found, expected) = (record.line, record.fields().len(), self.kinds.len());
-            survey.stray_quote = survey.stray_quote.or(record.has_stray_quote.then_some(line));
+            stats.stray_quote = stats.stray_quote.or(record.has_stray_quote.then_some(line));
             if record.is_blank() {
-                survey.empty_rows += u64::from(self.could_be_row(record));
+                stats.empty_rows += u64::from(self.could_be_row(record));
                 return Ok(true);
             } else if found != expected {
                 return Err(Error::Invalid(format!(
@@ -222,7 +222,7 @@ impl Input {
             for (number, field) in record.fields().enumerate() {
                 match (self.text(field), &self.header.fields[number], self.kinds[number]) {
                     (Some(text), Field::Column(column), Some(kind)) => {
-                        survey.add(kind, text, || format!("{text:?} (line {line}, column {:?})", column.name))?;
+                        stats.add(kind, text, || format!("{text:?} (line {line}, column {:?})", column.name))?;
                     }
                     (Some(text), Field::Unnamed, _) if !text.trim().is_empty() => {
                         return Err(Error::Invalid(format!(
@@ -236,19 +236,19 @@ impl Input {
             }
             Ok(true)
         })?;
-        Ok(survey)
+        Ok(stats)
     }
 
-    fn settle(&mut self, survey: &Survey) -> Result<(), Error> {
+    fn resolve_dialect(&mut self, stats: &FirstPassStats) -> Result<(), Error> {
         let (header, options) = (&self.header, &self.options);
         // COPY accepts such a file, so its meaning is established.
         let is_standard = header.delimiter == b','
             && self.encoding == UTF_8
             && !header.has_title
             && !header.fields.iter().any(|field| matches!(field, Field::Unnamed))
-            && !survey.needs_conversion
-            && survey.dates.other.is_none();
-        if let Some(line) = survey.stray_quote {
+            && !stats.needs_conversion
+            && stats.dates.other.is_none();
+        if let Some(line) = stats.stray_quote {
             let remedy = "put a value that contains quotes in quotes, and double its own";
             if !is_standard {
                 return Err(Error::Invalid(format!("line {line} has a quote in the middle of a value; {remedy}")));
@@ -261,16 +261,16 @@ impl Input {
             Some(mark) => mark,
             None => {
                 let remedy = "-decimal point or -decimal comma";
-                if survey.numbers.decide(is_standard, "the decimal mark", remedy)? { ',' } else { '.' }
+                if stats.numbers.decide(is_standard, "the decimal mark", remedy)? { ',' } else { '.' }
             }
         };
         let remedy = "-date-order dmy, mdy or ymd";
-        let has_default_order = is_standard && !survey.has_dotted_date;
+        let has_default_order = is_standard && !stats.has_dotted_date;
         self.date_order = match options.date_order {
             Some(order) => order,
-            None if survey.dates.decide(has_default_order, "the order of day and month", remedy)? => DateOrder::Dmy,
+            None if stats.dates.decide(has_default_order, "the order of day and month", remedy)? => DateOrder::Dmy,
             None => {
-                if let (None, Some(value)) = (&survey.dates.usual, &survey.dates.ambiguous) {
+                if let (None, Some(value)) = (&stats.dates.usual, &stats.dates.ambiguous) {
                     self.notes.push(format!("{value} was read with the month first; otherwise pass {remedy}"));
                 }
                 DateOrder::Mdy
@@ -278,9 +278,9 @@ impl Input {
         };
         // An export writes a row of NULLs as bare separators, also for spreadsheets.
         self.keeps_empty_rows = (is_standard || options.is_spreadsheet) && !options.skips_empty_rows;
-        if survey.empty_rows > 0 && !options.skips_empty_rows {
+        if stats.empty_rows > 0 && !options.skips_empty_rows {
             let outcome = if self.keeps_empty_rows { "imported; -skip-empty-rows omits them" } else { "skipped" };
-            self.notes.push(format!("rows without any value ({}) were {outcome}", survey.empty_rows));
+            self.notes.push(format!("rows without any value ({}) were {outcome}", stats.empty_rows));
         }
         if header.has_title {
             self.notes.push(format!("the header is on line {}; the lines above it were skipped", header.line));
@@ -325,7 +325,7 @@ impl Input {
             }
             piece.pop();
             piece.push('\n');
-            Ok(piece.len() < PIECE_BYTES || send(std::mem::take(&mut piece).into()))
+            Ok(piece.len() < CHUNK_BYTES || send(std::mem::take(&mut piece).into()))
         })?;
         if !piece.is_empty() {
             send(piece.into());

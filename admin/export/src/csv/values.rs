@@ -85,7 +85,7 @@ pub(super) fn integer(number: &str) -> &str {
 
 /// The evidence that one date gives about the order of a file's dates.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum DateClue {
+pub(super) enum DateOrderHint {
     /// The order does not affect it.
     None,
     Only(DateOrder),
@@ -102,33 +102,33 @@ pub(super) fn is_dotted(text: &str) -> bool {
     text.split([' ', ',']).any(|word| word.split_once('.').is_some_and(|(day, _)| !day.is_empty() && is_digits(day)))
 }
 
-pub(super) fn date_clue(text: &str) -> DateClue {
+pub(super) fn date_order_hint(text: &str) -> DateOrderHint {
     let text = text.trim();
     let (days, fraction) = text.split_once(['.', ',']).unwrap_or((text, ""));
     if days.len() == 5 && is_digits(days) && is_digits(fraction) {
-        return DateClue::Serial;
+        return DateOrderHint::Serial;
     }
     // The date may follow a weekday or a time.
-    let clue = |word: &str| {
+    let hint = |word: &str| {
         let mut parts = word.splitn(3, ['/', '.', '-']);
         let mut small = || parts.next().filter(|part| part.len() <= 2 && is_digits(part))?.parse::<u8>().ok();
         let (first, second) = (small()?, small()?);
         let year_digits = parts.next()?.bytes().take_while(u8::is_ascii_digit).count();
         Some(match (first, second) {
             _ if year_digits == 0 => return None,
-            (..=12, 13..) => DateClue::Only(DateOrder::Mdy),
-            _ if year_digits <= 2 => DateClue::Ambiguous { fits_month_first: first <= 12 },
-            (13.., ..=12) => DateClue::Only(DateOrder::Dmy),
-            _ if first == second || first > 12 => DateClue::None,
-            _ => DateClue::Ambiguous { fits_month_first: true },
+            (..=12, 13..) => DateOrderHint::Only(DateOrder::Mdy),
+            _ if year_digits <= 2 => DateOrderHint::Ambiguous { fits_month_first: first <= 12 },
+            (13.., ..=12) => DateOrderHint::Only(DateOrder::Dmy),
+            _ if first == second || first > 12 => DateOrderHint::None,
+            _ => DateOrderHint::Ambiguous { fits_month_first: true },
         })
     };
     // Spaces may separate the fields too, as in `1. 2. 2024`.
     let spaced = || {
         let fields = text.split([' ', ',', '/', '.', '-']).filter(|field| !field.is_empty() && !field.contains(':'));
-        clue(&Vec::from_iter(fields.take(3)).join("/"))
+        hint(&Vec::from_iter(fields.take(3)).join("/"))
     };
-    text.split([' ', ',']).find_map(clue).or_else(spaced).unwrap_or(DateClue::None)
+    text.split([' ', ',']).find_map(hint).or_else(spaced).unwrap_or(DateOrderHint::None)
 }
 
 #[cfg(test)]

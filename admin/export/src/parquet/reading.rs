@@ -12,9 +12,9 @@ use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use parquet::schema::types::ColumnDescriptor;
 use tokio_postgres::types::Type;
 
-use super::{MICROS_A_DAY, lists};
+use super::{MICROS_PER_DAY, lists};
 use crate::tables::Table;
-use crate::{Error, Reading, copy_text};
+use crate::{CopyProducer, Error, copy_text};
 
 /// Rows that are read at once.
 const BATCH_ROWS: usize = 1024;
@@ -22,11 +22,11 @@ const BATCH_ROWS: usize = 1024;
 const DECIMAL_BYTES_MAX: usize = 32;
 /// Days from the year 1 to 1970, and of 400 years, after which the calendar repeats itself.
 const DAYS_TO_1970: i64 = 719_163;
-const DAYS_A_CYCLE: i64 = 146_097;
+const DAYS_PER_400_YEARS: i64 = 146_097;
 
 /// What the numbers or bytes of a column stand for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Meaning {
+enum ValueKind {
     Plain,
     Unsigned,
     Text,
@@ -40,35 +40,35 @@ enum Meaning {
 }
 
 /// `target` is the type of the table's column.
-fn meaning(column: &ColumnDescriptor, target: Option<&Type>) -> Option<Meaning> {
+fn value_kind(column: &ColumnDescriptor, target: Option<&Type>) -> Option<ValueKind> {
     let per_second = |unit: &TimeUnit| match unit {
         TimeUnit::MILLIS => 1000,
         TimeUnit::MICROS => 1_000_000,
         TimeUnit::NANOS => 1_000_000_000,
     };
     Some(match (column.logical_type_ref(), column.converted_type()) {
-        (Some(LogicalType::Time(time)), _) => Meaning::Time(per_second(&time.unit)),
-        (Some(LogicalType::Timestamp(timestamp)), _) => Meaning::Timestamp(per_second(&timestamp.unit)),
-        (Some(LogicalType::Uuid), _) => Meaning::Uuid,
+        (Some(LogicalType::Time(time)), _) => ValueKind::Time(per_second(&time.unit)),
+        (Some(LogicalType::Timestamp(timestamp)), _) => ValueKind::Timestamp(per_second(&timestamp.unit)),
+        (Some(LogicalType::Uuid), _) => ValueKind::Uuid,
         (Some(LogicalType::Float16), _) | (_, ConvertedType::INTERVAL) => return None,
-        (_, ConvertedType::UTF8 | ConvertedType::ENUM | ConvertedType::JSON) => Meaning::Text,
-        (_, ConvertedType::DECIMAL) => Meaning::Decimal(column.type_scale().try_into().ok()?),
-        (_, ConvertedType::DATE) => Meaning::Date,
-        (_, ConvertedType::TIME_MILLIS) => Meaning::Time(1000),
-        (_, ConvertedType::TIME_MICROS) => Meaning::Time(1_000_000),
-        (_, ConvertedType::TIMESTAMP_MILLIS) => Meaning::Timestamp(1000),
-        (_, ConvertedType::TIMESTAMP_MICROS) => Meaning::Timestamp(1_000_000),
-        (_, ConvertedType::UINT_32 | ConvertedType::UINT_64) => Meaning::Unsigned,
-        _ if matches!(target, Some(&Type::UUID | &Type::UUID_ARRAY)) => Meaning::Uuid,
+        (_, ConvertedType::UTF8 | ConvertedType::ENUM | ConvertedType::JSON) => ValueKind::Text,
+        (_, ConvertedType::DECIMAL) => ValueKind::Decimal(column.type_scale().try_into().ok()?),
+        (_, ConvertedType::DATE) => ValueKind::Date,
+        (_, ConvertedType::TIME_MILLIS) => ValueKind::Time(1000),
+        (_, ConvertedType::TIME_MICROS) => ValueKind::Time(1_000_000),
+        (_, ConvertedType::TIMESTAMP_MILLIS) => ValueKind::Timestamp(1000),
+        (_, ConvertedType::TIMESTAMP_MICROS) => ValueKind::Timestamp(1_000_000),
+        (_, ConvertedType::UINT_32 | ConvertedType::UINT_64) => ValueKind::Unsigned,
+        _ if matches!(target, Some(&Type::UUID | &Type::UUID_ARRAY)) => ValueKind::Uuid,
         // Older tools do not say that bytes are text.
         _ if column.physical_type() == Physical::BYTE_ARRAY
             && !matches!(target, Some(&Type::BYTEA | &Type::BYTEA_ARRAY)) =>
         {
-            Meaning::Text
+            ValueKind::Text
         }
         // A duration is a number of which the file does not say the unit.
         _ if matches!(target, Some(&Type::INTERVAL | &Type::INTERVAL_ARRAY)) => return None,
-        _ => Meaning::Plain,
+        _ => ValueKind::Plain,
     })
 }
 
@@ -76,7 +76,7 @@ fn meaning(column: &ColumnDescriptor, target: Option<&Type>) -> Option<Meaning> 
 fn date(days: i64) -> (String, &'static str) {
     // The library's years end sooner than those of a column.
     let (cycles, within) =
-        ((days + DAYS_TO_1970).div_euclid(DAYS_A_CYCLE), (days + DAYS_TO_1970).rem_euclid(DAYS_A_CYCLE));
+        ((days + DAYS_TO_1970).div_euclid(DAYS_PER_400_YEARS), (days + DAYS_TO_1970).rem_euclid(DAYS_PER_400_YEARS));
     let day = NaiveDate::from_num_days_from_ce_opt(within as i32).expect("it lies in the first 400 years");
     let year = i64::from(day.year()) + cycles * 400;
     let (year, era) = if year > 0 { (year, "") } else { (1 - year, " BC") };
@@ -110,33 +110,33 @@ fn decimal(unscaled: &[u8], scale: u8) -> String {
 }
 
 /// `most` is the greatest number that its column can hold.
-fn number(value: i64, most: i64, meaning: Meaning) -> String {
+fn number(value: i64, most: i64, value_kind: ValueKind) -> String {
     let micros = |per_second| (i128::from(value) * 1_000_000).div_euclid(i128::from(per_second));
-    match meaning {
-        Meaning::Date | Meaning::Timestamp(_) if value == most => "infinity".to_owned(),
-        Meaning::Date | Meaning::Timestamp(_) if value <= -most => "-infinity".to_owned(),
-        Meaning::Date => {
+    match value_kind {
+        ValueKind::Date | ValueKind::Timestamp(_) if value == most => "infinity".to_owned(),
+        ValueKind::Date | ValueKind::Timestamp(_) if value <= -most => "-infinity".to_owned(),
+        ValueKind::Date => {
             let (date, era) = date(value);
             date + era
         }
-        Meaning::Timestamp(per_second) => {
-            let (micros, day) = (micros(per_second), i128::from(MICROS_A_DAY));
+        ValueKind::Timestamp(per_second) => {
+            let (micros, day) = (micros(per_second), i128::from(MICROS_PER_DAY));
             let (date, era) = date(micros.div_euclid(day) as i64);
             format!("{date} {}{era}", time(micros.rem_euclid(day) as i64))
         }
-        Meaning::Time(per_second) => time(micros(per_second) as i64),
-        Meaning::Decimal(scale) => decimal(&value.to_be_bytes(), scale),
-        Meaning::Unsigned => (value as u64 & (most as u64 * 2 + 1)).to_string(),
-        Meaning::Plain | Meaning::Text | Meaning::Uuid => value.to_string(),
+        ValueKind::Time(per_second) => time(micros(per_second) as i64),
+        ValueKind::Decimal(scale) => decimal(&value.to_be_bytes(), scale),
+        ValueKind::Unsigned => (value as u64 & (most as u64 * 2 + 1)).to_string(),
+        ValueKind::Plain | ValueKind::Text | ValueKind::Uuid => value.to_string(),
     }
 }
 
-fn bytes(value: &[u8], meaning: Meaning) -> Option<String> {
-    Some(match meaning {
-        Meaning::Uuid if value.len() == 16 => uuid::Uuid::from_slice(value).ok()?.to_string(),
-        Meaning::Text | Meaning::Uuid => str::from_utf8(value).ok()?.to_owned(),
-        Meaning::Decimal(scale) if (1..=DECIMAL_BYTES_MAX).contains(&value.len()) => decimal(value, scale),
-        Meaning::Decimal(_) => return None,
+fn bytes(value: &[u8], value_kind: ValueKind) -> Option<String> {
+    Some(match value_kind {
+        ValueKind::Uuid if value.len() == 16 => uuid::Uuid::from_slice(value).ok()?.to_string(),
+        ValueKind::Text | ValueKind::Uuid => str::from_utf8(value).ok()?.to_owned(),
+        ValueKind::Decimal(scale) if (1..=DECIMAL_BYTES_MAX).contains(&value.len()) => decimal(value, scale),
+        ValueKind::Decimal(_) => return None,
         _ => format!("\\x{}", hex::encode(value)),
     })
 }
@@ -150,7 +150,7 @@ fn float(value: impl std::fmt::Debug) -> Option<String> {
 struct FileColumn {
     ordinal: usize,
     name: String,
-    meaning: Meaning,
+    value_kind: ValueKind,
     /// The definition level of a value that is not NULL.
     value_level: i16,
     /// See [`lists::element_levels`].
@@ -166,11 +166,11 @@ fn next<T: DataType>(
     let (mut definitions, mut repetitions, mut values) = (Vec::new(), Vec::new(), Vec::new());
     let (.., entries) = reader.read_records(BATCH_ROWS, Some(&mut definitions), Some(&mut repetitions), &mut values)?;
     let mut values = values.iter();
-    let unfit =
+    let unsupported =
         || Error::Invalid(format!("column {:?} has a value that is too large or invalid for its type", column.name));
     let texts = (0..entries).map(|entry| match definitions.get(entry) {
         Some(level) if *level < column.value_level => Ok(None),
-        _ => values.next().and_then(&text).map(Some).ok_or_else(unfit),
+        _ => values.next().and_then(&text).map(Some).ok_or_else(unsupported),
     });
     let texts = texts.collect::<Result<Vec<_>, _>>()?;
     if column.element_levels.is_empty() {
@@ -181,29 +181,29 @@ fn next<T: DataType>(
 }
 
 fn next_of(reader: &mut ColumnReader, column: &FileColumn) -> Result<Vec<Option<String>>, Error> {
-    let meaning = column.meaning;
+    let value_kind = column.value_kind;
     match reader {
         ColumnReader::BoolColumnReader(reader) => next(reader, column, |value| Some(value.to_string())),
         ColumnReader::Int32ColumnReader(reader) => {
-            next(reader, column, |value| Some(number((*value).into(), i32::MAX.into(), meaning)))
+            next(reader, column, |value| Some(number((*value).into(), i32::MAX.into(), value_kind)))
         }
         ColumnReader::Int64ColumnReader(reader) => {
-            next(reader, column, |value| Some(number(*value, i64::MAX, meaning)))
+            next(reader, column, |value| Some(number(*value, i64::MAX, value_kind)))
         }
         ColumnReader::Int96ColumnReader(reader) => {
-            next(reader, column, |value| Some(number(value.to_micros(), i64::MAX, Meaning::Timestamp(1_000_000))))
+            next(reader, column, |value| Some(number(value.to_micros(), i64::MAX, ValueKind::Timestamp(1_000_000))))
         }
         ColumnReader::FloatColumnReader(reader) => next(reader, column, |value| float(value)),
         ColumnReader::DoubleColumnReader(reader) => next(reader, column, |value| float(value)),
-        ColumnReader::ByteArrayColumnReader(reader) => next(reader, column, |value| bytes(value.data(), meaning)),
+        ColumnReader::ByteArrayColumnReader(reader) => next(reader, column, |value| bytes(value.data(), value_kind)),
         ColumnReader::FixedLenByteArrayColumnReader(reader) => {
-            next(reader, column, |value| bytes(value.data(), meaning))
+            next(reader, column, |value| bytes(value.data(), value_kind))
         }
     }
 }
 
 /// The names of a file's columns, and its rows.
-pub(crate) fn read(path: &Path, table: &Table) -> Result<(Vec<String>, Reading), Error> {
+pub(crate) fn read(path: &Path, table: &Table) -> Result<(Vec<String>, CopyProducer), Error> {
     let file = SerializedFileReader::new(File::open(path)?)?;
     let mut chunks = file.metadata().row_groups().iter().flat_map(|group| group.columns());
     if chunks.any(|chunk| matches!(chunk.compression(), Compression::BROTLI(_) | Compression::LZO)) {
@@ -223,8 +223,8 @@ pub(crate) fn read(path: &Path, table: &Table) -> Result<(Vec<String>, Reading),
         if !element_levels.is_empty() && matches!(target, Some(Type::JSON | Type::JSONB)) {
             return Err(refusal("is a list, which needs an array column"));
         }
-        let meaning = meaning(column, target.as_ref()).ok_or_else(|| refusal("has an unsupported type"))?;
-        columns.push(FileColumn { ordinal, name, meaning, value_level: column.max_def_level(), element_levels });
+        let value_kind = value_kind(column, target.as_ref()).ok_or_else(|| refusal("has an unsupported type"))?;
+        columns.push(FileColumn { ordinal, name, value_kind, value_level: column.max_def_level(), element_levels });
     }
     let names = columns.iter().map(|column| column.name.clone()).collect();
     let reading = move |give: &dyn Fn(Bytes) -> bool| {
@@ -265,24 +265,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_of_any_unit_are_those_of_the_calendar() {
+    fn times_of_any_unit_convert_to_calendar_values() {
         let mut rng = StdRng::seed_from_u64(1);
         for _ in 0..5000 {
             let millis = rng.random_range(-62_135_596_800_000..253_402_300_800_000);
             let wanted = chrono::DateTime::from_timestamp_millis(millis).unwrap().format("%F %T%.6f").to_string();
-            assert_eq!(number(millis, i64::MAX, Meaning::Timestamp(1000)), wanted);
-            assert_eq!(number(millis * 1000, i64::MAX, Meaning::Timestamp(1_000_000)), wanted);
+            assert_eq!(number(millis, i64::MAX, ValueKind::Timestamp(1000)), wanted);
+            assert_eq!(number(millis * 1000, i64::MAX, ValueKind::Timestamp(1_000_000)), wanted);
         }
-        assert_eq!(number(-1, i64::MAX, Meaning::Timestamp(1_000_000_000)), "1969-12-31 23:59:59.999999");
-        assert_eq!(number(-DAYS_TO_1970, i32::MAX.into(), Meaning::Date), "0001-12-31 BC");
+        assert_eq!(number(-1, i64::MAX, ValueKind::Timestamp(1_000_000_000)), "1969-12-31 23:59:59.999999");
+        assert_eq!(number(-DAYS_TO_1970, i32::MAX.into(), ValueKind::Date), "0001-12-31 BC");
     }
 
     #[test]
     fn numbers_keep_their_signs_and_scales() {
         assert_eq!([10.0, -0.0, 0.5, 1e20].map(|value| float(value).unwrap()), ["10", "-0", "0.5", "1e20"]);
-        assert_eq!(number(-1, i32::MAX.into(), Meaning::Unsigned), u32::MAX.to_string());
-        assert_eq!(number(-1, i64::MAX, Meaning::Unsigned), u64::MAX.to_string());
-        assert_eq!(bytes(&[0xff, 0x85], Meaning::Decimal(2)).unwrap(), "-1.23");
+        assert_eq!(number(-1, i32::MAX.into(), ValueKind::Unsigned), u32::MAX.to_string());
+        assert_eq!(number(-1, i64::MAX, ValueKind::Unsigned), u64::MAX.to_string());
+        assert_eq!(bytes(&[0xff, 0x85], ValueKind::Decimal(2)).unwrap(), "-1.23");
         assert_eq!([decimal(&[5], 0), decimal(&[0xfb], 3), decimal(&[0], 0)], ["5", "-0.005", "0"]);
         let mut rng = StdRng::seed_from_u64(1);
         for _ in 0..5000 {
@@ -290,8 +290,8 @@ mod tests {
             assert_eq!(decimal(&value.to_be_bytes(), 0), value.to_string());
         }
         let wide = [&[1_u8][..], &[0; 16]].concat();
-        assert_eq!(bytes(&wide, Meaning::Decimal(2)).unwrap(), "3402823669209384634633746074317682114.56");
-        assert_eq!(bytes(&[0x11; 16], Meaning::Uuid).unwrap(), "11111111-1111-1111-1111-111111111111");
-        assert_eq!((bytes(&[], Meaning::Decimal(0)), bytes(&[1; 33], Meaning::Decimal(0))), (None, None));
+        assert_eq!(bytes(&wide, ValueKind::Decimal(2)).unwrap(), "3402823669209384634633746074317682114.56");
+        assert_eq!(bytes(&[0x11; 16], ValueKind::Uuid).unwrap(), "11111111-1111-1111-1111-111111111111");
+        assert_eq!((bytes(&[], ValueKind::Decimal(0)), bytes(&[1; 33], ValueKind::Decimal(0))), (None, None));
     }
 }

@@ -15,7 +15,7 @@ use parquet::schema::types::Type as Field;
 use tokio_postgres::Client;
 use tokio_postgres::types::{FromSql, Type};
 
-use super::{DAYS_TO_2000, MICROS_A_DAY};
+use super::{DAYS_TO_2000, MICROS_PER_DAY};
 use crate::Error;
 use crate::tables::{Column, Table, quoted};
 
@@ -26,11 +26,11 @@ const VALUE_BYTES: usize = 32;
 const DIGITS_MAX: i32 = 38;
 
 /// A value as the server has sent it.
-struct Sent<'a>(&'a [u8]);
+struct RawValue<'a>(&'a [u8]);
 
-impl<'a> FromSql<'a> for Sent<'a> {
+impl<'a> FromSql<'a> for RawValue<'a> {
     fn from_sql(_: &Type, raw: &'a [u8]) -> Result<Self, Box<dyn std::error::Error + Sync + Send>> {
-        Ok(Sent(raw))
+        Ok(RawValue(raw))
     }
 
     fn accepts(_: &Type) -> bool {
@@ -74,27 +74,27 @@ fn field(column: &Column) -> Result<(Field, bool), ParquetError> {
 
 /// What a row group has of one column.
 #[derive(Default)]
-struct Gathered {
+struct ColumnBuffer {
     /// For each row 0 if it is NULL, else 1.
     levels: Vec<i16>,
     values: Vec<Vec<u8>>,
 }
 
-impl Gathered {
-    fn each<T>(&mut self, convert: impl Fn(Vec<u8>) -> Option<T>) -> Result<Vec<T>, ParquetError> {
-        let unfit = || {
+impl ColumnBuffer {
+    fn drain_converted<T>(&mut self, convert: impl Fn(Vec<u8>) -> Option<T>) -> Result<Vec<T>, ParquetError> {
+        let unrepresentable = || {
             ParquetError::General(
                 "it has a value that Parquet cannot represent, such as NaN; export to CSV instead".into(),
             )
         };
-        self.values.drain(..).map(|value| convert(value).ok_or_else(unfit)).collect()
+        self.values.drain(..).map(|value| convert(value).ok_or_else(unrepresentable)).collect()
     }
 
     fn write(mut self, writer: &mut ColumnWriter<'_>, logical: Option<&LogicalType>) -> Result<usize, ParquetError> {
         let levels = std::mem::take(&mut self.levels);
         macro_rules! write {
             ($writer:ident, $convert:expr) => {
-                $writer.write_batch(&self.each($convert)?, Some(&levels), None)
+                $writer.write_batch(&self.drain_converted($convert)?, Some(&levels), None)
             };
         }
         let int32 = |value: Vec<u8>| value.try_into().ok().map(i32::from_be_bytes);
@@ -116,7 +116,7 @@ impl Gathered {
                 write!(writer, |value| match int64(value)? {
                     i64::MAX => Some(i64::MAX),
                     i64::MIN => Some(-i64::MAX),
-                    micros => micros.checked_add(i64::from(DAYS_TO_2000) * MICROS_A_DAY),
+                    micros => micros.checked_add(i64::from(DAYS_TO_2000) * MICROS_PER_DAY),
                 })
             }
             (ColumnWriter::Int64ColumnWriter(writer), _) => write!(writer, int64),
@@ -143,12 +143,12 @@ impl Gathered {
 fn write_group(
     writer: &mut SerializedFileWriter<File>,
     fields: &[Arc<Field>],
-    columns: &mut [Gathered],
+    columns: &mut [ColumnBuffer],
 ) -> Result<(), Error> {
     let mut group = writer.next_row_group()?;
-    for (field, gathered) in fields.iter().zip(columns) {
+    for (field, buffers) in fields.iter().zip(columns) {
         let mut column = group.next_column()?.expect("there is one for each field");
-        let written = std::mem::take(gathered).write(column.untyped(), field.get_basic_info().logical_type_ref());
+        let written = std::mem::take(buffers).write(column.untyped(), field.get_basic_info().logical_type_ref());
         written.map_err(|error| Error::Invalid(format!("column {:?}: {error}", field.name())))?;
         column.close()?;
     }
@@ -175,10 +175,10 @@ pub(crate) async fn write(client: &Client, table: &Table, file: File) -> Result<
     let mut writer = SerializedFileWriter::new(file, Arc::new(schema), Arc::new(properties))?;
     let query = format!("SELECT {} FROM ONLY {}", selected.join(", "), table.sql_name);
     let mut rows = pin!(client.query_raw(&query, [0; 0]).await?);
-    let (mut columns, mut bytes, mut count) = (Vec::from_iter(fields.iter().map(|_| Gathered::default())), 0, 0);
+    let (mut columns, mut bytes, mut count) = (Vec::from_iter(fields.iter().map(|_| ColumnBuffer::default())), 0, 0);
     while let Some(row) = rows.try_next().await? {
         for (place, column) in columns.iter_mut().enumerate() {
-            let value = row.try_get::<_, Option<Sent<'_>>>(place)?.map(|sent| sent.0);
+            let value = row.try_get::<_, Option<RawValue<'_>>>(place)?.map(|sent| sent.0);
             column.levels.push(value.is_some().into());
             column.values.extend(value.map(<[u8]>::to_vec));
             bytes += VALUE_BYTES + value.map_or(0, <[u8]>::len);

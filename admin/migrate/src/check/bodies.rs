@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::objection;
+use super::statement_error;
 use crate::Error;
 use crate::plan::Step;
 use crate::session::Session;
@@ -60,7 +60,7 @@ fn references(definition: &str) -> BTreeSet<Reference> {
 async fn lacks_all(target: &mut Session, queries: &[&String]) -> Result<bool, Error> {
     for query in queries {
         let prepared = target.query(&format!("PREPARE probe AS {query}; DEALLOCATE probe")).await.map(drop);
-        let report = objection(prepared)?;
+        let report = statement_error(prepared)?;
         if !report.is_some_and(|report| matches!(report.code(), "42883" | "42P01" | "42704" | "3F000" | "0A000")) {
             return Ok(false);
         }

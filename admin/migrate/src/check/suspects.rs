@@ -6,7 +6,7 @@
 
 use quorate_shell::wire::Report;
 
-use super::{Findings, objection, skip_option};
+use super::{Findings, skip_option, statement_error};
 use crate::plan::Plan;
 use crate::rows::{key_of, without_last_fields};
 use crate::session::{Session, literal};
@@ -138,7 +138,7 @@ async fn try_row(
         data = [without_last_fields(&row, table.generated_columns.len()), b"\n"].concat();
         key = key_of(table, &row);
     }
-    let report = objection(target.try_and_roll_back(&table.copy_in(), Some(&data)).await)?;
+    let report = statement_error(target.try_and_roll_back(&table.copy_in(), Some(&data)).await)?;
     Ok(report.map(|report| (key.unwrap_or_else(|| format!("ctid '{address}'")), report)))
 }
 

@@ -17,7 +17,7 @@ use super::publisher::Publisher;
 use super::state::{self, State};
 use super::stream::Changes;
 use crate::session::{Session, identifier};
-use crate::{Error, counted, say};
+use crate::{Error, pluralize, print_line};
 
 /// Changes are written once their messages have this size.
 const BATCH_BYTES: usize = 2 << 20;
@@ -103,7 +103,7 @@ impl<'a> Applier<'a> {
             }
             if shown != error.to_string() {
                 shown = error.to_string();
-                say(&format!("  Reconnecting: {shown}"));
+                print_line(&format!("  Reconnecting: {shown}"));
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -257,8 +257,8 @@ impl Stream {
     async fn report(&mut self) -> Result<(), Error> {
         if let Some((time, count)) = self.progress.take() {
             let [bytes, seconds] = self.publisher.lag(self.committed, time).await?;
-            let applied = counted(count, "transaction");
-            say(&format!("Applied {applied}, the last from {seconds} s ago. Behind by {bytes} of WAL."));
+            let applied = pluralize(count, "transaction");
+            print_line(&format!("Applied {applied}, the last from {seconds} s ago. Behind by {bytes} of WAL."));
         }
         self.reported = Instant::now();
         Ok(())

@@ -12,7 +12,7 @@ use crate::Error;
 use crate::session::{Session, literal};
 
 /// The keys in one DELETE.
-const KEYS_AT_ONCE: usize = 1000;
+const KEYS_PER_DELETE: usize = 1000;
 
 /// The values that identify a row, as a line of COPY's text format without its end.
 type Key = Vec<u8>;
@@ -156,7 +156,7 @@ impl Batch {
         let tuple =
             |(cells, _): &(Vec<Cell>, usize)| format!("({})", Vec::from_iter(cells.iter().map(literal_of)).join(", "));
         let (tuples, mut stored) = (Vec::from_iter(self.deleted.values().map(tuple)), HashMap::new());
-        for chunk in tuples.chunks(KEYS_AT_ONCE) {
+        for chunk in tuples.chunks(KEYS_PER_DELETE) {
             let (table, tuples) = (&self.table, chunk.join(", "));
             let delete = format!("DELETE FROM ONLY {table} WHERE ({names}) IN ({tuples}) RETURNING {returned}");
             target.send(&format!("COPY ({delete}) TO STDOUT")).await?;
@@ -183,7 +183,7 @@ impl Batch {
                 addresses.push(literal(&String::from_utf8_lossy(fields[0])));
             }
         }
-        for chunk in addresses.chunks(KEYS_AT_ONCE) {
+        for chunk in addresses.chunks(KEYS_PER_DELETE) {
             target.query(&format!("DELETE FROM ONLY {} WHERE ctid IN ({})", self.table, chunk.join(", "))).await?;
         }
         Ok(())

@@ -10,7 +10,7 @@ use super::publisher::Publisher;
 use super::state::State;
 use crate::session::{Session, literal};
 use crate::source::{RELATIONS, Table};
-use crate::{Error, rows, say};
+use crate::{Error, print_line, rows};
 
 struct Version {
     /// The publication has all changes of all rows and columns.
@@ -101,15 +101,15 @@ impl Comparison {
             let is_same = |table: &Table| unquoted(&table.name).eq(unquoted(name));
             let table = in_postgres.swap_remove(in_postgres.iter().position(is_same).ok_or_else(missing)?);
             let rows = rows::verify(&table, source, target).await;
-            row_count += rows.map_err(|error| error.about(&format!("table {name}")))?;
+            row_count += rows.map_err(|error| error.for_object(&format!("table {name}")))?;
             tables.push((name.clone(), table));
         }
-        say(&format!("Tables: {}. Rows: {row_count}. All counts and checksums match.", tables.len()));
+        print_line(&format!("Tables: {}. Rows: {row_count}. All counts and checksums match.", tables.len()));
         Ok(Comparison { versions, tables })
     }
 
     /// Compares again the tables whose rows DDL may have written. The source is closed, and the target has caught up.
-    pub(super) async fn repeat_for_altered(
+    pub(super) async fn recompare_altered(
         &self,
         later: &Versions,
         source: &mut Session,
@@ -118,7 +118,7 @@ impl Comparison {
         for (name, table) in &self.tables {
             let [before, after] = [&self.versions, later].map(|all| all.tables.get(name).map(|it| &it.storage));
             if before != after {
-                say(&format!("Comparing {name} again, because it was altered meanwhile"));
+                print_line(&format!("Comparing {name} again, because it was altered meanwhile"));
                 rows::verify(table, source, target).await.map_err(|error| match error {
                     Error::Invalid(difference) => Error::Diverged(format!(
                         "the table {name} was rewritten, which logical replication does not carry, and {difference}"

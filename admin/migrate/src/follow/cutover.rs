@@ -17,9 +17,9 @@ use quorate_shell::wire::Target;
 use super::Migration;
 use super::apply::{Applier, Stop};
 use super::comparison::{Comparison, Versions};
-use super::pause::{self, Closed, PAUSE_MAX, Verified, within_pause};
+use super::pause::{self, ClosedSource, PAUSE_MAX, VerifiedSource, within_pause};
 use super::publisher::{self, Publisher};
-use super::reverse::{self, WayBack};
+use super::reverse::{self, ReverseReplication};
 use super::schema::{self, Schema};
 use super::state::{self, State};
 use super::stream::Changes;
@@ -27,7 +27,7 @@ use crate::retry::{Backoff, OUTCOME_UNKNOWN};
 use crate::session::{Session, identifier};
 use crate::source::{SIDE, Sequence, read_sequences, set_sequences};
 use crate::staging::Staging;
-use crate::{Args, Error, dump, interruptible, say};
+use crate::{Args, Error, dump, interruptible, print_line};
 
 /// The pause begins once a round of catching up takes no longer than this.
 const LAG_MAX: Duration = Duration::from_secs(2);
@@ -45,74 +45,74 @@ pub(super) async fn run(
 
     let mut publisher = Publisher::connect(from, state.slot.clone()).await?;
     let mut target = staging.connect_to_write(database).await?;
-    let reopening = publisher.reopening().await?;
-    let mut way_back = match migration.args.reverse {
-        true => Some(interruptible(WayBack::prepare(migration, state, &reopening)).await?),
+    let reopen_sql = publisher.reopen_sql().await?;
+    let mut reverse_replication = match migration.args.reverse {
+        true => Some(interruptible(ReverseReplication::prepare(migration, state, &reopen_sql)).await?),
         false => None,
     };
     let (schema, sequences) =
         interruptible(prepare(migration, state, &mut applier, &mut publisher, &mut target)).await?;
     Versions::read(state, &mut publisher).await?.require_published_since(&comparison.versions)?;
     // This also shows that the session is alive, and so still has the lock.
-    guard.require_endable_sessions().await?;
+    guard.require_terminable_sessions().await?;
     let had_superusers = pause::warn_of_superusers(&mut guard).await?;
-    say(&format!(
+    print_line(&format!(
         "Closing the source database and ending its sessions. If this command is killed, run it again. To give up \
          instead, first check that the grid has no database {:?}, and only then reopen the source from another \
-         database with: {reopening}",
+         database with: {reopen_sql}",
         staging.target().database
     ));
-    state::set_reopening(&mut target, &reopening).await?;
+    state::set_reopen_sql(&mut target, &reopen_sql).await?;
     let began = Instant::now();
     let applied = within_pause(async {
-        let verified = Verified { state, options, comparison, schema };
+        let verified = VerifiedSource { state, options, comparison, schema };
         let mut closed = verified.close(applier, &mut publisher, &mut target).await?;
         if let Some(checksum) = &closed.checksum {
             state::set_pause_checksum(&mut target, checksum).await?;
         }
         copy_sequences(state, &sequences, &mut publisher, &mut target).await?;
-        if let Some(way_back) = &mut way_back {
-            way_back.record(&mut publisher.session).await?;
+        if let Some(reverse_replication) = &mut reverse_replication {
+            reverse_replication.record(&mut publisher.session).await?;
         }
         closed.require_no_write(&mut publisher).await.map(|()| closed)
     });
     let applied = applied.await;
     target.close().await;
-    if let Some(way_back) = way_back {
-        way_back.close().await;
+    if let Some(reverse_replication) = reverse_replication {
+        reverse_replication.close().await;
     }
     if applied.is_err() {
         // Its statement could otherwise close the database after that has been reopened.
-        guard.end_session_of(&publisher).await.map_err(|error| still_closed(&error, &reopening))?;
+        guard.terminate_session_of(&publisher).await.map_err(|error| still_closed(&error, &reopen_sql))?;
     }
     publisher.close().await;
     let renamed = match applied {
-        Ok(closed) => rename(migration, began + PAUSE_MAX, &reopening).await?.map(|()| closed),
+        Ok(closed) => rename(migration, began + PAUSE_MAX, &reopen_sql).await?.map(|()| closed),
         Err(error) => Err(error),
     };
     let closed = match renamed {
         Ok(closed) => closed,
-        Err(error) => return Err(reopen_after(error, migration, guard, &reopening).await),
+        Err(error) => return Err(reopen_after(error, migration, guard, &reopen_sql).await),
     };
-    say(&format!("Writes were paused for {:.1} s.", began.elapsed().as_secs_f64()));
+    print_line(&format!("Writes were paused for {:.1} s.", began.elapsed().as_secs_f64()));
     let change = interruptible(closed.find_change(&mut guard, had_superusers)).await.map_err(unverified)?;
     finish(guard, staging, change).await
 }
 
 /// Reopens the source after a failure in the pause, and returns the error to report.
-async fn reopen_after(error: Error, migration: &Migration<'_>, mut guard: Publisher, reopening: &str) -> Error {
-    if guard.session.query(reopening).await.is_err() {
-        let reopened = async { publisher::open_any(migration.from).await?.query(reopening).await };
+async fn reopen_after(error: Error, migration: &Migration<'_>, mut guard: Publisher, reopen_sql: &str) -> Error {
+    if guard.session.query(reopen_sql).await.is_err() {
+        let reopened = async { publisher::open_any(migration.from).await?.query(reopen_sql).await };
         if reopened.await.is_err() {
-            return still_closed(&error, reopening);
+            return still_closed(&error, reopen_sql);
         }
     }
-    say("The cutover has failed. The source is open again, and still has all data.");
+    print_line("The cutover has failed. The source is open again, and still has all data.");
     // What is left of the way back is removed by the next run too.
     drop(reverse::remove_unused(migration, &mut guard).await);
     // If the record stays, the next run reopens the source once more, which does no harm.
     if let Ok(mut target) = migration.staging.connect_to_write(&migration.database).await {
-        drop(state::set_reopening(&mut target, "").await);
+        drop(state::set_reopen_sql(&mut target, "").await);
     }
     error
 }
@@ -124,16 +124,16 @@ fn unverified(error: Error) -> Error {
     ))
 }
 
-pub(super) fn still_closed(error: &Error, reopening: &str) -> Error {
+pub(super) fn still_closed(error: &Error, reopen_sql: &str) -> Error {
     Error::Invalid(format!(
-        "{error}. The source may still be closed; reopen it from another database with: {reopening}"
+        "{error}. The source may still be closed; reopen it from another database with: {reopen_sql}"
     ))
 }
 
 /// Brings the copy to a new snapshot of the source, and compares them.
 async fn verify(migration: &Migration<'_>, state: &State, applier: &mut Applier<'_>) -> Result<Comparison, Error> {
     let Migration { from, staging, database, .. } = migration;
-    say("Comparing the copy with a snapshot of the source, which stays in use. A temporary slot waits for it.");
+    print_line("Comparing the copy with a snapshot of the source, which stays in use. A temporary slot waits for it.");
     // The snapshot holds back the source's vacuum, so it is taken only once the copy is current.
     let mut publisher = Publisher::connect(from, state.slot.clone()).await?;
     catch_up(applier, &mut publisher).await?;
@@ -147,7 +147,7 @@ async fn verify(migration: &Migration<'_>, state: &State, applier: &mut Applier<
     let comparison = Comparison::run(versions, source.tables, &mut source.session, &mut target).await?;
     source.session.close().await;
     for refresh in state.refreshes() {
-        target.define(&refresh, false).await?;
+        target.run_ddl(&refresh, false).await?;
     }
     tokio::join!(target.close(), publisher.close());
     Ok(comparison)
@@ -177,7 +177,7 @@ async fn prepare(
 pub(super) async fn catch_up(applier: &mut Applier<'_>, publisher: &mut Publisher) -> Result<(), Error> {
     loop {
         let began = Instant::now();
-        applier.run(Stop::At(publisher.mark().await?)).await?;
+        applier.run(Stop::At(publisher.barrier_lsn().await?)).await?;
         if began.elapsed() <= LAG_MAX {
             return Ok(());
         }
@@ -198,13 +198,13 @@ pub(super) async fn copy_sequences(
 }
 
 /// The inner error means that the copy certainly keeps its name, and the outer one that the outcome is unknown.
-async fn rename(migration: &Migration<'_>, deadline: Instant, reopening: &str) -> Result<Result<(), Error>, Error> {
+async fn rename(migration: &Migration<'_>, deadline: Instant, reopen_sql: &str) -> Result<Result<(), Error>, Error> {
     let (name, mut backoff) = (&migration.staging.target().database, Backoff::default());
     let rename = format!("ALTER DATABASE {} RENAME TO {}", identifier(&migration.database), identifier(name));
     let unknown = |cause: &dyn std::fmt::Display| {
         Error::Invalid(format!(
             "{cause}. The source is closed, and the copy may have been renamed. Run --cutover again. If the grid has \
-             no database {name:?} and never will, reopen the source from another database with: {reopening}"
+             no database {name:?} and never will, reopen the source from another database with: {reopen_sql}"
         ))
     };
     loop {
@@ -227,13 +227,13 @@ async fn finish(publisher: Publisher, staging: &Staging, change: Option<String>)
     if let Some(change) = change {
         return Err(Error::ChangedAfterCutover { change, database, following: staging.following_name() });
     }
-    say(&format!("Database {database} is ready. Point your applications to the grid; the source stays closed."));
+    print_line(&format!("Database {database} is ready. Point your applications to the grid; the source stays closed."));
     clean_up(publisher, staging).await
 }
 
 /// Removes what the migration has left on both servers.
 async fn clean_up(mut publisher: Publisher, staging: &Staging) -> Result<(), Error> {
-    say(&format!("Removing the replication slot and the publication {} from the source", publisher.slot));
+    print_line(&format!("Removing the replication slot and the publication {} from the source", publisher.slot));
     publisher.remove().await?;
     publisher.close().await;
     let mut target = staging.connect_to_write(&staging.target().database).await?;
@@ -252,10 +252,11 @@ pub(super) async fn finish_if_renamed(args: &Args, from: &Target, staging: &Stag
         return Ok(false);
     }
     let state = &State::load(&mut target).await?;
-    say("An earlier run has already given the copy its name. Checking that the source has not changed since.");
+    print_line("An earlier run has already given the copy its name. Checking that the source has not changed since.");
     // The closed source refuses all but superusers. The caller then prints how to drop the slot.
     let connected = Publisher::connect(from, state.slot.clone()).await;
-    let mut publisher = connected.map_err(|error| error.about("to finish, connect to the source as a superuser"))?;
+    let mut publisher =
+        connected.map_err(|error| error.for_object("to finish, connect to the source as a superuser"))?;
     state.require_source(&mut publisher).await?;
     publisher.lock().await?;
     let run = state::take_over(&mut target).await?;
@@ -270,7 +271,7 @@ pub(super) async fn finish_if_renamed(args: &Args, from: &Target, staging: &Stag
             Err(Error::Diverged(cause)) => return Ok(Some(cause)),
             opened => opened?,
         };
-        let closed = Closed { state, options: &state.options(args), changes, checksum: state.pause_checksum() };
+        let closed = ClosedSource { state, options: &state.options(args), changes, checksum: state.pause_checksum() };
         closed.find_change(&mut publisher, false).await
     });
     let (change, gives_up) = (change.await, args.abort && !args.reverse);
@@ -280,17 +281,17 @@ pub(super) async fn finish_if_renamed(args: &Args, from: &Target, staging: &Stag
         Err(error @ Error::Statement { .. }) if gives_up => error.to_string(),
         change => return finish(publisher, staging, change.map_err(unverified)?).await.map(|()| true),
     };
-    say(&format!("Warning: {reason}. The grid's database {name} is kept, and may lack changes of the source."));
+    print_line(&format!("Warning: {reason}. The grid's database {name} is kept, and may lack changes of the source."));
     clean_up(publisher, staging).await.map(|()| true)
 }
 
 /// Reopens the source if a killed cutover may have closed it. The caller holds the migration's lock.
 pub(super) async fn reopen(publisher: &mut Publisher, target: &mut Session) -> Result<(), Error> {
-    let reopening = state::reopening(target).await?;
-    if !reopening.is_empty() {
-        say(&format!("Reopening the source, which an earlier cutover has closed: {reopening}"));
-        publisher.reopen(&reopening).await?;
-        state::set_reopening(target, "").await?;
+    let reopen_sql = state::reopen_sql(target).await?;
+    if !reopen_sql.is_empty() {
+        print_line(&format!("Reopening the source, which an earlier cutover has closed: {reopen_sql}"));
+        publisher.reopen(&reopen_sql).await?;
+        state::set_reopen_sql(target, "").await?;
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ use super::schema::Schema;
 use super::state::State;
 use super::stream::Changes;
 use crate::session::Session;
-use crate::{Args, Error, interruptible, say};
+use crate::{Args, Error, interruptible, print_line};
 
 /// The source is reopened if the last changes take longer.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -26,7 +26,7 @@ pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
 const WATCH_TIME: Duration = Duration::from_secs(5);
 const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Ends the work of a pause at Ctrl-C, or after [`PAUSE_MAX`].
+/// Ends the work of a pause at Ctrl-C, or after [`BACKOFF_MAX`].
 pub(super) async fn within_pause<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let too_long = |_| Error::Invalid(format!("the last changes were not applied within {PAUSE_MAX:?}"));
     interruptible(async { tokio::time::timeout(PAUSE_MAX, work).await.map_err(too_long)? }).await
@@ -36,7 +36,7 @@ pub(super) async fn within_pause<T>(work: impl Future<Output = Result<T, Error>>
 pub(super) async fn warn_of_superusers(publisher: &mut Publisher) -> Result<bool, Error> {
     let roles = publisher.connected_superusers().await?;
     if !roles.is_empty() {
-        say(&format!(
+        print_line(&format!(
             "Warning: other programs are connected as a superuser: {roles}. Closing the database does not keep them \
              from reconnecting and writing. This command fails if it sees such a write, but later ones are lost. Stop \
              these programs."
@@ -46,30 +46,30 @@ pub(super) async fn warn_of_superusers(publisher: &mut Publisher) -> Result<bool
 }
 
 /// The source as it was verified before the pause.
-pub(super) struct Verified<'a> {
+pub(super) struct VerifiedSource<'a> {
     pub(super) state: &'a State,
     pub(super) options: &'a Args,
     pub(super) comparison: Comparison,
     pub(super) schema: Schema,
 }
 
-impl<'a> Verified<'a> {
+impl<'a> VerifiedSource<'a> {
     /// Closes the source, applies its last changes, and fails if it has others that the stream does not carry.
     pub(super) async fn close(
         self,
         applier: Applier<'_>,
         publisher: &mut Publisher,
         target: &mut Session,
-    ) -> Result<Closed<'a>, Error> {
-        let Verified { state, options, comparison, schema } = self;
+    ) -> Result<ClosedSource<'a>, Error> {
+        let VerifiedSource { state, options, comparison, schema } = self;
         publisher.close_database().await?;
-        let changes = applier.finish(publisher.mark().await?).await?;
+        let changes = applier.finish(publisher.barrier_lsn().await?).await?;
         state.require_same_tables(&mut publisher.session).await?;
         let (last_schema, versions, checksum) = read_catalog(state, options, publisher).await?;
         schema.require_same(&last_schema)?;
         versions.require_published_since(&comparison.versions)?;
-        let mut closed = Closed { state, options, changes, checksum: Some(checksum) };
-        if let Err(error) = comparison.repeat_for_altered(&versions, &mut publisher.session, target).await {
+        let mut closed = ClosedSource { state, options, changes, checksum: Some(checksum) };
+        if let Err(error) = comparison.recompare_altered(&versions, &mut publisher.session, target).await {
             // A late write explains a difference too, and the next run can apply it.
             if matches!(error, Error::Diverged(_)) {
                 closed.require_no_write(publisher).await?;
@@ -93,7 +93,7 @@ async fn read_catalog(
 }
 
 /// A closed source.
-pub(super) struct Closed<'a> {
+pub(super) struct ClosedSource<'a> {
     pub(super) state: &'a State,
     pub(super) options: &'a Args,
     /// Stands behind the last change that was applied.
@@ -102,7 +102,7 @@ pub(super) struct Closed<'a> {
     pub(super) checksum: Option<String>,
 }
 
-impl Closed<'_> {
+impl ClosedSource<'_> {
     /// The last check before the target opens.
     pub(super) async fn require_no_write(&mut self, publisher: &mut Publisher) -> Result<(), Error> {
         match self.find_write(publisher).await? {
@@ -118,7 +118,7 @@ impl Closed<'_> {
         let uncommitted = publisher.tables_being_written().await?.into_iter().find(|oid| self.state.is_copied(oid));
         let oid = match uncommitted {
             Some(oid) => Some(oid),
-            None => self.changes.first_changed_table(publisher.mark().await?).await?.map(|oid| oid.to_string()),
+            None => self.changes.first_changed_table(publisher.barrier_lsn().await?).await?.map(|oid| oid.to_string()),
         };
         let describe = |name: &str| format!("the table {name} was written to after its database had been closed");
         Ok(oid.map(|oid| describe(self.state.table_name(&oid))))
@@ -132,7 +132,9 @@ impl Closed<'_> {
     ) -> Result<Option<String>, Error> {
         let mut deadline = Instant::now();
         if had_superusers || !publisher.connected_superusers().await?.is_empty() {
-            say(&format!("Watching the closed database for {WATCH_TIME:?}, because superusers can still write there"));
+            print_line(&format!(
+                "Watching the closed database for {WATCH_TIME:?}, because superusers can still write there"
+            ));
             deadline += WATCH_TIME;
         }
         let mut change = None;

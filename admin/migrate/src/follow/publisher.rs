@@ -214,12 +214,12 @@ impl Publisher {
             "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = {} AND active",
             literal(&self.slot)
         );
-        self.end_all(&end).await
+        self.terminate_all(&end).await
     }
 
     /// Ends another session of this run, and waits until it is gone.
-    pub(super) async fn end_session_of(&mut self, other: &Publisher) -> Result<(), Error> {
-        self.end_all(&format!(
+    pub(super) async fn terminate_session_of(&mut self, other: &Publisher) -> Result<(), Error> {
+        self.terminate_all(&format!(
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE pid = {}",
             other.process_id
         ))
@@ -227,7 +227,7 @@ impl Publisher {
     }
 
     /// Repeats a query that ends sessions until it finds none.
-    async fn end_all(&mut self, query: &str) -> Result<(), Error> {
+    async fn terminate_all(&mut self, query: &str) -> Result<(), Error> {
         while !self.session.query(query).await?.is_empty() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -269,7 +269,7 @@ impl Publisher {
     }
 
     /// A position behind all commits so far, which the stream is certain to reach.
-    pub(super) async fn mark(&mut self) -> Result<Lsn, Error> {
+    pub(super) async fn barrier_lsn(&mut self) -> Result<Lsn, Error> {
         // PostgreSQL's current position may lie in WAL that is not flushed for a long time.
         let position =
             if self.is_grid { "pg_current_wal_lsn()" } else { "pg_logical_emit_message(true, 'quorate_migrate', '')" };
@@ -286,7 +286,7 @@ impl Publisher {
     }
 
     /// The statements that give the database its present connection limit and access mode back.
-    pub(super) async fn reopening(&mut self) -> Result<String, Error> {
+    pub(super) async fn reopen_sql(&mut self) -> Result<String, Error> {
         let query = "SELECT format('ALTER DATABASE %1$I CONNECTION LIMIT %2$s; ALTER DATABASE %1$I %3$s', datname,
                 datconnlimit, coalesce('SET ' || (SELECT setting FROM pg_db_role_setting, unnest(setconfig) AS setting
                     WHERE setdatabase = d.oid AND setrole = 0
@@ -296,17 +296,17 @@ impl Publisher {
         self.session.value_with_retries(query).await
     }
 
-    /// Runs the result of [`Publisher::reopening`]. The grid takes these statements only one at a time.
-    pub(super) async fn reopen(&mut self, reopening: &str) -> Result<(), Error> {
+    /// Runs the result of [`Publisher::reopen_sql`]. The grid takes these statements only one at a time.
+    pub(super) async fn reopen(&mut self, reopen_sql: &str) -> Result<(), Error> {
         // The grid's database names contain no semicolon.
-        for statement in reopening.splitn(if self.is_grid { 2 } else { 1 }, ';') {
+        for statement in reopen_sql.splitn(if self.is_grid { 2 } else { 1 }, ';') {
             self.session.query(statement).await?;
         }
         Ok(())
     }
 
     /// Fails if a session is connected that this role could not end.
-    pub(super) async fn require_endable_sessions(&mut self) -> Result<(), Error> {
+    pub(super) async fn require_terminable_sessions(&mut self) -> Result<(), Error> {
         let query = "SELECT string_agg(pid::text, ', ') FROM pg_stat_activity JOIN pg_roles r ON r.oid = usesysid
             WHERE datname = current_database() AND current_setting('is_superuser') = 'off'
                 AND (rolsuper OR NOT (pg_has_role(usesysid, 'USAGE') OR pg_has_role('pg_signal_backend', 'USAGE')))";
@@ -363,10 +363,10 @@ impl Publisher {
                 AND usesysid IS NOT NULL AND application_name <> current_setting('application_name')
                 AND coalesce(backend_type = 'client backend' AND backend_start <= '{closed}', true)"
         );
-        self.end_all(&end).await?;
+        self.terminate_all(&end).await?;
         // A session that was just starting is listed only a moment later.
         tokio::time::sleep(STARTUP_TIME).await;
-        self.end_all(&end).await?;
+        self.terminate_all(&end).await?;
         let prepared = "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()";
         match self.session.rows(prepared).await?.pop() {
             Some([name]) => {

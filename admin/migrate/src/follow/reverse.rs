@@ -13,7 +13,7 @@ use quorate_shell::wire::Target;
 use super::apply::{Applier, Stop};
 use super::comparison::{Comparison, Versions};
 use super::cutover::{self, catch_up, copy_sequences, still_closed};
-use super::pause::{self, Verified, within_pause};
+use super::pause::{self, VerifiedSource, within_pause};
 use super::publisher::{self, Publisher};
 use super::schema::{self, Schema};
 use super::state::{self, State};
@@ -22,7 +22,7 @@ use crate::dump::OWN_OBJECT_PREFIX;
 use crate::session::{Session, literal};
 use crate::source::{self, RELATIONS, Source, read_tables};
 use crate::staging::{SIDE, Staging};
-use crate::{Args, Error, interruptible, say};
+use crate::{Args, Error, interruptible, print_line};
 
 /// The name of the grid's slot and publication.
 fn slot_name() -> String {
@@ -50,14 +50,18 @@ async fn table_names(grid: &mut Session) -> Result<Vec<String>, Error> {
 }
 
 /// The slot of a copy that is being cut over.
-pub(super) struct WayBack {
+pub(super) struct ReverseReplication {
     grid: Publisher,
     state: State,
 }
 
-impl WayBack {
-    /// Does all that can be done before the pause. `reopening` is what reopens PostgreSQL's database.
-    pub(super) async fn prepare(migration: &Migration<'_>, forward: &State, reopening: &str) -> Result<WayBack, Error> {
+impl ReverseReplication {
+    /// Does all that can be done before the pause. `reopen_sql` is what reopens PostgreSQL's database.
+    pub(super) async fn prepare(
+        migration: &Migration<'_>,
+        forward: &State,
+        reopen_sql: &str,
+    ) -> Result<ReverseReplication, Error> {
         let mut source = connect(migration.from).await?;
         if source.row("SHOW is_superuser").await? != ["on"] {
             return Err(Error::Invalid(
@@ -66,21 +70,21 @@ impl WayBack {
         }
         let postgres = Schema::read(&mut source, &forward.options(migration.args)).await?;
         source.close().await;
-        say(&format!("Creating the publication and the replication slot {} in the grid", slot_name()));
+        print_line(&format!("Creating the publication and the replication slot {} in the grid", slot_name()));
         let mut grid = connect_to_grid(migration.staging, &migration.database).await?;
         let tables = table_names(&mut grid.session).await?;
         grid.publish(&tables).await?;
         grid.session
             .query(&format!("SELECT pg_create_logical_replication_slot({}, 'pgoutput')", literal(&grid.slot)))
             .await?;
-        Ok(WayBack { state: forward.reversed(migration.args, &mut grid, postgres, reopening).await?, grid })
+        Ok(ReverseReplication { state: forward.reversed(migration.args, &mut grid, postgres, reopen_sql).await?, grid })
     }
 
     /// Stores the record in PostgreSQL, whose last change the grid has committed.
     pub(super) async fn record(&mut self, source: &mut Session) -> Result<(), Error> {
         // An event trigger could write rows, which the grid would lack.
         source.query("SET synchronous_commit = on; SET session_replication_role = replica").await?;
-        self.state.store(source, self.grid.mark().await?).await
+        self.state.store(source, self.grid.barrier_lsn().await?).await
     }
 
     pub(super) async fn close(self) {
@@ -112,7 +116,7 @@ pub(super) async fn run(args: &Args, from: &Target, staging: &Staging) -> Result
         ))),
         Err(error @ Error::ChangedAfterCutback(_)) => Err(error),
         Err(error) => {
-            say(
+            print_line(
                 "A replication slot of this migration may retain changes in the grid. Go on with --reverse or --cutback, \
                  or give up with --reverse --abort.",
             );
@@ -136,7 +140,7 @@ async fn run_command(migration: &Migration<'_>) -> Result<(), Error> {
     if migration.args.abort {
         State::erase(&mut target).await?;
         guard.remove().await?;
-        say("The way back is removed. PostgreSQL's database no longer follows the grid.");
+        print_line("The way back is removed. PostgreSQL's database no longer follows the grid.");
         return Ok(());
     }
     let Some(run) = run else {
@@ -149,7 +153,9 @@ async fn run_command(migration: &Migration<'_>) -> Result<(), Error> {
         return cut_back(migration, &state, applier, guard, target).await;
     }
     tokio::join!(guard.close(), target.close());
-    say("Applying the grid's changes to PostgreSQL. Return there with --cutback, or give up with --reverse --abort.");
+    print_line(
+        "Applying the grid's changes to PostgreSQL. Return there with --cutback, or give up with --reverse --abort.",
+    );
     follow(applier).await
 }
 
@@ -161,7 +167,7 @@ async fn verify(
     grid: &mut Publisher,
     target: &mut Session,
 ) -> Result<Comparison, Error> {
-    say("Comparing PostgreSQL with a snapshot of the grid, which stays in use. The grid is the source below.");
+    print_line("Comparing PostgreSQL with a snapshot of the grid, which stays in use. The grid is the source below.");
     catch_up(applier, grid).await?;
     let versions = Versions::read(state, grid).await?;
     let snapshot = publisher::export_snapshot(migration.staging.target(), SIDE, None).await?;
@@ -213,21 +219,21 @@ async fn cut_back(
     let sequences = copy_sequences(state, &BTreeSet::new(), &mut grid, &mut target).await?;
     let (schema, warnings) = verify_schema(state, options, &mut grid.session, &mut target).await?;
     for warning in warnings {
-        say(&format!("Warning: {warning}"));
+        print_line(&format!("Warning: {warning}"));
     }
     schema::warn_of_roles(&mut target, &mut grid.session, options).await?;
     Versions::read(state, &mut grid).await?.require_published_since(&comparison.versions)?;
-    let reopening = grid.reopening().await?;
+    let reopen_sql = grid.reopen_sql().await?;
     let had_superusers = pause::warn_of_superusers(&mut guard).await?;
-    say(&format!(
+    print_line(&format!(
         "Closing the grid's database and ending its sessions. If this command is killed, run it again. To give up \
          instead, first check that PostgreSQL's database is still closed, and only then reopen the grid's with: \
-         {reopening}"
+         {reopen_sql}"
     ));
-    state::set_reopening(&mut target, &reopening).await?;
+    state::set_reopen_sql(&mut target, &reopen_sql).await?;
     let began = Instant::now();
     let applied = within_pause(async {
-        let verified = Verified { state, options, comparison, schema };
+        let verified = VerifiedSource { state, options, comparison, schema };
         let mut closed = verified.close(applier, &mut grid, &mut target).await?;
         copy_sequences(state, &sequences, &mut grid, &mut target).await?;
         closed.require_no_write(&mut grid).await.map(|()| closed)
@@ -235,24 +241,24 @@ async fn cut_back(
     let closed = match applied.await {
         Ok(closed) => closed,
         Err(error) => {
-            guard.end_session_of(&grid).await.map_err(|_| still_closed(&error, &reopening))?;
-            guard.reopen(&reopening).await.map_err(|_| still_closed(&error, &reopening))?;
-            say("The cutback has failed. The grid's database is open again, and still has all data.");
+            guard.terminate_session_of(&grid).await.map_err(|_| still_closed(&error, &reopen_sql))?;
+            guard.reopen(&reopen_sql).await.map_err(|_| still_closed(&error, &reopen_sql))?;
+            print_line("The cutback has failed. The grid's database is open again, and still has all data.");
             return Err(error);
         }
     };
     grid.close().await;
-    target.query(&format!("{}; {}", state.target_reopening(), state::ERASE)).await.map_err(|error| {
+    target.query(&format!("{}; {}", state.target_reopen_sql(), state::ERASE)).await.map_err(|error| {
         Error::Invalid(format!(
             "{error}. The grid's database is closed, and PostgreSQL's may be open. Run --cutback again"
         ))
     })?;
-    say(&format!("Writes were paused for {:.1} s.", began.elapsed().as_secs_f64()));
+    print_line(&format!("Writes were paused for {:.1} s.", began.elapsed().as_secs_f64()));
     let change = interruptible(closed.find_change(&mut guard, had_superusers)).await;
     if let Some(change) = change.unwrap_or_else(|error| Some(format!("the last check has failed: {error}"))) {
         return Err(Error::ChangedAfterCutback(change));
     }
-    say("PostgreSQL's database is open. Point your applications there; the grid's database stays closed.");
+    print_line("PostgreSQL's database is open. Point your applications there; the grid's database stays closed.");
     guard.remove().await?;
     tokio::join!(guard.close(), target.close());
     Ok(())

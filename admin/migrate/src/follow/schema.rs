@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::state::{NOT_CARRIED, first_difference};
+use super::state::{DDL_NOT_REPLICATED, first_difference};
 use crate::session::Session;
-use crate::{Args, Error, say};
+use crate::{Args, Error, print_line};
 
 const DEFINITION: &str = "definition";
 const PRINTED: &str = "printed definition";
@@ -34,7 +34,7 @@ const ROLE_PRIVILEGES: &str = "SELECT rolname, privilege, rolname FROM pg_roles,
 pub(super) struct Schema(pub(super) BTreeMap<String, String>);
 
 /// The record of both servers at the cutover. Both are empty if release 0.4 has made that.
-pub(super) struct AtCutover {
+pub(super) struct CutoverSchemas {
     pub(super) grid: Schema,
     /// The result of [`Schema::into_printed`].
     pub(super) postgres: Schema,
@@ -89,7 +89,7 @@ impl Schema {
     pub(super) fn require_same(&self, later: &Schema) -> Result<(), Error> {
         match first_difference(&self.0, &later.0) {
             Some((key, _)) => Err(Error::Invalid(format!(
-                "the {key} changed during this run. {NOT_CARRIED}; undo the change, and try again"
+                "the {key} changed during this run. {DDL_NOT_REPLICATED}; undo the change, and try again"
             ))),
             None => Ok(()),
         }
@@ -109,7 +109,7 @@ impl Schema {
     pub(super) fn require_changes_in(
         &self,
         postgres: &Schema,
-        at_cutover: &AtCutover,
+        at_cutover: &CutoverSchemas,
         accepted: &[String],
     ) -> Result<Vec<String>, Error> {
         let is_recorded = !at_cutover.grid.0.is_empty();
@@ -184,7 +184,7 @@ pub(super) async fn warn_of_roles(postgres: &mut Session, grid: &mut Session, op
         }
     }
     if !differences.is_empty() {
-        say(&format!("Warning: changes to roles are not copied, and these differ: {}", listed(&differences)));
+        print_line(&format!("Warning: changes to roles are not copied, and these differ: {}", listed(&differences)));
     }
     Ok(())
 }
@@ -204,7 +204,7 @@ mod tests {
 
     /// Both servers had the schema `at_cutover`.
     fn cutback_accepting(grid: &str, postgres: &str, at_cutover: &str, accepted: &[&str]) -> Result<String, Error> {
-        let at_cutover = AtCutover { grid: schema(at_cutover), postgres: schema(at_cutover).into_printed() };
+        let at_cutover = CutoverSchemas { grid: schema(at_cutover), postgres: schema(at_cutover).into_printed() };
         let accepted = Vec::from_iter(accepted.iter().map(ToString::to_string));
         Ok(schema(grid).require_changes_in(&schema(postgres), &at_cutover, &accepted)?.join("\n"))
     }

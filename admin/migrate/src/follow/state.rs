@@ -11,17 +11,17 @@ use quorate_replication::pgoutput::Relation;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::publisher::Publisher;
-use super::schema::{AtCutover, Schema};
+use super::schema::{CutoverSchemas, Schema};
 use crate::dump::Entry;
 use crate::plan::{LARGE_OBJECTS, Phase, Plan};
 use crate::session::{Session, literal};
 use crate::source::{RELATIONS, Source};
 use crate::{Args, Error};
 
-pub(super) const NOT_CARRIED: &str = "Logical replication does not carry schema changes";
+pub(super) const DDL_NOT_REPLICATED: &str = "Logical replication does not carry schema changes";
 pub(super) const ERASE: &str = "DROP SCHEMA IF EXISTS quorate_migrate CASCADE";
 /// The facts in one INSERT.
-const FACTS_AT_ONCE: usize = 500;
+const FACTS_PER_INSERT: usize = 500;
 
 /// The source at the start of the migration.
 #[derive(Default)]
@@ -95,17 +95,17 @@ impl State {
         Ok(state)
     }
 
-    /// The facts of the opposite direction, from the `grid`'s complete copy. `reopening` reopens PostgreSQL's database.
+    /// The facts of the opposite direction, from the `grid`'s complete copy. `reopen_sql` reopens PostgreSQL's database.
     pub(super) async fn reversed(
         &self,
         args: &Args,
         grid: &mut Publisher,
         postgres: Schema,
-        reopening: &str,
+        reopen_sql: &str,
     ) -> Result<State, Error> {
         let mut state = State { slot: grid.slot.clone(), ..State::default() };
         state.add("source", "slot", grid.slot.clone());
-        state.add("target", "reopening", reopening.to_owned());
+        state.add("target", "reopening", reopen_sql.to_owned());
         state.add("option", "no_large_objects", String::new());
         for kind in ["option", "refresh"] {
             self.all(kind).into_iter().for_each(|(name, value)| state.add(kind, &name, value));
@@ -136,13 +136,13 @@ impl State {
     }
 
     /// In the opposite direction, the statements that reopen PostgreSQL's database.
-    pub(super) fn target_reopening(&self) -> &str {
+    pub(super) fn target_reopen_sql(&self) -> &str {
         self.get("target", "reopening").map_or("", String::as_str)
     }
 
     /// In the opposite direction, the schemas at the cutover.
-    pub(super) fn schemas(&self) -> AtCutover {
-        AtCutover { grid: Schema(self.all("schema")), postgres: Schema(self.all("target schema")) }
+    pub(super) fn schemas(&self) -> CutoverSchemas {
+        CutoverSchemas { grid: Schema(self.all("schema")), postgres: Schema(self.all("target schema")) }
     }
 
     /// The result of [`set_pause_checksum`].
@@ -176,13 +176,13 @@ impl State {
             CREATE TABLE quorate_migrate.progress (id int PRIMARY KEY, position text, run int8, reopen text);
             INSERT INTO quorate_migrate.progress VALUES (1, '{position}', 0, '')"
         );
-        target.define(&schema, false).await?;
+        target.run_ddl(&schema, false).await?;
         let row = |((kind, name), value): (&(String, String), &String)| {
             format!("({}, {}, {})", literal(kind), literal(name), literal(value))
         };
-        for rows in Vec::from_iter(self.facts.iter().map(row)).chunks(FACTS_AT_ONCE) {
+        for rows in Vec::from_iter(self.facts.iter().map(row)).chunks(FACTS_PER_INSERT) {
             let insert = format!("INSERT INTO quorate_migrate.fact VALUES {} ON CONFLICT DO NOTHING", rows.join(", "));
-            target.define(&insert, false).await?;
+            target.run_ddl(&insert, false).await?;
         }
         Ok(())
     }
@@ -199,7 +199,7 @@ impl State {
     }
 
     pub(super) async fn erase(target: &mut Session) -> Result<(), Error> {
-        target.define(ERASE, false).await
+        target.run_ddl(ERASE, false).await
     }
 
     /// The command line, with the options of the first run that affect comparisons.
@@ -243,12 +243,17 @@ impl State {
         if self.get("definition", &relation.oid.to_string()) == Some(&definition_of(relation)) {
             return Ok(());
         }
-        Err(Error::Diverged(format!("the table {}.{} was altered. {NOT_CARRIED}", relation.schema, relation.name)))
+        Err(Error::Diverged(format!(
+            "the table {}.{} was altered. {DDL_NOT_REPLICATED}",
+            relation.schema, relation.name
+        )))
     }
 
     pub(super) fn require_same_schema(&self, entries: &[Entry]) -> Result<(), Error> {
         match first_difference(&self.all("object"), &checksums(entries)) {
-            Some((label, _)) => Err(Error::Diverged(format!("{label} was created, altered or dropped. {NOT_CARRIED}"))),
+            Some((label, _)) => {
+                Err(Error::Diverged(format!("{label} was created, altered or dropped. {DDL_NOT_REPLICATED}")))
+            }
             None => Ok(()),
         }
     }
@@ -267,7 +272,9 @@ impl State {
         match first_difference(&self.all("definition"), &found) {
             Some((_, definition)) => {
                 let name = definition.split(' ').next().unwrap_or_default();
-                Err(Error::Diverged(format!("the relation {name} was created, altered or dropped. {NOT_CARRIED}")))
+                Err(Error::Diverged(format!(
+                    "the relation {name} was created, altered or dropped. {DDL_NOT_REPLICATED}"
+                )))
             }
             None => Ok(()),
         }
@@ -302,7 +309,7 @@ pub(super) async fn advance(target: &mut Session, run: &str, from: Lsn, to: Lsn)
 }
 
 /// The statements that reopen the source, if a cutover may have closed it; else an empty text.
-pub(super) async fn reopening(target: &mut Session) -> Result<String, Error> {
+pub(super) async fn reopen_sql(target: &mut Session) -> Result<String, Error> {
     target.value_with_retries("SELECT reopen FROM quorate_migrate.progress").await
 }
 
@@ -313,9 +320,9 @@ pub(super) async fn set_pause_checksum(target: &mut Session, checksum: &str) -> 
         ON CONFLICT (kind, name) DO UPDATE SET value = excluded.value",
         literal(checksum)
     );
-    target.define(&upsert, false).await
+    target.run_ddl(&upsert, false).await
 }
 
-pub(super) async fn set_reopening(target: &mut Session, sql: &str) -> Result<(), Error> {
-    target.define(&format!("UPDATE quorate_migrate.progress SET reopen = {}", literal(sql)), false).await
+pub(super) async fn set_reopen_sql(target: &mut Session, sql: &str) -> Result<(), Error> {
+    target.run_ddl(&format!("UPDATE quorate_migrate.progress SET reopen = {}", literal(sql)), false).await
 }

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::{Digest, fields, key_of, shortened};
 use crate::session::Session;
 use crate::source::Table;
-use crate::{Error, counted};
+use crate::{Error, pluralize};
 
 /// Reads a whole table, and returns the first row that `is_wanted` accepts.
 async fn find(
@@ -60,7 +60,7 @@ pub(super) async fn explain(
     (source, expected): (&mut Session, &Digest),
     (target, found): (&mut Session, &Digest),
 ) -> Result<String, Error> {
-    let counts = format!("the source has {}, and the target {}", counted(expected.rows(), "row"), found.rows());
+    let counts = format!("the source has {}, and the target {}", pluralize(expected.rows(), "row"), found.rows());
     let Some(bucket) = expected.bucket_with_row_missing_in(found) else { return Ok(counts) };
     let hash_in_bucket = |row: &[u8]| Some(xxh3_128(row)).filter(|hash| Digest::bucket(*hash) == bucket);
     let mut copies = HashMap::<u128, u64>::new();

@@ -10,7 +10,7 @@ use super::bucket::Bucket;
 use super::*;
 use crate::maintenance::CHECK_INTERVAL;
 
-const KEEP_ONE: Option<Keep> = Some(Keep { chains: 1, time: Duration::ZERO });
+const KEEP_ONE: Option<Retention> = Some(Retention { chains: 1, time: Duration::ZERO });
 
 fn setup() -> (Bucket, Repository, Database) {
     let (bucket, database) = (Bucket::default(), Database::new(5, 0));
@@ -19,15 +19,19 @@ fn setup() -> (Bucket, Repository, Database) {
 }
 
 async fn verify(repository: &Repository, name: Name) -> Result<(), Error> {
-    Chain::of(repository, name).await?.verify(&Nobody).await
+    Chain::of(repository, name).await?.verify(&NoopMonitor).await
 }
 
 /// Ships a backup after each pause, until one satisfies `is_last`. Returns it with the longest time that one took.
-async fn ship(taker: &mut Taker<'_>, pause: Duration, mut is_last: impl FnMut(Name) -> bool) -> (Name, Duration) {
+async fn ship(
+    writer: &mut BackupWriter<'_>,
+    pause: Duration,
+    mut is_last: impl FnMut(Name) -> bool,
+) -> (Name, Duration) {
     let mut longest = Duration::ZERO;
     for _ in 0..200 {
         let began = Instant::now();
-        let name = taker.take().await.unwrap().name();
+        let name = writer.take().await.unwrap().name();
         longest = longest.max(began.elapsed());
         if is_last(name) {
             return (name, longest);
@@ -61,13 +65,13 @@ async fn an_incremental_backup_is_full_if_any_object_of_its_chain_is_missing_or_
 #[tokio::test(start_paused = true)]
 async fn a_continuous_backup_replaces_a_chain_that_breaks_while_it_runs() {
     let (bucket, repository, database) = setup();
-    let mut taker = Taker::new(&repository, &database, &Nobody, (1, Kind::Continuous, KEEP_ONE));
-    ship(&mut taker, Duration::from_secs(1), |name| name.sequence == 12).await;
+    let mut writer = BackupWriter::new(&repository, &database, &NoopMonitor, (1, Kind::Continuous, KEEP_ONE));
+    ship(&mut writer, Duration::from_secs(1), |name| name.sequence == 12).await;
     bucket.delete(&bucket.keys("chunks/0000000009")[0]).await.unwrap();
     let broken = Instant::now();
-    let (full, _) = ship(&mut taker, Duration::from_secs(60), |name| name.is_full).await;
+    let (full, _) = ship(&mut writer, Duration::from_secs(60), |name| name.is_full).await;
     assert!(broken.elapsed() <= CHECK_INTERVAL + Duration::from_secs(180));
-    let (last, _) = ship(&mut taker, Duration::from_secs(1), |name| name.sequence == full.sequence + 3).await;
+    let (last, _) = ship(&mut writer, Duration::from_secs(1), |name| name.sequence == full.sequence + 3).await;
     assert_eq!((verify(&repository, last).await, repository.list().await.unwrap()[0]), (Ok(()), full));
 }
 
@@ -78,18 +82,18 @@ async fn a_long_chain_is_checked_and_extended_although_some_reads_fail() {
         take(&repository, &database, (run, Kind::Incremental, None)).await;
     }
     bucket.behavior.lock().failure_period = Some(3);
-    let mut taker = Taker::new(&repository, &database, &Nobody, (20, Kind::Incremental, None));
-    let name = taker.take().await.unwrap().name();
+    let mut writer = BackupWriter::new(&repository, &database, &NoopMonitor, (20, Kind::Incremental, None));
+    let name = writer.take().await.unwrap().name();
     assert_eq!((name.is_full, verify(&repository, name).await), (false, Ok(())));
 }
 
-struct Recovered(Losses);
+struct MonitorWithLosses(Losses);
 
 #[async_trait]
-impl Overseer for Recovered {
+impl JobMonitor for MonitorWithLosses {
     fn begin(&self, _: &Epoch, _: u64, _: Option<u64>) {}
 
-    async fn pace(&self, _: u64, _: u64) {}
+    async fn throttle(&self, _: u64, _: u64) {}
 
     fn losses(&self) -> Losses {
         self.0.clone()
@@ -100,14 +104,14 @@ impl Overseer for Recovered {
 async fn the_last_backup_before_a_loss_is_kept_until_an_operator_deletes_it() {
     // The second replica set is evicted after epoch 3. It is known by its id, or only by the time.
     for losses in [Losses { sets: vec![2], times_ms: vec![] }, Losses { sets: vec![3], times_ms: vec![3] }] {
-        let ((bucket, repository, database), overseer) = (setup(), Recovered(losses));
+        let ((bucket, repository, database), monitor) = (setup(), MonitorWithLosses(losses));
         database.now.lock().sets = vec![1, 2];
         for (run, kind) in (0..).zip([Kind::Incremental, Kind::Full, Kind::Incremental]) {
             take(&repository, &database, (run, kind, None)).await;
         }
         database.now.lock().sets = vec![1];
         for run in 3..6 {
-            Taker::new(&repository, &database, &overseer, (run, Kind::Full, KEEP_ONE)).take().await.unwrap();
+            BackupWriter::new(&repository, &database, &monitor, (run, Kind::Full, KEEP_ONE)).take().await.unwrap();
         }
         let names = repository.list().await.unwrap();
         assert_eq!(Vec::from_iter(names.iter().map(|name| name.epoch)), [2, 3, 6]);
@@ -135,11 +139,11 @@ async fn a_week_of_backups_neither_stalls_shipping_nor_delays_a_restore() {
     }
     bucket.behavior.lock().page_time = Duration::from_millis(200);
     let (began, second) = (Instant::now(), Duration::from_secs(1));
-    let mut taker = Taker::new(&repository, &database, &Nobody, (1, Kind::Continuous, KEEP_ONE));
-    assert_eq!(taker.take().await.unwrap().name().sequence, 6049);
+    let mut writer = BackupWriter::new(&repository, &database, &NoopMonitor, (1, Kind::Continuous, KEEP_ONE));
+    assert_eq!(writer.take().await.unwrap().name().sequence, 6049);
     assert!(began.elapsed() < 5 * second, "{:?}", began.elapsed());
-    let (last, longest) = ship(&mut taker, 60 * second, |name| name.sequence == 6120).await;
-    assert!(longest < second / 5 && taker.maintenance_error().is_none(), "{longest:?}");
+    let (last, longest) = ship(&mut writer, 60 * second, |name| name.sequence == 6120).await;
+    assert!(longest < second / 5 && writer.maintenance_error().is_none(), "{longest:?}");
 
     let began = Instant::now();
     assert_eq!(repository.latest().await, Ok(Some(last)));
@@ -192,7 +196,8 @@ async fn attempts_on_a_full_disk_leave_nothing_behind() {
     let (bucket, repository, database) = setup();
     bucket.behavior.lock().capacity = Some(100);
     for _ in 0..3 {
-        let error = Taker::new(&repository, &database, &Nobody, (1, Kind::Full, None)).take().await.unwrap_err();
+        let error =
+            BackupWriter::new(&repository, &database, &NoopMonitor, (1, Kind::Full, None)).take().await.unwrap_err();
         assert!(error.to_string().contains("no space left"), "{error}");
         assert_eq!(bucket.keys("shop"), []);
     }
@@ -208,8 +213,8 @@ async fn a_bucket_that_forbids_deleting_and_overwriting_takes_backups_without_re
     for run in 0..3 {
         assert_eq!(repository.probe(false).await, Ok(()));
         database.write(100);
-        let mut taker = Taker::new(&repository, &database, &Nobody, (run, Kind::Incremental, None));
-        let name = taker.take().await.unwrap().name();
+        let mut writer = BackupWriter::new(&repository, &database, &NoopMonitor, (run, Kind::Incremental, None));
+        let name = writer.take().await.unwrap().name();
         assert_eq!((name.is_full, verify(&repository, name).await), (run == 0, Ok(())));
         repository.put_description("grid", vec![run as u8]).await.unwrap();
     }
@@ -218,7 +223,7 @@ async fn a_bucket_that_forbids_deleting_and_overwriting_takes_backups_without_re
 
     // A continuous backup that loses the permission later reports that, and keeps shipping.
     database.now.lock().layout += 1;
-    let mut taker = Taker::new(&repository, &database, &Nobody, (3, Kind::Continuous, KEEP_ONE));
-    ship(&mut taker, Duration::from_secs(1), |name| name.sequence == 8).await;
-    assert!(taker.maintenance_error().unwrap().to_string().contains("access denied"));
+    let mut writer = BackupWriter::new(&repository, &database, &NoopMonitor, (3, Kind::Continuous, KEEP_ONE));
+    ship(&mut writer, Duration::from_secs(1), |name| name.sequence == 8).await;
+    assert!(writer.maintenance_error().unwrap().to_string().contains("access denied"));
 }

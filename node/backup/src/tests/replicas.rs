@@ -9,7 +9,7 @@ struct Instances<'a> {
     /// The chunks that each has uploaded.
     chunks: Mutex<[usize; 4]>,
     /// The instance whose responses are lost.
-    unheard: Option<u32>,
+    unresponsive: Option<u32>,
 }
 
 /// A cursor lists the first keys of the pages that are left.
@@ -61,21 +61,21 @@ impl Source for Instances<'_> {
 
 #[async_trait]
 impl Replicas for Instances<'_> {
-    fn divide(&self, cursor: &[u8]) -> Result<BTreeMap<u32, Vec<u8>>, Error> {
+    fn split_cursor(&self, cursor: &[u8]) -> Result<BTreeMap<u32, Vec<u8>>, Error> {
         let mut shares = BTreeMap::<u32, Vec<u8>>::new();
         cursor.iter().for_each(|page| shares.entry(u32::from(page / 8 % 4)).or_default().push(*page));
         Ok(shares)
     }
 
-    fn unite(&self, cursors: &BTreeMap<u32, Vec<u8>>) -> Result<Vec<u8>, Error> {
+    fn merge_cursors(&self, cursors: &BTreeMap<u32, Vec<u8>>) -> Result<Vec<u8>, Error> {
         Ok(cursors.values().flatten().copied().collect())
     }
 
-    async fn upload(&self, instance: u32, assignment: &Assignment) -> Option<Uploaded> {
+    async fn upload(&self, instance: u32, assignment: &Assignment) -> Option<UploadResult> {
         let view = self.view(&assignment.epoch).await.ok()?;
-        let uploaded = assignment.carry_out(&self.repositories[instance as usize], &*view).await.ok()?;
+        let uploaded = assignment.execute(&self.repositories[instance as usize], &*view).await.ok()?;
         self.chunks.lock()[instance as usize] += uploaded.chunks.len();
-        Some(uploaded).filter(|_| self.unheard != Some(instance))
+        Some(uploaded).filter(|_| self.unresponsive != Some(instance))
     }
 }
 
@@ -83,15 +83,16 @@ impl Instances<'_> {
     /// Takes a backup, checks that it restores to its epoch, and returns it.
     async fn take(&self, repository: &Repository, run: u64) -> Manifest {
         let taken = loop {
-            let mut taker = Taker::new(repository, self, &Nobody, (run, Kind::Incremental, None)).with_replicas(self);
-            match taker.take().await {
+            let mut writer =
+                BackupWriter::new(repository, self, &NoopMonitor, (run, Kind::Incremental, None)).with_replicas(self);
+            match writer.take().await {
                 Ok(taken) => break taken.clone(),
                 Err(error) => assert!(error.is_transient(), "{error}"),
             }
         };
         let chain = Chain::of(repository, taken.name()).await.unwrap();
         let restored = Restored(self.database, Mutex::default());
-        while chain.restore(&restored, &Nobody).await.is_err_and(|error| error.is_transient()) {}
+        while chain.restore(&restored, &NoopMonitor).await.is_err_and(|error| error.is_transient()) {}
         assert_eq!(restored.1.into_inner().0, self.database.epochs.lock()[taken.epoch.number as usize].rows);
         taken
     }
@@ -102,11 +103,11 @@ fn chunks_in(folder: &TempDir) -> usize {
 }
 
 #[tokio::test]
-async fn the_taker_uploads_only_the_first_chunk_and_a_small_backup_needs_no_replica() {
+async fn the_writer_uploads_only_the_first_chunk_and_a_small_backup_needs_no_replica() {
     let ((folder, repository), database) = (repository().await, Database::new(1, 0));
     database.write(2000);
     let repositories = vec![repository.clone(); 4];
-    let instances = Instances { database: &database, repositories, chunks: Mutex::default(), unheard: None };
+    let instances = Instances { database: &database, repositories, chunks: Mutex::default(), unresponsive: None };
     let full = instances.take(&repository, 1).await;
     let by_replicas = std::mem::take(&mut *instances.chunks.lock());
     assert!(!by_replicas.contains(&0) && by_replicas.iter().sum::<usize>() + 1 == full.chunks.len(), "{by_replicas:?}");
@@ -121,14 +122,14 @@ async fn the_taker_uploads_only_the_first_chunk_and_a_small_backup_needs_no_repl
 }
 
 #[tokio::test]
-async fn the_taker_uploads_for_instances_with_other_storage_another_key_or_no_response() {
+async fn the_writer_uploads_for_instances_with_other_storage_another_key_or_no_response() {
     let ((folder, shared), (other_folder, other)) = (repository().await, repository().await);
     let key = other_folder.path().join("key");
     std::fs::write(&key, [7; 32]).unwrap();
     let sealed = Repository::open(folder.path().to_str().unwrap(), "shop", key.to_str()).await.unwrap();
     let (database, repositories) = (Database::new(2, 0), vec![shared.clone(), other, sealed, shared.clone()]);
     database.write(2000);
-    let instances = Instances { database: &database, repositories, chunks: Mutex::default(), unheard: Some(3) };
+    let instances = Instances { database: &database, repositories, chunks: Mutex::default(), unresponsive: Some(3) };
     let taken = instances.take(&shared, 1).await;
     assert_eq!(instances.chunks.lock().map(|chunks| chunks > 0), [true, false, false, true]);
     assert_eq!([chunks_in(&folder), chunks_in(&other_folder)], [taken.chunks.len() + 1, 0]);
@@ -139,7 +140,7 @@ async fn a_divided_backup_resumes_after_any_failure() {
     for seed in 0..10 {
         let ((_folder, repository), database) = (repository().await, Database::new(seed, 8));
         let repositories = vec![repository.clone(); 4];
-        let instances = Instances { database: &database, repositories, chunks: Mutex::default(), unheard: None };
+        let instances = Instances { database: &database, repositories, chunks: Mutex::default(), unresponsive: None };
         for run in 0..3 {
             database.write(500);
             instances.take(&repository, run).await;

@@ -1,95 +1,98 @@
 //! What one session has taken.
 //!
 //! Large blocks are counted exactly. Of small ones an account has what threads took less what they freed while they did its work: that is off by what it
-//! has handed to others and got from them, so it is forgotten whenever the session rests, but for what is [`Kept`].
+//! has handed to others and got from them, so it is forgotten whenever the session rests, but for what is [`RetainedMemory`].
 
 use std::cell::Cell;
 use std::pin::pin;
 use std::sync::atomic::{AtomicIsize, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use crate::allocator::TALLY;
-use crate::thread::processor_time;
+use crate::allocator::THREAD_COUNTERS;
+use crate::thread::cpu_time;
 
 /// More than an instance can have sessions.
-const PLACES: usize = 1 << 14;
+const ACCOUNTS_MAX: usize = 1 << 14;
 
 /// From so much work on one statement on, its time is read from the thread's own clock, which costs a system call.
-const LONG: Duration = Duration::from_millis(1);
+const LONG_STATEMENT: Duration = Duration::from_millis(1);
 
 #[repr(align(64))]
-struct Place {
+struct Counters {
     /// The number of the account that is here; 0: none.
     number: AtomicU32,
     large: AtomicIsize,
     small: AtomicIsize,
-    kept: AtomicIsize,
-    /// Of the statement: nanoseconds by the wall clock before it was [`LONG`], those of a processor afterwards, and bytes put on disk.
-    early: AtomicU64,
-    late: AtomicU64,
+    retained: AtomicIsize,
+    /// Of the statement: nanoseconds by the wall clock before it was [`LONG_STATEMENT`], those of a processor afterwards, and bytes put on disk.
+    wall_nanos: AtomicU64,
+    cpu_nanos: AtomicU64,
     spilled: AtomicU64,
     /// Of the statement too. With these, the place still fits in one cache line.
     requests: AtomicU32,
     two_phase_commits: AtomicU32,
 }
 
-static ACCOUNTS: [Place; PLACES] = [const {
-    Place {
+static ACCOUNTS: [Counters; ACCOUNTS_MAX] = [const {
+    Counters {
         number: AtomicU32::new(0),
         large: AtomicIsize::new(0),
         small: AtomicIsize::new(0),
-        kept: AtomicIsize::new(0),
-        early: AtomicU64::new(0),
-        late: AtomicU64::new(0),
+        retained: AtomicIsize::new(0),
+        wall_nanos: AtomicU64::new(0),
+        cpu_nanos: AtomicU64::new(0),
         spilled: AtomicU64::new(0),
         requests: AtomicU32::new(0),
         two_phase_commits: AtomicU32::new(0),
     }
-}; PLACES];
+}; ACCOUNTS_MAX];
 
 static LAST_NUMBER: AtomicU32 = AtomicU32::new(0);
 
 /// The part of a piece of work that is not booked yet.
 #[derive(Clone, Copy)]
-struct Piece {
+struct TimeSlice {
     began: Instant,
     /// The thread's own clock then, if that counts.
-    worked: Option<Duration>,
+    cpu_at_start: Option<Duration>,
 }
 
 thread_local! {
     /// Of the work that this thread is doing; it begins anew with every statement.
-    static PIECE: Cell<Option<Piece>> = const { Cell::new(None) };
+    static TIME_SLICE: Cell<Option<TimeSlice>> = const { Cell::new(None) };
 }
 
 fn nanos(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(0)
 }
 
-impl Piece {
-    fn begin(place: &Place) -> Piece {
-        Piece { began: Instant::now(), worked: (place.early.load(Relaxed) >= nanos(LONG)).then(processor_time) }
+impl TimeSlice {
+    fn begin(counters: &Counters) -> TimeSlice {
+        TimeSlice {
+            began: Instant::now(),
+            cpu_at_start: (counters.wall_nanos.load(Relaxed) >= nanos(LONG_STATEMENT)).then(cpu_time),
+        }
     }
 
-    fn book(self, place: &Place) {
-        match self.worked {
-            Some(worked) => place.late.fetch_add(nanos(processor_time().saturating_sub(worked)), Relaxed),
-            None => place.early.fetch_add(nanos(self.began.elapsed()), Relaxed),
+    fn record(self, counters: &Counters) {
+        match self.cpu_at_start {
+            Some(cpu_at_start) => counters.cpu_nanos.fetch_add(nanos(cpu_time().saturating_sub(cpu_at_start)), Relaxed),
+            None => counters.wall_nanos.fetch_add(nanos(self.began.elapsed()), Relaxed),
         };
     }
 }
 
-fn piece_time() -> Duration {
-    PIECE.get().map_or(Duration::ZERO, |piece| piece.began.elapsed())
+fn slice_time() -> Duration {
+    TIME_SLICE.get().map_or(Duration::ZERO, |slice| slice.began.elapsed())
 }
 
 /// Books what this thread has done of its piece of work, if that has taken so long; whether it has.
-pub(crate) fn book_piece_longer_than(time: Duration) -> bool {
-    let Some((piece, place)) = PIECE.get().zip(Charge::current().place()) else { return false };
-    let is_long = piece.began.elapsed() > time;
+pub(crate) fn record_slice_longer_than(time: Duration) -> bool {
+    let Some((slice, counters)) = TIME_SLICE.get().zip(Charge::current().counters()) else { return false };
+    let is_long = slice.began.elapsed() > time;
     if is_long {
-        piece.book(place);
-        PIECE.set(Some(Piece::begin(place)));
+        slice.record(counters);
+        TIME_SLICE.set(Some(TimeSlice::begin(counters)));
     }
     is_long
 }
@@ -100,7 +103,7 @@ pub struct Usage {
     /// Bytes that it holds now.
     pub memory: u64,
     /// Of its statement.
-    pub processor: Duration,
+    pub cpu_time: Duration,
     /// Bytes that its statement has put on disk.
     pub spilled: u64,
     /// Its statement's requests to replica sets.
@@ -116,16 +119,18 @@ pub struct Account(Charge);
 impl Account {
     /// A new one; nobody's if there are too many.
     pub fn open() -> Account {
-        let numbers = std::iter::repeat_with(|| LAST_NUMBER.fetch_add(1, Relaxed)).take(PLACES);
+        let numbers = std::iter::repeat_with(|| LAST_NUMBER.fetch_add(1, Relaxed)).take(ACCOUNTS_MAX);
         for number in numbers.filter(|number| *number != 0) {
-            let place = &ACCOUNTS[number as usize % PLACES];
-            if place.number.compare_exchange(0, number, Relaxed, Relaxed).is_ok() {
-                [&place.large, &place.small, &place.kept].into_iter().for_each(|bytes| bytes.store(0, Relaxed));
+            let counters = &ACCOUNTS[number as usize % ACCOUNTS_MAX];
+            if counters.number.compare_exchange(0, number, Relaxed, Relaxed).is_ok() {
+                [&counters.large, &counters.small, &counters.retained]
+                    .into_iter()
+                    .for_each(|bytes| bytes.store(0, Relaxed));
                 Charge(number).begin_statement();
                 return Account(Charge(number));
             }
         }
-        Account(Charge::NOBODY)
+        Account(Charge::NONE)
     }
 
     /// What work is charged to it by.
@@ -136,7 +141,7 @@ impl Account {
 
 impl Drop for Account {
     fn drop(&mut self) {
-        self.0.place().into_iter().for_each(|place| place.number.store(0, Relaxed));
+        self.0.counters().into_iter().for_each(|counters| counters.number.store(0, Relaxed));
     }
 }
 
@@ -146,41 +151,42 @@ impl Drop for Account {
 pub struct Charge(u32);
 
 /// Gives the thread back to the work that it did before, also after a panic.
-struct Resume(Charge);
+struct RestoreCharge(Charge);
 
-impl Drop for Resume {
+impl Drop for RestoreCharge {
     fn drop(&mut self) {
-        self.0.take_thread();
+        self.0.switch_thread();
     }
 }
 
 impl Charge {
-    pub(crate) const NOBODY: Charge = Charge(0);
+    pub(crate) const NONE: Charge = Charge(0);
 
     /// That of the work which this thread is doing.
     #[inline]
     pub fn current() -> Charge {
-        TALLY.with(|tally| tally.work.get().0)
+        THREAD_COUNTERS.with(|thread| thread.work.get().0)
     }
 
     #[inline]
-    fn place(self) -> Option<&'static Place> {
-        Some(&ACCOUNTS[self.0 as usize % PLACES]).filter(|place| self.0 != 0 && place.number.load(Relaxed) == self.0)
+    fn counters(self) -> Option<&'static Counters> {
+        Some(&ACCOUNTS[self.0 as usize % ACCOUNTS_MAX])
+            .filter(|counters| self.0 != 0 && counters.number.load(Relaxed) == self.0)
     }
 
     pub(crate) fn add_large(self, bytes: isize) {
-        if let Some(place) = self.place() {
-            place.large.fetch_add(bytes, Relaxed);
+        if let Some(counters) = self.counters() {
+            counters.large.fetch_add(bytes, Relaxed);
         }
     }
 
     /// Settles the small blocks of the work that this thread has done, and goes on with this one's.
-    fn take_thread(self) -> Charge {
-        TALLY.with(|tally| {
-            let now = tally.small();
-            let (before, then) = tally.work.replace((self, now));
-            if let Some(place) = before.place() {
-                place.small.fetch_add(now.wrapping_sub(then), Relaxed);
+    fn switch_thread(self) -> Charge {
+        THREAD_COUNTERS.with(|thread| {
+            let now = thread.small();
+            let (before, then) = thread.work.replace((self, now));
+            if let Some(counters) = before.counters() {
+                counters.small.fetch_add(now.wrapping_sub(then), Relaxed);
             }
             before
         })
@@ -188,12 +194,12 @@ impl Charge {
 
     /// Does a piece of the account's work.
     pub fn run<T>(self, work: impl FnOnce() -> T) -> T {
-        let Some(place) = self.place() else { return work() };
-        let _resume = Resume(self.take_thread());
-        let outer = PIECE.replace(Some(Piece::begin(place)));
+        let Some(counters) = self.counters() else { return work() };
+        let _resume = RestoreCharge(self.switch_thread());
+        let outer = TIME_SLICE.replace(Some(TimeSlice::begin(counters)));
         let output = work();
-        if let Some(piece) = PIECE.replace(outer) {
-            piece.book(place);
+        if let Some(slice) = TIME_SLICE.replace(outer) {
+            slice.record(counters);
         }
         output
     }
@@ -206,99 +212,106 @@ impl Charge {
 
     /// Bytes that it holds; `None` for nobody.
     pub(crate) fn held(self) -> Option<usize> {
-        let place = self.place()?;
-        Charge::current().take_thread();
-        let counts = [&place.large, &place.small, &place.kept];
+        let counters = self.counters()?;
+        Charge::current().switch_thread();
+        let counts = [&counters.large, &counters.small, &counters.retained];
         Some(counts.into_iter().map(|bytes| usize::try_from(bytes.load(Relaxed)).unwrap_or(0)).sum())
     }
 
     /// Time, disk and requests are counted anew.
     pub fn begin_statement(self) {
-        if let Some(place) = self.place() {
-            [&place.early, &place.late, &place.spilled].into_iter().for_each(|count| count.store(0, Relaxed));
-            [&place.requests, &place.two_phase_commits].into_iter().for_each(|count| count.store(0, Relaxed));
+        if let Some(counters) = self.counters() {
+            [&counters.wall_nanos, &counters.cpu_nanos, &counters.spilled]
+                .into_iter()
+                .for_each(|count| count.store(0, Relaxed));
+            [&counters.requests, &counters.two_phase_commits].into_iter().for_each(|count| count.store(0, Relaxed));
             if Charge::current() == self {
-                PIECE.set(Some(Piece::begin(place)));
+                TIME_SLICE.set(Some(TimeSlice::begin(counters)));
             }
         }
     }
 
-    /// The session is in no transaction: of small blocks it holds only those that are [`Kept`].
-    pub fn rest(self) {
-        Charge::current().take_thread();
-        self.place().into_iter().for_each(|place| place.small.store(0, Relaxed));
+    /// The session is in no transaction: of small blocks it holds only those that are [`RetainedMemory`].
+    pub fn end_transaction(self) {
+        Charge::current().switch_thread();
+        self.counters().into_iter().for_each(|counters| counters.small.store(0, Relaxed));
     }
 
     /// Its statement has put so many more bytes on disk.
     pub fn add_spilled(self, bytes: u64) {
-        if let Some(place) = self.place() {
-            place.spilled.fetch_add(bytes, Relaxed);
+        if let Some(counters) = self.counters() {
+            counters.spilled.fetch_add(bytes, Relaxed);
         }
     }
 
     /// Its statement has sent so many more requests to replica sets, or shares them with other statements.
     pub fn add_requests(self, count: usize) {
-        if let Some(place) = self.place() {
-            place.requests.fetch_add(u32::try_from(count).unwrap_or(u32::MAX), Relaxed);
+        if let Some(counters) = self.counters() {
+            counters.requests.fetch_add(u32::try_from(count).unwrap_or(u32::MAX), Relaxed);
         }
     }
 
     /// Its statement has begun a two-phase commit.
     pub fn add_two_phase_commit(self) {
-        if let Some(place) = self.place() {
-            place.two_phase_commits.fetch_add(1, Relaxed);
+        if let Some(counters) = self.counters() {
+            counters.two_phase_commits.fetch_add(1, Relaxed);
         }
     }
 
     /// The time for which its statement is known to have had a processor: on a busy machine, too, a short one has had none.
-    pub fn proven_processor(self) -> Duration {
-        Duration::from_nanos(self.place().map_or(0, |place| place.late.load(Relaxed)))
+    pub fn measured_cpu_time(self) -> Duration {
+        Duration::from_nanos(self.counters().map_or(0, |counters| counters.cpu_nanos.load(Relaxed)))
     }
 
     /// What is booked; asked within a piece of its work, with that one.
     pub fn usage(self) -> Usage {
-        let Some(place) = self.place() else { return Usage::default() };
-        let running = if Charge::current() == self { piece_time() } else { Duration::ZERO };
+        let Some(counters) = self.counters() else { return Usage::default() };
+        let running = if Charge::current() == self { slice_time() } else { Duration::ZERO };
         Usage {
             memory: self.held().unwrap_or(0) as u64,
-            processor: running
-                + Duration::from_nanos(place.early.load(Relaxed).saturating_add(place.late.load(Relaxed))),
-            spilled: place.spilled.load(Relaxed),
-            requests: place.requests.load(Relaxed),
-            two_phase_commits: place.two_phase_commits.load(Relaxed),
+            cpu_time: running
+                + Duration::from_nanos(
+                    counters.wall_nanos.load(Relaxed).saturating_add(counters.cpu_nanos.load(Relaxed)),
+                ),
+            spilled: counters.spilled.load(Relaxed),
+            requests: counters.requests.load(Relaxed),
+            two_phase_commits: counters.two_phase_commits.load(Relaxed),
         }
     }
 }
 
 /// Makes or drops what belongs to all sessions, such as an entry of a cache.
 pub fn uncharged<T>(work: impl FnOnce() -> T) -> T {
-    let _resume = Resume(Charge::NOBODY.take_thread());
+    let _resume = RestoreCharge(Charge::NONE.switch_thread());
     work()
 }
 
 /// Small blocks that outlast their transaction, such as those of a prepared statement. They are charged until this is dropped.
 #[derive(Debug, Default)]
-pub struct Kept(Charge, isize);
+pub struct RetainedMemory(Charge, isize);
 
-impl Kept {
+impl RetainedMemory {
     /// Makes something that is kept.
-    pub fn of<T>(make: impl FnOnce() -> T) -> (T, Kept) {
-        let before = TALLY.with(|tally| tally.small());
+    pub fn of<T>(make: impl FnOnce() -> T) -> (T, RetainedMemory) {
+        let before = THREAD_COUNTERS.with(|thread| thread.small());
         let made = make();
-        let kept = Kept(Charge::current(), TALLY.with(|tally| tally.small()).wrapping_sub(before).max(0));
+        let kept = RetainedMemory(
+            Charge::current(),
+            THREAD_COUNTERS.with(|thread| thread.small()).wrapping_sub(before).max(0),
+        );
         kept.shift(kept.1);
         (made, kept)
     }
 
     fn shift(&self, bytes: isize) {
-        if let Some(place) = self.0.place() {
-            place.kept.fetch_add(bytes, Relaxed);
-            place.small.fetch_sub(bytes, Relaxed);
+        if let Some(counters) = self.0.counters() {
+            counters.retained.fetch_add(bytes, Relaxed);
+            counters.small.fetch_sub(bytes, Relaxed);
         }
     }
 }
 
-impl Drop for Kept {
+impl Drop for RetainedMemory {
     fn drop(&mut self) {
         self.shift(-self.1);
     }

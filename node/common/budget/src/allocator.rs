@@ -10,7 +10,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
 
 use crate::account::Charge;
-use crate::thread_cache::{self, Cached};
+use crate::thread_cache::{self, CachingAllocator};
 
 /// From so many bytes on a block is large.
 const LARGE: usize = 16 << 10;
@@ -23,64 +23,64 @@ const SLACK: usize = 64 << 10;
 static IN_USE: AtomicIsize = AtomicIsize::new(0);
 
 /// What a thread has counted. Without a destructor, so that it is there as long as the thread allocates.
-pub(crate) struct Tally {
+pub(crate) struct ThreadCounters {
     /// Bytes taken less bytes freed that the process has not been told of.
-    untold: Cell<isize>,
-    /// 0 unless [`Farewell`] is going to tell the rest.
+    unflushed: Cell<isize>,
+    /// 0 unless [`FlushOnExit`] is going to tell the rest.
     slack: Cell<usize>,
-    /// The same as `untold` for what was told, without large blocks.
-    small_told: Cell<isize>,
+    /// The same as `unflushed` for what was told, without large blocks.
+    small_flushed: Cell<isize>,
     has_grown: Cell<bool>,
-    /// Whose work it does, and [`Tally::small`] when that was last brought up to date.
+    /// Whose work it does, and [`ThreadCounters::small`] when that was last brought up to date.
     pub(crate) work: Cell<(Charge, isize)>,
 }
 
-struct Farewell;
+struct FlushOnExit;
 
 thread_local! {
-    pub(crate) static TALLY: Tally = const {
-        Tally {
-            untold: Cell::new(0),
+    pub(crate) static THREAD_COUNTERS: ThreadCounters = const {
+        ThreadCounters {
+            unflushed: Cell::new(0),
             slack: Cell::new(0),
-            small_told: Cell::new(0),
+            small_flushed: Cell::new(0),
             has_grown: Cell::new(false),
-            work: Cell::new((Charge::NOBODY, 0)),
+            work: Cell::new((Charge::NONE, 0)),
         }
     };
-    static FAREWELL: Farewell = const { Farewell };
+    static FLUSH_ON_EXIT: FlushOnExit = const { FlushOnExit };
 }
 
-impl Drop for Farewell {
+impl Drop for FlushOnExit {
     fn drop(&mut self) {
-        TALLY.with(Tally::tell);
+        THREAD_COUNTERS.with(ThreadCounters::flush);
         thread_cache::close();
     }
 }
 
-impl Tally {
+impl ThreadCounters {
     /// Bytes of small blocks that the thread has taken, less those that it has freed. May wrap around.
     pub(crate) fn small(&self) -> isize {
-        self.small_told.get().wrapping_add(self.untold.get())
+        self.small_flushed.get().wrapping_add(self.unflushed.get())
     }
 
     #[inline]
     fn add(&self, bytes: isize) {
-        let untold = self.untold.get().wrapping_add(bytes);
-        self.untold.set(untold);
-        if untold.unsigned_abs() > self.slack.get() {
-            self.tell();
+        let unflushed = self.unflushed.get().wrapping_add(bytes);
+        self.unflushed.set(unflushed);
+        if unflushed.unsigned_abs() > self.slack.get() {
+            self.flush();
         }
     }
 
     #[cold]
-    fn tell(&self) {
-        let untold = self.untold.take();
-        IN_USE.fetch_add(untold, Ordering::Relaxed);
-        self.small_told.set(self.small_told.get().wrapping_add(untold));
-        self.has_grown.set(self.has_grown.get() || untold > 0);
+    fn flush(&self) {
+        let unflushed = self.unflushed.take();
+        IN_USE.fetch_add(unflushed, Ordering::Relaxed);
+        self.small_flushed.set(self.small_flushed.get().wrapping_add(unflushed));
+        self.has_grown.set(self.has_grown.get() || unflushed > 0);
         // First: to arrange for the farewell may allocate.
         let is_new = self.slack.replace(SLACK) == 0;
-        if FAREWELL.try_with(|_| ()).is_err() {
+        if FLUSH_ON_EXIT.try_with(|_| ()).is_err() {
             self.slack.set(0);
         } else if is_new {
             thread_cache::open();
@@ -89,7 +89,7 @@ impl Tally {
 
     fn add_large(&self, owner: Charge, bytes: isize) {
         owner.add_large(bytes);
-        self.small_told.set(self.small_told.get().wrapping_sub(bytes));
+        self.small_flushed.set(self.small_flushed.get().wrapping_sub(bytes));
         self.add(bytes);
     }
 }
@@ -102,11 +102,11 @@ pub fn in_use() -> usize {
 /// Whether this thread has taken memory since it last asked.
 #[inline]
 pub(crate) fn has_grown() -> bool {
-    TALLY.with(|tally| tally.has_grown.take())
+    THREAD_COUNTERS.with(|thread| thread.has_grown.take())
 }
 
 /// mimalloc, with its blocks counted. Messages and rows are many small pieces that one thread makes and another drops, which the C library's allocator is slow at.
-pub struct Counted;
+pub struct CountingAllocator;
 
 /// mimalloc keeps what is freed for a second, in which a growing value leaves gigabytes behind that nothing fits into.
 fn note_freed(size: usize) {
@@ -132,7 +132,7 @@ unsafe fn charge(block: *mut u8, size: usize) -> *mut u8 {
         let owner = Charge::current();
         // SAFETY: there is room for it behind the caller's bytes.
         unsafe { block.add(size).cast::<Charge>().write_unaligned(owner) };
-        TALLY.with(|tally| tally.add_large(owner, size.cast_signed()));
+        THREAD_COUNTERS.with(|thread| thread.add_large(owner, size.cast_signed()));
     }
     block
 }
@@ -149,22 +149,22 @@ unsafe fn owner(block: *mut u8, size: usize) -> Charge {
 #[inline]
 fn count(block: *mut u8, bytes: isize) -> *mut u8 {
     if !block.is_null() {
-        TALLY.with(|tally| tally.add(bytes));
+        THREAD_COUNTERS.with(|thread| thread.add(bytes));
     }
     block
 }
 
 // SAFETY: every block comes from the inner allocator and goes back to it with the layout that it was made with, which follows from the caller's.
-unsafe impl GlobalAlloc for Counted {
+unsafe impl GlobalAlloc for CountingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the layouts are the caller's, or larger.
         unsafe {
             if layout.size() < LARGE {
-                return count(Cached.alloc(layout), layout.size().cast_signed());
+                return count(CachingAllocator.alloc(layout), layout.size().cast_signed());
             }
             let whole = with_owner(layout.size(), layout.align());
-            charge(whole.map_or(std::ptr::null_mut(), |whole| Cached.alloc(whole)), layout.size())
+            charge(whole.map_or(std::ptr::null_mut(), |whole| CachingAllocator.alloc(whole)), layout.size())
         }
     }
 
@@ -173,10 +173,10 @@ unsafe impl GlobalAlloc for Counted {
         // SAFETY: as in `alloc`.
         unsafe {
             if layout.size() < LARGE {
-                return count(Cached.alloc_zeroed(layout), layout.size().cast_signed());
+                return count(CachingAllocator.alloc_zeroed(layout), layout.size().cast_signed());
             }
             let whole = with_owner(layout.size(), layout.align());
-            charge(whole.map_or(std::ptr::null_mut(), |whole| Cached.alloc_zeroed(whole)), layout.size())
+            charge(whole.map_or(std::ptr::null_mut(), |whole| CachingAllocator.alloc_zeroed(whole)), layout.size())
         }
     }
 
@@ -186,12 +186,13 @@ unsafe impl GlobalAlloc for Counted {
         // SAFETY: the caller says that it was made with this layout, so a large one was charged, and its whole layout is valid.
         unsafe {
             if size < LARGE {
-                TALLY.with(|tally| tally.add(-size.cast_signed()));
-                return Cached.dealloc(block, layout);
+                THREAD_COUNTERS.with(|thread| thread.add(-size.cast_signed()));
+                return CachingAllocator.dealloc(block, layout);
             }
             let owner = owner(block, size);
-            TALLY.with(|tally| tally.add_large(owner, -size.cast_signed()));
-            Cached.dealloc(block, Layout::from_size_align_unchecked(size + size_of::<Charge>(), layout.align()));
+            THREAD_COUNTERS.with(|thread| thread.add_large(owner, -size.cast_signed()));
+            CachingAllocator
+                .dealloc(block, Layout::from_size_align_unchecked(size + size_of::<Charge>(), layout.align()));
             note_freed(size);
         }
     }
@@ -202,21 +203,24 @@ unsafe impl GlobalAlloc for Counted {
         // SAFETY: as in `alloc` and `dealloc`. The old owner is read before the block may move, and credited only if it has.
         unsafe {
             if size < LARGE && new_size < LARGE {
-                return count(Cached.realloc(block, layout, new_size), new_size.cast_signed() - size.cast_signed());
+                return count(
+                    CachingAllocator.realloc(block, layout, new_size),
+                    new_size.cast_signed() - size.cast_signed(),
+                );
             }
             let Some(whole) = with_owner(new_size, align) else { return std::ptr::null_mut() };
             let before = (size >= LARGE).then(|| owner(block, size));
             let old = Layout::from_size_align_unchecked(size + before.map_or(0, |_| size_of::<Charge>()), align);
-            let moved = Cached.realloc(block, old, if new_size < LARGE { new_size } else { whole.size() });
+            let moved = CachingAllocator.realloc(block, old, if new_size < LARGE { new_size } else { whole.size() });
             if moved.is_null() {
                 return moved;
             }
             if moved != block {
                 note_freed(size);
             }
-            TALLY.with(|tally| match before {
-                Some(owner) => tally.add_large(owner, -size.cast_signed()),
-                None => tally.add(-size.cast_signed()),
+            THREAD_COUNTERS.with(|thread| match before {
+                Some(owner) => thread.add_large(owner, -size.cast_signed()),
+                None => thread.add(-size.cast_signed()),
             });
             if new_size < LARGE { count(moved, new_size.cast_signed()) } else { charge(moved, new_size) }
         }

@@ -11,15 +11,15 @@
 
 mod account;
 mod allocator;
-mod aside;
+mod offload;
 mod thread;
 mod thread_cache;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-pub use account::{Account, Charge, Kept, Usage, uncharged};
-pub use allocator::{Counted, in_use};
-pub use aside::{aside, step_aside_if_long};
+pub use account::{Account, Charge, RetainedMemory, Usage, uncharged};
+pub use allocator::{CountingAllocator, in_use};
+pub use offload::{offload_if_long, run_blocking};
 pub use thread::lower_priority;
 
 /// Bytes that every account may hold.
@@ -59,10 +59,10 @@ pub fn admit(wanted: usize) -> Result<(), Exhausted> {
     let (limit, in_use) = (limit(), in_use());
     // Work of nobody's, such as that for another instance, is blamed only for what is well beyond the limit.
     let held = Charge::current().held().unwrap_or_else(|| in_use.saturating_sub(limit.saturating_add(limit / 4)));
-    judge(Exhausted { held, wanted, in_use, limit })
+    check_share(Exhausted { held, wanted, in_use, limit })
 }
 
-fn judge(case: Exhausted) -> Result<(), Exhausted> {
+fn check_share(case: Exhausted) -> Result<(), Exhausted> {
     let free = case.limit.saturating_sub(case.in_use.saturating_add(case.wanted));
     if case.held.saturating_add(case.wanted) <= free.saturating_mul(SHARE).max(SMALL) { Ok(()) } else { Err(case) }
 }
@@ -78,13 +78,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_is_refused_first_and_the_smallest_never() {
+    fn the_largest_account_is_refused_first_and_a_small_one_never() {
         let may = |held: usize, wanted: usize, in_use: usize| {
-            judge(Exhausted { held: held << 20, wanted: wanted << 20, in_use: in_use << 20, limit: 400 << 20 }).is_ok()
+            check_share(Exhausted { held: held << 20, wanted: wanted << 20, in_use: in_use << 20, limit: 400 << 20 })
+                .is_ok()
         };
         assert!(may(0, 300, 0) && !may(0, 301, 0));
         assert!(!may(200, 0, 350) && may(100, 0, 350));
         assert!(may(0, 1, 1000) && !may(1, 1, 1000));
-        assert!(judge(Exhausted { held: 1, wanted: usize::MAX, in_use: 1, limit: 400 << 20 }).is_err());
+        assert!(check_share(Exhausted { held: 1, wanted: usize::MAX, in_use: 1, limit: 400 << 20 }).is_err());
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 const NICENESS: i32 = 5;
 
 /// For how long it has had a processor.
-pub(crate) fn processor_time() -> Duration {
+pub(crate) fn cpu_time() -> Duration {
     time_of(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 

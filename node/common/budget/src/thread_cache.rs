@@ -43,12 +43,12 @@ impl Class {
 struct Stack {
     top: Cell<*mut u8>,
     /// For how many more. None but between [`open`] and [`close`].
-    room: Cell<usize>,
+    capacity_left: Cell<usize>,
 }
 
 thread_local! {
     /// Without a destructor, so that it is there as long as the thread allocates.
-    static STACKS: [Stack; CLASSES] = const { [const { Stack { top: Cell::new(null_mut()), room: Cell::new(0) } }; CLASSES] };
+    static STACKS: [Stack; CLASSES] = const { [const { Stack { top: Cell::new(null_mut()), capacity_left: Cell::new(0) } }; CLASSES] };
 }
 
 impl Stack {
@@ -57,7 +57,7 @@ impl Stack {
         let block = Some(self.top.get()).filter(|block| !block.is_null())?;
         // SAFETY: `push` wrote it there, and nobody has had the block since.
         self.top.set(unsafe { block.cast::<*mut u8>().read() });
-        self.room.set(self.room.get().wrapping_add(1));
+        self.capacity_left.set(self.capacity_left.get().wrapping_add(1));
         Some(block)
     }
 
@@ -67,8 +67,8 @@ impl Stack {
     /// The block is of this class, and nobody uses it any more.
     #[inline]
     unsafe fn push(&self, block: *mut u8) -> bool {
-        let Some(room) = self.room.get().checked_sub(1) else { return false };
-        self.room.set(room);
+        let Some(capacity_left) = self.capacity_left.get().checked_sub(1) else { return false };
+        self.capacity_left.set(capacity_left);
         // SAFETY: every class has the size and alignment for an address.
         unsafe { block.cast::<*mut u8>().write(self.top.replace(block)) };
         true
@@ -78,7 +78,7 @@ impl Stack {
 /// This thread begins to keep blocks. To be called once, by who will [`close`] it.
 pub(crate) fn open() {
     for class in (0..CLASSES).map(Class) {
-        STACKS.with(|stacks| stacks[class.0].room.set(BLOCKS_KEPT.min(BYTES_KEPT / class.layout().size())));
+        STACKS.with(|stacks| stacks[class.0].capacity_left.set(BLOCKS_KEPT.min(BYTES_KEPT / class.layout().size())));
     }
 }
 
@@ -90,16 +90,16 @@ pub(crate) fn close() {
                 // SAFETY: it was made with this layout, and is free.
                 unsafe { MiMalloc.dealloc(block, Class(class).layout()) };
             }
-            stack.room.set(0);
+            stack.capacity_left.set(0);
         }
     });
 }
 
 /// mimalloc behind the cache.
-pub(crate) struct Cached;
+pub(crate) struct CachingAllocator;
 
 // SAFETY: a layout has one class or none. The class's layout is as large and as aligned, and is the one by which mimalloc knows the block.
-unsafe impl GlobalAlloc for Cached {
+unsafe impl GlobalAlloc for CachingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let class = Class::of(layout.size(), layout.align());
@@ -158,13 +158,13 @@ mod tests {
     }
 
     #[test]
-    fn some_freed_blocks_come_back_newest_first_and_none_is_kept_after_the_close() {
+    fn freed_blocks_are_reused_newest_first_until_the_cache_is_closed() {
         let layout = Layout::new::<[u8; 100]>();
         let is_empty = || STACKS.with(|stacks| stacks.iter().all(|stack| stack.top.get().is_null()));
         // SAFETY: each block is freed once, with its layout.
         let take_and_free = |count: usize| unsafe {
-            let blocks: Vec<_> = (0..count).map(|_| Cached.alloc(layout)).collect();
-            blocks.iter().for_each(|block| Cached.dealloc(*block, layout));
+            let blocks: Vec<_> = (0..count).map(|_| CachingAllocator.alloc(layout)).collect();
+            blocks.iter().for_each(|block| CachingAllocator.dealloc(*block, layout));
             blocks
         };
         open();

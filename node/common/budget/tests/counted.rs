@@ -2,10 +2,10 @@
 
 use std::hint::black_box;
 
-use quorate_budget::{Account, Counted, Kept, admit, check, in_use, set_limit, uncharged};
+use quorate_budget::{Account, CountingAllocator, RetainedMemory, admit, check, in_use, set_limit, uncharged};
 
 #[global_allocator]
-static ALLOCATOR: Counted = Counted;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 const MIB: usize = 1 << 20;
 
@@ -18,7 +18,7 @@ fn small_blocks(mebibytes: usize) -> Vec<Box<[u8]>> {
 }
 
 #[test]
-fn memory_is_charged_to_who_took_it_and_refused_to_who_has_most() {
+fn memory_is_charged_to_its_allocating_account_and_refused_to_the_largest() {
     let (greedy, modest) = (Account::open(), Account::open());
     let mut block = greedy.charge().run(|| vec![1u8; 100]);
     // Across the border between small and large, in both directions.
@@ -26,12 +26,12 @@ fn memory_is_charged_to_who_took_it_and_refused_to_who_has_most() {
         greedy.charge().run(|| (block.resize(length, 1), block.shrink_to_fit()));
         assert!(block.iter().all(|byte| *byte == 1));
     }
-    let (statement, kept) = greedy.charge().run(|| Kept::of(|| small_blocks(4)));
+    let (statement, kept) = greedy.charge().run(|| RetainedMemory::of(|| small_blocks(4)));
     let cached = modest.charge().run(|| uncharged(|| small_blocks(2)));
     let handed_on = greedy.charge().run(|| small_blocks(2));
     assert_eq!((mebibytes(&greedy), mebibytes(&modest)), (36, 0));
     drop((handed_on, cached));
-    greedy.charge().rest();
+    greedy.charge().end_transaction();
     assert_eq!(mebibytes(&greedy), 34);
 
     set_limit(in_use() + 10 * MIB);

@@ -42,7 +42,7 @@ pub fn remedy(error: &io::Error) -> &'static str {
 }
 
 /// Adds the operation, the path and the remedy to a file error.
-pub fn about(what: &str, path: &Path) -> impl FnOnce(io::Error) -> anyhow::Error {
+pub fn file_context(what: &str, path: &Path) -> impl FnOnce(io::Error) -> anyhow::Error {
     let text = format!("{what} {}", path.display());
     move |error| {
         let text = format!("{text}{}", remedy(&error));
@@ -72,7 +72,7 @@ impl CreatedDirectories {
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(error) => {
                     made.remove();
-                    return Err(about("make the directory", directory)(error));
+                    return Err(file_context("make the directory", directory)(error));
                 }
             }
         }
@@ -87,7 +87,7 @@ impl CreatedDirectories {
 }
 
 /// Removes the permissions of group and others from a directory, which also protects its contents.
-pub fn close_to_others(path: &Path) {
+pub fn make_private(path: &Path) {
     let close = || {
         let mode = std::fs::metadata(path)?.permissions().mode();
         if mode & OTHERS != 0 {
@@ -116,7 +116,7 @@ pub fn replace_file(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
         std::fs::rename(&fresh, path)?;
         path.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
     };
-    replace().map_err(about("write", path))
+    replace().map_err(file_context("write", path))
 }
 
 /// The total size of the files under a directory. Unreadable entries count as zero.
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn made_directories_are_private_and_go_again_unless_they_are_used() {
+    fn created_directories_are_private_and_removed_unless_used() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         let (above, inner) = (folder.path().join("a"), folder.path().join("a/b/c"));
         let made = CreatedDirectories::directory(&inner).expect("made");
@@ -155,16 +155,16 @@ mod tests {
     }
 
     #[test]
-    fn an_open_directory_is_closed_to_others() {
+    fn a_world_readable_directory_is_made_private() {
         let folder = tempfile::tempdir().expect("a temporary directory");
         std::fs::set_permissions(folder.path(), std::fs::Permissions::from_mode(0o755)).expect("its owner may");
-        close_to_others(folder.path());
+        make_private(folder.path());
         assert_eq!(mode(folder.path()), 0o700);
     }
 
     #[test]
-    fn the_remedy_is_said_for_files_of_others_only() {
-        let say = |kind: io::ErrorKind| format!("{:#}", about("read", Path::new("/d/identity"))(kind.into()));
+    fn only_permission_errors_name_a_remedy() {
+        let say = |kind: io::ErrorKind| format!("{:#}", file_context("read", Path::new("/d/identity"))(kind.into()));
         assert!(
             say(io::ErrorKind::PermissionDenied).starts_with("read /d/identity (it must belong to the user that runs")
         );

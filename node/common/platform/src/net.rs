@@ -82,7 +82,7 @@ impl Socket {
     }
 
     /// Registers the socket with the caller's runtime instead of its former one.
-    pub fn move_here(&mut self) -> io::Result<()> {
+    pub fn move_to_current_runtime(&mut self) -> io::Result<()> {
         if let Socket::Real(stream) = self {
             *stream = TcpStream::from_std(stream.as_fd().try_clone_to_owned()?.into())?;
         }
@@ -277,7 +277,7 @@ impl Listener {
     }
 
     /// Registers the socket with the caller's runtime instead of its former one.
-    pub fn move_here(self) -> io::Result<Listener> {
+    pub fn move_to_current_runtime(self) -> io::Result<Listener> {
         match self {
             Listener::Real(listener) => TcpListener::from_std(listener.into_std()?).map(Listener::Real),
             simulated => Ok(simulated),

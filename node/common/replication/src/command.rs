@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_causes_no_panic() {
+    fn corrupt_commands_cause_no_panic() {
         let (mut random, mut refused) = (StdRng::seed_from_u64(1), 0);
         for _ in 0..5000 {
             let mut text = Vec::from_iter(START.chars().take(random.random_range(20..200)));

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn positions_are_written_as_they_are_read() {
+    fn lsns_round_trip_through_text() {
         assert_eq!(Lsn::parse("1A/ff000028"), Ok(Lsn(0x1A_FF00_0028)));
         assert_eq!(Lsn(0x1A_0000_0028).to_string(), "1A/28");
         for text in ["", "1", "1/", "+1/1", "1/1 ", "1/123456789", "1/1/1"] {

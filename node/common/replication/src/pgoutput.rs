@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_survive_and_every_shorter_one_is_refused() {
+    fn messages_round_trip_and_truncated_ones_are_refused() {
         let mut random = StdRng::seed_from_u64(1);
         for _ in 0..1000 {
             let message = any_message(&mut random);

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_survive_and_every_shorter_one_is_refused() {
+    fn messages_round_trip_and_truncated_ones_are_refused() {
         let mut random = StdRng::seed_from_u64(1);
         for _ in 0..100 {
             let ([written, flushed, applied], wants_reply) = (random.random::<[u64; 3]>().map(Lsn), random.random());

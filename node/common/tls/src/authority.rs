@@ -62,22 +62,22 @@ fn parameters_of_authority(key: &KeyPair) -> Result<CertificateParams, rcgen::Er
 }
 
 fn make_directory(directory: &Path) -> Result<(), Error> {
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(Error::about(directory))
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(Error::at_path(directory))
 }
 
 fn trusted(directory: &Path) -> Result<String, Error> {
     let path = directory.join(AUTHORITIES);
-    std::fs::read_to_string(&path).map_err(Error::about(&path))
+    std::fs::read_to_string(&path).map_err(Error::at_path(&path))
 }
 
 fn key_of(directory: &Path) -> Result<KeyPair, Error> {
     let path = directory.join(AUTHORITY_KEY);
-    KeyPair::try_from(&files::key(&path)?).map_err(Error::about(&path))
+    KeyPair::try_from(&files::key(&path)?).map_err(Error::at_path(&path))
 }
 
 fn add_authority(directory: &Path, earlier: &str) -> Result<(), Error> {
     let made = KeyPair::generate().and_then(|key| Ok((parameters_of_authority(&key)?.self_signed(&key)?, key)));
-    let (certificate, key) = made.map_err(Error::about(directory))?;
+    let (certificate, key) = made.map_err(Error::at_path(directory))?;
     files::write(&directory.join(AUTHORITIES), &(certificate.pem() + earlier), 0o644)?;
     files::write(&directory.join(AUTHORITY_KEY), &key.serialize_pem(), 0o600)
 }
@@ -89,7 +89,7 @@ fn add_authority(directory: &Path, earlier: &str) -> Result<(), Error> {
 pub fn create(directory: &Path) -> Result<(), Error> {
     make_directory(directory)?;
     if [AUTHORITY_KEY, AUTHORITIES].iter().any(|name| !matches!(directory.join(name).try_exists(), Ok(false))) {
-        return Err(Error::about(directory)(
+        return Err(Error::at_path(directory)(
             "a certificate authority already exists here; use --renew to give it a new key",
         ));
     }
@@ -110,7 +110,7 @@ pub fn retire(directory: &Path) -> Result<(), Error> {
     let place = files::certificates(&path)?.iter().position(|certificate| has_key(certificate));
     let all = trusted(directory)?;
     let own = place.and_then(|place| all.split_inclusive(END_OF_CERTIFICATE).nth(place));
-    let own = own.ok_or("it has no certificate for ca.key").map_err(Error::about(&path))?;
+    let own = own.ok_or("it has no certificate for ca.key").map_err(Error::at_path(&path))?;
     files::write(&path, &format!("{}\n", own.trim()), 0o644)
 }
 
@@ -119,7 +119,7 @@ pub fn issue(authority: &Path, request: &Request<'_>, directory: &Path) -> Resul
     let (signer, trusted) = (key_of(authority)?, trusted(authority)?);
     let make = || {
         let mut parameters = parameters(request.name, request.validity, request.addresses)?;
-        parameters.distinguished_name.push(DnType::OrganizationalUnitName, request.kind.word());
+        parameters.distinguished_name.push(DnType::OrganizationalUnitName, request.kind.as_str());
         parameters.is_ca = IsCa::ExplicitNoCa;
         parameters.use_authority_key_identifier_extension = true;
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -133,7 +133,7 @@ pub fn issue(authority: &Path, request: &Request<'_>, directory: &Path) -> Resul
             key,
         ))
     };
-    let (certificate, key) = make().map_err(Error::about(directory))?;
+    let (certificate, key) = make().map_err(Error::at_path(directory))?;
     make_directory(directory)?;
     files::write(&directory.join(AUTHORITIES), &trusted, 0o644)?;
     files::write(&directory.join(KEY), &key.serialize_pem(), 0o600)?;

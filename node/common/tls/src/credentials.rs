@@ -26,10 +26,10 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use crate::files::{self, AUTHORITIES, CERTIFICATE, KEY};
 use crate::subject::end_point;
-use crate::verifiers::{Callers, Servers};
+use crate::verifiers::{ClientVerifier, ServerVerifier};
 use crate::{Error, Kind, Stream, Subject, validity};
 
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What is spoken in a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +90,7 @@ impl Files {
     fn server(&self, roots: &Arc<RootCertStore>, protocols: &[Protocol]) -> Result<TlsAcceptor, rustls::Error> {
         let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()?
-            .with_client_cert_verifier(Arc::new(Callers::new(roots.clone())?))
+            .with_client_cert_verifier(Arc::new(ClientVerifier::new(roots.clone())?))
             .with_single_cert(self.chain.clone(), self.key.clone_key())?;
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.name()).collect();
         // A resumed session would pass by the check of its certificate.
@@ -99,7 +99,7 @@ impl Files {
     }
 
     /// It asks for no certificate: a browser would ask its user to choose one.
-    fn server_for_anybody(&self) -> Result<TlsAcceptor, rustls::Error> {
+    fn server_without_client_auth(&self) -> Result<TlsAcceptor, rustls::Error> {
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
@@ -108,14 +108,16 @@ impl Files {
     }
 
     fn client(&self, roots: &Arc<RootCertStore>) -> Result<ClientConfig, rustls::Error> {
-        calling_instances(roots.clone())?.with_client_auth_cert(self.chain.clone(), self.key.clone_key())
+        instance_client_builder(roots.clone())?.with_client_auth_cert(self.chain.clone(), self.key.clone_key())
     }
 }
 
-fn calling_instances(roots: Arc<RootCertStore>) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
+fn instance_client_builder(
+    roots: Arc<RootCertStore>,
+) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
     let builder =
         ClientConfig::builder_with_provider(Arc::new(default_provider())).with_safe_default_protocol_versions()?;
-    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(Servers::Instances(roots))))
+    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(ServerVerifier::Instances(roots))))
 }
 
 async fn connect(mut config: ClientConfig, socket: Socket, protocol: Protocol) -> io::Result<TlsStream<Socket>> {
@@ -126,14 +128,14 @@ async fn connect(mut config: ClientConfig, socket: Socket, protocol: Protocol) -
 
 /// The trusted authorities alone, for a caller without a certificate.
 #[derive(Clone, Debug)]
-pub struct Trust(Arc<ClientConfig>);
+pub struct TrustRoots(Arc<ClientConfig>);
 
-impl Trust {
+impl TrustRoots {
     /// Reads `ca.crt` of a directory.
-    pub fn open(directory: &Path) -> Result<Trust, Error> {
+    pub fn open(directory: &Path) -> Result<TrustRoots, Error> {
         let path = directory.join(AUTHORITIES);
         let roots = Arc::new(files::roots(&path, files::certificates(&path)?)?);
-        Ok(Trust(Arc::new(calling_instances(roots).map_err(Error::about(path))?.with_no_client_auth())))
+        Ok(TrustRoots(Arc::new(instance_client_builder(roots).map_err(Error::at_path(path))?.with_no_client_auth())))
     }
 
     /// The handshake with an instance.
@@ -142,11 +144,11 @@ impl Trust {
     }
 }
 
-struct Loaded {
+struct LoadedCredentials {
     files: Files,
     subject: Subject,
     /// When the certificate ends, or the last of the authorities.
-    ends: i64,
+    expires_at: i64,
     end_point: Option<Vec<u8>>,
     for_members: TlsAcceptor,
     for_sql: TlsAcceptor,
@@ -172,16 +174,16 @@ fn explain(error: &rustls::Error) -> String {
     }
 }
 
-impl Loaded {
-    fn new(directory: &Path, files: Files) -> Result<Loaded, Error> {
+impl LoadedCredentials {
+    fn new(directory: &Path, files: Files) -> Result<LoadedCredentials, Error> {
         let path = directory.join(CERTIFICATE);
         let roots = Arc::new(files::roots(&directory.join(AUTHORITIES), files.authorities.clone())?);
         let subject = Subject::of(&files.chain[0]).filter(|subject| subject.kind.is_some() && !subject.name.is_empty());
         let nameless = "its subject needs a CN and exactly one of these as OU: instance, operator, viewer, client";
-        let subject = subject.ok_or(nameless).map_err(Error::about(&path))?;
+        let subject = subject.ok_or(nameless).map_err(Error::at_path(&path))?;
         let holder = format!("{subject}, key {},", subject.key);
-        let unfit = |error| {
-            Error::about(&path)(match validity::describe(&error) {
+        let invalid = |error| {
+            Error::at_path(&path)(match validity::describe(&error) {
                 Some(problem) => format!(
                     "the certificate of {holder} {problem}. Check this machine's clock, or create a new one with \
                      quorate cert"
@@ -189,35 +191,35 @@ impl Loaded {
                 None => explain(&error),
             })
         };
-        let callers = Callers::new(roots.clone()).map_err(unfit)?;
-        callers.verify_client_cert(&files.chain[0], &files.chain[1..], UnixTime::now()).map_err(unfit)?;
+        let callers = ClientVerifier::new(roots.clone()).map_err(invalid)?;
+        callers.verify_client_cert(&files.chain[0], &files.chain[1..], UnixTime::now()).map_err(invalid)?;
         if subject.kind == Some(Kind::Instance) {
-            let (servers, any_name) = (Servers::Instances(roots.clone()), ServerName::from(Ipv4Addr::LOCALHOST));
+            let (servers, any_name) = (ServerVerifier::Instances(roots.clone()), ServerName::from(Ipv4Addr::LOCALHOST));
             servers
                 .verify_server_cert(&files.chain[0], &files.chain[1..], &any_name, &[], UnixTime::now())
-                .map_err(unfit)?;
+                .map_err(invalid)?;
         }
-        let authorities = files.authorities.iter().filter_map(|authority| Some(Subject::of(authority)?.ends));
-        Ok(Loaded {
-            ends: authorities.max().map_or(subject.ends, |last| last.min(subject.ends)),
+        let authorities = files.authorities.iter().filter_map(|authority| Some(Subject::of(authority)?.not_after));
+        Ok(LoadedCredentials {
+            expires_at: authorities.max().map_or(subject.not_after, |last| last.min(subject.not_after)),
             subject,
             end_point: end_point(&files.chain[0]),
             for_members: files
                 .server(&roots, &[Protocol::Peer, Protocol::Admin, Protocol::AdminByPassword])
-                .map_err(unfit)?,
-            for_sql: files.server(&roots, &[Protocol::Sql]).map_err(unfit)?,
-            for_browsers: files.server_for_anybody().map_err(unfit)?,
-            client: files.client(&roots).map_err(unfit)?,
+                .map_err(invalid)?,
+            for_sql: files.server(&roots, &[Protocol::Sql]).map_err(invalid)?,
+            for_browsers: files.server_without_client_auth().map_err(invalid)?,
+            client: files.client(&roots).map_err(invalid)?,
             files,
         })
     }
 }
 
 struct State {
-    loaded: Arc<Loaded>,
-    looked: Instant,
+    loaded: Arc<LoadedCredentials>,
+    checked_at: Instant,
     /// What was wrong with the files then.
-    complaint: Option<String>,
+    reload_error: Option<String>,
 }
 
 /// See the module's text.
@@ -227,7 +229,7 @@ pub struct Credentials {
     kind: Option<Kind>,
     state: Mutex<State>,
     /// Fingerprints of keys.
-    refused: watch::Sender<BTreeSet<String>>,
+    revoked: watch::Sender<BTreeSet<String>>,
 }
 
 impl std::fmt::Debug for Credentials {
@@ -242,45 +244,45 @@ impl Credentials {
     /// # Errors
     /// If one is missing, or they do not belong together.
     pub fn open(directory: &Path) -> Result<Arc<Credentials>, Error> {
-        let loaded = Arc::new(Loaded::new(directory, Files::read(directory)?)?);
-        let (kind, state) = (loaded.subject.kind, State { loaded, looked: Instant::now(), complaint: None });
+        let loaded = Arc::new(LoadedCredentials::new(directory, Files::read(directory)?)?);
+        let (kind, state) = (loaded.subject.kind, State { loaded, checked_at: Instant::now(), reload_error: None });
         Ok(Arc::new(Credentials {
             directory: directory.to_owned(),
             kind,
             state: Mutex::new(state),
-            refused: watch::Sender::default(),
+            revoked: watch::Sender::default(),
         }))
     }
 
     /// Whether a directory has a certificate of its own.
-    pub fn are_in(directory: &Path) -> bool {
+    pub fn exist_in(directory: &Path) -> bool {
         !matches!(directory.join(CERTIFICATE).try_exists(), Ok(false))
     }
 
     /// Says which keys count no more, by their fingerprints.
-    pub fn refuse(&self, keys: BTreeSet<String>) {
-        self.refused.send_if_modified(|known| std::mem::replace(known, keys) != *known);
+    pub fn set_revoked(&self, keys: BTreeSet<String>) {
+        self.revoked.send_if_modified(|known| std::mem::replace(known, keys) != *known);
     }
 
     /// Whether a key is among them. Whoever accepts a caller has to ask.
-    pub fn refuses(&self, key: &str) -> bool {
-        self.refused.borrow().contains(key)
+    pub fn is_revoked(&self, key: &str) -> bool {
+        self.revoked.borrow().contains(key)
     }
 
     /// Completes once it is.
-    pub async fn until_refused(&self, key: &str) {
+    pub async fn await_revocation(&self, key: &str) {
         // The sender is here.
-        drop(self.refused.subscribe().wait_for(|keys| keys.contains(key)).await);
+        drop(self.revoked.subscribe().wait_for(|keys| keys.contains(key)).await);
     }
 
-    fn current(&self) -> Arc<Loaded> {
+    fn current(&self) -> Arc<LoadedCredentials> {
         let mut state = self.state.lock();
-        if state.looked.elapsed() >= LOOK_AGAIN {
-            let complaint = self.reload(&mut state).err().map(|error| error.to_string());
-            if let Some(why) = complaint.as_ref().filter(|_| complaint != state.complaint) {
+        if state.checked_at.elapsed() >= RELOAD_INTERVAL {
+            let reload_error = self.reload(&mut state).err().map(|error| error.to_string());
+            if let Some(why) = reload_error.as_ref().filter(|_| reload_error != state.reload_error) {
                 tracing::warn!(why, "the previous certificates stay in use");
             }
-            (state.looked, state.complaint) = (Instant::now(), complaint);
+            (state.checked_at, state.reload_error) = (Instant::now(), reload_error);
         }
         state.loaded.clone()
     }
@@ -288,12 +290,12 @@ impl Credentials {
     fn reload(&self, state: &mut State) -> Result<(), Error> {
         let files = Files::read(&self.directory)?;
         if files != state.loaded.files {
-            let loaded = Loaded::new(&self.directory, files)?;
-            if self.refuses(&loaded.subject.key) {
-                return Err(Error::about(self.directory.join(CERTIFICATE))("its key is revoked"));
+            let loaded = LoadedCredentials::new(&self.directory, files)?;
+            if self.is_revoked(&loaded.subject.key) {
+                return Err(Error::at_path(self.directory.join(CERTIFICATE))("its key is revoked"));
             }
             if loaded.subject.kind != self.kind {
-                return Err(Error::about(self.directory.join(CERTIFICATE))(format!(
+                return Err(Error::at_path(self.directory.join(CERTIFICATE))(format!(
                     "it is the wrong kind of certificate: it belongs to {}",
                     loaded.subject
                 )));
@@ -310,12 +312,12 @@ impl Credentials {
     }
 
     /// What its operator should know: files that are not taken, and how far a change of the authority has come.
-    pub fn notes(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<String> {
         let loaded = self.current();
         let refused = self
             .state
             .lock()
-            .complaint
+            .reload_error
             .as_ref()
             .map(|why| format!("is still using its previous certificates, and would fail after a restart: {why}"));
         let (count, issuer) = (loaded.files.authorities.len(), &loaded.subject.issuer);
@@ -328,8 +330,8 @@ impl Credentials {
     }
 
     /// When those who go by dates stop taking them, in seconds since 1970.
-    pub fn ends(&self) -> i64 {
-        self.current().ends
+    pub fn expires_at(&self) -> i64 {
+        self.current().expires_at
     }
 
     /// The handshake at the port for instances and operators. A caller need not show a certificate.
@@ -355,7 +357,7 @@ impl Credentials {
         let config = self.current().client.clone();
         let stream = connect(config, socket, protocol).await?;
         match stream.get_ref().1.peer_certificates().and_then(|chain| Subject::of(chain.first()?)) {
-            Some(called) if !self.refuses(&called.key) => Ok(Stream::tls(stream)),
+            Some(called) if !self.is_revoked(&called.key) => Ok(Stream::tls(stream)),
             _ => Err(io::Error::new(io::ErrorKind::PermissionDenied, "that instance's key is revoked")),
         }
     }
@@ -366,7 +368,7 @@ impl Credentials {
     }
 }
 
-async fn accept(acceptor: &TlsAcceptor, loaded: &Loaded, socket: Socket) -> io::Result<Accepted> {
+async fn accept(acceptor: &TlsAcceptor, loaded: &LoadedCredentials, socket: Socket) -> io::Result<Accepted> {
     let stream = acceptor.accept(socket).await?;
     let (_, handshake) = stream.get_ref();
     let named = |protocol: &Protocol| handshake.alpn_protocol() == Some(&protocol.name()[..]);

@@ -18,25 +18,25 @@ pub(crate) const KEY: &str = "tls.key";
 
 /// At least one.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let text = std::fs::read(path).map_err(Error::about(path))?;
+    let text = std::fs::read(path).map_err(Error::at_path(path))?;
     let all = CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>().ok().filter(|all| !all.is_empty());
-    all.ok_or("it is not a PEM certificate").map_err(Error::about(path))
+    all.ok_or("it is not a PEM certificate").map_err(Error::at_path(path))
 }
 
 pub(crate) fn roots(path: &Path, authorities: Vec<CertificateDer<'static>>) -> Result<RootCertStore, Error> {
     let mut roots = RootCertStore::empty();
-    authorities.into_iter().try_for_each(|authority| roots.add(authority)).map_err(Error::about(path))?;
+    authorities.into_iter().try_for_each(|authority| roots.add(authority)).map_err(Error::at_path(path))?;
     Ok(roots)
 }
 
 pub(crate) fn key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
-    if std::fs::metadata(path).map_err(Error::about(path))?.permissions().mode() & 0o006 != 0 {
-        return Err(Error::about(path)("this key is accessible to all users of this machine: run chmod o-rw on it"));
+    if std::fs::metadata(path).map_err(Error::at_path(path))?.permissions().mode() & 0o006 != 0 {
+        return Err(Error::at_path(path)("this key is accessible to all users of this machine: run chmod o-rw on it"));
     }
-    let text = std::fs::read(path).map_err(Error::about(path))?;
+    let text = std::fs::read(path).map_err(Error::at_path(path))?;
     // The library's error may quote a line.
     PrivateKeyDer::from_pem_slice(&text)
-        .map_err(|_| Error::about(path)("it is not a PEM private key, or it has a passphrase"))
+        .map_err(|_| Error::at_path(path)("it is not a PEM private key, or it has a passphrase"))
 }
 
 /// Replaces a file at one stroke.
@@ -50,5 +50,5 @@ pub(crate) fn write(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
         file.sync_all()?;
         std::fs::rename(&draft, path)
     };
-    write().map_err(Error::about(path))
+    write().map_err(Error::at_path(path))
 }

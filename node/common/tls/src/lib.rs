@@ -19,7 +19,7 @@ mod verifiers;
 
 use std::path::PathBuf;
 
-pub use credentials::{Accepted, Credentials, Protocol, Trust};
+pub use credentials::{Accepted, Credentials, Protocol, TrustRoots};
 pub use stream::{Encryption, Stream};
 pub use subject::{Kind, Subject};
 
@@ -34,7 +34,7 @@ pub struct Error {
 }
 
 impl Error {
-    fn about<E: ToString>(path: impl Into<PathBuf>) -> impl FnOnce(E) -> Error {
+    fn at_path<E: ToString>(path: impl Into<PathBuf>) -> impl FnOnce(E) -> Error {
         |why| Error { path: path.into(), why: why.to_string() }
     }
 }

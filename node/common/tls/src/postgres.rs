@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::verifiers::Servers;
+use crate::verifiers::ServerVerifier;
 use crate::{Protocol, Stream, files, subject, validity};
 
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
@@ -83,8 +83,8 @@ impl SslMode {
         let builder = match (mode, authorities) {
             ("disable", _) => return Ok(SslMode { config: None, is_required: false, is_direct: false }),
             ("verify-full", _) => builder.clone().with_root_certificates(roots()?),
-            ("verify-ca", _) | ("require", Some(_)) => taking(Servers::Signed(roots()?)),
-            ("prefer" | "require", _) => taking(Servers::Any),
+            ("verify-ca", _) | ("require", Some(_)) => taking(ServerVerifier::Signed(roots()?)),
+            ("prefer" | "require", _) => taking(ServerVerifier::Any),
             _ => {
                 return Err(format!(
                     "sslmode must be disable, prefer, require, verify-ca or verify-full, not {mode:?}"

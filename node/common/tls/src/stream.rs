@@ -40,8 +40,8 @@ impl Stream {
     }
 
     /// Has the caller's runtime drive the socket from now on.
-    pub fn move_here(&mut self) -> io::Result<()> {
-        self.socket().move_here()
+    pub fn move_to_current_runtime(&mut self) -> io::Result<()> {
+        self.socket().move_to_current_runtime()
     }
 
     /// Its socket, and its encryption with whatever that has read and not given out.

@@ -23,7 +23,7 @@ impl Kind {
     pub const ALL: [Kind; 4] = [Kind::Instance, Kind::Operator, Kind::Viewer, Kind::Client];
 
     /// As it stands in a certificate.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Kind::Instance => "instance",
             Kind::Operator => "operator",
@@ -45,9 +45,9 @@ pub struct Subject {
     /// The fingerprint of its key: the first 16 bytes of its SHA-256, in hexadecimal.
     pub key: String,
     /// From when it is valid, in seconds since 1970.
-    pub begins: i64,
+    pub not_before: i64,
     /// Until when.
-    pub ends: i64,
+    pub not_after: i64,
 }
 
 impl Subject {
@@ -56,21 +56,21 @@ impl Subject {
         let certificate = X509Certificate::from_der(certificate).ok()?;
         let units = certificate.subject_name().iter_organizational_unit().filter_map(|unit| unit.to_string().ok());
         let kinds: Vec<Kind> =
-            units.filter_map(|unit| Kind::ALL.into_iter().find(|kind| kind.word() == unit)).collect();
+            units.filter_map(|unit| Kind::ALL.into_iter().find(|kind| kind.as_str() == unit)).collect();
         Some(Subject {
             name: certificate.subject_common_name().unwrap_or_default(),
             kind: kinds.first().copied().filter(|_| kinds.len() == 1),
             issuer: certificate.issuer_common_name().unwrap_or_default(),
             key: hex::encode(&digest::digest(&digest::SHA256, &certificate.public_key_data()).as_ref()[..16]),
-            begins: certificate.validity_not_before().timestamp(),
-            ends: certificate.validity_not_after().timestamp(),
+            not_before: certificate.validity_not_before().timestamp(),
+            not_after: certificate.validity_not_after().timestamp(),
         })
     }
 }
 
 impl fmt::Display for Subject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {:?}", self.kind.map_or("unknown", Kind::word), self.name)
+        write!(f, "{} {:?}", self.kind.map_or("unknown", Kind::as_str), self.name)
     }
 }
 

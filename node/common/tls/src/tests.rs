@@ -29,7 +29,7 @@ fn open(authority: &Path, kind: Kind, name: &str) -> Arc<Credentials> {
 }
 
 /// Whom the server takes the caller for, if they take each other.
-async fn meet(server: &Credentials, caller: &Credentials) -> Option<String> {
+async fn handshake(server: &Credentials, caller: &Credentials) -> Option<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let (called, _) = listener.accept().await.unwrap();
@@ -39,27 +39,27 @@ async fn meet(server: &Credentials, caller: &Credentials) -> Option<String> {
 }
 
 #[tokio::test]
-async fn only_those_of_one_authority_meet_and_only_instances_serve() {
+async fn a_handshake_needs_a_common_authority_and_an_instance_as_server() {
     let folder = tempfile::tempdir().unwrap();
     let (own, other) = (authority(folder.path(), "own"), authority(folder.path(), "other"));
     let (alpha, ann) = (open(&own, Kind::Instance, "alpha"), open(&own, Kind::Viewer, "ann"));
-    assert_eq!(meet(&alpha, &ann).await.as_deref(), Some("viewer \"ann\""));
-    assert_eq!(meet(&ann, &alpha).await, None);
+    assert_eq!(handshake(&alpha, &ann).await.as_deref(), Some("viewer \"ann\""));
+    assert_eq!(handshake(&ann, &alpha).await, None);
     // It trusts both, so it is the server that refuses.
     let stranger = issue(&other, Kind::Instance, "stranger", for_days(1));
     let both = [&own, &other].map(|authority| std::fs::read(authority.join("ca.crt")).unwrap()).concat();
     std::fs::write(stranger.join("ca.crt"), both).unwrap();
     let stranger = Credentials::open(&stranger).unwrap();
-    assert_eq!((meet(&alpha, &stranger).await, meet(&stranger, &alpha).await), (None, None));
+    assert_eq!((handshake(&alpha, &stranger).await, handshake(&stranger, &alpha).await), (None, None));
 }
 
 #[tokio::test]
-async fn dates_count_for_everybody_but_instances() {
+async fn validity_dates_are_checked_for_all_certificates_except_instances() {
     let (folder, now) = (tempfile::tempdir().unwrap(), SystemTime::now());
     let own = authority(folder.path(), "own");
     for validity in [(now - 11 * YEAR, now - 10 * YEAR), (now + 10 * YEAR, now + 11 * YEAR)] {
         let instance = Credentials::open(&issue(&own, Kind::Instance, "alpha", validity)).unwrap();
-        assert!(meet(&instance, &instance).await.is_some());
+        assert!(handshake(&instance, &instance).await.is_some());
         let refused = Credentials::open(&issue(&own, Kind::Operator, "ann", validity)).unwrap_err().to_string();
         assert!(refused.contains("expired") || refused.contains("not valid yet"), "{refused}");
     }
@@ -74,7 +74,7 @@ async fn an_authority_is_replaced_under_a_running_server() {
     let new = open(&own, Kind::Operator, "new");
     let until = async |caller: &Credentials, is_taken| {
         let began = Instant::now();
-        while meet(&alpha, caller).await.is_some() != is_taken {
+        while handshake(&alpha, caller).await.is_some() != is_taken {
             assert!(began.elapsed() < Duration::from_secs(30));
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -82,15 +82,15 @@ async fn an_authority_is_replaced_under_a_running_server() {
     let pass_on = || std::fs::copy(own.join("ca.crt"), folder.path().join("alpha/ca.crt")).unwrap();
     pass_on();
     until(&new, true).await;
-    assert!(meet(&alpha, &old).await.is_some());
+    assert!(handshake(&alpha, &old).await.is_some());
     authority::retire(&own).unwrap();
     issue(&own, Kind::Instance, "alpha", for_days(1));
     until(&old, false).await;
-    assert!(meet(&alpha, &new).await.is_some());
+    assert!(handshake(&alpha, &new).await.is_some());
 }
 
 #[tokio::test]
-async fn an_instance_that_was_left_out_of_a_change_of_the_authority_says_so() {
+async fn an_instance_that_missed_an_authority_rotation_warns() {
     let folder = tempfile::tempdir().unwrap();
     let own = authority(folder.path(), "own");
     let alpha = open(&own, Kind::Instance, "alpha");
@@ -101,15 +101,15 @@ async fn an_instance_that_was_left_out_of_a_change_of_the_authority_says_so() {
         step(&own).unwrap();
         std::fs::copy(own.join("ca.crt"), folder.path().join("alpha/ca.crt")).unwrap();
         let began = Instant::now();
-        while !alpha.notes().concat().contains(note) {
-            assert!(began.elapsed() < Duration::from_secs(30), "{:?}", alpha.notes());
+        while !alpha.warnings().concat().contains(note) {
+            assert!(began.elapsed() < Duration::from_secs(30), "{:?}", alpha.warnings());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 }
 
 #[test]
-fn files_that_are_unfit_are_named_with_what_is_wrong() {
+fn errors_name_the_invalid_file_and_the_cause() {
     let folder = tempfile::tempdir().unwrap();
     let own = authority(folder.path(), "own");
     assert!(authority::create(&own).unwrap_err().why.contains("already"));

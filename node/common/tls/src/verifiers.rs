@@ -22,8 +22,8 @@ fn algorithms() -> WebPkiSupportedAlgorithms {
 /// A time at which the certificate of an instance was valid, with all above it; `None` for that of anybody else.
 fn time_of_instance(own: &CertificateDer<'_>, above: &[CertificateDer<'_>]) -> Option<UnixTime> {
     let instance = Subject::of(own).filter(|subject| subject.kind == Some(Kind::Instance))?;
-    let begins = above.iter().filter_map(|certificate| Subject::of(certificate)).map(|subject| subject.begins);
-    Some(UnixTime::since_unix_epoch(Duration::from_secs(begins.fold(instance.begins, i64::max).try_into().ok()?)))
+    let begins = above.iter().filter_map(|certificate| Subject::of(certificate)).map(|subject| subject.not_before);
+    Some(UnixTime::since_unix_epoch(Duration::from_secs(begins.fold(instance.not_before, i64::max).try_into().ok()?)))
 }
 
 /// Possession of the key is checked alike by all.
@@ -55,7 +55,7 @@ macro_rules! signatures {
 
 /// Whom a caller takes for a server, where the name is not looked at.
 #[derive(Debug)]
-pub(crate) enum Servers {
+pub(crate) enum ServerVerifier {
     /// An instance under one of these authorities.
     Instances(Arc<RootCertStore>),
     /// Anybody under one of these.
@@ -64,7 +64,7 @@ pub(crate) enum Servers {
     Any,
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         own: &CertificateDer<'_>,
@@ -74,9 +74,11 @@ impl ServerCertVerifier for Servers {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let (roots, time) = match self {
-            Servers::Instances(roots) => (roots, time_of_instance(own, above).ok_or(CertificateError::InvalidPurpose)?),
-            Servers::Signed(roots) => (roots, now),
-            Servers::Any => return Ok(ServerCertVerified::assertion()),
+            ServerVerifier::Instances(roots) => {
+                (roots, time_of_instance(own, above).ok_or(CertificateError::InvalidPurpose)?)
+            }
+            ServerVerifier::Signed(roots) => (roots, now),
+            ServerVerifier::Any => return Ok(ServerCertVerified::assertion()),
         };
         verify_server_cert_signed_by_trust_anchor(
             &ParsedCertificate::try_from(own)?,
@@ -93,24 +95,24 @@ impl ServerCertVerifier for Servers {
 
 /// Whom a server takes for a caller, if that shows a certificate.
 #[derive(Debug)]
-pub(crate) struct Callers {
-    usual: Arc<dyn ClientCertVerifier>,
+pub(crate) struct ClientVerifier {
+    webpki: Arc<dyn ClientCertVerifier>,
 }
 
-impl Callers {
-    pub(crate) fn new(roots: Arc<RootCertStore>) -> Result<Callers, Error> {
-        let usual = WebPkiClientVerifier::builder_with_provider(roots, Arc::new(ring::default_provider())).build();
-        Ok(Callers { usual: usual.map_err(|error| Error::General(error.to_string()))? })
+impl ClientVerifier {
+    pub(crate) fn new(roots: Arc<RootCertStore>) -> Result<ClientVerifier, Error> {
+        let webpki = WebPkiClientVerifier::builder_with_provider(roots, Arc::new(ring::default_provider())).build();
+        Ok(ClientVerifier { webpki: webpki.map_err(|error| Error::General(error.to_string()))? })
     }
 }
 
-impl ClientCertVerifier for Callers {
+impl ClientCertVerifier for ClientVerifier {
     fn client_auth_mandatory(&self) -> bool {
         false
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.usual.root_hint_subjects()
+        self.webpki.root_hint_subjects()
     }
 
     fn verify_client_cert(
@@ -119,7 +121,7 @@ impl ClientCertVerifier for Callers {
         above: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.usual.verify_client_cert(own, above, time_of_instance(own, above).unwrap_or(now))
+        self.webpki.verify_client_cert(own, above, time_of_instance(own, above).unwrap_or(now))
     }
 
     signatures!();

@@ -13,9 +13,9 @@ use tokio::sync::Notify;
 /// The durability state of one database.
 #[derive(Default)]
 pub(crate) struct Durability {
-    order: RwLock<DesiredDurability>,
+    desired: RwLock<DesiredDurability>,
     /// Signals a change of the desired durability.
-    pub(crate) news: Notify,
+    pub(crate) changed: Notify,
     attempt: Mutex<Option<Attempt>>,
     /// The timestamp of the newest commit.
     pub(super) committed: AtomicU64,
@@ -24,35 +24,36 @@ pub(crate) struct Durability {
 }
 
 impl Durability {
-    pub(crate) fn take_order(&self, order: Option<DesiredDurability>) {
-        let order = order.unwrap_or_default();
-        if std::mem::replace(&mut *self.order.write(), order) != order {
-            self.news.notify_one();
+    pub(crate) fn set_desired(&self, desired: Option<DesiredDurability>) {
+        let desired = desired.unwrap_or_default();
+        if std::mem::replace(&mut *self.desired.write(), desired) != desired {
+            self.changed.notify_one();
         }
     }
 
-    pub(crate) fn order(&self) -> DesiredDurability {
-        *self.order.read()
+    pub(crate) fn desired(&self) -> DesiredDurability {
+        *self.desired.read()
     }
 
-    pub(crate) fn of_commits(&self) -> storage::Durability {
-        match self.order().phase {
+    pub(crate) fn commit_durability(&self) -> storage::Durability {
+        match self.desired().phase {
             Phase::Synced => storage::Durability::Synced,
             Phase::Changing | Phase::Relaxed => storage::Durability::Relaxed,
-            Phase::ReadOnly | Phase::GoingBack => storage::Durability::ReadOnly,
+            Phase::ReadOnly | Phase::RollingBack => storage::Durability::ReadOnly,
         }
     }
 
     /// Whether the phase ends with an epoch that this gateway has not made yet.
     pub(crate) fn awaits_epoch(&self) -> bool {
-        let DesiredDurability { phase, since, .. } = self.order();
+        let DesiredDurability { phase, since, .. } = self.desired();
         matches!(phase, Phase::Changing | Phase::ReadOnly)
-            && *self.attempt.lock() != Some(Attempt { since, is_made: true })
+            && *self.attempt.lock() != Some(Attempt { since, succeeded: true })
     }
 
-    /// Records the outcome of an attempt that began under `order`.
-    pub(crate) fn note_attempt(&self, order: DesiredDurability, is_made: bool) {
-        *self.attempt.lock() = (order.phase != Phase::Synced).then_some(Attempt { since: order.since, is_made });
+    /// Records the outcome of an attempt that began under `desired`.
+    pub(crate) fn note_attempt(&self, desired: DesiredDurability, is_made: bool) {
+        *self.attempt.lock() =
+            (desired.phase != Phase::Synced).then_some(Attempt { since: desired.since, succeeded: is_made });
     }
 
     /// The outcome of the last attempt to create an epoch here.

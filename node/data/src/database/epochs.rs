@@ -15,10 +15,10 @@ use quorate_sql::error::{Error, SqlState};
 use quorate_sql::storage;
 use quorate_sql::value::timestamp_from_system;
 use quorate_txn::coordinator::{Options, TxnError};
-use quorate_txn::protocol::{Epoch, Selection, SetId, Standing};
-use quorate_txn::traits::Sets as _;
+use quorate_txn::protocol::{Epoch, EpochSelector, EpochStatus, SetId};
+use quorate_txn::traits::SetRouter as _;
 
-use super::errors::recovering;
+use super::errors::recovering_error;
 use super::state::DatabaseState;
 use crate::store::catalog::{CatalogSnapshot, MAP, table_key};
 
@@ -27,7 +27,7 @@ const ATTEMPTS: (u32, Duration) = (50, Duration::from_millis(20));
 /// The default epoch interval at durability 0.
 const RELAXED_INTERVAL: Duration = Duration::from_secs(1);
 /// The retry interval for an epoch that a durability change, or the end of read-only mode, is waiting for.
-const AWAITED: Duration = Duration::from_millis(250);
+const AWAITED_EPOCH_RETRY: Duration = Duration::from_millis(250);
 /// The maximum number of epochs listed; the newest are chosen.
 const LISTED_MAX: u32 = 100_000;
 /// How long a listing waits for a set to report which epochs it retains.
@@ -37,23 +37,23 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 const AWAIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Creates periodic epochs. Never returns. With a zero `interval`, none are created at durability 1.
-pub(crate) async fn keep_creating(database: Arc<DatabaseState>, interval: Duration) {
+pub(crate) async fn create_epochs_periodically(database: Arc<DatabaseState>, interval: Duration) {
     let durability = &database.durability;
     let period = if interval.is_zero() { RELAXED_INTERVAL } else { interval };
     loop {
         let is_periodic = tokio::select! {
-            () = quorate_raft::beat(period) => !interval.is_zero() || durability.order().phase != Phase::Synced,
-            () = durability.news.notified() => false,
-            () = tokio::time::sleep(AWAITED), if durability.awaits_epoch() => false,
+            () = quorate_raft::aligned_tick(period) => !interval.is_zero() || durability.desired().phase != Phase::Synced,
+            () = durability.changed.notified() => false,
+            () = tokio::time::sleep(AWAITED_EPOCH_RETRY), if durability.awaits_epoch() => false,
         };
-        let (order, is_awaited) = (durability.order(), durability.awaits_epoch());
-        if !database.works_at_level_2() || !(is_periodic || is_awaited) {
+        let (desired, is_awaited) = (durability.desired(), durability.awaits_epoch());
+        if !database.is_loaded_at_level_2() || !(is_periodic || is_awaited) {
             continue;
         }
         // The failure must be detected even if the first set has no leader.
-        let is_failing = order.has_lost_set && matches!(order.phase, Phase::Changing | Phase::Relaxed);
-        if (is_failing || database.router.leads(database.starting_point().await.sets[0].0))
-            && let Err(error) = database.make_epoch(!is_awaited).await
+        let is_failing = desired.has_lost_set && matches!(desired.phase, Phase::Changing | Phase::Relaxed);
+        if (is_failing || database.router.leads(database.catalog_for_new_transaction().await.sets[0].0))
+            && let Err(error) = database.create_epoch_now(!is_awaited).await
         {
             tracing::debug!(database = database.name, %error, "cannot create an epoch yet; will retry");
         }
@@ -69,20 +69,22 @@ impl DatabaseState {
     /// See [`storage::Database::await_epoch`].
     pub(crate) async fn await_epoch(&self) -> Result<(), Error> {
         let durability = &self.durability;
-        let (committed, losses) = (durability.committed.load(Ordering::Relaxed), self.router.successions().len());
+        let (committed, losses) = (durability.committed.load(Ordering::Relaxed), self.router.set_replacements().len());
         loop {
             let mut complete = durability.complete.lock().await;
             // An epoch over different sets may lack the commit, whatever its timestamp.
-            if self.router.successions().len() != losses || durability.of_commits() == storage::Durability::ReadOnly {
+            if self.router.set_replacements().len() != losses
+                || durability.commit_durability() == storage::Durability::ReadOnly
+            {
                 return Err(Error::new(SqlState::SYSTEM_ERROR, "a replica set is down"));
             }
-            if complete.0 >= committed || durability.of_commits() == storage::Durability::Synced {
+            if complete.0 >= committed || durability.commit_durability() == storage::Durability::Synced {
                 return Ok(());
             }
             tokio::time::sleep(AWAIT_POLL_INTERVAL).await;
             // An epoch that one set knows to be complete has been marked by all.
-            let standings = self.coordinator.standings(&[self.known().sets[0].0]).await;
-            let newest = standings.map_err(|error| self.error(error))?.pop().and_then(|standing| standing.complete);
+            let statuses = self.coordinator.epoch_statuses(&[self.catalog_snapshot().sets[0].0]).await;
+            let newest = statuses.map_err(|error| self.error(error))?.pop().and_then(|status| status.last_complete);
             *complete = newest.map_or(*complete, |epoch| epoch.at);
         }
     }
@@ -96,65 +98,69 @@ impl DatabaseState {
             return made.clone();
         }
         let number = self.epoch_requests.begun.fetch_add(1, Ordering::SeqCst) + 1;
-        last.insert((number, self.make_epoch(false).await)).1.clone()
+        last.insert((number, self.create_epoch_now(false).await)).1.clone()
     }
 
     /// A recent epoch with a number above `after`; `None` if nothing was written since that one.
     pub(crate) async fn epoch_after(&self, after: u64) -> Result<Option<Epoch>, Error> {
         // Creating an epoch briefly blocks writers, so an existing one is preferred.
-        let newest = match self.find_epochs(Selection::Newest(1)).await?.pop() {
+        let newest = match self.find_epochs(EpochSelector::Newest(1)).await?.pop() {
             Some(newest) if newest.number > after => newest,
-            _ => self.make_epoch(true).await?,
+            _ => self.create_epoch_now(true).await?,
         };
         Ok(Some(newest).filter(|newest| newest.number > after))
     }
 
     /// Creates an epoch. With `unless_unchanged`, returns the newest one instead if nothing was written since.
-    pub(crate) async fn make_epoch(&self, unless_unchanged: bool) -> Result<Epoch, Error> {
-        let order = self.durability.order();
-        let mut made = self.cut_and_mark(unless_unchanged).await;
+    pub(crate) async fn create_epoch_now(&self, unless_unchanged: bool) -> Result<Epoch, Error> {
+        let desired = self.durability.desired();
+        let mut made = self.snapshot_and_mark(unless_unchanged).await;
         // A set has left the map meanwhile. Sessions retry only transactions, so the retry happens here.
-        if made.as_ref().is_err_and(Error::is_retryable) && self.refresh_anywhere().await.is_ok() {
-            made = self.cut_and_mark(unless_unchanged).await;
+        if made.as_ref().is_err_and(Error::is_retryable) && self.refresh_from_any_set().await.is_ok() {
+            made = self.snapshot_and_mark(unless_unchanged).await;
         }
-        self.durability.note_attempt(order, made.is_ok());
+        self.durability.note_attempt(desired, made.is_ok());
         made
     }
 
-    async fn cut_and_mark(&self, unless_unchanged: bool) -> Result<Epoch, Error> {
+    async fn snapshot_and_mark(&self, unless_unchanged: bool) -> Result<Epoch, Error> {
         let fail = |error| self.error(error);
         for _ in 0..ATTEMPTS.0 {
-            let known = self.whole_map().await?;
+            let catalog_snapshot = self.catalog_without_closed_slots().await?;
             // A set that is being filled is frozen for the snapshot, but holds nothing that the epoch needs.
-            let (sets, participants) = (known.map.complete().collect::<Vec<_>>(), known.map.participants());
+            let (sets, participants) =
+                (catalog_snapshot.map.complete_sets().collect::<Vec<_>>(), catalog_snapshot.map.participants());
             // This also avoids freezing any set while another is down.
-            let standings = self.coordinator.standings(&participants).await.map_err(fail)?;
-            let standings: Vec<Standing> = participants
+            let statuses = self.coordinator.epoch_statuses(&participants).await.map_err(fail)?;
+            let statuses: Vec<EpochStatus> = participants
                 .iter()
-                .zip(standings)
-                .filter_map(|(set, standing)| sets.contains(set).then_some(standing))
+                .zip(statuses)
+                .filter_map(|(set, status)| sets.contains(set).then_some(status))
                 .collect();
             let is_current =
-                |standing: &Standing| standing.is_unchanged() && standing.complete == standings[0].complete;
+                |status: &EpochStatus| status.is_unchanged() && status.last_complete == statuses[0].last_complete;
             if let Some(newest) =
-                standings[0].complete.as_ref().filter(|_| unless_unchanged && standings.iter().all(is_current))
+                statuses[0].last_complete.as_ref().filter(|_| unless_unchanged && statuses.iter().all(is_current))
             {
                 return Ok(newest.clone());
             }
-            if self.epoch_requests.had_no_cut.load(Ordering::Relaxed) {
+            if self.epoch_requests.had_no_snapshot.load(Ordering::Relaxed) {
                 // A leader without a quorum responds too, unless the request needs a quorum check.
-                let proven = participants.iter().map(|set| self.coordinator.find_epochs(*set, Selection::Newest(1)));
-                try_join_all(proven).await.map_err(fail)?;
+                let quorum_checks =
+                    participants.iter().map(|set| self.coordinator.find_epochs(*set, EpochSelector::Newest(1)));
+                try_join_all(quorum_checks).await.map_err(fail)?;
             }
             let mut reader = self.coordinator.begin(Options::default());
-            let is_cut = reader.take_cut(&participants).await;
-            self.epoch_requests.had_no_cut.store(is_cut != Ok(true), Ordering::Relaxed);
-            if is_cut.map_err(fail)? {
-                if reader.get(sets[0], &[table_key(MAP)]).await.map_err(fail)?[0].as_ref() != known.rows.get(&MAP) {
+            let has_snapshot = reader.take_global_snapshot(&participants).await;
+            self.epoch_requests.had_no_snapshot.store(has_snapshot != Ok(true), Ordering::Relaxed);
+            if has_snapshot.map_err(fail)? {
+                if reader.get(sets[0], &[table_key(MAP)]).await.map_err(fail)?[0].as_ref()
+                    != catalog_snapshot.rows.get(&MAP)
+                {
                     self.refresh_catalog(sets[0]).await?;
                     continue;
                 }
-                let marked = standings.iter().map(|standing| standing.marked).max().unwrap_or(0);
+                let marked = statuses.iter().map(|status| status.last_marked).max().unwrap_or(0);
                 if let Some(epoch) = self.coordinator.make_epoch(&reader, &sets, marked).await.map_err(fail)? {
                     return Ok(epoch);
                 }
@@ -166,19 +172,21 @@ impl DatabaseState {
     }
 
     /// The catalog, unless slots are closed after a loss: such a state must not become an epoch.
-    async fn whole_map(&self) -> Result<Arc<CatalogSnapshot>, Error> {
-        if !self.starting_point().await.map.closed.is_empty() {
-            self.refresh_anywhere().await?;
+    async fn catalog_without_closed_slots(&self) -> Result<Arc<CatalogSnapshot>, Error> {
+        if !self.catalog_for_new_transaction().await.map.closed.is_empty() {
+            self.refresh_from_any_set().await?;
         }
-        Some(self.known()).filter(|known| known.map.closed.is_empty()).ok_or_else(recovering)
+        Some(self.catalog_snapshot())
+            .filter(|catalog_snapshot| catalog_snapshot.map.closed.is_empty())
+            .ok_or_else(recovering_error)
     }
 
     /// Finds epochs, newest first. The oldest set is asked first, since it has taken part in the most.
-    pub(crate) async fn find_epochs(&self, selection: Selection) -> Result<Vec<Epoch>, Error> {
-        if !self.works_at_level_2() {
+    pub(crate) async fn find_epochs(&self, selection: EpochSelector) -> Result<Vec<Epoch>, Error> {
+        if !self.is_loaded_at_level_2() {
             return Ok(Vec::new());
         }
-        let mut sets: Vec<SetId> = self.starting_point().await.sets_from(0).collect();
+        let mut sets: Vec<SetId> = self.catalog_for_new_transaction().await.sets_from(0).collect();
         sets.sort_by_key(|set| id_of(*set));
         let mut found = Ok(Vec::new());
         for set in sets {
@@ -193,37 +201,38 @@ impl DatabaseState {
     }
 
     /// The readable epochs, oldest first, and the status of each set that responded.
-    pub(crate) async fn list_epochs(&self) -> Result<(Vec<Epoch>, Vec<(SetId, Option<Standing>)>), Error> {
-        let mut epochs = self.find_epochs(Selection::Newest(LISTED_MAX)).await?;
-        let known = self.known();
-        let standings = join_all(known.sets_from(0).filter(|_| self.works_at_level_2()).map(async |set| {
-            let answer = tokio::time::timeout(LOOKUP_TIMEOUT, self.coordinator.standings(&[set])).await;
-            (set, answer.ok().and_then(Result::ok).and_then(|mut standings| standings.pop()))
-        }));
-        let standings = standings.await;
+    pub(crate) async fn list_epochs(&self) -> Result<(Vec<Epoch>, Vec<(SetId, Option<EpochStatus>)>), Error> {
+        let mut epochs = self.find_epochs(EpochSelector::Newest(LISTED_MAX)).await?;
+        let catalog_snapshot = self.catalog_snapshot();
+        let statuses =
+            join_all(catalog_snapshot.sets_from(0).filter(|_| self.is_loaded_at_level_2()).map(async |set| {
+                let response = tokio::time::timeout(LOOKUP_TIMEOUT, self.coordinator.epoch_statuses(&[set])).await;
+                (set, response.ok().and_then(Result::ok).and_then(|mut statuses| statuses.pop()))
+            }));
+        let statuses = statuses.await;
         epochs.retain(|epoch| {
-            let mut own = standings.iter().filter(|(set, _)| epoch.sets.contains(set));
-            own.all(|(_, standing)| standing.as_ref().is_none_or(|standing| standing.keeps(epoch)))
+            let mut own = statuses.iter().filter(|(set, _)| epoch.sets.contains(set));
+            own.all(|(_, status)| status.as_ref().is_none_or(|status| status.is_readable(epoch)))
         });
         epochs.reverse();
-        Ok((epochs, standings))
+        Ok((epochs, statuses))
     }
 
     /// For `quorate_epochs`.
     pub(crate) async fn epochs(&self) -> Result<Vec<storage::Epoch>, Error> {
-        let told = |epoch: &Epoch| storage::Epoch { number: epoch.number, time: time_of(epoch.time_ms) };
-        Ok(self.list_epochs().await?.0.iter().map(told).collect())
+        let convert = |epoch: &Epoch| storage::Epoch { number: epoch.number, time: time_of(epoch.time_ms) };
+        Ok(self.list_epochs().await?.0.iter().map(convert).collect())
     }
 
     /// The catalog as it was at an epoch.
-    pub(crate) async fn known_at(&self, epoch: &Epoch) -> Result<Arc<CatalogSnapshot>, Error> {
-        let mut known = Err(self.error(TxnError::EpochGone));
+    pub(crate) async fn catalog_snapshot_at(&self, epoch: &Epoch) -> Result<Arc<CatalogSnapshot>, Error> {
+        let mut catalog_snapshot = Err(self.error(TxnError::EpochGone));
         for set in epoch.sets.iter().filter(|_| !self.router.any_ended(&epoch.sets)) {
-            known = self.read_catalog(&mut self.coordinator.begin_at(epoch), *set).await;
-            if !known.as_ref().is_err_and(|error| error.code == SqlState::SYSTEM_ERROR) {
+            catalog_snapshot = self.read_catalog(&mut self.coordinator.begin_at(epoch), *set).await;
+            if !catalog_snapshot.as_ref().is_err_and(|error| error.code == SqlState::SYSTEM_ERROR) {
                 break;
             }
         }
-        known
+        catalog_snapshot
     }
 }

@@ -38,7 +38,9 @@ pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Err
             if let Some(with) = with {
                 detail.push_str(&format!(" with transaction {}", with.0));
             }
-            Error::retry(why).with_detail(detail + ".").with_hint("The transaction might succeed if retried.")
+            Error::serialization_failure(why)
+                .with_detail(detail + ".")
+                .with_hint("The transaction might succeed if retried.")
         }
         TxnError::Busy { key, with } => {
             let what = key.map_or_else(|| "a lock".to_owned(), |key| describe(&key, catalog));
@@ -47,7 +49,7 @@ pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Err
                 .with_detail(format!("It waited for {what}{holder}."))
         }
         TxnError::Duplicate { key } => catalog.duplicate_key(&key),
-        TxnError::Unavailable { set } if router.is_superseded(set) => moved(),
+        TxnError::Unavailable { set } if router.is_superseded(set) => map_changed_error(),
         TxnError::Unavailable { set } => match router.number_of(set) {
             Some(set) => Error::new(SqlState::SYSTEM_ERROR, format!("replica set {set} is down"))
                 .with_detail("TT-03723: no leader of the replica set can be reached.")
@@ -55,7 +57,7 @@ pub fn session_error(error: TxnError, catalog: &Catalog, router: &Router) -> Err
                     "Roll back, and retry after replica set {set} has recovered; `quorate-admin \
                      dbStatus -replicaset` shows its status."
                 )),
-            None => recovering(),
+            None => recovering_error(),
         },
         TxnError::Unknown { txn } => {
             Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, "the outcome of the transaction is unknown")
@@ -86,7 +88,7 @@ pub fn lock_not_available(key: &[u8], catalog: &Catalog) -> Error {
 
 /// Fails with 53100 if a set has no disk space for more rows.
 pub fn require_disk_space(set: SetId, router: &Router) -> Result<(), Error> {
-    let Some(whose) = router.short_of_room(set) else { return Ok(()) };
+    let Some(whose) = router.full_disk_instance(set) else { return Ok(()) };
     Err(Error::new(SqlState::DISK_FULL, format!("could not write a row: the disk of {whose} is nearly full"))
         .with_detail(
             "Free space is down to disk_reserve, which keeps the instance running. Reads, DELETE, TRUNCATE and DROP \
@@ -99,14 +101,14 @@ pub fn require_disk_space(set: SetId, router: &Router) -> Result<(), Error> {
 }
 
 /// The error for a transaction that used an outdated distribution map.
-pub fn moved() -> Error {
-    Error::retry("the distribution map was changed by a concurrent transaction")
+pub fn map_changed_error() -> Error {
+    Error::serialization_failure("the distribution map was changed by a concurrent transaction")
         .with_detail("TT005: rows have moved, or are moving, to other replica sets.")
         .with_hint("The transaction might succeed if retried.")
 }
 
 /// The error for access to slots whose replica set was evicted or revived.
-pub fn recovering() -> Error {
+pub fn recovering_error() -> Error {
     Error::new(SqlState::SYSTEM_ERROR, "rows of a lost replica set are being recovered")
         .with_detail("TT-03723: their slots are unavailable until the indexes match their tables again.")
         .with_hint("Roll back, and retry in a moment; `quorate-admin dbStatus` shows when the recovery is complete.")

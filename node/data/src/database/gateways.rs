@@ -11,9 +11,9 @@ use bytes::Bytes;
 use quorate_async_trait::async_trait;
 use quorate_raft::FIRST_FREE_SERVICE;
 use quorate_raft::peers::CallError;
-use quorate_sql::board::Board;
-use quorate_sql::storage::{Gateways, HeldTable, LockWait};
-use quorate_txn::traits::Sets as _;
+use quorate_sql::session_registry::SessionRegistry;
+use quorate_sql::storage::{Gateways, LockWait, TableLockInfo};
+use quorate_txn::traits::SetRouter as _;
 
 use super::state::{CATALOG_LEASE, DatabaseState};
 
@@ -41,49 +41,52 @@ impl DatabaseState {
     /// Announces a new catalog to all gateways. A transaction block that began with the old one would fail, and could
     /// not be retried automatically.
     pub(crate) async fn announce_catalog(&self, version: u64) {
-        let told = self.numbers().into_iter().map(|gateway| self.ask(gateway, Board::catalog_news(version)));
+        let announcements = self
+            .all_numbers()
+            .into_iter()
+            .map(|gateway| self.send_request(gateway, SessionRegistry::encode_catalog_change(version)));
         // A gateway that misses the message finds out by validation.
-        drop(tokio::time::timeout(ANNOUNCE_TIMEOUT, futures::future::join_all(told)).await);
+        drop(tokio::time::timeout(ANNOUNCE_TIMEOUT, futures::future::join_all(announcements)).await);
     }
 
     /// Announces compatible DDL, which no validation brings to the attention of open READ COMMITTED blocks. When this
     /// returns, every gateway has heard of it or must reload its catalog anyway.
     pub(crate) async fn announce_catalog_reliably(&self, version: u64) {
-        let told = self.numbers().into_iter().map(|gateway| async move {
+        let announcements = self.all_numbers().into_iter().map(|gateway| async move {
             // A gateway that rejects the message has no sessions in this database.
-            while self.call(gateway, &Board::catalog_news(version)).await.is_err()
-                && !self.router.peers().has_ended(gateway)
-                && !self.is_gone(gateway).await
+            while self.call(gateway, &SessionRegistry::encode_catalog_change(version)).await.is_err()
+                && !self.router.peers().has_exited(gateway)
+                && !self.is_presumed_dead(gateway).await
             {
                 tokio::time::sleep(ANNOUNCE_PAUSE).await;
             }
         });
-        drop(tokio::time::timeout(CATALOG_LEASE + ANNOUNCE_TIMEOUT, futures::future::join_all(told)).await);
+        drop(tokio::time::timeout(CATALOG_LEASE + ANNOUNCE_TIMEOUT, futures::future::join_all(announcements)).await);
     }
 
     /// Responds to another gateway. A host that loses large packets may never finish its transactions, and others must
     /// not wait for them. So for table locks its gateway acts as if it were cut off, which validation makes safe.
-    pub(crate) async fn answer(&self, question: &[u8]) -> Option<Bytes> {
-        if question.first() == Some(&TABLE_LOCKS_TAG) && self.router.peers().is_impaired() {
+    pub(crate) async fn handle_request(&self, message: &[u8]) -> Option<Bytes> {
+        if message.first() == Some(&TABLE_LOCKS_TAG) && self.router.peers().is_impaired() {
             return None;
         }
-        self.respond(question).await
+        self.respond(message).await
     }
 
-    async fn respond(&self, question: &[u8]) -> Option<Bytes> {
-        match question.split_first() {
-            Some((&TABLE_LOCKS_TAG, request)) => self.table_locks.answer(request).await,
-            _ => tokio::time::timeout(REQUEST_TIMEOUT, self.board.answer(question)).await.ok()?,
+    async fn respond(&self, message: &[u8]) -> Option<Bytes> {
+        match message.split_first() {
+            Some((&TABLE_LOCKS_TAG, request)) => self.table_locks.handle_request(request).await,
+            _ => tokio::time::timeout(REQUEST_TIMEOUT, self.session_registry.handle_request(message)).await.ok()?,
         }
     }
 
     /// Sends a request to any gateway, this one included. `None` if the gateway rejects it.
     async fn call(&self, gateway: u32, request: &[u8]) -> Result<Option<Bytes>, NoResponse> {
-        if gateway == self.own() {
+        if gateway == self.own_number() {
             return Ok(self.respond(request).await);
         }
         let message = [&self.number.to_be_bytes()[..], request].concat();
-        let response = self.router.peers().call_around(gateway, SERVICE, message.into());
+        let response = self.router.peers().call_with_relay(gateway, SERVICE, message.into());
         match tokio::time::timeout(REQUEST_TIMEOUT, response).await {
             Ok(Ok(response)) => Ok(Some(response)),
             Ok(Err(CallError::Refused { .. })) => Ok(None),
@@ -94,45 +97,46 @@ impl DatabaseState {
 
 #[async_trait]
 impl Gateways for DatabaseState {
-    fn board(&self) -> &Board {
-        &self.board
+    fn session_registry(&self) -> &SessionRegistry {
+        &self.session_registry
     }
 
-    fn own(&self) -> u32 {
+    fn own_number(&self) -> u32 {
         self.gateway.instance()
     }
 
-    fn numbers(&self) -> Vec<u32> {
+    fn all_numbers(&self) -> Vec<u32> {
         self.gateways.read().clone()
     }
 
-    async fn ask(&self, gateway: u32, question: Bytes) -> Option<Bytes> {
-        self.call(gateway, &question).await.ok()?
+    async fn send_request(&self, gateway: u32, message: Bytes) -> Option<Bytes> {
+        self.call(gateway, &message).await.ok()?
     }
 
-    async fn is_gone(&self, gateway: u32) -> bool {
+    async fn is_presumed_dead(&self, gateway: u32) -> bool {
         if self.router.has_departed(gateway) {
             return true;
         }
         // The gateway counts as alive if any leader has heard from it recently, or is too new to tell.
-        let known = self.known();
-        let asked =
-            known.sets_from(0).map(|set| tokio::time::timeout(REQUEST_TIMEOUT, self.coordinator.silence(set, gateway)));
+        let catalog_snapshot = self.catalog_snapshot();
+        let asked = catalog_snapshot
+            .sets_from(0)
+            .map(|set| tokio::time::timeout(REQUEST_TIMEOUT, self.coordinator.gateway_silence(set, gateway)));
         let silences: Vec<Duration> = futures::future::join_all(asked).await.into_iter().flatten().flatten().collect();
         silences.into_iter().min().is_some_and(|silence| silence >= SILENCE_MAX)
     }
 
-    async fn waits(&self) -> Vec<LockWait> {
+    async fn lock_waits(&self) -> Vec<LockWait> {
         self.all_waits().await
     }
 
-    async fn table_locks(&self) -> Vec<HeldTable> {
+    async fn table_locks(&self) -> Vec<TableLockInfo> {
         self.all_table_locks().await
     }
 
-    async fn ask_sequence_server(&self, slot: u16, request: &[u8]) -> Option<Bytes> {
-        let set = self.known().map.owner(slot);
-        let server = self.router.leader_instance(set).filter(|leader| *leader != self.own())?;
+    async fn request_sequence_server(&self, slot: u16, request: &[u8]) -> Option<Bytes> {
+        let set = self.catalog_snapshot().map.owner(slot);
+        let server = self.router.leader_instance(set).filter(|leader| *leader != self.own_number())?;
         self.call(server, &[&[SEQUENCE_TAG], request].concat()).await.ok()?
     }
 }

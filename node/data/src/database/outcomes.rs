@@ -11,7 +11,7 @@ use quorate_txn::coordinator::{Options, TxnError};
 use quorate_txn::distribution::Slot;
 use quorate_txn::protocol::{Outcome, SetId, TxnId, TxnStatus};
 
-use super::errors::recovering;
+use super::errors::recovering_error;
 use super::state::DatabaseState;
 use crate::store::catalog::{CatalogSnapshot, MAP, since_losses_key, table_key, transaction_key};
 
@@ -41,7 +41,7 @@ impl DatabaseState {
     }
 
     async fn may_be_lost(&self, txn: TxnId) -> Result<bool, Error> {
-        let map = &self.known().map;
+        let map = &self.catalog_snapshot().map;
         if !map.lost.contains(&transaction_key(txn).1) {
             return Ok(false);
         }
@@ -50,15 +50,15 @@ impl DatabaseState {
     }
 
     /// Called before an id is returned to a client. After a failure more outcomes are unknown, but none is wrong.
-    pub(crate) async fn note_losses(&self, known: &CatalogSnapshot) -> Result<(), TxnError> {
-        let map = &known.map;
+    pub(crate) async fn note_losses(&self, catalog_snapshot: &CatalogSnapshot) -> Result<(), TxnError> {
+        let map = &catalog_snapshot.map;
         let (key, slot) = since_losses_key(self.gateway, map.losses);
         if self.losses_noted.load(Ordering::Relaxed) >= map.losses || map.closed.contains(&slot) {
             return Ok(());
         }
         let mut writer = self.coordinator.begin(Options::default());
         let rows = writer.get(map.owner(slot), &[table_key(MAP), key.clone()]).await?;
-        if rows[0].as_ref() != known.rows.get(&MAP) {
+        if rows[0].as_ref() != catalog_snapshot.rows.get(&MAP) {
             return Ok(());
         }
         let first = Bytes::copy_from_slice(&writer.id().0.to_be_bytes());
@@ -72,19 +72,21 @@ impl DatabaseState {
 
     /// The set that owns a slot, and its value for a key in that slot.
     async fn find(&self, (key, slot): (Bytes, Slot)) -> Result<(SetId, Option<Bytes>), Error> {
-        let mut known = self.starting_point().await;
+        let mut catalog_snapshot = self.catalog_for_new_transaction().await;
         loop {
-            if known.map.closed.contains(&slot) {
-                self.refresh_anywhere().await?;
-                known = Some(self.known()).filter(|known| !known.map.closed.contains(&slot)).ok_or_else(recovering)?;
+            if catalog_snapshot.map.closed.contains(&slot) {
+                self.refresh_from_any_set().await?;
+                catalog_snapshot = Some(self.catalog_snapshot())
+                    .filter(|catalog_snapshot| !catalog_snapshot.map.closed.contains(&slot))
+                    .ok_or_else(recovering_error)?;
             }
-            let (set, mut reader) = (known.map.owner(slot), self.coordinator.begin(Options::default()));
+            let (set, mut reader) = (catalog_snapshot.map.owner(slot), self.coordinator.begin(Options::default()));
             let rows = reader.get(set, &[table_key(MAP), key.clone()]).await.map_err(|error| self.error(error))?;
             reader.commit().await.map_err(|error| self.error(error))?;
-            if rows[0].as_ref() == known.rows.get(&MAP) {
+            if rows[0].as_ref() == catalog_snapshot.rows.get(&MAP) {
                 return Ok((set, rows[1].clone()));
             }
-            known = self.refresh_catalog(set).await?;
+            catalog_snapshot = self.refresh_catalog(set).await?;
         }
     }
 }

@@ -36,7 +36,7 @@ impl RoleCache {
         if roles.version == self.get().version {
             return;
         }
-        let known = |role: &recorded::Role| GridRole {
+        let to_grid_role = |role: &recorded::Role| GridRole {
             oid: role.oid,
             superuser: role.superuser,
             creates_roles: role.creates_roles,
@@ -49,7 +49,7 @@ impl RoleCache {
             valid_until: role.valid_until,
             member_of: role.member_of.clone(),
         };
-        let all = roles.all.iter().map(|(name, role)| (name.clone(), known(role))).collect();
+        let all = roles.all.iter().map(|(name, role)| (name.clone(), to_grid_role(role))).collect();
         let seed = roles.seed.as_ref().map(|seed| seed.0.clone().into_bytes());
         self.newest.send_replace(Arc::new(Roles { version: roles.version, all, seed }));
     }
@@ -77,7 +77,7 @@ impl RoleCache {
             member_of: role.member_of,
         };
         let roles = roles.into_iter().map(|(name, role)| (name, role.map(to_record))).collect();
-        let propose = self.propose.get().ok_or_else(|| Error::retry("the instance is starting"))?;
+        let propose = self.propose.get().ok_or_else(|| Error::serialization_failure("the instance is starting"))?;
         propose(quorate_management::commands::roles::Change::Replace { version, roles, by }).await
     }
 }

@@ -12,7 +12,7 @@ use futures::future::try_join_all;
 use parking_lot::{Mutex, MutexGuard};
 use quorate_sql::error::Error;
 use quorate_sql::storage::system_rows::SystemRow;
-use quorate_sql::storage::{BoundRequest, repeated};
+use quorate_sql::storage::{BoundRequest, with_retries};
 use quorate_txn::coordinator::Options;
 use quorate_txn::protocol::SetId;
 use tokio::sync::Notify;
@@ -69,13 +69,13 @@ fn decode(row: Option<Bytes>) -> Result<Option<u128>, Error> {
 impl DatabaseState {
     /// The state for the sets of the newest known map.
     fn bounds_by_set(&self) -> MutexGuard<'_, Sets> {
-        let mut sets = self.bounds.sets.lock();
-        let known = self.known();
-        if sets.routing.replace(known.map.routing) != Some(known.map.routing) {
+        let mut sets = self.sequence_bounds.sets.lock();
+        let catalog_snapshot = self.catalog_snapshot();
+        if sets.routing.replace(catalog_snapshot.map.routing_version) != Some(catalog_snapshot.map.routing_version) {
             let mut earlier = std::mem::take(&mut sets.by_id);
             // A set may have been filled again from another, whose bounds are lower.
             let keep = |set| (set, SetBounds { stored: BTreeMap::new(), ..earlier.remove(&set).unwrap_or_default() });
-            sets.by_id = known.map.complete().map(keep).collect();
+            sets.by_id = catalog_snapshot.map.complete_sets().map(keep).collect();
         }
         sets.by_id.retain(|set, _| !self.router.any_ended(&[*set]));
         sets
@@ -87,19 +87,19 @@ impl DatabaseState {
             let pending = set.pending.entry(counter).or_insert(request);
             pending.threshold = pending.threshold.max(request.threshold);
             pending.target = pending.target.max(request.target);
-            self.bounds.requested.notify_one();
+            self.sequence_bounds.requested.notify_one();
         }
         let all_written = async {
             loop {
-                let written = self.bounds.written.notified();
-                if !self.bounds.sets.lock().by_id.values().any(|set| set.is_awaited(counter, request.needed)) {
+                let written = self.sequence_bounds.written.notified();
+                if !self.sequence_bounds.sets.lock().by_id.values().any(|set| set.is_awaited(counter, request.needed)) {
                     return;
                 }
                 written.await;
             }
         };
         if tokio::time::timeout(WAIT_MAX, all_written).await.is_err() {
-            for set in self.bounds.sets.lock().by_id.values_mut() {
+            for set in self.sequence_bounds.sets.lock().by_id.values_mut() {
                 set.is_late |= set.is_awaited(counter, request.needed);
             }
         }
@@ -113,12 +113,12 @@ impl DatabaseState {
     /// Writes a batch of the pending bounds of one set. After an error they are still pending.
     pub(crate) async fn write_bounds(&self, id: SetId) -> Result<(), Error> {
         let batch: Vec<(u128, BoundRequest)> = {
-            let sets = self.bounds.sets.lock();
+            let sets = self.sequence_bounds.sets.lock();
             let pending = sets.by_id.get(&id).into_iter().flat_map(|set| &set.pending);
             pending.take(BATCH).map(|(counter, request)| (*counter, *request)).collect()
         };
-        let bounds = repeated(|| self.commit_bounds(id, &batch)).await?;
-        if let Some(set) = self.bounds.sets.lock().by_id.get_mut(&id) {
+        let bounds = with_retries(|| self.commit_bounds(id, &batch)).await?;
+        if let Some(set) = self.sequence_bounds.sets.lock().by_id.get_mut(&id) {
             if set.stored.len() > CACHED_MAX {
                 set.stored.clear();
             }
@@ -130,7 +130,7 @@ impl DatabaseState {
             }
             set.is_late = false;
         }
-        self.bounds.written.notify_waiters();
+        self.sequence_bounds.written.notify_waiters();
         Ok(())
     }
 

@@ -11,20 +11,20 @@ use quorate_levels::{Feature, FeatureLevel};
 use quorate_management::model::{DistributionMap, Isolation};
 use quorate_management::planning::desired_state::DatabaseDirectory;
 use quorate_management::service::SlotReport;
-use quorate_sql::board::Board;
-use quorate_sql::catalog::Description;
+use quorate_sql::catalog::ObjectDescriptor;
 use quorate_sql::databases::{Ctype, Stemmers, default_collation};
 use quorate_sql::error::{Error, SqlState};
+use quorate_sql::session_registry::SessionRegistry;
 use quorate_sql::storage;
 use quorate_txn::clock::Clock;
 use quorate_txn::coordinator::{Config, Coordinator, Options, Transaction, TxnError};
 use quorate_txn::distribution::Map;
 use quorate_txn::protocol::{Epoch, GatewayId, LogIndex, SetId};
 
+use super::blocked_tables::BlockedTables;
 use super::durability::Durability;
 use super::errors::session_error;
-use super::held_tables::BlockedTables;
-use super::optimism::Optimism;
+use super::optimistic_policy::OptimisticPolicy;
 use super::roles::RoleCache;
 use super::sequence_bounds::SequenceBounds;
 use super::table_locks::TableLocks;
@@ -43,19 +43,19 @@ pub(crate) struct DatabaseState {
     /// See [`DatabaseDirectory::lineage`].
     pub(crate) lineage: u16,
     /// Numbers and names of all databases of the grid.
-    pub(crate) all: Arc<RwLock<Vec<(u32, String)>>>,
+    pub(crate) all_databases: Arc<RwLock<Vec<(u32, String)>>>,
     pub(crate) gateway: GatewayId,
     pub(crate) coordinator: Coordinator,
     pub(crate) router: Arc<Router>,
     /// The distribution map until one is stored.
     pub(crate) first_map: Map,
     /// The sets that management lists, and the version of the last distribution goal that it has seen reached.
-    recorded: RwLock<(Vec<SetId>, u64)>,
+    management_sets: RwLock<(Vec<SetId>, u64)>,
     /// See [`DatabaseDirectory::intact_sets`].
     pub(crate) intact_sets: RwLock<Vec<SetId>>,
     /// The replication slots, if this instance maintains them.
     pub(crate) slots: RwLock<Vec<SlotReport>>,
-    known: RwLock<Arc<CatalogSnapshot>>,
+    catalog_snapshot: RwLock<Arc<CatalogSnapshot>>,
     /// When the last successful reload of the catalog began.
     refreshed_at: RwLock<Option<Instant>>,
     /// For sets without an element here: the index of the last change to the set's system rows, and the catalog version
@@ -66,13 +66,13 @@ pub(crate) struct DatabaseState {
     pub(crate) losses_noted: AtomicU32,
     level: AtomicU32,
     loaded: AtomicBool,
-    pub(crate) held: BlockedTables,
+    pub(crate) blocked_tables: BlockedTables,
     pub(crate) table_locks: TableLocks,
-    pub(crate) ids: ReservedIds,
-    pub(crate) optimism: Optimism,
+    pub(crate) reserved_ids: ReservedIds,
+    pub(crate) optimistic_policy: OptimisticPolicy,
     pub(crate) epoch_requests: EpochRequests,
     pub(crate) durability: Durability,
-    pub(crate) board: Board,
+    pub(crate) session_registry: SessionRegistry,
     pub(crate) roles: Arc<RoleCache>,
     pub(crate) databases: SharedDatabases,
     pub(crate) scratch: SharedScratch,
@@ -88,15 +88,15 @@ pub(crate) struct DatabaseState {
     pub(crate) has_postgresql_locks: bool,
     pub(crate) has_ordered_sequences: AtomicBool,
     pub(crate) has_auto_placement: AtomicBool,
-    pub(crate) blocks: storage::SequenceBlocks,
-    pub(crate) bounds: SequenceBounds,
+    pub(crate) sequence_ranges: storage::SequenceRanges,
+    pub(crate) sequence_bounds: SequenceBounds,
 }
 
 /// State that all databases of an instance share.
 #[derive(Clone, Default)]
 pub struct SharedState {
     /// The numbers and names of all databases, sorted by name.
-    pub all: Arc<RwLock<Vec<(u32, String)>>>,
+    pub all_databases: Arc<RwLock<Vec<(u32, String)>>>,
     /// The grid's roles.
     pub roles: Arc<RoleCache>,
     /// The grid's databases, for statements about them. Set before any database exists here.
@@ -135,23 +135,23 @@ impl DatabaseState {
         gateway: GatewayId,
         level: FeatureLevel,
         router: Arc<Router>,
-        SharedState { all, roles, databases, scratch }: SharedState,
+        SharedState { all_databases: all, roles, databases, scratch }: SharedState,
         clock: Arc<Clock>,
         config: Config,
     ) -> Self {
         router.set_directory(directory);
         let table_locks = TableLocks::new(config.deadlock_timeout);
         let coordinator = Coordinator::new(gateway, 1, router.clone(), clock, config);
-        coordinator.watch(&sets_of(directory));
+        coordinator.register_sets(&sets_of(directory));
         let first = directory.first_sets.map(|sets| DistributionMap::first(&(1..=sets).collect::<Vec<_>>()));
-        let first_map = Map::first(first.unwrap_or_else(|| directory.map.clone()).slots);
-        let known =
+        let first_map = Map::initial(first.unwrap_or_else(|| directory.map.clone()).slots);
+        let catalog_snapshot =
             CatalogSnapshot::new(VersionRow::FIRST, [], &first_map).expect("an empty catalog has nothing to decode");
         let inner = DatabaseState {
             name: directory.name.clone(),
             number: directory.number,
             lineage: directory.lineage,
-            all,
+            all_databases: all,
             roles,
             databases,
             scratch,
@@ -165,32 +165,32 @@ impl DatabaseState {
             coordinator,
             router,
             first_map,
-            recorded: RwLock::new((sets_of(directory), directory.map.version)),
+            management_sets: RwLock::new((sets_of(directory), directory.map.version)),
             intact_sets: RwLock::new(directory.intact_sets.clone()),
             slots: RwLock::default(),
-            known: RwLock::new(Arc::new(known)),
+            catalog_snapshot: RwLock::new(Arc::new(catalog_snapshot)),
             refreshed_at: RwLock::default(),
             confirmed_catalogs: Mutex::default(),
             row_ids: AtomicU64::new(0),
             losses_noted: AtomicU32::new(0),
             level: AtomicU32::new(level),
             loaded: AtomicBool::new(directory.loaded),
-            held: BlockedTables::default(),
+            blocked_tables: BlockedTables::default(),
             table_locks,
-            ids: ReservedIds::default(),
-            optimism: Optimism::default(),
+            reserved_ids: ReservedIds::default(),
+            optimistic_policy: OptimisticPolicy::default(),
             epoch_requests: EpochRequests::default(),
             durability: Durability::default(),
-            board: Board::default(),
+            session_registry: SessionRegistry::default(),
             gateways: RwLock::default(),
             isolation: directory.isolation,
             has_postgresql_locks: directory.options.has_postgresql_locks,
             has_ordered_sequences: AtomicBool::new(directory.options.has_ordered_sequences),
             has_auto_placement: AtomicBool::new(directory.options.has_auto_placement),
-            blocks: storage::SequenceBlocks::default(),
-            bounds: SequenceBounds::default(),
+            sequence_ranges: storage::SequenceRanges::default(),
+            sequence_bounds: SequenceBounds::default(),
         };
-        inner.durability.take_order(directory.durability);
+        inner.durability.set_desired(directory.durability);
         inner
     }
 
@@ -203,9 +203,9 @@ impl DatabaseState {
         // Before the router hears that these sets have ended.
         self.intact_sets.write().clone_from(&directory.intact_sets);
         self.router.set_directory(directory);
-        self.coordinator.watch(&sets_of(directory));
-        *self.recorded.write() = (sets_of(directory), directory.map.version);
-        self.durability.take_order(directory.durability);
+        self.coordinator.register_sets(&sets_of(directory));
+        *self.management_sets.write() = (sets_of(directory), directory.map.version);
+        self.durability.set_desired(directory.durability);
     }
 
     /// The grid's feature level, as far as this instance has heard.
@@ -214,12 +214,12 @@ impl DatabaseState {
     }
 
     /// Whether it is loaded, and may have indexes and epochs.
-    pub(crate) fn works_at_level_2(&self) -> bool {
+    pub(crate) fn is_loaded_at_level_2(&self) -> bool {
         self.loaded.load(Ordering::Relaxed) && self.level.load(Ordering::Relaxed) >= Feature::Epochs.level()
     }
 
     /// Encodes a descriptor. Fails with 0A000 if an instance of the grid may be unable to read it.
-    pub(crate) fn encode(&self, description: &Description) -> Result<bytes::Bytes, Error> {
+    pub(crate) fn encode(&self, description: &ObjectDescriptor) -> Result<bytes::Bytes, Error> {
         description.feature_of_level_2().map_or(Ok(()), |feature| self.require_level_2(feature))?;
         let level = self.feature_level();
         if let Some(feature) = description.feature_of_level_3().filter(|_| level < Feature::Descriptors.level()) {
@@ -238,19 +238,19 @@ impl DatabaseState {
         }
     }
 
-    pub(crate) fn known(&self) -> Arc<CatalogSnapshot> {
-        self.known.read().clone()
+    pub(crate) fn catalog_snapshot(&self) -> Arc<CatalogSnapshot> {
+        self.catalog_snapshot.read().clone()
     }
 
     /// Translates an error of the transaction layer for a session.
     pub(crate) fn error(&self, error: TxnError) -> Error {
-        session_error(error, &self.known().catalog, &self.router)
+        session_error(error, &self.catalog_snapshot().catalog, &self.router)
     }
 
     /// Whether management has a newer map. Validation cannot always detect that, since the old map's sets may be gone.
-    pub(crate) fn is_outdated(&self, known: &CatalogSnapshot) -> bool {
-        let (sets, goal) = &*self.recorded.read();
-        known.map.goal < *goal || known.map.members.keys().any(|set| !sets.contains(set))
+    pub(crate) fn is_outdated(&self, catalog_snapshot: &CatalogSnapshot) -> bool {
+        let (sets, goal) = &*self.management_sets.read();
+        catalog_snapshot.map.goal_version < *goal || catalog_snapshot.map.members.keys().any(|set| !sets.contains(set))
     }
 
     /// Whether the catalog was reloaded within [`CATALOG_LEASE`].
@@ -259,29 +259,32 @@ impl DatabaseState {
     }
 
     /// The catalog to begin a transaction with.
-    pub(crate) async fn starting_point(&self) -> Arc<CatalogSnapshot> {
-        let (known, announced) = (self.known(), self.board.announced_catalog());
-        if announced <= known.version.version && !self.is_outdated(&known) {
-            return known;
+    pub(crate) async fn catalog_for_new_transaction(&self) -> Arc<CatalogSnapshot> {
+        let (catalog_snapshot, announced) =
+            (self.catalog_snapshot(), self.session_registry.announced_catalog_version());
+        if announced <= catalog_snapshot.version.version && !self.is_outdated(&catalog_snapshot) {
+            return catalog_snapshot;
         }
         // If the refresh fails, the statement may still succeed, depending on the sets that it needs.
-        drop(Box::pin(self.refresh_anywhere()).await);
-        self.board.forget_announced(announced);
-        self.known()
+        drop(Box::pin(self.refresh_from_any_set()).await);
+        self.session_registry.clear_announced_version(announced);
+        self.catalog_snapshot()
     }
 
     /// Reloads the catalog from the first set that responds with a current one.
-    pub(crate) async fn refresh_anywhere(&self) -> Result<(), Error> {
-        let (known, recorded) = (self.known(), self.recorded.read().0.clone());
+    pub(crate) async fn refresh_from_any_set(&self) -> Result<(), Error> {
+        let (catalog_snapshot, recorded) = (self.catalog_snapshot(), self.management_sets.read().0.clone());
         let mut sets: Vec<SetId> =
-            known.sets_from(self.gateway.instance() as usize).filter(|set| recorded.contains(set)).collect();
-        if self.is_outdated(&known) {
-            sets.extend(recorded.iter().filter(|set| !known.map.complete().any(|asked| asked == **set)));
+            catalog_snapshot.sets_from(self.gateway.instance() as usize).filter(|set| recorded.contains(set)).collect();
+        if self.is_outdated(&catalog_snapshot) {
+            sets.extend(
+                recorded.iter().filter(|set| !catalog_snapshot.map.complete_sets().any(|asked| asked == **set)),
+            );
         }
         let mut result = Ok(());
         for set in sets {
             result = self.refresh_catalog(set).await.map(drop);
-            if result.is_ok() && !self.is_outdated(&self.known()) {
+            if result.is_ok() && !self.is_outdated(&self.catalog_snapshot()) {
                 break;
             }
         }
@@ -300,7 +303,7 @@ impl DatabaseState {
             Err(TxnError::Unavailable { .. }) => {}
             Err(error) => return Err(self.error(error)),
         }
-        self.held.retain(|held| *held != table);
+        self.blocked_tables.retain(|held| *held != table);
         Ok(())
     }
 
@@ -311,21 +314,21 @@ impl DatabaseState {
 
     /// Reads the catalog from a set, and caches it if it is newer than the cached one.
     pub(crate) async fn read_catalog(&self, txn: &mut Transaction, set: SetId) -> Result<Arc<CatalogSnapshot>, Error> {
-        let before = self.known();
+        let before = self.catalog_snapshot();
         let version = self.read_version(txn, set).await?;
         if version == before.version {
             return Ok(before);
         }
-        let known = Arc::new(match self.read_changes(txn, set, &before, version).await? {
+        let catalog_snapshot = Arc::new(match self.read_changes(txn, set, &before, version).await? {
             Some(updated) => updated,
             None => self.read_tables(txn, set, version).await?,
         });
-        let mut cached = self.known.write();
-        if known.version.version > cached.version.version {
-            self.held.retain(|table| known.catalog.table_by_id(*table).is_some());
-            *cached = known.clone();
+        let mut cached = self.catalog_snapshot.write();
+        if catalog_snapshot.version.version > cached.version.version {
+            self.blocked_tables.retain(|table| catalog_snapshot.catalog.table_by_id(*table).is_some());
+            *cached = catalog_snapshot.clone();
         }
-        Ok(known)
+        Ok(catalog_snapshot)
     }
 
     pub(crate) async fn read_version(&self, txn: &mut Transaction, set: SetId) -> Result<VersionRow, Error> {
@@ -343,7 +346,7 @@ impl DatabaseState {
         version: VersionRow,
     ) -> Result<Option<CatalogSnapshot>, Error> {
         let missed = version.version.saturating_sub(older.version.version);
-        if !(1..=ChangeRow::KEPT).contains(&missed) || self.feature_level() < Feature::Descriptors.level() {
+        if !(1..=ChangeRow::RING_SIZE).contains(&missed) || self.feature_level() < Feature::Descriptors.level() {
             return Ok(None);
         }
         let versions = older.version.version + 1..=version.version;
@@ -375,8 +378,8 @@ impl DatabaseState {
                 reverse: false,
                 rows_max: TABLES_PAGE,
                 bytes_max: 1 << 20,
-                program: None,
-                condition: None,
+                pushdown: None,
+                predicate: None,
             };
             let page = txn.scan(set, &range).await.map_err(|error| self.error(error))?;
             rows.extend(page.rows);
@@ -391,10 +394,10 @@ impl DatabaseState {
     /// Reloads the catalog in a separate transaction, after a statement found its plan outdated.
     pub(crate) async fn refresh_catalog(&self, set: SetId) -> Result<Arc<CatalogSnapshot>, Error> {
         let (mut txn, began) = (self.coordinator.begin(Options::default()), Instant::now());
-        let known = self.read_catalog(&mut txn, set).await?;
+        let catalog_snapshot = self.read_catalog(&mut txn, set).await?;
         txn.commit().await.map_err(|error| self.error(error))?;
         *self.refreshed_at.write() = Some(began);
-        Ok(known)
+        Ok(catalog_snapshot)
     }
 }
 
@@ -403,7 +406,7 @@ impl DatabaseState {
 pub(crate) struct EpochRequests {
     pub(super) begun: AtomicU64,
     /// The last attempt froze the sets but obtained no global read snapshot.
-    pub(super) had_no_cut: AtomicBool,
+    pub(super) had_no_snapshot: AtomicBool,
     /// The number and result of the last finished attempt.
     pub(super) last: tokio::sync::Mutex<Option<(u64, Result<Epoch, Error>)>>,
 }

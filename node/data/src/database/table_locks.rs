@@ -2,7 +2,7 @@
 //! READ COMMITTED readers take part too, but only the strongest block excludes them.
 //!
 //! A writer records its [`Usage`] of a table at its own gateway alone, which costs no message. DDL and LOCK TABLE place
-//! a [`Block`] at every gateway. Correctness does not depend on these locks: if one is lost, or a gateway does not
+//! a [`DdlLock`] at every gateway. Correctness does not depend on these locks: if one is lost, or a gateway does not
 //! respond, catalog validation (rule 14) fails the writer. LOCK TABLE also holds locks at the leaders, and
 //! [`revocation`] covers the one mode that those do not enforce completely.
 //!
@@ -67,50 +67,50 @@ impl Usage {
 
 /// The usages that a transaction keeps out. Blocks do not conflict with each other: DDL locks order their owners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Block {
+pub(crate) enum DdlLock {
     /// For LOCK TABLE, which then locks all rows in shared mode.
     Writes,
     /// For DDL that affects only writes.
     AllButLockers,
     /// For any other DDL. Readers pass it.
     All,
-    /// For a transaction that needs both [`Block::Writes`] and [`Block::AllButLockers`].
+    /// For a transaction that needs both [`DdlLock::Writes`] and [`DdlLock::AllButLockers`].
     AllButSharers,
     /// For the statements that take PostgreSQL's ACCESS EXCLUSIVE lock.
     AllAndReaders,
 }
 
-impl Block {
+impl DdlLock {
     fn excludes(self, usage: Usage) -> bool {
         match self {
-            Block::Writes => matches!(usage, Usage::ExclusiveRows | Usage::Write),
-            Block::AllButLockers => matches!(usage, Usage::Definition | Usage::Write),
-            Block::AllButSharers => !matches!(usage, Usage::Read | Usage::SharedRows),
-            Block::All => usage != Usage::Read,
-            Block::AllAndReaders => true,
+            DdlLock::Writes => matches!(usage, Usage::ExclusiveRows | Usage::Write),
+            DdlLock::AllButLockers => matches!(usage, Usage::Definition | Usage::Write),
+            DdlLock::AllButSharers => !matches!(usage, Usage::Read | Usage::SharedRows),
+            DdlLock::All => usage != Usage::Read,
+            DdlLock::AllAndReaders => true,
         }
     }
 
     /// The block that excludes exactly the usages that either of the two excludes.
-    fn union(self, other: Block) -> Block {
+    fn union(self, other: DdlLock) -> DdlLock {
         match (self, other) {
             _ if self == other => self,
-            (Block::AllAndReaders, _) | (_, Block::AllAndReaders) => Block::AllAndReaders,
-            (Block::All, _) | (_, Block::All) => Block::All,
-            _ => Block::AllButSharers,
+            (DdlLock::AllAndReaders, _) | (_, DdlLock::AllAndReaders) => DdlLock::AllAndReaders,
+            (DdlLock::All, _) | (_, DdlLock::All) => DdlLock::All,
+            _ => DdlLock::AllButSharers,
         }
     }
 }
 
 /// Blocks by the id of their table.
-pub(crate) type Blocks = BTreeMap<u32, Block>;
+pub(crate) type DdlLocks = BTreeMap<u32, DdlLock>;
 
 /// The blocks that must replace `granted` ones, or join them, to exclude all that the `wanted` ones do.
-fn missing_blocks(granted: &Blocks, mut wanted: Blocks) -> Blocks {
-    wanted.retain(|table, block| {
+fn missing_ddl_locks(granted: &DdlLocks, mut wanted: DdlLocks) -> DdlLocks {
+    wanted.retain(|table, ddl_lock| {
         let Some(held) = granted.get(table) else { return true };
-        *block = block.union(*held);
-        block != held
+        *ddl_lock = ddl_lock.union(*held);
+        ddl_lock != held
     });
     wanted
 }
@@ -120,10 +120,10 @@ fn covers(held: &BTreeSet<(u32, Usage)>, table: u32, wanted: Usage) -> bool {
     held.range((table, Usage::Read)..=(table, Usage::Write)).any(|(_, usage)| usage.covers(wanted))
 }
 
-fn exclude(blocks: &Blocks, usages: &[(u32, Usage)]) -> bool {
+fn exclude(ddl_locks: &DdlLocks, usages: &[(u32, Usage)]) -> bool {
     usages.iter().any(|(table, usage)| {
-        let mut matching = [table, &ALL_TABLES].into_iter().filter_map(|id| blocks.get(id));
-        matching.any(|block| block.excludes(*usage))
+        let mut matching = [table, &ALL_TABLES].into_iter().filter_map(|id| ddl_locks.get(id));
+        matching.any(|ddl_lock| ddl_lock.excludes(*usage))
     })
 }
 
@@ -143,8 +143,8 @@ enum Stage {
 struct OwnerState {
     /// Rises with each message, so that a late one has no effect.
     number: u64,
-    granted: Blocks,
-    requested: Blocks,
+    granted: DdlLocks,
+    requested: DdlLocks,
     stage: Stage,
 }
 
@@ -152,7 +152,7 @@ struct OwnerState {
 enum Request {
     /// The response lists the users that conflict with the requested blocks. It is delayed while an awaited one
     /// remains.
-    Block {
+    DdlLock {
         owner: Txn,
         state: OwnerState,
         awaited: Vec<Txn>,
@@ -160,7 +160,7 @@ enum Request {
     Release {
         owner: Txn,
     },
-    /// The response is a [`Report`].
+    /// The response is a [`LockTableState`].
     Report {
         with_usages: bool,
     },
@@ -187,7 +187,7 @@ struct Wait {
 
 /// The state of one gateway.
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Report {
+struct LockTableState {
     /// Of its own transactions.
     usages: HashMap<Txn, Vec<(u32, Usage)>>,
     /// Of the transactions of all gateways.
@@ -196,9 +196,9 @@ struct Report {
     waits: BTreeMap<Txn, Wait>,
 }
 
-impl Report {
-    fn users(&self, owner: Txn, blocks: &Blocks) -> Vec<Txn> {
-        let conflicting = self.usages.iter().filter(|(txn, usages)| **txn != owner && exclude(blocks, usages));
+impl LockTableState {
+    fn users(&self, owner: Txn, ddl_locks: &DdlLocks) -> Vec<Txn> {
+        let conflicting = self.usages.iter().filter(|(txn, usages)| **txn != owner && exclude(ddl_locks, usages));
         conflicting.map(|(txn, _)| *txn).collect()
     }
 
@@ -217,9 +217,9 @@ impl Report {
 
 /// The table locks of one database at this gateway.
 pub(crate) struct TableLocks {
-    state: Mutex<Report>,
+    state: Mutex<LockTableState>,
     /// Whether `state` has owners.
-    has_blocks: AtomicBool,
+    has_ddl_locks: AtomicBool,
     /// Notified after every change that may end a wait.
     changed: Notify,
     deadlock_timeout: Duration,
@@ -227,22 +227,22 @@ pub(crate) struct TableLocks {
 
 impl TableLocks {
     pub(crate) fn new(deadlock_timeout: Duration) -> TableLocks {
-        TableLocks { state: Mutex::default(), has_blocks: false.into(), changed: Notify::new(), deadlock_timeout }
+        TableLocks { state: Mutex::default(), has_ddl_locks: false.into(), changed: Notify::new(), deadlock_timeout }
     }
 
     /// Whether any transaction has or wants a block.
-    pub(crate) fn has_blocks(&self) -> bool {
-        self.has_blocks.load(Ordering::Relaxed)
+    pub(crate) fn has_ddl_locks(&self) -> bool {
+        self.has_ddl_locks.load(Ordering::Relaxed)
     }
 
     /// Changes the state, and wakes those who wait.
-    fn change<T>(&self, change: impl FnOnce(&mut Report) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut LockTableState) -> T) -> T {
         let mut state = self.state.lock();
         let result = change(&mut state);
-        let had_blocks = self.has_blocks.swap(!state.owners.is_empty(), Ordering::Relaxed);
+        let had_ddl_locks = self.has_ddl_locks.swap(!state.owners.is_empty(), Ordering::Relaxed);
         drop(state);
         // Without blocks, nobody waits.
-        if had_blocks {
+        if had_ddl_locks {
             self.changed.notify_waiters();
         }
         result
@@ -250,11 +250,11 @@ impl TableLocks {
 
     /// Grants all of the usages or none. Otherwise it updates the transaction's wait, if it has one.
     fn try_use(&self, txn: Txn, wanted: &[(u32, Usage)]) -> bool {
-        self.try_pass(txn, wanted, wanted)
+        self.try_use_keeping(txn, wanted, wanted)
     }
 
     /// As [`TableLocks::try_use`], but grants only the `kept` usages.
-    fn try_pass(&self, txn: Txn, wanted: &[(u32, Usage)], kept: &[(u32, Usage)]) -> bool {
+    fn try_use_keeping(&self, txn: Txn, wanted: &[(u32, Usage)], kept: &[(u32, Usage)]) -> bool {
         let mut state = self.state.lock();
         let blockers = state.blockers(txn, wanted);
         let is_free = blockers.is_empty();
@@ -313,9 +313,9 @@ impl TableLocks {
     }
 
     /// Serves an encoded request of any gateway.
-    pub(super) async fn answer(&self, request: &[u8]) -> Option<Bytes> {
+    pub(super) async fn handle_request(&self, request: &[u8]) -> Option<Bytes> {
         let response = match postcard::from_bytes(request).ok()? {
-            Request::Block { owner, state, awaited } => {
+            Request::DdlLock { owner, state, awaited } => {
                 postcard::to_stdvec(&self.place_and_poll(owner, state, &awaited).await)
             }
             Request::Release { owner } => {
@@ -325,7 +325,11 @@ impl TableLocks {
             Request::Report { with_usages } => {
                 let state = self.state.lock();
                 let usages = if with_usages { state.usages.clone() } else { HashMap::new() };
-                postcard::to_stdvec(&Report { usages, owners: state.owners.clone(), waits: state.waits.clone() })
+                postcard::to_stdvec(&LockTableState {
+                    usages,
+                    owners: state.owners.clone(),
+                    waits: state.waits.clone(),
+                })
             }
         };
         response.ok().map(Bytes::from)
@@ -336,28 +340,28 @@ impl TableLocks {
 mod tests {
     use super::*;
 
-    fn request(number: u64, table: u32, block: Block, stage: Stage) -> OwnerState {
-        OwnerState { number, granted: Blocks::new(), requested: [(table, block)].into(), stage }
+    fn request(number: u64, table: u32, ddl_lock: DdlLock, stage: Stage) -> OwnerState {
+        OwnerState { number, granted: DdlLocks::new(), requested: [(table, ddl_lock)].into(), stage }
     }
 
     #[test]
-    fn a_queued_block_stops_new_users_but_not_those_that_it_waits_for() {
+    fn a_queued_ddl_lock_stops_new_users_but_not_those_that_it_waits_for() {
         let locks = TableLocks::new(Duration::ZERO);
         assert!(locks.try_use(1, &[(7, Usage::Definition)]));
-        assert_eq!(locks.place(9, request(1, 7, Block::All, Stage::Claimed)), [1]);
+        assert_eq!(locks.place(9, request(1, 7, DdlLock::All, Stage::Claimed)), [1]);
         assert!(locks.try_use(1, &[(7, Usage::Write)]) && !locks.try_use(2, &[(7, Usage::Definition)]));
         assert!(locks.try_use(2, &[(8, Usage::Write)]));
-        locks.place(9, request(3, 7, Block::All, Stage::Postponed));
-        locks.place(9, request(2, 7, Block::All, Stage::Claimed));
+        locks.place(9, request(3, 7, DdlLock::All, Stage::Postponed));
+        locks.place(9, request(2, 7, DdlLock::All, Stage::Claimed));
         assert!(locks.try_use(2, &[(7, Usage::Definition)]), "a late message has no effect");
     }
 
     #[test]
-    fn a_block_of_writes_admits_other_users_and_one_of_all_tables_admits_none() {
+    fn a_ddl_lock_on_writes_admits_other_usages_and_one_on_all_tables_admits_none() {
         let locks = TableLocks::new(Duration::ZERO);
-        assert!(locks.place(9, request(1, 7, Block::Writes, Stage::Claimed)).is_empty());
+        assert!(locks.place(9, request(1, 7, DdlLock::Writes, Stage::Claimed)).is_empty());
         assert!(locks.try_use(1, &[(7, Usage::Definition)]) && !locks.try_use(1, &[(7, Usage::Write)]));
-        assert_eq!(locks.place(10, request(1, ALL_TABLES, Block::All, Stage::Claimed)), [1]);
+        assert_eq!(locks.place(10, request(1, ALL_TABLES, DdlLock::All, Stage::Claimed)), [1]);
         assert!(!locks.try_use(2, &[(8, Usage::Definition)]));
     }
 }

@@ -21,24 +21,24 @@ use quorate_management::{ElementNumber, ElementReport, Status};
 use quorate_proto::admin::ElementDetails;
 use quorate_raft::GroupId;
 use quorate_txn::protocol::SetId;
-use quorate_txn::traits::Sets;
+use quorate_txn::traits::SetRouter;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::context::ElementContext;
-use super::revival;
+use super::survivor_bootstrap;
 use crate::store::disk::Disk;
 use crate::store::element::{self, Element};
 
 /// Returns the router to the replica sets of a database.
-pub type SetsOf = Box<dyn Fn(u32) -> Arc<dyn Sets> + Send + Sync>;
+pub type RouterLookup = Box<dyn Fn(u32) -> Arc<dyn SetRouter> + Send + Sync>;
 
 /// The elements of one instance.
 pub struct Elements {
     context: ElementContext,
-    sets: std::sync::OnceLock<SetsOf>,
+    sets: std::sync::OnceLock<RouterLookup>,
     entries: Mutex<BTreeMap<ElementNumber, Arc<Entry>>>,
     serving: RwLock<BTreeMap<(u32, SetId), Arc<Element>>>,
     /// When management last confirmed that the desired state here is current.
@@ -49,16 +49,16 @@ pub struct Elements {
 }
 
 struct Entry {
-    order: Mutex<DesiredElement>,
+    desired: Mutex<DesiredElement>,
     state: Mutex<State>,
-    news: Notify,
+    changed: Notify,
     /// The desired state no longer lists the element: its management generation has ended, or its instance was deleted.
     /// Written and acted on only under the lock of the entries.
-    forgotten: AtomicBool,
+    is_unlisted: AtomicBool,
     /// The outcome of a move in its set, to be reported.
-    moved: Mutex<Option<Outcome>>,
+    move_outcome: Mutex<Option<Outcome>>,
     /// The copies that it cannot bring up to date, if it is a witness.
-    outrun: Mutex<Vec<ElementNumber>>,
+    lagging_replicas: Mutex<Vec<ElementNumber>>,
 }
 
 #[derive(Clone)]
@@ -71,15 +71,15 @@ struct State {
     /// When its group was started.
     started: Option<Instant>,
     /// This process created its files, so it had nothing to catch up with unless it received a snapshot.
-    made: bool,
+    is_newly_created: bool,
     /// Its contents when it last began to wait for seed.
-    waiting: Option<Arc<(RecoveryState, SurvivingCopy)>>,
+    contents_for_seed: Option<Arc<(RecoveryState, SurvivingCopy)>>,
 }
 
 impl State {
     /// Its contents, if it is waiting for seed.
-    fn has(&self) -> Option<&(RecoveryState, SurvivingCopy)> {
-        self.waiting.as_deref().filter(|_| self.status == Status::WaitingForSeed)
+    fn seed_contents(&self) -> Option<&(RecoveryState, SurvivingCopy)> {
+        self.contents_for_seed.as_deref().filter(|_| self.status == Status::WaitingForSeed)
     }
 
     fn loading_for(&self) -> Duration {
@@ -102,8 +102,8 @@ impl Elements {
         })
     }
 
-    /// Sets how elements reach the other sets of their database. Must be called once, before [`Self::take_orders`].
-    pub fn connect(&self, sets: SetsOf) {
+    /// Sets how elements reach the other sets of their database. Must be called once, before [`Self::apply_desired_state`].
+    pub fn connect(&self, sets: RouterLookup) {
         let first = self.sets.set(sets).is_ok();
         assert!(first, "elements are connected once");
     }
@@ -129,9 +129,9 @@ impl Elements {
     }
 
     /// Disables fsync for the logs of relaxed elements, and makes all other logs durable. Blocks if that is a change.
-    fn relax(&self, orders: &[DesiredElement]) {
-        let relaxed = orders.iter().filter(|order| order.is_relaxed && !self.stop.is_cancelled());
-        let groups = relaxed.map(|order| GroupId { database: order.database, set: order.set }).collect();
+    fn apply_durability(&self, desired_elements: &[DesiredElement]) {
+        let relaxed = desired_elements.iter().filter(|desired| desired.is_relaxed && !self.stop.is_cancelled());
+        let groups = relaxed.map(|desired| GroupId { database: desired.database, set: desired.set }).collect();
         if let Err(error) = self.context.raft.log().relax(groups) {
             quorate_raft::fatal(&format!("change the durability of the log: {error}"));
         }
@@ -139,68 +139,70 @@ impl Elements {
 
     /// Adopts a new desired state. Durability changes at once; all other steps run in the background. Starts nothing
     /// after shutdown has begun.
-    pub fn take_orders(self: &Arc<Self>, orders: &[DesiredElement]) {
-        self.relax(orders);
+    pub fn apply_desired_state(self: &Arc<Self>, desired_elements: &[DesiredElement]) {
+        self.apply_durability(desired_elements);
         let mut entries = self.entries.lock();
         if self.stop.is_cancelled() {
             return;
         }
-        for order in orders {
+        for desired in desired_elements {
             // A new management generation may not know that an element was destroyed. It is told that the files are
             // lost.
             let goes_on =
-                |entry: &&Arc<Entry>| order.goal == Goal::Destroyed || entry.state.lock().status != Status::Destroyed;
-            if let Some(entry) = entries.get(&order.element).filter(goes_on) {
-                entry.forgotten.store(false, Ordering::Relaxed);
-                *entry.order.lock() = order.clone();
-                entry.news.notify_one();
+                |entry: &&Arc<Entry>| desired.goal == Goal::Destroyed || entry.state.lock().status != Status::Destroyed;
+            if let Some(entry) = entries.get(&desired.element).filter(goes_on) {
+                entry.is_unlisted.store(false, Ordering::Relaxed);
+                *entry.desired.lock() = desired.clone();
+                entry.changed.notify_one();
                 continue;
             }
-            let made = element::is_made(&self.context.directory.element(order.element));
-            let status = if made || order.created { Status::Unloaded } else { Status::Uncreated };
+            let made = element::is_created(&self.context.directory.element(desired.element));
+            let status = if made || desired.created { Status::Unloaded } else { Status::Uncreated };
             let state = State {
                 status,
                 message: String::new(),
                 failed_at: None,
                 element: None,
                 started: None,
-                made: false,
-                waiting: None,
+                is_newly_created: false,
+                contents_for_seed: None,
             };
             let entry = Arc::new(Entry {
-                order: Mutex::new(order.clone()),
+                desired: Mutex::new(desired.clone()),
                 state: Mutex::new(state),
-                news: Notify::new(),
-                forgotten: AtomicBool::new(false),
-                moved: Mutex::default(),
-                outrun: Mutex::default(),
+                changed: Notify::new(),
+                is_unlisted: AtomicBool::new(false),
+                move_outcome: Mutex::default(),
+                lagging_replicas: Mutex::default(),
             });
-            entries.insert(order.element, entry.clone());
-            self.tasks
-                .spawn(quorate_raft::vital("the work of an element panicked", lifecycle::work(self.clone(), entry)));
+            entries.insert(desired.element, entry.clone());
+            self.tasks.spawn(quorate_raft::abort_on_panic(
+                "the work of an element panicked",
+                lifecycle::run(self.clone(), entry),
+            ));
         }
         // An element that management does not know any more was destroyed long ago.
-        let known: BTreeSet<_> = orders.iter().map(|order| order.element).collect();
+        let known: BTreeSet<_> = desired_elements.iter().map(|desired| desired.element).collect();
         entries.retain(|number, entry| known.contains(number) || entry.state.lock().status != Status::Destroyed);
         for (_, entry) in entries.iter().filter(|(number, _)| !known.contains(number)) {
-            let mut order = entry.order.lock();
-            if order.goal != Goal::Destroyed {
-                order.goal = Goal::Unloaded;
-                entry.forgotten.store(true, Ordering::Relaxed);
-                entry.news.notify_one();
+            let mut desired = entry.desired.lock();
+            if desired.goal != Goal::Destroyed {
+                desired.goal = Goal::Unloaded;
+                entry.is_unlisted.store(true, Ordering::Relaxed);
+                entry.changed.notify_one();
             }
         }
     }
 
     /// Removes an unloaded element that management no longer lists. Its files stay, since nobody ordered their
     /// deletion.
-    fn release_forgotten(&self, entry: &Entry, order: &DesiredElement) -> bool {
+    fn remove_if_unlisted(&self, entry: &Entry, desired: &DesiredElement) -> bool {
         let mut entries = self.entries.lock();
-        let forgotten = entry.forgotten.load(Ordering::Relaxed);
+        let forgotten = entry.is_unlisted.load(Ordering::Relaxed);
         if forgotten {
-            entries.remove(&order.element);
-            let files = self.context.directory.element(order.element);
-            tracing::warn!(database = order.database_name, files = %files.display(), "the grid does not know this \
+            entries.remove(&desired.element);
+            let files = self.context.directory.element(desired.element);
+            tracing::warn!(database = desired.database_name, files = %files.display(), "the grid does not know this \
                  element; keeping its files");
         }
         forgotten
@@ -214,36 +216,36 @@ impl Elements {
             .map(|(element, entry)| {
                 let state = entry.state.lock();
                 let (message, failed_at) = (state.message.clone(), state.failed_at);
-                let recollection = state.has().map(|(recollection, _)| recollection.clone());
-                ElementReport { element: *element, status: state.status, message, failed_at, recollection }
+                let recovery_state = state.seed_contents().map(|(recovery_state, _)| recovery_state.clone());
+                ElementReport { element: *element, status: state.status, message, failed_at, recovery_state }
             })
             .collect()
     }
 
     /// Records that the desired state here included all of management's decisions at this time.
-    pub fn confirm_orders(&self, at: Instant) {
+    pub fn confirm_desired_state(&self, at: Instant) {
         *self.confirmed.lock() = Some(at);
     }
 
     /// The outcomes of the moves that the desired state still lists.
-    pub fn moved(&self) -> Vec<Outcome> {
+    pub fn move_outcomes(&self) -> Vec<Outcome> {
         let awaited = |entry: &Arc<Entry>| {
-            let id = entry.order.lock().moving()?.id;
-            entry.moved.lock().filter(|outcome| outcome.id == id)
+            let id = entry.desired.lock().moving()?.id;
+            entry.move_outcome.lock().filter(|outcome| outcome.id == id)
         };
         self.entries.lock().values().filter_map(awaited).collect()
     }
 
     /// Copies that lack entries which their witnesses here have not kept.
-    pub fn outrun(&self) -> Vec<ElementNumber> {
-        self.entries.lock().values().flat_map(|entry| entry.outrun.lock().clone()).collect()
+    pub fn lagging_replicas(&self) -> Vec<ElementNumber> {
+        self.entries.lock().values().flat_map(|entry| entry.lagging_replicas.lock().clone()).collect()
     }
 
     /// Details of this instance's elements of a database. Reads sizes from the file system.
     pub fn details(&self, database: u32) -> Vec<ElementDetails> {
         let known: Vec<(ElementNumber, State)> = {
             let entries = self.entries.lock();
-            let of_database = entries.iter().filter(|(_, entry)| entry.order.lock().database == database);
+            let of_database = entries.iter().filter(|(_, entry)| entry.desired.lock().database == database);
             of_database.map(|(number, entry)| (*number, entry.state.lock().clone())).collect()
         };
         known.into_iter().map(|(number, state)| self.details_of(number, &state)).collect()
@@ -252,7 +254,7 @@ impl Elements {
     fn details_of(&self, number: ElementNumber, state: &State) -> ElementDetails {
         let mut details = ElementDetails {
             number,
-            reported: state.status.word().to_owned(),
+            reported: state.status.as_str().to_owned(),
             message: state.message.clone(),
             bytes: bytes_of(&self.context.directory.element(number)),
             ..ElementDetails::default()
@@ -292,36 +294,40 @@ impl Elements {
     }
 
     /// The locks and prepared writes in the sets of a database that this instance leads.
-    pub fn holdings(&self, database: u32) -> Vec<TransactionLocks> {
+    pub fn held_locks(&self, database: u32) -> Vec<TransactionLocks> {
         let serving: Vec<(SetId, Arc<Element>)> = {
             let serving = self.serving.read();
             let of_database = serving.iter().filter(|((of, _), _)| *of == database);
             of_database.map(|((_, set), element)| (*set, element.clone())).collect()
         };
-        let told = serving.into_iter().filter_map(|(set, element)| Some((set, element.replica().holdings()?)));
-        told.flat_map(|(set, holdings)| {
-            holdings.into_iter().map(move |(txn, holding)| TransactionLocks {
-                replica_set: set,
-                transaction: txn.0,
-                gateway: txn.gateway().instance(),
-                holds: holding.holds,
-                prepared_ms: holding.prepared.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
-                waits_for: holding.waits_for.iter().map(|txn| txn.0).collect(),
+        let reported = serving.into_iter().filter_map(|(set, element)| Some((set, element.replica().held_locks()?)));
+        reported
+            .flat_map(|(set, holdings)| {
+                holdings.into_iter().map(move |(txn, holding)| TransactionLocks {
+                    replica_set: set,
+                    transaction: txn.0,
+                    gateway: txn.gateway().instance(),
+                    holds: holding.holds_locks,
+                    prepared_ms: holding.prepared_for.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
+                    waits_for: holding.waits_for.iter().map(|txn| txn.0).collect(),
+                })
             })
-        })
-        .collect()
+            .collect()
     }
 
     /// The contents of this instance's replicas of a database that are running or waiting for seed. For the `lost`
     /// sets, unapplied log entries are included. Reads files.
-    pub fn remains(&self, database: u32, lost: &[SetId]) -> Result<Vec<SurvivingCopy>, String> {
+    pub fn surviving_copies(&self, database: u32, lost: &[SetId]) -> Result<Vec<SurvivingCopy>, String> {
         let serving = self.serving.read().clone();
         let copies = serving.iter().filter(|((of, _), _)| *of == database);
-        let told = copies.map(|((_, set), element)| revival::remains(&self.context, element, lost.contains(set)));
+        let reported = copies
+            .map(|((_, set), element)| survivor_bootstrap::surviving_copy(&self.context, element, lost.contains(set)));
         let entries = Vec::from_iter(self.entries.lock().values().cloned());
-        let waiting = entries.iter().filter(|entry| entry.order.lock().database == database);
-        let waiting = waiting.filter_map(|entry| entry.state.lock().has().map(|(_, remains)| Ok(remains.clone())));
-        told.chain(waiting).collect::<anyhow::Result<_>>().map_err(|error| format!("{error:#}"))
+        let waiting = entries.iter().filter(|entry| entry.desired.lock().database == database);
+        let waiting = waiting.filter_map(|entry| {
+            entry.state.lock().seed_contents().map(|(_, surviving_copy)| Ok(surviving_copy.clone()))
+        });
+        reported.chain(waiting).collect::<anyhow::Result<_>>().map_err(|error| format!("{error:#}"))
     }
 
     /// Whether an element has been evicted and is out of memory.
@@ -332,30 +338,30 @@ impl Elements {
     /// Stops all elements and closes their stores. No other ones are opened afterwards.
     pub async fn shut_down(&self) {
         {
-            // Excludes a concurrent `take_orders`: its tasks are either awaited below or never started.
+            // Excludes a concurrent `apply_desired_state`: its tasks are either awaited below or never started.
             let _entries = self.entries.lock();
             self.stop.cancel();
         }
         self.tasks.close();
         self.tasks.wait().await;
         // The machine may be switched off next.
-        quorate_budget::aside(|| self.relax(&[]));
+        quorate_budget::run_blocking(|| self.apply_durability(&[]));
     }
 
     /// Whether another local element of the same set, a predecessor or successor, satisfies `is`.
-    fn another(&self, order: &DesiredElement, is: impl Fn(ElementNumber, Status) -> bool) -> bool {
+    fn any_other_element(&self, desired: &DesiredElement, is: impl Fn(ElementNumber, Status) -> bool) -> bool {
         self.entries.lock().values().any(|entry| {
             let (element, database, set) = {
-                let other = entry.order.lock();
+                let other = entry.desired.lock();
                 (other.element, other.database, other.set)
             };
-            let same_set = (database, set) == (order.database, order.set);
-            same_set && element != order.element && is(element, entry.state.lock().status)
+            let same_set = (database, set) == (desired.database, desired.set);
+            same_set && element != desired.element && is(element, entry.state.lock().status)
         })
     }
 
     fn set_status(&self, entry: &Entry, status: Status, message: impl Into<String>) {
-        let order = entry.order.lock().clone();
+        let desired = entry.desired.lock().clone();
         let message = message.into();
         {
             let mut state = entry.state.lock();
@@ -364,13 +370,13 @@ impl Elements {
             }
             state.status = status;
             state.message.clone_from(&message);
-            state.failed_at = status.is_failed().then_some(order.attempt);
+            state.failed_at = status.is_failed().then_some(desired.attempt);
         }
-        let (database, element, set) = (&order.database_name, order.element, order.set);
+        let (database, element, set) = (&desired.database_name, desired.element, desired.set);
         if status.is_failed() {
-            tracing::error!(database, set, element, status = status.word(), message, "element");
+            tracing::error!(database, set, element, status = status.as_str(), message, "element");
         } else {
-            tracing::info!(database, set, element, status = status.word(), message, "element");
+            tracing::info!(database, set, element, status = status.as_str(), message, "element");
         }
         self.changed.send_modify(|version| *version += 1);
     }

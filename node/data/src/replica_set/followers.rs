@@ -4,14 +4,14 @@
 //! local snapshots) need no faster updates while they succeed. A wrong guess costs a message or a retry, never
 //! correctness.
 
-use quorate_txn::protocol::{Failure, LogIndex, Operation, Reply, UNSETTLED};
+use quorate_txn::protocol::{Failure, LogIndex, NO_INDEX, Operation, Reply};
 
 /// Whether a validation advances a reader's snapshot. Other validations need no newer log position, or come from
 /// writers, which do not wait for their local element.
-pub(crate) fn moves_reader(operation: &Operation) -> bool {
+pub(crate) fn advances_reader_snapshot(operation: &Operation) -> bool {
     match operation {
-        Operation::Validate { txn, raise_to, .. } => txn.is_none() && raise_to.is_some(),
-        Operation::Recheck(asked) => asked.patience.txn.is_none() && asked.raise_to.is_some(),
+        Operation::Validate { txn, advance_to: raise_to, .. } => txn.is_none() && raise_to.is_some(),
+        Operation::ValidatePredicate(asked) => asked.wait_policy.txn.is_none() && asked.advance_to.is_some(),
         _ => false,
     }
 }
@@ -28,15 +28,15 @@ pub(crate) enum FollowerUpdate {
 }
 
 impl FollowerUpdate {
-    pub(crate) fn after(answer: &Result<Reply, Failure>, moves_reader: bool) -> Self {
-        let index = match answer {
+    pub(crate) fn after(response: &Result<Reply, Failure>, moves_reader: bool) -> Self {
+        let index = match response {
             Ok(Reply::Snapshot { index, .. } | Reply::Read { index, .. } | Reply::Locked { index, .. }) => *index,
             Ok(Reply::LockedRows { system_index, .. }) => *system_index,
-            Ok(Reply::Valid { index } | Reply::Rechecked { index, .. }) if moves_reader => *index,
+            Ok(Reply::Valid { index } | Reply::PredicateValid { index, .. }) if moves_reader => *index,
             Ok(Reply::Committed(_)) => return Self::Nothing,
             _ => return Self::EveryCommit,
         };
-        if index == UNSETTLED { Self::EveryCommit } else { Self::CommitIndex(index) }
+        if index == NO_INDEX { Self::EveryCommit } else { Self::CommitIndex(index) }
     }
 }
 
@@ -44,34 +44,44 @@ impl FollowerUpdate {
 mod tests {
     use bytes::Bytes;
     use quorate_txn::clock::Timestamp;
-    use quorate_txn::protocol::{Patience, Recheck, Refusal, Search, TxnId};
+    use quorate_txn::protocol::{PredicateRead, Refusal, TxnId, ValidatePredicate, WaitPolicy};
 
     use super::*;
 
     #[test]
-    fn a_reader_that_moves_its_snapshot_is_not_left_waiting_for_its_follower() {
+    fn a_reader_that_advances_its_snapshot_gets_an_immediate_commit_update() {
         let (snapshot, raise_to) = (Timestamp::ZERO, Some(Timestamp::ZERO.next()));
         for (txn, need) in [(None, FollowerUpdate::CommitIndex(7)), (Some(TxnId(1)), FollowerUpdate::EveryCommit)] {
-            let validate = Operation::Validate { txn, snapshot, spans: Vec::new(), raise_to, proof: false };
-            assert_eq!(FollowerUpdate::after(&Ok(Reply::Valid { index: 7 }), moves_reader(&validate)), need);
+            let validate =
+                Operation::Validate { txn, snapshot, spans: Vec::new(), advance_to: raise_to, quorum_check: false };
+            assert_eq!(
+                FollowerUpdate::after(&Ok(Reply::Valid { index: 7 }), advances_reader_snapshot(&validate)),
+                need
+            );
 
-            let patience = Patience { txn, age: 0, holds_locks: false, limit_ms: 1 };
-            let search = Search { start: "a".into(), end: "b".into(), condition: Bytes::new() };
-            let recheck = Operation::Recheck(Box::new(Recheck { patience, snapshot, search, raise_to, proof: false }));
-            let answer = Reply::Rechecked { index: 7, has_changes: false, resume: None };
-            assert_eq!(FollowerUpdate::after(&Ok(answer), moves_reader(&recheck)), need);
+            let wait_policy = WaitPolicy { txn, age: 0, holds_locks: false, limit_ms: 1 };
+            let search = PredicateRead { start: "a".into(), end: "b".into(), predicate: Bytes::new() };
+            let recheck = Operation::ValidatePredicate(Box::new(ValidatePredicate {
+                wait_policy,
+                snapshot,
+                predicate_read: search,
+                advance_to: raise_to,
+                quorum_check: false,
+            }));
+            let response = Reply::PredicateValid { index: 7, has_changes: false, resume: None };
+            assert_eq!(FollowerUpdate::after(&Ok(response), advances_reader_snapshot(&recheck)), need);
         }
     }
 
     #[test]
-    fn a_follower_is_hurried_from_a_lost_race_until_statements_do_without_locks_again() {
-        let answers = [
+    fn a_follower_gets_eager_updates_from_a_conflict_until_an_optimistic_commit() {
+        let responses = [
             Err(Failure::Refused(Refusal::Conflict { key: None, with: None })),
             Ok(Reply::LockedRows { snapshot: Timestamp::ZERO, index: 7, rows: Vec::new(), system_index: 2 }),
             Ok(Reply::Committed(Timestamp::ZERO)),
         ];
         assert_eq!(
-            answers.map(|answer| FollowerUpdate::after(&answer, false)),
+            responses.map(|response| FollowerUpdate::after(&response, false)),
             [FollowerUpdate::EveryCommit, FollowerUpdate::CommitIndex(2), FollowerUpdate::Nothing]
         );
     }

@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::context::ElementContext;
 use super::leadership::{self, LeadershipTransfer, STAGED_WAIT_MAX};
-use super::membership::Membership;
+use super::membership::MembershipChanges;
 use crate::store::compaction::Compaction;
 use crate::store::disk::SpaceLevel;
 use crate::store::element::Element;
@@ -37,7 +37,7 @@ const TIGHT_RETENTION_SHARE: u64 = 8;
 pub(crate) struct Maintenance {
     /// Loaded at the first flush.
     retention: Option<Retention>,
-    pub(crate) membership: Membership,
+    pub(crate) membership: MembershipChanges,
     /// The term in which it leads.
     term: Option<u64>,
     leadership: Option<LeadershipTransfer>,
@@ -50,7 +50,7 @@ pub(crate) struct Maintenance {
     warned_at: Option<Instant>,
     /// Set only on a witness.
     positions: Option<ReplicaPositions>,
-    asking: Option<AbortOnDropHandle<()>>,
+    positions_refresh: Option<AbortOnDropHandle<()>>,
 }
 
 fn due(at: &mut Option<Instant>, interval: Duration) -> bool {
@@ -63,75 +63,76 @@ fn due(at: &mut Option<Instant>, interval: Duration) -> bool {
 
 /// Tells a leader that the gateways of deleted instances have ended, as their restart would. The leader logs this once,
 /// releases their locks and rejects their late requests.
-async fn end_departed(element: &Element, order: &DesiredElement) {
-    for instance in order.steering.iter().flat_map(|steering| &steering.departed) {
+async fn end_departed_gateways(element: &Element, desired: &DesiredElement) {
+    for instance in desired.membership_plan.iter().flat_map(|steering| &steering.departed) {
         let gateway = GatewayId::new(*instance, GatewayId(u32::MAX).incarnation());
         let sender =
-            Sender::Gateway(GatewayStatus { gateway, finished_below: TxnId::new(gateway, 0), oldest_snapshot: None });
+            Sender::Gateway(GatewayStatus { gateway, watermark: TxnId::new(gateway, 0), oldest_snapshot: None });
         element.replica().serve(Request::new(sender, Timestamp::ZERO, Operation::Heartbeat)).await;
     }
 }
 
 impl Maintenance {
     /// Whether a warning about a lasting condition is due again.
-    pub(crate) fn warns(&mut self) -> bool {
+    pub(crate) fn is_warning_due(&mut self) -> bool {
         due(&mut self.warned_at, WARN_INTERVAL)
     }
 
     /// Runs the tasks that are due. Called every 50 ms, every 300 ms while the element is idle, and every 3 s while its
-    /// group is quiescent too. `order` was known to be current at the time `confirmed`.
+    /// group is quiescent too. `desired` was known to be current at the time `confirmed`.
     pub(crate) async fn perform(
         &mut self,
         element: &Arc<Element>,
-        order: &DesiredElement,
+        desired: &DesiredElement,
         confirmed: Option<Instant>,
         context: &ElementContext,
     ) {
         let Some(group) = element.group() else { return };
-        group.set_witnesses(order.witnesses());
-        if order.level >= Feature::SharedHeartbeats.level() {
+        group.set_witnesses(desired.witnesses());
+        if desired.level >= Feature::SharedHeartbeats.level() {
             group.allow_quiescence();
         }
         if group.is_witness() {
-            self.witness(&group, context).await;
+            self.maintain_witness(&group, context).await;
         } else {
-            element.replica().raise_level(order.level);
+            element.replica().raise_level(desired.level);
             element
                 .replica()
-                .set_short_of_room(order.is_short_of_room || context.disk.space_level() == SpaceLevel::Short);
+                .set_low_on_disk(desired.is_low_on_disk || context.disk.space_level() == SpaceLevel::Short);
             element.replica().tick();
-            self.steer(element, &group, order, confirmed, context).await;
+            self.maintain_replica(element, &group, desired, confirmed, context).await;
         }
-        self.flush(group, element.replica().is_flush_due(), order, context);
-        self.compaction.look(element, &context.disk).await;
+        self.flush(group, element.replica().is_flush_due(), desired, context);
+        self.compaction.start_if_due(element, &context.disk).await;
     }
 
     /// The copies that this element, if it is a witness, cannot bring up to date.
-    pub(crate) fn outrun(&self, element: &Element) -> Vec<ElementNumber> {
+    pub(crate) fn lagging_replicas(&self, element: &Element) -> Vec<ElementNumber> {
         self.positions
             .as_ref()
-            .and_then(|positions| Some(positions.outrun(element.group()?.purged_index())))
+            .and_then(|positions| Some(positions.lagging_replicas(element.group()?.purged_index())))
             .unwrap_or_default()
     }
 
     /// A witness tracks the replicas' logs, and leads only until one of them can take over.
-    async fn witness(&mut self, group: &Group, context: &ElementContext) {
+    async fn maintain_witness(&mut self, group: &Group, context: &ElementContext) {
         let positions =
             self.positions.get_or_insert_with(|| ReplicaPositions::load(&context.directory.element(group.element())));
         if due(&mut self.leadership_at, leadership::INTERVAL) {
-            self.asking = Some(AbortOnDropHandle::new(tokio::spawn(positions.clone().refresh(group.clone()))));
+            self.positions_refresh =
+                Some(AbortOnDropHandle::new(tokio::spawn(positions.clone().refresh(group.clone()))));
         }
         if group.term().is_some() {
-            group.abdicate().await;
+            group.step_down().await;
         }
     }
 
     /// A full replica's work on membership and leadership.
-    async fn steer(
+    async fn maintain_replica(
         &mut self,
         element: &Element,
         group: &Group,
-        order: &DesiredElement,
+        desired: &DesiredElement,
         confirmed: Option<Instant>,
         context: &ElementContext,
     ) {
@@ -140,25 +141,26 @@ impl Maintenance {
             self.membership.stop();
         }
         let confirmed = self.term.filter(|_| confirmed > self.leadership.as_ref().map(|leadership| leadership.since));
-        self.membership.prepare(group, order, &context.raft_runtime);
+        self.membership.prepare(group, desired, &context.raft_runtime);
         let is_due = due(&mut self.leadership_at, leadership::INTERVAL);
         if is_due && let Some(leadership) = &mut self.leadership {
-            end_departed(element, order).await;
-            leadership.look(element, group, order, context).await;
+            end_departed_gateways(element, desired).await;
+            leadership.transfer_if_due(element, group, desired, context).await;
         }
-        if self.term.is_some() && (is_due || order.moving().is_some()) {
-            let goes = order.moving().is_some_and(|moving| moving.from.contains(&order.element) && !moving.abandoned);
+        if self.term.is_some() && (is_due || desired.moving().is_some()) {
+            let goes =
+                desired.moving().is_some_and(|moving| moving.from.contains(&desired.element) && !moving.abandoned);
             // Large transactions would have to restart under the next leader.
             let staged = goes && element.replica().status().staged > 0;
             self.staged_since = staged.then(|| self.staged_since.unwrap_or_else(Instant::now));
             match self.staged_since {
                 Some(since) if since.elapsed() < STAGED_WAIT_MAX => self.membership.stop(),
-                _ => self.membership.look(group, order, confirmed, &context.raft_runtime),
+                _ => self.membership.start_if_due(group, desired, confirmed, &context.raft_runtime),
             }
         }
     }
 
-    fn flush(&mut self, group: Group, is_urgent: bool, order: &DesiredElement, context: &ElementContext) {
+    fn flush(&mut self, group: Group, is_urgent: bool, desired: &DesiredElement, context: &ElementContext) {
         let flushing = self.flushing.as_ref().is_some_and(|flushing| !flushing.is_finished());
         let (interval, bytes) = match context.disk.space_level() {
             SpaceLevel::Ample => (FLUSH_INTERVAL, u64::MAX),
@@ -167,7 +169,7 @@ impl Maintenance {
             }
         };
         if !flushing && (is_urgent || due(&mut self.flushed_at, interval.min(context.log_retention_time))) {
-            let (element, directory) = (order.element, context.directory.element(order.element));
+            let (element, directory) = (desired.element, context.directory.element(desired.element));
             let retention = self.retention.get_or_insert_with(|| Retention::load(&directory));
             let positions = self.positions.clone();
             let time = if group.is_witness() { Duration::MAX } else { context.log_retention_time };
@@ -175,24 +177,24 @@ impl Maintenance {
             let limits = (context.log_retention.min(if group.is_witness() { u64::MAX } else { bytes }), time);
             let keep =
                 retention.entries(SystemTime::now(), group.last_index(), context.raft.log().appended_bytes(), limits);
-            let saves = order.level >= Feature::TopologyChanges.level() && retention.take_changed();
+            let saves = desired.level >= Feature::TopologyChanges.level() && retention.take_changed();
             let marks = saves.then(|| retention.clone());
             // In a separate task, so that a slow disk does not delay transaction timers.
             let flushing = async move {
-                if let Some(Err(error)) = marks.map(|marks| quorate_budget::aside(|| marks.save(&directory))) {
+                if let Some(Err(error)) = marks.map(|marks| quorate_budget::run_blocking(|| marks.save(&directory))) {
                     tracing::warn!(element, %error, "cannot save the timestamps used for log retention");
                 }
                 let purgeable = positions.as_ref().and_then(ReplicaPositions::purgeable);
                 if let Some(Err(error)) =
-                    positions.map(|positions| quorate_budget::aside(|| positions.save(&directory)))
+                    positions.map(|positions| quorate_budget::run_blocking(|| positions.save(&directory)))
                 {
                     tracing::warn!(element, %error, "cannot record how much of the log the copies hold");
                 }
-                if let Err(error) = group.flush_and_purge_past(keep, purgeable).await {
+                if let Err(error) = group.flush_and_purge_up_to(keep, purgeable).await {
                     tracing::warn!(element, %error, "cannot flush");
                 }
             };
-            let flushing = tokio::spawn(quorate_raft::vital("the flush of an element panicked", flushing));
+            let flushing = tokio::spawn(quorate_raft::abort_on_panic("the flush of an element panicked", flushing));
             self.flushing = Some(AbortOnDropHandle::new(flushing));
         }
     }

@@ -18,30 +18,30 @@ use quorate_raft::{Group, Member};
 use tokio_util::task::AbortOnDropHandle;
 
 /// The polling interval for a change in progress.
-const STEP: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The retry interval for preparing a move. Each attempt flushes the store.
-const PREPARE_AGAIN: Duration = Duration::from_secs(1);
+const PREPARE_RETRY: Duration = Duration::from_secs(1);
 
 /// One change of a membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Replacement {
+struct MemberReplacement {
     remove: ElementNumber,
     add: MemberPlace,
 }
 
 /// The next replacement that brings the members closer to the desired ones.
-fn next(wanted: &[MemberPlace], members: &BTreeMap<ElementNumber, Member>) -> Option<Replacement> {
+fn next_replacement(wanted: &[MemberPlace], members: &BTreeMap<ElementNumber, Member>) -> Option<MemberReplacement> {
     let is_wanted = |element: &ElementNumber| wanted.iter().any(|place| place.element == *element);
     members.iter().filter(|(element, _)| !is_wanted(element)).find_map(|(remove, member)| {
         let add = wanted.iter().find(|place| place.instance == member.instance)?;
-        Some(Replacement { remove: *remove, add: *add })
+        Some(MemberReplacement { remove: *remove, add: *add })
     })
 }
 
 /// The voters after a move. A lost element keeps its place while its successor has no vote, so that no move waits for
 /// the successor: its host may be gone permanently, which only another move could fix.
-fn without_successors(
+fn voters_after_move(
     wanted: &[MemberPlace],
     voters: &BTreeMap<ElementNumber, Member>,
 ) -> BTreeMap<ElementNumber, Member> {
@@ -54,70 +54,70 @@ fn without_successors(
 
 /// The leader's work on the membership of its set.
 #[derive(Default)]
-pub(crate) struct Membership {
-    change: Option<(Replacement, AbortOnDropHandle<()>)>,
+pub(crate) struct MembershipChanges {
+    replacement: Option<(MemberReplacement, AbortOnDropHandle<()>)>,
     /// The task for any other membership change, and the order that it follows.
-    approach: Option<(DesiredElement, AbortOnDropHandle<Option<Outcome>>)>,
-    /// The work of [`Membership::prepare`].
+    reconciliation: Option<(DesiredElement, AbortOnDropHandle<Option<Outcome>>)>,
+    /// The work of [`MembershipChanges::prepare`].
     preparing: Option<AbortOnDropHandle<()>>,
     /// The outcome of the last move that ended under this leader.
     pub(crate) outcome: Option<Outcome>,
 }
 
-impl Membership {
+impl MembershipChanges {
     /// Ensures that a move uses a snapshot and respects its bandwidth limit. Runs on every member, because a new leader
     /// continues to replicate to the new element on its own.
-    pub(crate) fn prepare(&mut self, group: &Group, order: &DesiredElement, runtime: &tokio::runtime::Handle) {
-        let Some(MembershipPlan { moving: Some(ref moving), bandwidth, .. }) = order.steering else { return };
-        let copies = moving.to.iter().map(|to| to.element).filter(|new| !order.witnesses().contains(new));
-        group.limit_copies(copies.collect(), bandwidth);
+    pub(crate) fn prepare(&mut self, group: &Group, desired: &DesiredElement, runtime: &tokio::runtime::Handle) {
+        let Some(MembershipPlan { moving: Some(ref moving), bandwidth, .. }) = desired.membership_plan else { return };
+        let copies = moving.to.iter().map(|to| to.element).filter(|new| !desired.witnesses().contains(new));
+        group.limit_snapshot_bandwidth(copies.collect(), bandwidth);
         if group.is_voter()
-            && !group.fills_by_copy()
+            && !group.seeds_by_snapshot()
             && self.preparing.as_ref().is_none_or(AbortOnDropHandle::is_finished)
         {
             let group = group.clone();
             self.preparing = Some(AbortOnDropHandle::new(runtime.spawn(async move {
-                if let Err(error) = group.fill_by_copy().await {
+                if let Err(error) = group.force_seeding_by_snapshot().await {
                     tracing::warn!(group = %group.id(), %error, "cannot prepare for a move yet");
                 }
-                tokio::time::sleep(PREPARE_AGAIN).await;
+                tokio::time::sleep(PREPARE_RETRY).await;
             })));
         }
     }
 
     /// Starts a change if one is due and none is in progress. Catching up has no time limit, so it runs as a task.
     /// `confirmed` is this element's term as leader, if management has confirmed the order during that term.
-    pub(crate) fn look(
+    pub(crate) fn start_if_due(
         &mut self,
         group: &Group,
-        order: &DesiredElement,
+        desired: &DesiredElement,
         confirmed: Option<u64>,
         runtime: &tokio::runtime::Handle,
     ) {
-        let (wanted, outcome) = order.aim(|element| group.counts_on(element));
-        if let Some((replacement, change)) = &self.change
+        let (wanted, outcome) = desired.target_voters(|element| group.is_target_voter(element));
+        if let Some((replacement, change)) = &self.replacement
             && !change.is_finished()
         {
-            if order.members.contains(&replacement.add) && outcome.is_none() {
+            if desired.members.contains(&replacement.add) && outcome.is_none() {
                 return;
             }
             // A move takes precedence, or the new element was lost too and would never catch up.
             self.stop();
         }
-        if order.steering.is_some() && confirmed.is_none() {
+        if desired.membership_plan.is_some() && confirmed.is_none() {
             return;
         }
-        if order.moving().is_some() && !group.fills_by_copy() {
+        if desired.moving().is_some() && !group.seeds_by_snapshot() {
             return;
         }
-        let Some(replacement) = next(&wanted, &group.members()).filter(|_| outcome.is_none()) else {
-            if let (Some(term), Some(_)) = (confirmed, &order.steering) {
-                self.steer(group, order, term, &wanted, runtime);
+        let Some(replacement) = next_replacement(&wanted, &group.members()).filter(|_| outcome.is_none()) else {
+            if let (Some(term), Some(_)) = (confirmed, &desired.membership_plan) {
+                self.start_reconciliation(group, desired, term, &wanted, runtime);
             }
             return;
         };
-        self.approach = None;
-        let Replacement { remove, add } = replacement;
+        self.reconciliation = None;
+        let MemberReplacement { remove, add } = replacement;
         let group = group.clone();
         let change = runtime.spawn(async move {
             tracing::info!(group = %group.id(), remove, add = add.element, instance = add.instance, "replacing a member");
@@ -126,55 +126,55 @@ impl Membership {
                 Err(error) => tracing::warn!(group = %group.id(), %error, "cannot replace a member yet"),
             }
         });
-        self.change = Some((replacement, AbortOnDropHandle::new(change)));
+        self.replacement = Some((replacement, AbortOnDropHandle::new(change)));
     }
 
-    fn steer(
+    fn start_reconciliation(
         &mut self,
         group: &Group,
-        order: &DesiredElement,
+        desired: &DesiredElement,
         term: u64,
         wanted: &[MemberPlace],
         runtime: &tokio::runtime::Handle,
     ) {
-        if let Some((_, ended)) = self.approach.take_if(|(_, work)| work.is_finished()) {
+        if let Some((_, ended)) = self.reconciliation.take_if(|(_, work)| work.is_finished()) {
             self.outcome = ended.now_or_never().and_then(Result::ok).flatten();
         }
-        self.approach.take_if(|(followed, _)| followed != order);
+        self.reconciliation.take_if(|(followed, _)| followed != desired);
         let unreported =
-            order.moving().is_some_and(|moving| self.outcome.is_none_or(|outcome| outcome.id != moving.id));
+            desired.moving().is_some_and(|moving| self.outcome.is_none_or(|outcome| outcome.id != moving.id));
         let reached =
-            group.members().len() == wanted.len() && wanted.iter().all(|place| group.counts_on(place.element));
-        if self.approach.is_none() && (unreported || !reached) {
-            let work = runtime.spawn(approach(group.clone(), order.clone(), term));
-            self.approach = Some((order.clone(), AbortOnDropHandle::new(work)));
+            group.members().len() == wanted.len() && wanted.iter().all(|place| group.is_target_voter(place.element));
+        if self.reconciliation.is_none() && (unreported || !reached) {
+            let work = runtime.spawn(reconcile(group.clone(), desired.clone(), term));
+            self.reconciliation = Some((desired.clone(), AbortOnDropHandle::new(work)));
         }
     }
 
     /// Cancels the tasks, for example because another element leads.
     pub(crate) fn stop(&mut self) {
-        (self.change, self.approach) = (None, None);
+        (self.replacement, self.reconciliation) = (None, None);
     }
 }
 
 /// Brings the group to the members of an order, for as long as this element leads in `term`.
-async fn approach(group: Group, order: DesiredElement, term: u64) -> Option<Outcome> {
+async fn reconcile(group: Group, desired: DesiredElement, term: u64) -> Option<Outcome> {
     let brings_no_copy =
-        order.moving().is_some_and(|moving| moving.to.iter().all(|to| order.witnesses().contains(&to.element)));
+        desired.moving().is_some_and(|moving| moving.to.iter().all(|to| desired.witnesses().contains(&to.element)));
     while group.term() == Some(term) {
-        let (wanted, outcome) = order.aim(|element| group.counts_on(element));
+        let (wanted, outcome) = desired.target_voters(|element| group.is_target_voter(element));
         let mut voters = group.members();
         // Only existing members have predecessors; the element that the move adds has none.
         voters.retain(|element, at| {
-            group.counts_on(*element) && order.members.iter().any(|member| member.instance == at.instance)
+            group.is_target_voter(*element) && desired.members.iter().any(|member| member.instance == at.instance)
         });
-        match group.approach(&without_successors(&wanted, &voters), brings_no_copy).await {
+        match group.step_membership(&voters_after_move(&wanted, &voters), brings_no_copy).await {
             // A deposed leader that has not noticed yet may know an outdated membership.
-            Ok(true) if outcome.is_none() || group.prove(term).await => return outcome,
+            Ok(true) if outcome.is_none() || group.confirm_leadership(term).await => return outcome,
             Ok(_) => {}
             Err(error) => tracing::debug!(group = %group.id(), %error, "cannot change the members yet"),
         }
-        tokio::time::sleep(STEP).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     None
 }
@@ -194,28 +194,29 @@ mod tests {
     ];
 
     #[test]
-    fn the_new_element_of_an_instance_takes_the_old_ones_place() {
-        let expected = Some(Replacement { remove: 5, add: WANTED[1] });
-        assert_eq!(next(&WANTED, &members(&[(4, 1), (5, 2), (6, 3)])), expected);
-        assert_eq!(next(&WANTED, &members(&[(4, 1), (5, 2), (6, 3), (10, 2)])), expected, "it is a learner already");
+    fn a_new_element_replaces_the_old_one_on_its_instance() {
+        let expected = Some(MemberReplacement { remove: 5, add: WANTED[1] });
+        assert_eq!(next_replacement(&WANTED, &members(&[(4, 1), (5, 2), (6, 3)])), expected);
+        assert_eq!(
+            next_replacement(&WANTED, &members(&[(4, 1), (5, 2), (6, 3), (10, 2)])),
+            expected,
+            "it is a learner already"
+        );
         let learner = members(&[(4, 1), (6, 3), (8, 2), (10, 2)]);
         assert_eq!(
-            next(&WANTED, &learner),
-            Some(Replacement { remove: 8, add: WANTED[1] }),
+            next_replacement(&WANTED, &learner),
+            Some(MemberReplacement { remove: 8, add: WANTED[1] }),
             "it was lost while it caught up"
         );
     }
 
     #[test]
-    fn a_move_does_not_wait_for_a_successor() {
-        assert_eq!(
-            without_successors(&WANTED, &members(&[(4, 1), (5, 2), (3, 7)])),
-            members(&[(4, 1), (5, 2), (6, 3)])
-        );
+    fn a_move_does_not_wait_for_a_replacement_element() {
+        assert_eq!(voters_after_move(&WANTED, &members(&[(4, 1), (5, 2), (3, 7)])), members(&[(4, 1), (5, 2), (6, 3)]));
     }
 
     #[test]
-    fn nothing_is_done_once_all_are_as_wanted() {
-        assert_eq!(next(&WANTED, &members(&[(4, 1), (6, 3), (10, 2)])), None);
+    fn no_replacement_is_due_once_the_members_are_as_desired() {
+        assert_eq!(next_replacement(&WANTED, &members(&[(4, 1), (6, 3), (10, 2)])), None);
     }
 }

@@ -4,7 +4,7 @@
 //! A request that changes state goes to one element only, and is not retried once it may have arrived. Until then, the
 //! search for the leader continues. A call that waits for a deposed leader ends as lost once a [`successor`] responds.
 
-mod successor;
+mod next_leader;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,20 +19,20 @@ use quorate_async_trait::async_trait;
 use quorate_management::model::id_of;
 use quorate_management::planning::desired_state::DatabaseDirectory;
 use quorate_raft::peers::{self, Identity, MESSAGE_BYTES_MAX, Peers, Service};
-use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, vital};
+use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, abort_on_panic};
 use quorate_txn::clock::Timestamp;
 use quorate_txn::protocol::{
-    Failure, Operation, ReadOp, ReadResult, Refusal, Reply, Request, Response, Sender, SetId, Span, Succession, Term,
-    Voucher, any_ended, is_system_key,
+    Failure, Operation, ReadOp, ReadResult, Refusal, Reply, Request, Response, Sender, SetId, SetReplacement, Span,
+    Term, Voucher, any_ended, is_system_key,
 };
-use quorate_txn::traits::{CallError, LocalReads, RemotePage, RemotePageRequest, Sets};
+use quorate_txn::traits::{CallError, LocalReads, RemotePage, RemotePageRequest, SetRouter};
 use tokio::time::Instant;
 
-use self::successor::SuccessorSearch;
+use self::next_leader::NextLeaderSearch;
 use super::elements::Elements;
 use super::followers::{self, FollowerUpdate};
 use super::run_to_completion::RunToCompletion;
-use crate::store::activity::is_regular;
+use crate::store::activity::is_periodic;
 use crate::store::disk::{Disk, SpaceLevel};
 use crate::store::element::Element;
 
@@ -56,13 +56,13 @@ const UNAVAILABLE_AFTER: Duration = Duration::from_millis(700);
 /// A connection to a silent instance has broken by then.
 const REACH_TIMEOUT: Duration = peers::SILENCE_MAX.saturating_mul(2);
 /// The maximum size of a [brief](is_brief) request, in bytes.
-const BRIEF: usize = 2048;
+const INLINE_BYTES_MAX: usize = 2048;
 /// The maximum number of keys in a brief request, and of rows in its response. Each row can be a MiB.
-const BRIEF_KEYS: usize = 16;
-const BRIEF_ROWS: usize = 2;
+const INLINE_KEYS_MAX: usize = 16;
+const INLINE_ROWS_MAX: usize = 2;
 
 /// The fatal error after a panic, which may have left the element's state inconsistent.
-const SERVING: &str = "the service of a replica set panicked";
+const SERVE_PANICKED: &str = "the service of a replica set panicked";
 
 /// Routes requests to the replica sets of one database.
 pub struct Router {
@@ -71,11 +71,11 @@ pub struct Router {
     peers: Peers,
     elements: Weak<Elements>,
     sets: RwLock<BTreeMap<SetId, Members>>,
-    successions: RwLock<Vec<Succession>>,
+    set_replacements: RwLock<Vec<SetReplacement>>,
     recovering: AtomicBool,
     disk: Arc<Disk>,
     /// Management has reported a set with a nearly full disk.
-    any_short: AtomicBool,
+    has_any_full_disk: AtomicBool,
     /// Instances that were deleted from the grid.
     departed: RwLock<Vec<InstanceId>>,
 }
@@ -87,11 +87,11 @@ struct Members {
     preferred: Option<InstanceId>,
     /// The instance that last responded as leader.
     leader: Option<InstanceId>,
-    search: Arc<SuccessorSearch>,
+    next_leader_search: Arc<NextLeaderSearch>,
     /// The instance that serves large scans.
     scanner: Option<InstanceId>,
     /// One of the instances whose disk is nearly full, by name.
-    short_of_room: Option<String>,
+    full_disk_instance: Option<String>,
     /// All such instances, if management has found that the other copies are enough.
     tolerated_full_disks: Vec<InstanceId>,
 }
@@ -106,55 +106,69 @@ impl Router {
             peers,
             elements: Arc::downgrade(elements),
             sets: RwLock::default(),
-            successions: RwLock::default(),
+            set_replacements: RwLock::default(),
             recovering: AtomicBool::new(false),
             disk: elements.disk().clone(),
-            any_short: AtomicBool::new(false),
+            has_any_full_disk: AtomicBool::new(false),
             departed: RwLock::default(),
         }
     }
 
     /// Adopts the current sets and their members.
     pub fn set_directory(&self, directory: &DatabaseDirectory) {
-        let ended = directory.successions.iter().map(|ended| Succession { set: ended.set, successor: ended.successor });
+        let ended = directory
+            .set_replacements
+            .iter()
+            .map(|ended| SetReplacement { set: ended.set, replacement: ended.replacement });
         self.recovering.store(directory.recovering, Ordering::Relaxed);
-        *self.successions.write() = ended.collect();
+        *self.set_replacements.write() = ended.collect();
         let mut sets = self.sets.write();
         sets.retain(|known, _| directory.sets.iter().any(|set| set.id == *known));
         for ((set, scanner), number) in directory.sets.iter().zip(remote_scan::assign(&directory.sets)).zip(1..) {
             let instances: Vec<_> = set.members.iter().map(|member| member.instance).collect();
             let preferred = set.members.iter().find(|m| m.element == set.preferred_leader).map(|m| m.instance);
             let leader = sets.get(&set.id).and_then(|known| known.leader).filter(|leader| instances.contains(leader));
-            let (short_of_room, tolerated_full_disks) = (set.short_of_room.clone(), set.tolerated_full_disks.clone());
-            let search = sets.get(&set.id).map(|known| known.search.clone()).unwrap_or_default();
+            let (full_disk_instance, tolerated_full_disks) =
+                (set.low_on_disk.clone(), set.tolerated_full_disks.clone());
+            let search = sets.get(&set.id).map(|known| known.next_leader_search.clone()).unwrap_or_default();
             sets.insert(
                 set.id,
-                Members { number, instances, preferred, leader, search, scanner, short_of_room, tolerated_full_disks },
+                Members {
+                    number,
+                    instances,
+                    preferred,
+                    leader,
+                    next_leader_search: search,
+                    scanner,
+                    full_disk_instance,
+                    tolerated_full_disks,
+                },
             );
         }
-        self.any_short.store(sets.values().any(|members| members.short_of_room.is_some()), Ordering::Relaxed);
+        self.has_any_full_disk
+            .store(sets.values().any(|members| members.full_disk_instance.is_some()), Ordering::Relaxed);
     }
 
     /// Whether the disk of any of the set's instances is nearly full.
     pub fn has_full_disk(&self, set: SetId) -> bool {
         self.sets.read().get(&set).is_some_and(|members| {
-            members.short_of_room.is_some()
+            members.full_disk_instance.is_some()
                 || (self.disk.space_level() == SpaceLevel::Short && members.instances.contains(&self.own))
         })
     }
 
     /// The instance whose disk keeps a set from growing, for messages. This instance's own disk does so until
     /// management tolerates it, so that the disks do not all fill up while management is unavailable.
-    pub fn short_of_room(&self, set: SetId) -> Option<String> {
+    pub fn full_disk_instance(&self, set: SetId) -> Option<String> {
         let is_own_short = self.disk.space_level() == SpaceLevel::Short;
-        if !is_own_short && !self.any_short.load(Ordering::Relaxed) {
+        if !is_own_short && !self.has_any_full_disk.load(Ordering::Relaxed) {
             return None;
         }
         let sets = self.sets.read();
         let members = sets.get(&set)?;
         let tolerated = &members.tolerated_full_disks;
         let is_own = is_own_short && members.instances.contains(&self.own) && !tolerated.contains(&self.own);
-        let named = members.short_of_room.as_ref().filter(|_| tolerated.is_empty());
+        let named = members.full_disk_instance.as_ref().filter(|_| tolerated.is_empty());
         named.map(|name| format!("instance {name}")).or_else(|| is_own.then(|| "this instance".to_owned()))
     }
 
@@ -170,7 +184,7 @@ impl Router {
 
     /// Whether one of these sets will never answer again.
     pub fn any_ended(&self, sets: &[SetId]) -> bool {
-        any_ended(&self.successions.read(), sets)
+        any_ended(&self.set_replacements.read(), sets)
     }
 
     /// Sets the instances that were deleted from the grid.
@@ -190,7 +204,7 @@ impl Router {
 
     /// Whether this instance's own element leads the set, as far as it knows.
     pub fn leads(&self, set: SetId) -> bool {
-        self.led(set).is_some()
+        self.led_element(set).is_some()
     }
 
     /// Whether this instance has a loaded element of the set.
@@ -199,21 +213,21 @@ impl Router {
     }
 
     /// Whether this instance has an element of the set that is in touch with its leader, or with a majority.
-    pub fn is_in_touch(&self, set: SetId) -> bool {
-        self.element(set).and_then(|element| element.group()).is_some_and(|group| group.is_in_touch())
+    pub fn has_recent_contact(&self, set: SetId) -> bool {
+        self.element(set).and_then(|element| element.group()).is_some_and(|group| group.has_recent_contact())
     }
 
     /// Whether some set may serve this instance: `false` only if a majority of every set is unreachable, also through
     /// other instances. It sends nothing while an element here is in touch with its set.
     pub async fn reaches_any_set(&self) -> bool {
         let sets: Vec<SetId> = self.sets.read().keys().copied().collect();
-        if sets.is_empty() || sets.iter().any(|set| self.is_in_touch(*set)) {
+        if sets.is_empty() || sets.iter().any(|set| self.has_recent_contact(*set)) {
             return true;
         }
         let probe = async |set: SetId| loop {
             // A leader that is cut off answers heartbeats, so one of this instance is no sign of life.
             let operation = match self.leads(set) {
-                true => Operation::Snapshot { at: None, proof: true },
+                true => Operation::Snapshot { at: None, quorum_check: true },
                 false => Operation::Heartbeat,
             };
             let call = self.call(set, Request::new(Sender::Set(set), Timestamp::ZERO, operation));
@@ -229,7 +243,7 @@ impl Router {
     }
 
     /// This instance's element of the set, if it leads.
-    pub fn led(&self, set: SetId) -> Option<Arc<Element>> {
+    pub fn led_element(&self, set: SetId) -> Option<Arc<Element>> {
         self.element(set).filter(|element| element.group().is_some_and(|group| group.term().is_some()))
     }
 
@@ -257,8 +271,8 @@ impl Router {
     }
 
     fn note_leader(&self, set: SetId, leader: Option<InstanceId>) {
-        let is_news = self.sets.read().get(&set).is_some_and(|members| members.leader != leader);
-        if is_news && let Some(members) = self.sets.write().get_mut(&set) {
+        let has_changed = self.sets.read().get(&set).is_some_and(|members| members.leader != leader);
+        if has_changed && let Some(members) = self.sets.write().get_mut(&set) {
             members.leader = leader.filter(|leader| members.instances.contains(leader));
         }
     }
@@ -271,9 +285,9 @@ impl Router {
         }
     }
 
-    /// Like [`Router::ask`], but gives the response up as lost when another instance turns out to lead.
-    async fn ask_unless_deposed(&self, to: InstanceId, set: SetId, request: &Request) -> Result<Response, Miss> {
-        let mut response = std::pin::pin!(self.ask(to, set, request));
+    /// Like [`Router::send`], but gives the response up as lost when another instance turns out to lead.
+    async fn send_unless_deposed(&self, to: InstanceId, set: SetId, request: &Request) -> Result<Response, SendError> {
+        let mut response = std::pin::pin!(self.send(to, set, request));
         // This instance's own element is not frozen, and steps down when it hears of a successor.
         if to == self.own {
             return response.await;
@@ -285,75 +299,79 @@ impl Router {
         tokio::select! {
             biased;
             response = response => response,
-            Some(successor) = Box::pin(self.successor_of(to, set, sent)) => {
-                self.note_leader(set, Some(successor));
-                Err(Miss::Lost)
+            Some(next_leader) = Box::pin(self.await_next_leader(to, set, sent)) => {
+                self.note_leader(set, Some(next_leader));
+                Err(SendError::Lost)
             }
         }
     }
 
     /// Waits until another member responds as leader. `None` if the set has no other member.
-    async fn successor_of(&self, called: InstanceId, set: SetId, sent: Instant) -> Option<InstanceId> {
-        let (search, members) = self.sets.read().get(&set).map(|set| (set.search.clone(), set.instances.clone()))?;
+    async fn await_next_leader(&self, called: InstanceId, set: SetId, sent: Instant) -> Option<InstanceId> {
+        let (search, members) =
+            self.sets.read().get(&set).map(|set| (set.next_leader_search.clone(), set.instances.clone()))?;
         if members == [called] {
             return None;
         }
-        Some(search.successor_of(called, sent, &members, |member| self.probe(member, set)).await)
+        Some(search.await_next_leader(called, sent, &members, |member| self.probe(member, set)).await)
     }
 
     /// The term in which a member leads, if it does. A heartbeat that names no gateway changes nothing at its receiver.
     async fn probe(&self, member: InstanceId, set: SetId) -> Option<Term> {
         let request = Request::new(Sender::Set(set), Timestamp::ZERO, Operation::Heartbeat);
-        let response = self.ask(member, set, &request).await.ok()?;
+        let response = self.send(member, set, &request).await.ok()?;
         response.result.ok().and(response.term)
     }
 
-    async fn ask(&self, to: InstanceId, set: SetId, request: &Request) -> Result<Response, Miss> {
+    async fn send(&self, to: InstanceId, set: SetId, request: &Request) -> Result<Response, SendError> {
         if to == self.own {
-            let element = self.element(set).ok_or(Miss::Elsewhere)?;
-            let serving = vital(SERVING, element.serve(request.clone())).boxed();
+            let element = self.element(set).ok_or(SendError::NotLoaded)?;
+            let serving = abort_on_panic(SERVE_PANICKED, element.serve(request.clone())).boxed();
             if matches!(
                 request.operation,
-                Operation::Heartbeat | Operation::Snapshot { .. } | Operation::Read { .. } | Operation::ReadCut { .. }
+                Operation::Heartbeat
+                    | Operation::Snapshot { .. }
+                    | Operation::Read { .. }
+                    | Operation::ReadAtGlobalSnapshot { .. }
             ) {
                 return Ok(serving.await);
             }
             // Runs to completion even if the caller is cancelled: a transaction's messages are executed only once.
-            if is_brief(&request.operation) {
+            if runs_inline(&request.operation) {
                 return Ok(RunToCompletion::new(serving).await);
             }
-            return tokio::spawn(serving).await.map_err(|_| Miss::Lost);
+            return tokio::spawn(serving).await.map_err(|_| SendError::Lost);
         }
         let message = encode(self.database, set, request);
-        match Box::pin(self.peers.call_around(to, SERVICE, message)).await {
+        match Box::pin(self.peers.call_with_relay(to, SERVICE, message)).await {
             Ok(bytes) => decode_response(&bytes).map_err(|error| {
                 tracing::error!(instance = to, set, %error, "unexpected response from an instance");
-                Miss::Lost
+                SendError::Lost
             }),
-            Err(peers::CallError::NotSent { .. }) => Err(Miss::Unreachable),
+            Err(peers::CallError::NotSent { .. }) => Err(SendError::Unreachable),
             // The service rejects a request before decoding it, so nothing was executed.
-            Err(peers::CallError::Refused { .. }) => Err(Miss::Elsewhere),
-            Err(peers::CallError::Lost { .. }) => Err(Miss::Lost),
+            Err(peers::CallError::Refused { .. }) => Err(SendError::NotLoaded),
+            Err(peers::CallError::Lost { .. }) => Err(SendError::Lost),
         }
     }
 }
 
 /// Why one instance did not answer.
-enum Miss {
+enum SendError {
     Unreachable,
-    Elsewhere,
+    NotLoaded,
     Lost,
 }
 
 #[async_trait]
-impl Sets for Router {
+impl SetRouter for Router {
     async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError> {
         let begun = Instant::now();
         loop {
             let (mut asked, mut named, mut unreachable) = (Vec::new(), None, 0);
             while let Some(to) = named.take().or_else(|| self.candidate(set, &asked)) {
                 let mut hinted = None;
-                match self.ask_unless_deposed(to, set, &request).await {
+                match self.send_unless_deposed(to, set, &request).await {
                     Ok(Response { result: Err(Failure::NotLeader { hint }), .. }) => {
                         self.forget_leader(set, to);
                         hinted = hint;
@@ -362,9 +380,9 @@ impl Sets for Router {
                         self.note_leader(set, Some(to));
                         return Ok(response);
                     }
-                    Err(Miss::Elsewhere) => {}
-                    Err(Miss::Unreachable) => unreachable += 1,
-                    Err(Miss::Lost) => {
+                    Err(SendError::NotLoaded) => {}
+                    Err(SendError::Unreachable) => unreachable += 1,
+                    Err(SendError::Lost) => {
                         self.forget_leader(set, to);
                         return Err(CallError::Lost(set));
                     }
@@ -395,7 +413,7 @@ impl Sets for Router {
     }
 
     async fn call_batch(&self, instance: InstanceId, requests: Vec<(SetId, Request)>) -> Vec<Option<Response>> {
-        self.ask_batch(instance, requests).await
+        self.send_batch(instance, requests).await
     }
 
     fn is_process_gone(&self, instance: InstanceId) -> bool {
@@ -404,14 +422,14 @@ impl Sets for Router {
         }
         // A gateway that shares no replica set with this instance may never have been called from here.
         self.peers.dial(instance);
-        self.peers.has_ended(instance)
+        self.peers.has_exited(instance)
     }
 
-    fn successions(&self) -> Vec<Succession> {
-        self.successions.read().clone()
+    fn set_replacements(&self) -> Vec<SetReplacement> {
+        self.set_replacements.read().clone()
     }
 
-    fn local(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {
+    fn local_element(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {
         self.element(set).map(|element| element as Arc<dyn LocalReads>)
     }
 
@@ -420,7 +438,7 @@ impl Sets for Router {
     }
 
     async fn scan_at(&self, instance: InstanceId, set: SetId, request: RemotePageRequest) -> Option<RemotePage> {
-        self.ask_page(instance, set, request).await
+        self.request_page(instance, set, request).await
     }
 }
 
@@ -493,38 +511,40 @@ impl Service for Receiver {
             return Box::pin(futures::future::ready(Err(text)));
         };
         // A task runs to completion even if the connection breaks.
-        let answer = match (message.len() <= BRIEF).then(|| decode(&message)) {
+        let response = match (message.len() <= INLINE_BYTES_MAX).then(|| decode(&message)) {
             Some(Ok(request)) if matches!(request.operation, Operation::Heartbeat | Operation::Snapshot { .. }) => {
                 return Box::pin(serve(element, request));
             }
-            Some(Ok(request)) if is_brief(&request.operation) && !element.may_block() => {
+            Some(Ok(request)) if runs_inline(&request.operation) && !element.may_block() => {
                 tokio::spawn(serve(element, request))
             }
             Some(request) => self.runtime.spawn(async move { serve(element, request?).await }),
             None => self.runtime.spawn(async move { serve(element, decode(&message)?).await }),
         };
-        Box::pin(async move { answer.await.unwrap_or_else(|e| Err(format!("the request failed: {e}"))) })
+        Box::pin(async move { response.await.unwrap_or_else(|e| Err(format!("the request failed: {e}"))) })
     }
 }
 
 /// Whether a short request is served on the Raft thread that received it. Looking up a few keys there, as apply does,
 /// is cheaper than switching threads twice. Requests that read more, or release many locks, must not delay heartbeats.
-fn is_brief(operation: &Operation) -> bool {
+fn runs_inline(operation: &Operation) -> bool {
     let are_few = |reads: &[Span], writes: usize| {
-        reads.len() + writes <= BRIEF_KEYS && reads.iter().all(|span| span.end.is_none())
+        reads.len() + writes <= INLINE_KEYS_MAX && reads.iter().all(|span| span.end.is_none())
     };
     match operation {
         Operation::Resolve { .. } => true,
         // The catalog rows that come with a read are in memory.
         Operation::Read { reads, .. } => {
             let is_of_row = |read: &&ReadOp| matches!(read, ReadOp::Get { key } if !is_system_key(key));
-            reads.len() <= BRIEF_KEYS
+            reads.len() <= INLINE_KEYS_MAX
                 && reads.iter().all(|read| matches!(read, ReadOp::Get { .. }))
-                && reads.iter().filter(is_of_row).count() <= BRIEF_ROWS
+                && reads.iter().filter(is_of_row).count() <= INLINE_ROWS_MAX
         }
-        Operation::Claiming(claiming) => claiming.0.key_shares.len() <= BRIEF_ROWS && is_brief(&claiming.1),
-        Operation::LockKeys(request) => request.0.keys.len() <= BRIEF_ROWS,
-        Operation::LockRows(request) => request.keys.len() <= BRIEF_ROWS,
+        Operation::WithRequiredLocks(claiming) => {
+            claiming.0.key_shares.len() <= INLINE_ROWS_MAX && runs_inline(&claiming.1)
+        }
+        Operation::LockKeys(request) => request.0.keys.len() <= INLINE_ROWS_MAX,
+        Operation::LockRows(request) => request.keys.len() <= INLINE_ROWS_MAX,
         Operation::Validate { spans, .. } => are_few(spans, 0),
         Operation::Commit { reads, writes, .. } | Operation::Prepare { reads, writes, staged: 0, .. } => {
             are_few(reads, writes.len())
@@ -542,19 +562,19 @@ fn decode(message: &[u8]) -> Result<Request, String> {
 }
 
 async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String> {
-    let asker = match &request.sender {
-        Sender::Gateway(status) if !is_regular(&request.operation) => Some(status.gateway.instance()),
+    let requester = match &request.sender {
+        Sender::Gateway(status) if !is_periodic(&request.operation) => Some(status.gateway.instance()),
         _ => None,
     };
-    let moves_reader = followers::moves_reader(&request.operation);
-    let response = vital(SERVING, element.serve(request)).await;
-    if let Some(asker) = asker
+    let moves_reader = followers::advances_reader_snapshot(&request.operation);
+    let response = abort_on_panic(SERVE_PANICKED, element.serve(request)).await;
+    if let Some(requester) = requester
         && let Some(group) = element.group()
     {
         match FollowerUpdate::after(&response.result, moves_reader) {
             FollowerUpdate::Nothing => {}
-            FollowerUpdate::EveryCommit => group.keep_informed(asker),
-            FollowerUpdate::CommitIndex(index) => group.tell_committed(asker, index),
+            FollowerUpdate::EveryCommit => group.request_eager_commit_updates(requester),
+            FollowerUpdate::CommitIndex(index) => group.request_commit_update(requester, index),
         }
     }
     encode_response(response).map_err(|e| e.to_string())
@@ -562,13 +582,13 @@ async fn serve(element: Arc<Element>, request: Request) -> Result<Bytes, String>
 
 #[cfg(test)]
 mod tests {
-    use quorate_txn::protocol::{Patience, TxnId};
+    use quorate_txn::protocol::{TxnId, WaitPolicy};
 
     use super::*;
     use crate::store::catalog::table_key;
 
     #[test]
-    fn nothing_that_reads_much_is_served_beside_consensus() {
+    fn large_reads_are_not_served_on_raft_threads() {
         let (txn, snapshot, key) = (TxnId(1), Timestamp::ZERO, Span::key(Bytes::from_static(b"a")));
         let prepare = |reads, staged| Operation::Prepare {
             term: 1,
@@ -582,21 +602,22 @@ mod tests {
         let with = |spans: Vec<Span>| {
             let commit = Operation::Commit { term: 1, txn, snapshot, reads: spans.clone(), writes: Vec::new() };
             let validate =
-                Operation::Validate { txn: None, snapshot, spans: spans.clone(), raise_to: None, proof: true };
-            [commit, validate, prepare(spans, 0)].each_ref().map(is_brief)
+                Operation::Validate { txn: None, snapshot, spans: spans.clone(), advance_to: None, quorum_check: true };
+            [commit, validate, prepare(spans, 0)].each_ref().map(runs_inline)
         };
         assert_eq!(with(vec![key.clone()]), [true; 3]);
-        assert_eq!(with(vec![key.clone(); BRIEF_KEYS + 1]), [false; 3]);
+        assert_eq!(with(vec![key.clone(); INLINE_KEYS_MAX + 1]), [false; 3]);
         assert_eq!(with(vec![key, Span::range(Bytes::from_static(b"b"), Bytes::from_static(b"c"))]), [false; 3]);
-        assert!(!is_brief(&prepare(Vec::new(), 1)), "its staged writes are a range");
+        assert!(!runs_inline(&prepare(Vec::new(), 1)), "its staged writes are a range");
 
-        let patience = Patience { txn: None, age: 0, holds_locks: false, limit_ms: 1 };
-        let read = |reads: Vec<ReadOp>| is_brief(&Operation::Read { at: None, proof: true, patience, reads });
+        let wait_policy = WaitPolicy { txn: None, age: 0, holds_locks: false, limit_ms: 1 };
+        let read =
+            |reads: Vec<ReadOp>| runs_inline(&Operation::Read { at: None, quorum_check: true, wait_policy, reads });
         let (row, catalog_row) = (ReadOp::Get { key: Bytes::from_static(b"a") }, ReadOp::Get { key: table_key(1) });
-        assert!(read([vec![catalog_row; 4], vec![row.clone(); BRIEF_ROWS]].concat()));
-        assert!(!read(vec![row; BRIEF_ROWS + 1]));
+        assert!(read([vec![catalog_row; 4], vec![row.clone(); INLINE_ROWS_MAX]].concat()));
+        assert!(!read(vec![row; INLINE_ROWS_MAX + 1]));
         let (start, end) = (Bytes::from_static(b"b"), Bytes::from_static(b"c"));
-        assert!(!read(vec![ReadOp::Scan { start, end, reverse: false, rows_max: 1, bytes_max: 1, program: None }]));
+        assert!(!read(vec![ReadOp::Scan { start, end, reverse: false, rows_max: 1, bytes_max: 1, pushdown: None }]));
     }
 
     #[test]
@@ -614,8 +635,8 @@ mod tests {
     }
 
     #[test]
-    fn a_voucher_arrives_and_is_passed_over_by_who_knows_none() {
-        let plain = Request::new(Sender::Set(2), Timestamp::ZERO, Operation::Snapshot { at: None, proof: true });
+    fn a_voucher_round_trips_and_older_binaries_ignore_it() {
+        let plain = Request::new(Sender::Set(2), Timestamp::ZERO, Operation::Snapshot { at: None, quorum_check: true });
         let vouched = Request { voucher: Some(Voucher { voter: u64::MAX, leader: 4, term: 7 }), ..plain.clone() };
         for request in [&plain, &vouched] {
             let message = &encode(1, 2, request)[8..];

@@ -47,14 +47,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn work_that_waits_for_nothing_is_done_at_once() {
+    async fn a_ready_future_completes_inline() {
         assert_eq!(RunToCompletion::new(async { 7 }.boxed()).now_or_never(), Some(7));
     }
 
     #[tokio::test]
-    async fn work_goes_on_when_its_owner_has_given_up() {
-        let ((ask, asked), (answer, answered)) = (oneshot::channel(), oneshot::channel());
-        assert!(RunToCompletion::new(async { answer.send(asked.await) }.boxed()).now_or_never().is_none());
+    async fn a_dropped_future_continues_as_a_task() {
+        let ((ask, asked), (response, answered)) = (oneshot::channel(), oneshot::channel());
+        assert!(RunToCompletion::new(async { response.send(asked.await) }.boxed()).now_or_never().is_none());
         assert_eq!(ask.send(7), Ok(()));
         assert_eq!(answered.await, Ok(Ok(7)));
     }

@@ -58,8 +58,8 @@ impl Database for BuiltinDatabase {
         self.empty.cached_catalog()
     }
 
-    fn all(&self) -> Vec<(u32, String)> {
-        self.shared.all.read().clone()
+    fn database_names(&self) -> Vec<(u32, String)> {
+        self.shared.all_databases.read().clone()
     }
 
     fn databases(&self) -> Option<Arc<dyn Databases>> {
@@ -82,8 +82,11 @@ impl Database for BuiltinDatabase {
         Ok(Vec::new())
     }
 
-    async fn past(&self, moment: storage::Moment) -> Result<Arc<dyn storage::Past>, Error> {
-        Err(moment.is_not_kept())
+    async fn historical_snapshot(
+        &self,
+        moment: storage::AsOfTarget,
+    ) -> Result<Arc<dyn storage::HistoricalSnapshot>, Error> {
+        Err(moment.not_retained_error())
     }
 
     fn gateways(&self) -> &dyn storage::Gateways {
@@ -91,7 +94,7 @@ impl Database for BuiltinDatabase {
     }
 
     /// Sessions share nothing here, so advisory locks and notifications would not work.
-    fn require(&self, feature: &str) -> Result<(), Error> {
+    fn require_feature(&self, feature: &str) -> Result<(), Error> {
         Err(unsupported(feature))
     }
 
@@ -100,7 +103,7 @@ impl Database for BuiltinDatabase {
     }
 
     /// PostgreSQL's default. Databases that its tools create from here inherit it.
-    fn first_settings(&self) -> Vec<(String, String)> {
+    fn initial_settings(&self) -> Vec<(String, String)> {
         vec![("default_transaction_isolation".to_owned(), "read committed".to_owned())]
     }
 
@@ -112,7 +115,7 @@ impl Database for BuiltinDatabase {
         self.shared.roles.change(change).await
     }
 
-    fn sequence_blocks(&self) -> &storage::SequenceBlocks {
-        self.empty.sequence_blocks()
+    fn sequence_ranges(&self) -> &storage::SequenceRanges {
+        self.empty.sequence_ranges()
     }
 }

@@ -28,7 +28,7 @@ use crate::replica_set::router::Router;
 use crate::transaction::SessionTransaction;
 
 /// The bytes that a function in an index may hold when the instance evaluates it.
-const OWN_WORK_MEMORY: usize = 64 << 20;
+const INTERNAL_WORK_MEMORY: usize = 64 << 20;
 
 /// A handle to a database, shared by sessions.
 pub struct Database {
@@ -40,12 +40,12 @@ pub struct Database {
 }
 
 /// A session for work that the instance does without a client.
-pub(crate) fn own_session(database: &Arc<DatabaseState>, access: Access) -> Result<Session, Error> {
+pub(crate) fn internal_session(database: &Arc<DatabaseState>, access: Access) -> Result<Session, Error> {
     let environment = Environment {
         timer: Arc::new(quorate_platform::sleep),
         process_id: 0,
         startup_parameters: Vec::new(),
-        work_memory: OWN_WORK_MEMORY,
+        work_memory: INTERNAL_WORK_MEMORY,
         scratch: database.scratch.get().cloned().unwrap_or_default(),
     };
     let mut session = Session::new(
@@ -87,10 +87,10 @@ impl Database {
     }
 
     /// Responds to a request from a session of any gateway.
-    pub fn answer_session<'a>(&'a self, question: &'a [u8]) -> BoxFuture<'a, Option<Bytes>> {
-        match question.split_first() {
+    pub fn handle_session_request<'a>(&'a self, message: &'a [u8]) -> BoxFuture<'a, Option<Bytes>> {
+        match message.split_first() {
             Some((&SEQUENCE_TAG, request)) => Box::pin(quorate_sql::sequences::serve(self, request)),
-            _ => Box::pin(self.inner.answer(question)),
+            _ => Box::pin(self.inner.handle_request(message)),
         }
     }
 
@@ -100,12 +100,12 @@ impl Database {
     }
 
     /// The outcome of the last attempt to create an epoch here; `None` at durability 1.
-    pub fn last_attempt(&self) -> Option<Attempt> {
+    pub fn last_epoch_attempt(&self) -> Option<Attempt> {
         self.inner.durability.last_attempt()
     }
 
     /// The replication slots as of a few seconds ago. Only the leader of the first replica set has any.
-    pub fn slots(&self) -> Vec<SlotReport> {
+    pub fn replication_slots(&self) -> Vec<SlotReport> {
         self.inner.slots.read().clone()
     }
 
@@ -119,28 +119,28 @@ impl Database {
 impl storage::Database for Database {
     fn begin(&self, options: &storage::TransactionOptions) -> Result<Box<dyn storage::Transaction>, Error> {
         // The lowest priority is for background work, which yields instead of queueing for locks.
-        let is_background = options.age_of == Some(quorate_txn::protocol::BACKGROUND_AGE);
+        let is_background = options.retry_age == Some(quorate_txn::protocol::BACKGROUND_AGE);
         let queues = self.inner.feature_level() >= Feature::IsolationLevels.level() && !is_background;
         let txn = self.inner.coordinator.begin(Options {
-            queues,
+            detects_deadlocks: queues,
             batches: self.inner.feature_level() >= Feature::BatchedRequests.level(),
-            tenures: queues && self.inner.feature_level() >= Feature::RowLockModes.level(),
-            age_of: options.age_of,
+            lock_sessions: queues && self.inner.feature_level() >= Feature::RowLockModes.level(),
+            inherited_age: options.retry_age,
             id: options.id.clone(),
             ..Options::default()
         });
-        Ok(Box::new(SessionTransaction::new(self.inner.clone(), self.access, txn, options.age_of.is_some(), queues)))
+        Ok(Box::new(SessionTransaction::new(self.inner.clone(), self.access, txn, options.retry_age.is_some(), queues)))
     }
 
     fn cached_catalog(&self) -> Arc<Catalog> {
-        self.inner.known().catalog.clone()
+        self.inner.catalog_snapshot().catalog.clone()
     }
 
     fn gateways(&self) -> &dyn storage::Gateways {
         &*self.inner
     }
 
-    fn require(&self, feature: &str) -> Result<(), Error> {
+    fn require_feature(&self, feature: &str) -> Result<(), Error> {
         self.inner.require_level_2(feature)
     }
 
@@ -152,8 +152,8 @@ impl storage::Database for Database {
         self.inner.router.transactions_ended()
     }
 
-    fn first_settings(&self) -> Vec<(String, String)> {
-        let setting = |level: Isolation| ("default_transaction_isolation".to_owned(), level.words().to_owned());
+    fn initial_settings(&self) -> Vec<(String, String)> {
+        let setting = |level: Isolation| ("default_transaction_isolation".to_owned(), level.as_sql().to_owned());
         let older = [("quorate.row_locks", "strict"), ("quorate.table_locks", "writers")];
         let older = older.into_iter().filter(|_| !self.inner.has_postgresql_locks);
         let older = older.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -170,7 +170,7 @@ impl storage::Database for Database {
 
     fn slot_owners(&self) -> Vec<usize> {
         let mut owners = vec![0; quorate_sql::key::SLOTS.into()];
-        for (ordinal, (_, slots)) in self.inner.known().sets.iter().enumerate() {
+        for (ordinal, (_, slots)) in self.inner.catalog_snapshot().sets.iter().enumerate() {
             slots.iter().for_each(|slot| owners[usize::from(*slot)] = ordinal);
         }
         owners
@@ -184,8 +184,8 @@ impl storage::Database for Database {
         self.inner.has_ordered_sequences.load(Ordering::Relaxed)
     }
 
-    fn sequence_blocks(&self) -> &storage::SequenceBlocks {
-        &self.inner.blocks
+    fn sequence_ranges(&self) -> &storage::SequenceRanges {
+        &self.inner.sequence_ranges
     }
 
     async fn raise_sequence_bound(&self, counter: u128, request: storage::BoundRequest) {
@@ -193,17 +193,17 @@ impl storage::Database for Database {
     }
 
     async fn sequence_bound(&self, counter: u128) -> Result<Option<u128>, Error> {
-        let sets = Vec::from_iter(self.inner.known().map.complete());
+        let sets = Vec::from_iter(self.inner.catalog_snapshot().map.complete_sets());
         Ok(self.inner.read_bounds(&sets, &[counter]).await?.pop().flatten())
     }
 
     fn has_lost_replica_set(&self) -> bool {
-        let (ended, intact) = (self.inner.coordinator.successions(), self.inner.intact_sets.read());
+        let (ended, intact) = (self.inner.coordinator.set_replacements(), self.inner.intact_sets.read());
         ended.iter().any(|ended| !intact.contains(&ended.set))
     }
 
-    fn all(&self) -> Vec<(u32, String)> {
-        self.inner.all.read().clone()
+    fn database_names(&self) -> Vec<(u32, String)> {
+        self.inner.all_databases.read().clone()
     }
 
     fn databases(&self) -> Option<Arc<dyn storage::databases::Databases>> {
@@ -227,7 +227,7 @@ impl storage::Database for Database {
     }
 
     fn durability(&self) -> storage::Durability {
-        match self.inner.durability.of_commits() {
+        match self.inner.durability.commit_durability() {
             storage::Durability::ReadOnly if self.access == Access::Repair => storage::Durability::Relaxed,
             others => others,
         }
@@ -241,12 +241,18 @@ impl storage::Database for Database {
         self.inner.epochs().await
     }
 
-    async fn past(&self, moment: storage::Moment) -> Result<Arc<dyn storage::Past>, Error> {
-        self.inner.past(moment).await
+    async fn historical_snapshot(
+        &self,
+        moment: storage::AsOfTarget,
+    ) -> Result<Arc<dyn storage::HistoricalSnapshot>, Error> {
+        self.inner.historical_snapshot(moment).await
     }
 
-    async fn past_after(&self, after: u64) -> Result<Option<Arc<dyn storage::Past>>, Error> {
-        self.inner.past_after(after).await
+    async fn historical_snapshot_after(
+        &self,
+        after: u64,
+    ) -> Result<Option<Arc<dyn storage::HistoricalSnapshot>>, Error> {
+        self.inner.historical_snapshot_after(after).await
     }
 
     fn history_id(&self, catalog: &Catalog) -> Result<u64, Error> {

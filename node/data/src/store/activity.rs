@@ -15,9 +15,9 @@ use super::affinity::Requests;
 const ACTIVE_TICKS: u8 = 4;
 
 /// Heartbeats and epoch polls arrive all the time and depend on no timer, so they do not count as activity.
-pub(crate) fn is_regular(operation: &Operation) -> bool {
+pub(crate) fn is_periodic(operation: &Operation) -> bool {
     match operation {
-        Operation::Epochs(operation) => **operation == EpochOperation::Look,
+        Operation::Epochs(operation) => **operation == EpochOperation::Status,
         other => *other == Operation::Heartbeat,
     }
 }
@@ -26,15 +26,15 @@ pub(crate) fn is_regular(operation: &Operation) -> bool {
 #[derive(Default)]
 pub(crate) struct Activity {
     ticks_left: AtomicU8,
-    news: Notify,
+    woken: Notify,
     requests: Mutex<Requests>,
 }
 
 impl Activity {
     /// Records a request.
     pub(crate) fn note(&self, operation: &Operation) {
-        if !is_regular(operation) && self.ticks_left.swap(ACTIVE_TICKS, Ordering::AcqRel) == 0 {
-            self.news.notify_one();
+        if !is_periodic(operation) && self.ticks_left.swap(ACTIVE_TICKS, Ordering::AcqRel) == 0 {
+            self.woken.notify_one();
         }
     }
 
@@ -51,14 +51,14 @@ impl Activity {
     }
 
     /// Whether there was a recent request. Each call uses up one tick.
-    pub(crate) fn look(&self) -> bool {
+    pub(crate) fn consume_tick(&self) -> bool {
         self.ticks_left.fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(1)).is_ok()
     }
 
     /// Completes when there is a recent request.
-    pub(crate) async fn noted(&self) {
+    pub(crate) async fn await_request(&self) {
         while self.ticks_left.load(Ordering::Acquire) == 0 {
-            self.news.notified().await;
+            self.woken.notified().await;
         }
     }
 }
@@ -72,11 +72,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_resting_element_is_woken_by_a_new_request_alone() {
+    async fn an_idle_element_is_woken_by_a_request_but_not_by_a_heartbeat() {
         let (activity, request) = (Activity::default(), Operation::Freeze { first: true });
         activity.note(&request);
-        assert!((0..ACTIVE_TICKS).all(|_| activity.look()) && !activity.look());
-        let mut noted = pin!(activity.noted());
+        assert!((0..ACTIVE_TICKS).all(|_| activity.consume_tick()) && !activity.consume_tick());
+        let mut noted = pin!(activity.await_request());
         activity.note(&Operation::Heartbeat);
         assert!(poll!(&mut noted).is_pending());
         activity.note(&request);

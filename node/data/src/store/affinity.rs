@@ -47,12 +47,13 @@ impl Affinity {
             return;
         }
         let share = |instance| if self.source == Some(instance) { SHARE_TO_KEEP } else { SHARE_TO_GAIN };
-        let says = requests.iter().find(|(from, count)| **count * 100 >= all * share(**from)).map(|(from, _)| *from);
-        let agreeing = if self.trend.0 == says { self.trend.1.saturating_add(1) } else { 1 };
-        (self.trend, self.quiet) = ((says, agreeing), 0);
+        let candidate =
+            requests.iter().find(|(from, count)| **count * 100 >= all * share(**from)).map(|(from, _)| *from);
+        let agreeing = if self.trend.0 == candidate { self.trend.1.saturating_add(1) } else { 1 };
+        (self.trend, self.quiet) = ((candidate, agreeing), 0);
         // Staying costs nothing, and a leader that has just followed the load lacks its predecessor's observations.
-        if agreeing >= AGREEING || says == Some(own) {
-            self.source = says;
+        if agreeing >= AGREEING || candidate == Some(own) {
+            self.source = candidate;
         }
     }
 }
@@ -71,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_lasting_load_from_one_instance_draws_the_leader() {
+    fn only_sustained_load_from_one_instance_moves_the_leader() {
         assert_eq!(source_after(&[(5, [20, 950, 30])]), Some(2));
         assert_eq!(source_after(&[(3, [0, 900, 0]), (10, [0; 3]), (2, [0, 900, 0])]), Some(2));
         assert_eq!(source_after(&[(4, [0, 900, 0])]), None, "too short");

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use quorate_sql::catalog::{Catalog, Description, HOME_SLOT};
+use quorate_sql::catalog::{Catalog, HOME_SLOT, ObjectDescriptor};
 use quorate_sql::error::Error;
 use quorate_sql::storage::system_rows::SystemRow;
 use quorate_sql::storage::{Extents, Placement};
@@ -44,7 +44,7 @@ const RESTORED: u32 = 4;
 const CHANGES: u32 = 5;
 const ID_COUNTER: u32 = 6;
 const RELEASES: u32 = 7;
-const DDL_LOCKS: u32 = 8;
+const OBJECT_LOCKS: u32 = 8;
 const MARKERS: u32 = 9;
 
 /// The row that every change of the catalog writes.
@@ -91,13 +91,13 @@ pub struct ChangeRow;
 
 impl ChangeRow {
     /// The size of the ring.
-    pub const KEPT: u64 = 64;
+    pub const RING_SIZE: u64 = 64;
     /// With more changed rows than this, reading the whole catalog in pages is as good.
     pub const IDS_MAX: usize = 1000;
 
     /// The key of a version's row.
     pub fn key(version: u64) -> Bytes {
-        [&CHANGES.to_be_bytes()[..], &[(version % Self::KEPT) as u8]].concat().into()
+        [&CHANGES.to_be_bytes()[..], &[(version % Self::RING_SIZE) as u8]].concat().into()
     }
 
     /// The row's value; `None` for too many ids.
@@ -124,8 +124,8 @@ pub fn release_key() -> Bytes {
 }
 
 /// The key that DDL locks for a catalog row. A lock on the row itself would block the table's writers.
-pub fn ddl_lock_key(id: u32) -> Bytes {
-    [DDL_LOCKS, id].map(u32::to_be_bytes).concat().into()
+pub fn object_lock_key(id: u32) -> Bytes {
+    [OBJECT_LOCKS, id].map(u32::to_be_bytes).concat().into()
 }
 
 /// The key that READ COMMITTED blocks validate in place of a catalog row. A change that affects the row's writers
@@ -220,11 +220,12 @@ impl CatalogSnapshot {
     ) -> Result<Self, Error> {
         let rows: BTreeMap<u32, Bytes> =
             rows.into_iter().filter_map(|(key, row)| Some((table_of_key(&key)?, row))).collect();
-        let tables = rows.range(MAP + 1..).map(|(_, row)| Description::decode(row)).collect::<Result<Vec<_>, _>>()?;
+        let tables =
+            rows.range(MAP + 1..).map(|(_, row)| ObjectDescriptor::decode(row)).collect::<Result<Vec<_>, _>>()?;
         let map = rows.get(&MAP).map_or_else(|| Ok(first.clone()), |row| Map::decode(row));
         let map = map.map_err(|error| Error::corrupted(error.to_string()))?;
         let slots_of = |set| map.slots().filter(|(_, owner)| *owner == set).map(|(slot, _)| slot).collect();
-        let sets = map.complete().map(|set| (set, slots_of(set))).collect();
+        let sets = map.complete_sets().map(|set| (set, slots_of(set))).collect();
         let catalog = Arc::new(Catalog::new(version.version, tables));
         Ok(Self {
             catalog,
@@ -241,14 +242,14 @@ impl CatalogSnapshot {
     pub fn updated(&self, version: VersionRow, written: BTreeMap<u32, Option<Bytes>>) -> Result<Self, Error> {
         let (mut rows, mut changed) = (self.rows.clone(), BTreeSet::new());
         for (id, row) in written.into_iter().filter(|(id, row)| row.as_ref() != self.rows.get(id)) {
-            changed.extend(Description::companion(id).into_iter().chain([id]));
+            changed.extend(ObjectDescriptor::companion(id).into_iter().chain([id]));
             match row {
                 Some(row) => rows.insert_mut(id, row),
                 None => drop(rows.remove_mut(&id)),
             }
         }
         let changed = Vec::from_iter(changed);
-        let descriptions = changed.iter().filter_map(|id| rows.get(id)).map(|row| Description::decode(row));
+        let descriptions = changed.iter().filter_map(|id| rows.get(id)).map(|row| ObjectDescriptor::decode(row));
         let catalog = self.catalog.refreshed(version.version, &changed, descriptions.collect::<Result<Vec<_>, _>>()?);
         let (map, sets) = (self.map.clone(), self.sets.clone());
         Ok(Self {
@@ -273,7 +274,7 @@ impl CatalogSnapshot {
             let mut placements = vec![Placement::Slot(HOME_SLOT)];
             for table in self.catalog.tables().filter(|table| table.has_storage()) {
                 placements.push(Placement::of_all(table));
-                placements.extend(table.successor.as_ref().map(|new| Placement::of_all(&new.table(table))));
+                placements.extend(table.shadow_table.as_ref().map(|new| Placement::of_all(&new.table(table))));
             }
             placements.extend(self.catalog.sequences().map(|it| SystemRow::counter(it.counter).placement));
             let mut sets = BTreeSet::new();
@@ -302,7 +303,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_version_row_survives_and_damage_is_named() {
+    fn the_version_row_round_trips_and_corruption_is_an_error() {
         let row = VersionRow { version: 7, next_storage_id: 1234 };
         assert_eq!(VersionRow::decode(Some(row.encode())).expect("it was encoded"), row);
         assert_eq!(VersionRow::decode(None).expect("absent is first"), VersionRow::FIRST);
@@ -313,14 +314,14 @@ mod tests {
     fn a_change_row_counts_only_for_its_own_version() {
         let row = ChangeRow::encode(7, &BTreeSet::from([1, 16_384])).expect("there are few ids");
         assert_eq!(ChangeRow::decode(7, &row), Some(vec![1, 16_384]));
-        assert_eq!(ChangeRow::key(7), ChangeRow::key(7 + ChangeRow::KEPT));
-        assert_eq!(ChangeRow::decode(7 + ChangeRow::KEPT, &row), None);
+        assert_eq!(ChangeRow::key(7), ChangeRow::key(7 + ChangeRow::RING_SIZE));
+        assert_eq!(ChangeRow::decode(7 + ChangeRow::RING_SIZE, &row), None);
         assert_eq!(ChangeRow::decode(7, &row[..row.len() - 1]), None);
         assert_eq!(ChangeRow::encode(7, &(0..5000).collect()), None);
     }
 
     #[test]
-    fn system_rows_lie_below_all_users_rows() {
+    fn system_rows_sort_before_all_user_rows() {
         let user = quorate_sql::key::storage_prefix(FIRST_STORAGE_ID);
         for key in [VersionRow::key(), ChangeRow::key(63), table_key(u32::MAX), transaction_key(TxnId(u64::MAX >> 1)).0]
         {

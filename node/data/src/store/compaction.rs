@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_txn::Reclaiming;
+use quorate_txn::ReclaimScope;
 use quorate_txn::clock::Timestamp;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -15,22 +15,22 @@ use tokio::time::Instant;
 use super::disk::{Disk, SpaceLevel};
 use super::element::Element;
 
-/// The minimum pause after a compaction. The pause is also at least [`REST_FACTOR`] times its duration.
-const REST: Duration = Duration::from_secs(2);
-const REST_WITHOUT_ROOM: Duration = Duration::from_secs(15);
-const REST_FACTOR: u32 = 4;
+/// The minimum pause after a compaction. The pause is also at least [`PAUSE_FACTOR`] times its duration.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_WITHOUT_DISK_SPACE: Duration = Duration::from_secs(15);
+const PAUSE_FACTOR: u32 = 4;
 /// Sweeps are never urgent, so they take a smaller share of the time.
-const SWEEP_REST_FACTOR: u32 = 10;
+const SWEEP_PAUSE_FACTOR: u32 = 10;
 
 /// The compaction state of one element.
 #[derive(Default)]
 pub(crate) struct Compaction {
     /// Returns its duration, and whether every step had enough disk space. Closing the store cancels and awaits it.
     running: Option<JoinHandle<(Duration, bool)>>,
-    rests_until: Option<Instant>,
+    paused_until: Option<Instant>,
     pending_writes: Option<Arc<AtomicU64>>,
     /// The garbage threshold, oldest readable timestamp and backlog length at the last full compaction.
-    kept: Option<([Timestamp; 2], usize)>,
+    last_thresholds: Option<([Timestamp; 2], usize)>,
     sweeps: Sweeps,
 }
 
@@ -39,33 +39,34 @@ pub(crate) struct Compaction {
 struct Sweeps {
     /// Returns its duration, and whether it has completed a round.
     running: Option<JoinHandle<(Duration, bool)>>,
-    rests_until: Option<Instant>,
+    paused_until: Option<Instant>,
     /// The flushed Raft state at the start of the last round.
     swept: Option<Bytes>,
     is_in_round: bool,
 }
 
 impl Sweeps {
-    async fn look(&mut self, element: &Element, disk: &Arc<Disk>) {
+    async fn start_if_due(&mut self, element: &Element, disk: &Arc<Disk>) {
         if let Some(finished) = self.running.take_if(|running| running.is_finished())
             && let Ok((took, is_complete)) = finished.await
         {
-            self.rests_until = Some(Instant::now() + (took * SWEEP_REST_FACTOR).max(REST));
+            self.paused_until = Some(Instant::now() + (took * SWEEP_PAUSE_FACTOR).max(PAUSE_MIN));
             self.is_in_round = !is_complete;
         }
-        if self.running.is_some() || Some(Instant::now()) < self.rests_until {
+        if self.running.is_some() || Some(Instant::now()) < self.paused_until {
             return;
         }
         let (replica, disk) = (element.replica(), disk.clone());
         let flushed = replica.flushed_state();
-        let Some(turn) = (self.is_in_round || flushed != self.swept).then(|| disk.compaction_permit()).flatten() else {
+        let Some(permit) = (self.is_in_round || flushed != self.swept).then(|| disk.compaction_permit()).flatten()
+        else {
             return;
         };
         if !self.is_in_round {
             self.swept = flushed;
         }
         self.running = Some(quorate_platform::spawn_blocking(move || {
-            let (_turn, began) = (turn, Instant::now());
+            let (_permit, began) = (permit, Instant::now());
             let is_complete = replica.sweep(&|bytes| disk.space_level() != SpaceLevel::Short && disk.fits(bytes));
             (began.elapsed(), is_complete)
         }));
@@ -79,34 +80,37 @@ impl Compaction {
     }
 
     /// Starts a compaction if one is due.
-    pub(crate) async fn look(&mut self, element: &Element, disk: &Arc<Disk>) {
+    pub(crate) async fn start_if_due(&mut self, element: &Element, disk: &Arc<Disk>) {
         let replica = element.replica();
-        self.pending_writes.get_or_insert_with(|| disk.pending_writes()).store(replica.room_owed(), Ordering::Relaxed);
+        self.pending_writes
+            .get_or_insert_with(|| disk.pending_writes())
+            .store(replica.disk_space_to_install(), Ordering::Relaxed);
         if let Some(finished) = self.running.take_if(|running| running.is_finished())
             && let Ok((took, is_whole)) = finished.await
         {
-            self.rests_until =
-                Some(Instant::now() + (took * REST_FACTOR).max(if is_whole { REST } else { REST_WITHOUT_ROOM }));
-            self.kept.take_if(|_| !is_whole);
+            self.paused_until = Some(
+                Instant::now() + (took * PAUSE_FACTOR).max(if is_whole { PAUSE_MIN } else { PAUSE_WITHOUT_DISK_SPACE }),
+            );
+            self.last_thresholds.take_if(|_| !is_whole);
         }
-        if self.running.is_some() || Some(Instant::now()) < self.rests_until {
+        if self.running.is_some() || Some(Instant::now()) < self.paused_until {
             return;
         }
-        let kept = (disk.space_level() == SpaceLevel::Short).then(|| replica.standing()).map(|kept| {
+        let kept = (disk.space_level() == SpaceLevel::Short).then(|| replica.epoch_status()).map(|kept| {
             // Thresholds beyond the last write make no difference.
-            ([kept.garbage, kept.readable_from()].map(|from| from.min(kept.written)), replica.status().backlog)
+            ([kept.gc_threshold, kept.readable_from()].map(|from| from.min(kept.last_write)), replica.status().backlog)
         });
         let what = match &kept {
-            Some(_) if kept != self.kept => Reclaiming::Everything,
-            _ if replica.has_discarded() => Reclaiming::Discarded,
+            Some(_) if kept != self.last_thresholds => ReclaimScope::Everything,
+            _ if replica.has_discarded() => ReclaimScope::Discarded,
             Some(_) => return,
-            None => return self.sweeps.look(element, disk).await,
+            None => return self.sweeps.start_if_due(element, disk).await,
         };
-        let Some(turn) = disk.compaction_permit() else { return };
-        self.kept = kept;
+        let Some(permit) = disk.compaction_permit() else { return };
+        self.last_thresholds = kept;
         let disk = disk.clone();
         self.running = Some(quorate_platform::spawn_blocking(move || {
-            let (_turn, began) = (turn, Instant::now());
+            let (_permit, began) = (permit, Instant::now());
             let is_whole = replica.reclaim(what, &|bytes| disk.fits(bytes));
             (began.elapsed(), is_whole)
         }));

@@ -15,7 +15,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-const LOG_EVERY: Duration = quorate_raft::CALM.saturating_mul(6);
+const LOG_CHECK_INTERVAL: Duration = quorate_raft::IDLE_TICK.saturating_mul(6);
 
 /// The default reserve, capped at a quarter of the file system.
 const RESERVE: u64 = 1 << 30;
@@ -35,7 +35,7 @@ impl SpaceLevel {
     const ALL: [SpaceLevel; 3] = [SpaceLevel::Ample, SpaceLevel::Tight, SpaceLevel::Short];
 
     /// The level that follows `self`.
-    fn then(self, reserve: u64, free: u64, spilled: u64) -> SpaceLevel {
+    fn next_level(self, reserve: u64, free: u64, spilled: u64) -> SpaceLevel {
         let least = if self == SpaceLevel::Short { reserve.saturating_add(reserve / 4) } else { reserve };
         if free < least {
             SpaceLevel::Short
@@ -122,15 +122,15 @@ impl Disk {
     /// that its files exist. Releases the log on return.
     pub async fn maintain_log(self: Arc<Self>, log: Arc<LogStore>, stop: CancellationToken) {
         let mut syncs = log.syncs();
-        while stop.run_until_cancelled(quorate_raft::beat(LOG_EVERY)).await.is_some() {
+        while stop.run_until_cancelled(quorate_raft::aligned_tick(LOG_CHECK_INTERVAL)).await.is_some() {
             if std::mem::replace(&mut syncs, log.syncs()) == syncs {
                 log.probe();
             }
             log.check_files();
             if self.space_level() > SpaceLevel::Ample
-                && let Some(_turn) = stop.run_until_cancelled(self.compacting.lock()).await
+                && let Some(_permit) = stop.run_until_cancelled(self.compacting.lock()).await
             {
-                quorate_budget::aside(|| log.reclaim(&|bytes| self.fits(bytes)));
+                quorate_budget::run_blocking(|| log.reclaim(&|bytes| self.fits(bytes)));
             }
         }
     }
@@ -151,7 +151,7 @@ impl Disk {
         self.reserve.store(reserve, Ordering::Relaxed);
         // The margin keeps a query from making other sessions' writes fail.
         let spare = (free + spilled).saturating_sub(reserve.saturating_add(reserve / 2));
-        let (before, now) = (self.space_level(), self.space_level().then(reserve, free, spilled));
+        let (before, now) = (self.space_level(), self.space_level().next_level(reserve, free, spilled));
         self.space_level.store(now as u8, Ordering::Relaxed);
         let (free_mib, staged_mib, reserve_mib) = (free >> 20, owed >> 20, reserve >> 20);
         if now == SpaceLevel::Short && before != SpaceLevel::Short {
@@ -173,27 +173,27 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn s17_compactions_that_were_put_off_go_on_later_or_when_room_is_needed() {
+    async fn s17_deferred_compactions_resume_later_or_when_disk_space_is_low() {
         let disk = Disk::new(PathBuf::new(), None, 0);
-        let has_turn = |space_level: SpaceLevel| {
+        let has_permit = |space_level: SpaceLevel| {
             disk.space_level.store(space_level as u8, Ordering::Relaxed);
             disk.compaction_permit().is_some()
         };
         disk.defer(Duration::from_secs(3));
-        assert!(!has_turn(SpaceLevel::Ample) && has_turn(SpaceLevel::Tight));
+        assert!(!has_permit(SpaceLevel::Ample) && has_permit(SpaceLevel::Tight));
         tokio::time::advance(Duration::from_secs(3)).await;
-        assert!(has_turn(SpaceLevel::Ample));
+        assert!(has_permit(SpaceLevel::Ample));
     }
 
     #[test]
-    fn writes_are_not_let_in_again_for_a_few_bytes() {
+    fn the_space_level_has_hysteresis() {
         let mut space_level = SpaceLevel::Ample;
         let seen = [200, 199, 100, 99, 124, 125, 100, 200].map(|free| {
-            space_level = space_level.then(100, free, 0);
+            space_level = space_level.next_level(100, free, 0);
             space_level as u8
         });
         assert_eq!(seen, [0, 1, 1, 2, 2, 1, 1, 0]);
-        assert_eq!(SpaceLevel::Ample.then(100, 150, 50), SpaceLevel::Ample, "a query takes nobody's log away");
-        assert_eq!(SpaceLevel::Short.then(0, 0, 0), SpaceLevel::Ample, "without a reserve nothing is refused");
+        assert_eq!(SpaceLevel::Ample.next_level(100, 150, 50), SpaceLevel::Ample, "a query takes nobody's log away");
+        assert_eq!(SpaceLevel::Short.next_level(0, 0, 0), SpaceLevel::Ample, "without a reserve nothing is refused");
     }
 }

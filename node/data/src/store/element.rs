@@ -18,25 +18,25 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use quorate_async_trait::async_trait;
-use quorate_files::{about, may_exist, replace_file};
-use quorate_raft::{Committed, Group, MachineFailed, StateMachine};
+use quorate_files::{file_context, may_exist, replace_file};
+use quorate_raft::{CommittedEntry, Group, StateMachine, StateMachineError};
 use quorate_txn::clock::{Clock, Timestamp};
-use quorate_txn::element::{Fatal, Options, ReplicaSet};
+use quorate_txn::element::{FatalError, Options, ReplicaSet};
 use quorate_txn::failpoint;
-use quorate_txn::protocol::{LogIndex, ReadAnswer, ReadOp, Request, Response, SetId, Term, Voucher};
+use quorate_txn::protocol::{LogIndex, ReadOp, ReadResponse, Request, Response, SetId, Term, Voucher};
 use quorate_txn::store::{StoreError, StoreLocation, StoreMemory};
-use quorate_txn::traits::{LocalReads, Proposal, ReplicaLog, Sets};
+use quorate_txn::traits::{LocalReads, Proposal, ReplicaLog, SetRouter};
 use tokio::sync::watch;
 
 use super::activity::Activity;
 use super::offload::Offload;
-use super::pushdown::PushdownPlans;
+use super::pushdown::SqlPushdownExecutor;
 
 const CURRENT: &str = "CURRENT";
 const DAMAGED: &str = "DAMAGED";
 
 /// How long requests may hold a store that is being closed, and the polling interval.
-const RELEASE_MAX: Duration = Duration::from_secs(10);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Why an element's store cannot be opened.
@@ -74,13 +74,13 @@ pub struct Element {
     /// The running group. It refers back to this element, so unloading must take it out to break the reference cycle.
     group: RwLock<Option<Group>>,
     me: Weak<Element>,
-    sets: OnceLock<Weak<dyn Sets>>,
+    sets: OnceLock<Weak<dyn SetRouter>>,
     applied: watch::Sender<LogIndex>,
     /// Recent requests that may depend on its timers.
     pub(crate) activity: Activity,
     offload: Offload,
     /// The store accepts no more writes, because some of its files are gone.
-    is_given_up: AtomicBool,
+    is_abandoned: AtomicBool,
 }
 
 impl Element {
@@ -149,18 +149,18 @@ impl Element {
             applied,
             activity: Activity::default(),
             offload: Offload::default(),
-            is_given_up: AtomicBool::new(false),
+            is_abandoned: AtomicBool::new(false),
         })
     }
 
     /// Connects the element to its running group and to the other sets. Must be called only once.
-    pub fn attach(self: &Arc<Self>, group: Group, sets: &Arc<dyn Sets>) {
+    pub fn attach(self: &Arc<Self>, group: Group, sets: &Arc<dyn SetRouter>) {
         let first = self.group.write().replace(group).is_none() && self.sets.set(Arc::downgrade(sets)).is_ok();
         assert!(first, "an element is attached once");
-        self.join(&self.replica());
+        self.attach_replica(&self.replica());
     }
 
-    fn join(&self, replica: &Arc<ReplicaSet>) {
+    fn attach_replica(&self, replica: &Arc<ReplicaSet>) {
         // With access to the log, the empty store of a leading witness would propose maintenance commands.
         if !self.witness
             && let Some(sets) = self.sets.get().and_then(Weak::upgrade)
@@ -178,7 +178,7 @@ impl Element {
     pub(crate) fn serve(&self, request: Request) -> impl Future<Output = Response> + use<> {
         self.activity.note(&request.operation);
         self.activity.count(&request.sender);
-        let (behind, replica) = (self.group.read().as_ref().and_then(Group::apply_what_is_told), self.replica());
+        let (behind, replica) = (self.group.read().as_ref().and_then(Group::await_announced_commits), self.replica());
         async move {
             if let Some(behind) = behind {
                 behind.await;
@@ -215,29 +215,29 @@ impl Element {
     }
 
     /// Stops the group and closes the store; the element serves nothing any more.
-    pub async fn close(self: Arc<Self>) -> Result<(), MachineFailed> {
+    pub async fn close(self: Arc<Self>) -> Result<(), StateMachineError> {
         let group = self.group.write().take();
         if let Some(group) = group {
             group.shut_down().await;
         }
         let (store, in_use) = (Arc::downgrade(&self.replica()), self.replica().in_use());
         let closed = quorate_platform::spawn_blocking(move || self.replica().close()).await;
-        closed.map_err(|e| MachineFailed(e.to_string()))?.map_err(|e| MachineFailed(e.to_string()))?;
+        closed.map_err(|e| StateMachineError(e.to_string()))?.map_err(|e| StateMachineError(e.to_string()))?;
         // Requests in progress still hold the store, which cannot be reopened until they end.
         let released = async {
             while store.strong_count() > 0 || in_use() {
                 tokio::time::sleep(RELEASE_POLL_INTERVAL).await;
             }
         };
-        let released = tokio::time::timeout(RELEASE_MAX, released).await;
-        released.map_err(|_| MachineFailed(format!("the store is still in use after {RELEASE_MAX:?}")))
+        let released = tokio::time::timeout(RELEASE_TIMEOUT, released).await;
+        released.map_err(|_| StateMachineError(format!("the store is still in use after {RELEASE_TIMEOUT:?}")))
     }
 
     /// Creates an element in `directory` from a checkpoint of this store, modified by `change`. Files are hard-linked
     /// where possible.
     pub fn fork(&self, directory: &Path, change: impl FnOnce(&ReplicaSet) -> anyhow::Result<()>) -> anyhow::Result<()> {
         let store = directory.join("1");
-        std::fs::create_dir_all(directory).map_err(about("make", directory))?;
+        std::fs::create_dir_all(directory).map_err(file_context("make", directory))?;
         // The remains of an interrupted attempt were never used.
         for left in [&store, &store.with_extension("tmp")] {
             drop(std::fs::remove_dir_all(left));
@@ -252,12 +252,12 @@ impl Element {
     }
 
     /// The error for the Raft group, which then ends the process or this element.
-    fn failed(&self, fatal: &Fatal) -> MachineFailed {
+    fn failed(&self, fatal: &FatalError) -> StateMachineError {
         note_damage(&self.directory, fatal);
-        if matches!(fatal, Fatal::Store(StoreError::Damaged { cause, .. }) if cause.contains("No such file")) {
-            self.is_given_up.store(true, Ordering::Release);
+        if matches!(fatal, FatalError::Store(StoreError::Damaged { cause, .. }) if cause.contains("No such file")) {
+            self.is_abandoned.store(true, Ordering::Release);
         }
-        MachineFailed(fatal.to_string())
+        StateMachineError(fatal.to_string())
     }
 
     fn open_generation(&self, generation: u64) -> Result<Arc<ReplicaSet>, OpenError> {
@@ -284,9 +284,9 @@ fn open_replica(
     }
     let options = Options {
         deadlock_timeout: transaction_settings.deadlock_timeout,
-        doubt_patience: transaction_settings.in_doubt,
+        in_doubt_timeout: transaction_settings.in_doubt,
         retention: transaction_settings.history,
-        programs: Arc::new(PushdownPlans),
+        pushdown: Arc::new(SqlPushdownExecutor),
         on_fatal: {
             let directory = path.parent().map(Path::to_owned);
             Arc::new(move |fatal| {
@@ -310,7 +310,7 @@ fn open_replica(
 
 /// Files that exist but cannot be read are not lost.
 fn unreadable(path: &Path, error: std::io::Error) -> OpenError {
-    OpenError::Failed(format!("{:#}", about("read", path)(error)))
+    OpenError::Failed(format!("{:#}", file_context("read", path)(error)))
 }
 
 /// Whether the files are missing or corrupt, so that only a snapshot from another element can restore them. Other
@@ -329,8 +329,8 @@ fn is_lost(error: &StoreError) -> bool {
 }
 
 /// Writes the `DAMAGED` marker for the next start.
-fn note_damage(directory: &Path, fatal: &Fatal) {
-    let Fatal::Store(error) = fatal else { return };
+fn note_damage(directory: &Path, fatal: &FatalError) {
+    let FatalError::Store(error) = fatal else { return };
     if !is_lost(error) {
         return;
     }
@@ -342,7 +342,7 @@ fn note_damage(directory: &Path, fatal: &Fatal) {
 
 /// Whether an element was completely created in this directory. An unreadable directory counts as created, so that
 /// opening it reports the error. A regular file in its place does not.
-pub fn is_made(directory: &Path) -> bool {
+pub fn is_created(directory: &Path) -> bool {
     !directory.is_file() && may_exist(&directory.join(CURRENT))
 }
 
@@ -360,11 +360,11 @@ fn remove_others(directory: &Path, generation: u64) {
 }
 
 impl StateMachine for Element {
-    fn raft_state(&self) -> Result<Option<Bytes>, MachineFailed> {
+    fn raft_state(&self) -> Result<Option<Bytes>, StateMachineError> {
         Ok(self.replica().raft_state())
     }
 
-    fn apply(&self, entries: &[Committed], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, MachineFailed> {
+    fn apply(&self, entries: &[CommittedEntry], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, StateMachineError> {
         let entries: Vec<_> = entries
             .iter()
             .map(|entry| quorate_txn::element::AppliedEntry {
@@ -378,7 +378,7 @@ impl StateMachine for Element {
         // A short command may install many rows of a large transaction, or wait for a checkpoint. Heartbeats must not
         // queue behind it.
         let status = replica.status();
-        let long = status.staged + status.backlog > 0 || replica.is_held_up();
+        let long = status.staged + status.backlog > 0 || replica.is_apply_blocked();
         let bytes = entries.iter().flat_map(|entry| &entry.commands).map(Bytes::len).sum();
         let replies = self.offload.run(bytes, long, apply)?;
         if let Some(last) = entries.last() {
@@ -387,24 +387,24 @@ impl StateMachine for Element {
         Ok(replies)
     }
 
-    fn flush(&self) -> Result<Option<Bytes>, MachineFailed> {
-        self.replica().flush().map_err(|error| self.failed(&Fatal::Store(error)))
+    fn flush(&self) -> Result<Option<Bytes>, StateMachineError> {
+        self.replica().flush().map_err(|error| self.failed(&FatalError::Store(error)))
     }
 
-    fn checkpoint(&self, directory: &Path) -> Result<Bytes, MachineFailed> {
+    fn checkpoint(&self, directory: &Path) -> Result<Bytes, StateMachineError> {
         let state = self.replica().checkpoint(directory).map_err(|error| match error {
             // The checkpoint's directory is at fault, not the store.
-            StoreError::Damaged { ref path, .. } if path.starts_with(directory) => MachineFailed(error.to_string()),
-            error => match self.failed(&Fatal::Store(error)) {
-                failed if self.is_given_up() => failed,
-                MachineFailed(why) => quorate_raft::fatal(&why),
+            StoreError::Damaged { ref path, .. } if path.starts_with(directory) => StateMachineError(error.to_string()),
+            error => match self.failed(&FatalError::Store(error)) {
+                failed if self.is_abandoned() => failed,
+                StateMachineError(why) => quorate_raft::fatal(&why),
             },
         })?;
-        state.ok_or_else(|| MachineFailed("nothing was applied yet".into()))
+        state.ok_or_else(|| StateMachineError("nothing was applied yet".into()))
     }
 
-    fn install(&self, directory: &Path) -> Result<(), MachineFailed> {
-        let failed = |e: &dyn std::fmt::Display| MachineFailed(format!("{}: {e}", self.directory.display()));
+    fn install(&self, directory: &Path) -> Result<(), StateMachineError> {
+        let failed = |e: &dyn std::fmt::Display| StateMachineError(format!("{}: {e}", self.directory.display()));
         let current = std::fs::read_to_string(self.directory.join(CURRENT)).map_err(|e| failed(&e))?;
         let generation = current.trim().parse::<u64>().map_err(|e| failed(&e))? + 1;
         let path = self.directory.join(generation.to_string());
@@ -412,7 +412,7 @@ impl StateMachine for Element {
         let replica = self.open_generation(generation).map_err(|e| failed(&e))?;
         replace_file(&self.directory.join(CURRENT), format!("{generation}\n").as_bytes())
             .map_err(|e| failed(&format!("{e:#}")))?;
-        self.join(&replica);
+        self.attach_replica(&replica);
         let old = std::mem::replace(&mut *self.replica.write(), replica.clone());
         // Closing wakes the old store's waiters. Its unflushed data is obsolete.
         let _ = old.close();
@@ -433,9 +433,9 @@ impl StateMachine for Element {
         Box::pin(async move { replica?.export_locks().await })
     }
 
-    fn expect_leader_state(&self, state: &[u8]) {
+    fn import_leader_state(&self, state: &[u8]) {
         if !self.witness {
-            self.replica().expect_locks(state);
+            self.replica().receive_locks(state);
         }
     }
 
@@ -443,8 +443,8 @@ impl StateMachine for Element {
         self.witness
     }
 
-    fn is_given_up(&self) -> bool {
-        self.is_given_up.load(Ordering::Acquire)
+    fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Ordering::Acquire)
     }
 
     fn may_lag(&self) -> bool {
@@ -482,16 +482,16 @@ impl ReplicaLog for Log {
         Proposal::from(replied)
     }
 
-    async fn prove(&self, term: Term) -> bool {
+    async fn check_quorum(&self, term: Term) -> bool {
         match self.group() {
-            Some(group) => group.prove(term).await,
+            Some(group) => group.confirm_leadership(term).await,
             None => false,
         }
     }
 
-    fn is_proved_by(&self, term: Term, voucher: Voucher) -> bool {
+    fn is_confirmed_by(&self, term: Term, voucher: Voucher) -> bool {
         self.group().is_some_and(|group| {
-            (voucher.leader, voucher.term) == (group.element(), term) && group.is_proved_by(term, voucher.voter)
+            (voucher.leader, voucher.term) == (group.element(), term) && group.is_confirmed_by(term, voucher.voter)
         })
     }
 
@@ -514,7 +514,7 @@ impl LocalReads for Element {
         self.group.read().as_ref().is_some_and(Group::is_current)
     }
 
-    async fn reached(&self, index: LogIndex, limit: Duration) -> bool {
+    async fn wait_applied(&self, index: LogIndex, limit: Duration) -> bool {
         if self.applied() >= index {
             return true;
         }
@@ -523,8 +523,8 @@ impl LocalReads for Element {
         matches!(tokio::time::timeout(limit, reached).await, Ok(Ok(_)))
     }
 
-    fn read(&self, at: Timestamp, cut: bool, reads: &[ReadOp]) -> Option<ReadAnswer> {
-        LocalReads::read(self.replica().as_ref(), at, cut, reads)
+    fn read(&self, at: Timestamp, is_global_snapshot: bool, reads: &[ReadOp]) -> Option<ReadResponse> {
+        LocalReads::read(self.replica().as_ref(), at, is_global_snapshot, reads)
     }
 }
 
@@ -555,7 +555,7 @@ mod tests {
             let path = directory.join(name);
             let was_there = std::fs::rename(&path, &aside).is_ok();
             std::os::unix::fs::symlink(&path, &path).expect("linked");
-            assert!(is_made(&directory));
+            assert!(is_created(&directory));
             for existed in [true, false] {
                 match open(&directory, existed) {
                     Err(OpenError::Failed(why)) => assert!(why.contains("Too many levels"), "{name}: {why}"),
@@ -572,7 +572,7 @@ mod tests {
         std::fs::remove_file(directory.join(CURRENT)).expect("removed");
         assert!(matches!(open(&directory, true), Err(OpenError::Lost(_))), "what is missing is");
         std::fs::write(&aside, "in the way").expect("written");
-        assert!(!is_made(&aside));
+        assert!(!is_created(&aside));
         assert!(matches!(open(&aside, false), Err(OpenError::Failed(_))), "and stays");
     }
 }

@@ -32,7 +32,7 @@ impl Offload {
     pub(crate) fn run<T>(&self, bytes: usize, long: bool, apply: impl FnOnce() -> T) -> T {
         let (began, large) = (Instant::now(), bytes >= LARGE);
         let is_offloaded = long || large || self.is_active(began);
-        let result = if is_offloaded { quorate_budget::aside(apply) } else { apply() };
+        let result = if is_offloaded { quorate_budget::run_blocking(apply) } else { apply() };
         let ended = Instant::now();
         if large || ended - began >= SLOW {
             *self.until.lock() = Some(ended + OFFLOAD_PERIOD);
@@ -47,22 +47,22 @@ mod tests {
 
     use super::*;
 
-    /// Whether another task of the runtime runs within `patience` while an apply waits for that.
-    fn others_run(offload: &Offload, bytes: usize, patience: Duration) -> bool {
+    /// Whether another task of the runtime runs within `timeout` while an apply waits for that.
+    fn others_run(offload: &Offload, bytes: usize, timeout: Duration) -> bool {
         let (run, ran) = mpsc::channel();
         tokio::spawn(async move { run.send(()) });
-        offload.run(bytes, false, || ran.recv_timeout(patience).is_ok())
+        offload.run(bytes, false, || ran.recv_timeout(timeout).is_ok())
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn the_only_thread_goes_on_beside_a_large_apply_and_after_a_slow_one() {
+    async fn other_tasks_run_during_a_large_apply_and_after_a_slow_one() {
         let on_the_worker = tokio::spawn(async {
-            let patience = Duration::from_secs(30);
-            assert!(others_run(&Offload::default(), LARGE, patience));
+            let timeout = Duration::from_secs(30);
+            assert!(others_run(&Offload::default(), LARGE, timeout));
             tokio::task::yield_now().await;
             let offload = Offload::default();
             assert!(!others_run(&offload, 100, SLOW), "a small one stays where it is");
-            assert!(others_run(&offload, 100, patience));
+            assert!(others_run(&offload, 100, timeout));
         });
         on_the_worker.await.expect("nothing panics");
     }

@@ -6,40 +6,40 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use quorate_sql::error::Error;
-use quorate_sql::program::{self, Runner};
-use quorate_txn::traits::{Programs, RowProgram};
+use quorate_sql::pushdown_plan::{self, Runner};
+use quorate_txn::traits::{PushdownEngine, PushdownRunner};
 
 /// Runs the SQL engine's pushdown plans.
 #[derive(Clone, Copy, Debug)]
-pub struct PushdownPlans;
+pub struct SqlPushdownExecutor;
 
 /// A running plan. A panic removes the runner, whose state is then unknown. Any session can send a plan, so a panic
 /// fails only its statement (XX000).
-struct Running {
+struct RunningPlan {
     runner: Option<Runner>,
 }
 
 fn encode_error(error: Error) -> Bytes {
-    program::encode_error(&error).into()
+    pushdown_plan::encode_error(&error).into()
 }
 
 fn panicked() -> Bytes {
     encode_error(Error::internal("a pushed-down scan panicked on a replica; see the log of that replica's instance"))
 }
 
-impl Programs for PushdownPlans {
-    fn begin(&self, program: &[u8]) -> Result<Box<dyn RowProgram>, Bytes> {
-        match Runner::new(program) {
-            Ok(runner) => Ok(Box::new(Running { runner: Some(runner) })),
+impl PushdownEngine for SqlPushdownExecutor {
+    fn begin(&self, plan: &[u8]) -> Result<Box<dyn PushdownRunner>, Bytes> {
+        match Runner::new(plan) {
+            Ok(runner) => Ok(Box::new(RunningPlan { runner: Some(runner) })),
             Err(error) => Err(encode_error(error)),
         }
     }
 }
 
-impl RowProgram for Running {
-    fn row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Bytes> {
+impl PushdownRunner for RunningPlan {
+    fn push_row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Bytes> {
         let runner = self.runner.as_mut().ok_or_else(panicked)?;
-        catch_unwind(AssertUnwindSafe(|| runner.take(key, value))).map_or_else(
+        catch_unwind(AssertUnwindSafe(|| runner.push_row(key, value))).map_or_else(
             |_| {
                 self.runner = None;
                 Err(panicked())
@@ -48,7 +48,7 @@ impl RowProgram for Running {
         )
     }
 
-    fn meets(&mut self, value: &[u8]) -> bool {
+    fn matches(&mut self, value: &[u8]) -> bool {
         let Some(runner) = &mut self.runner else { return true };
         let passes = catch_unwind(AssertUnwindSafe(|| runner.passes(value)));
         self.runner.take_if(|_| passes.is_err());

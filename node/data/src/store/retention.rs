@@ -18,7 +18,7 @@ const STEPS: u32 = 100;
 
 /// The log at one moment.
 #[derive(Clone, Serialize, Deserialize)]
-struct Mark {
+struct LogSample {
     at: SystemTime,
     /// The element's last entry.
     index: u64,
@@ -30,7 +30,7 @@ struct Mark {
 #[derive(Clone)]
 pub(crate) struct Retention {
     /// Oldest first.
-    marks: VecDeque<Mark>,
+    marks: VecDeque<LogSample>,
     /// The bytes that this process had appended at the last call.
     appended: u64,
     has_changed: bool,
@@ -66,7 +66,7 @@ impl Retention {
             mark.bytes_since = mark.bytes_since.saturating_add(grown);
             mark.at = mark.at.min(now);
         }
-        let beyond = |mark: &Mark, share: u32| {
+        let beyond = |mark: &LogSample, share: u32| {
             mark.bytes_since > bytes / u64::from(share)
                 || now.duration_since(mark.at).unwrap_or_default() > time / share
         };
@@ -74,7 +74,7 @@ impl Retention {
         let outdated = self.marks.iter().take_while(|mark| beyond(mark, 1)).count();
         let begin = self.marks.drain(..outdated).next_back();
         let adds = self.marks.back().is_none_or(|newest| newest.index != index && beyond(newest, STEPS));
-        self.marks.extend(adds.then_some(Mark { at: now, index, bytes_since: 0 }));
+        self.marks.extend(adds.then_some(LogSample { at: now, index, bytes_since: 0 }));
         self.has_changed |= adds || begin.is_some();
         begin.map_or(u64::MAX, |begin| index.saturating_sub(begin.index))
     }
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_and_bytes_count_across_starts() {
+    fn retention_by_time_and_bytes_survives_restarts() {
         for (seconds, bytes) in [(40, 0), (0, 400)] {
             let folder = tempfile::tempdir().unwrap();
             std::fs::write(folder.path().join(FILE), "[{ cut off").unwrap();

@@ -34,9 +34,10 @@ impl ReplicaPositions {
 
     /// Asks the copies.
     pub(crate) async fn refresh(self, group: Group) {
-        let told = group.ask_holdings().await;
+        let reported = group.query_durable_indexes().await;
         let mut known = self.0.lock();
-        *known = told.into_iter().map(|(copy, held)| (copy, held.max(known.get(&copy).copied().flatten()))).collect();
+        *known =
+            reported.into_iter().map(|(copy, held)| (copy, held.max(known.get(&copy).copied().flatten()))).collect();
     }
 
     /// The index up to which no replica needs the log.
@@ -45,7 +46,7 @@ impl ReplicaPositions {
     }
 
     /// The replicas that cannot catch up from a log that is purged up to `purged`.
-    pub(crate) fn outrun(&self, purged: Option<u64>) -> Vec<ElementNumber> {
+    pub(crate) fn lagging_replicas(&self, purged: Option<u64>) -> Vec<ElementNumber> {
         self.0.lock().iter().filter(|(_, held)| **held < purged).map(|(copy, _)| *copy).collect()
     }
 }

@@ -19,13 +19,13 @@ use crate::store::catalog::{CatalogSnapshot, table_key};
 fn guard_in(newest: &CatalogSnapshot, routing: u64, table: u32, storage_id: u32) -> Option<Bytes> {
     let indexes = &newest.catalog.table_by_id(table)?.indexes;
     let is_building = indexes.iter().any(|index| index.building && index.storage_id == storage_id);
-    newest.rows.get(&table).filter(|_| is_building && newest.map.routing == routing).cloned()
+    newest.rows.get(&table).filter(|_| is_building && newest.map.routing_version == routing).cloned()
 }
 
 impl SessionTransaction {
     /// Whether each entry has exactly one set. Entries of duplicated tables and moving slots need a two-phase commit.
     pub(super) fn has_plain_routing(&self, table: &Table) -> bool {
-        let map = &self.known.map;
+        let map = &self.catalog_snapshot.map;
         self.database.feature_level() >= Feature::Descriptors.level()
             && Placement::of_all(table) != Placement::Duplicate
             && map.closed.is_empty()
@@ -38,18 +38,22 @@ impl SessionTransaction {
         table: &Table,
         entries: Vec<(Placement, StoredRow)>,
     ) -> Result<Vec<StoredRow>, Error> {
-        self.uses(table.id);
+        self.rely_on_catalog_row(table.id);
         self.compare_pending().await?;
         let Some(storage) = entries.first().and_then(|(_, entry)| storage_id(&entry.key)) else {
             return Ok(Vec::new());
         };
-        let routing = self.known.map.routing;
-        let guard = guard_in(&self.database.known(), routing, table.id, storage);
-        let mut guard = guard.filter(|_| self.has_plain_routing(table)).ok_or_else(super::changed_catalog)?;
+        let routing = self.catalog_snapshot.map.routing_version;
+        let guard = guard_in(&self.database.catalog_snapshot(), routing, table.id, storage);
+        let mut guard = guard.filter(|_| self.has_plain_routing(table)).ok_or_else(super::catalog_changed_error)?;
         let mut by_set = BTreeMap::<SetId, Vec<Write>>::new();
         for (placement, StoredRow { key, value }) in entries {
             let Placement::Slot(slot) = placement else { return Err(Error::internal("an index entry has no slot")) };
-            by_set.entry(self.known.map.owner(slot)).or_default().push(Write { key, value: Some(value), insert: true });
+            by_set.entry(self.catalog_snapshot.map.owner(slot)).or_default().push(Write {
+                key,
+                value: Some(value),
+                insert: true,
+            });
         }
         by_set.keys().try_for_each(|set| require_disk_space(*set, &self.database.router))?;
         let left_out = loop {
@@ -61,8 +65,8 @@ impl SessionTransaction {
                 return Err(error);
             }
             // Other DDL on the table, such as a second index build, must not cost the whole pass.
-            self.database.refresh_anywhere().await?;
-            guard = guard_in(&self.database.known(), routing, table.id, storage)
+            self.database.refresh_from_any_set().await?;
+            guard = guard_in(&self.database.catalog_snapshot(), routing, table.id, storage)
                 .filter(|newer| *newer != guard)
                 .ok_or(error)?;
         };
@@ -75,7 +79,7 @@ impl SessionTransaction {
 mod tests {
     use std::sync::Arc;
 
-    use quorate_sql::catalog::{Catalog, Description, Index, PrimaryKey};
+    use quorate_sql::catalog::{Catalog, Index, ObjectDescriptor, PrimaryKey};
     use quorate_txn::distribution::Map;
 
     use super::*;
@@ -92,10 +96,10 @@ mod tests {
 
     /// The guard for a pass that began at routing 0. Without `indexes`, the table was dropped.
     fn guard_after(routing: u64, indexes: Option<Vec<Index>>) -> Option<Bytes> {
-        let mut newest = CatalogSnapshot::new(VersionRow::FIRST, [], &Map::first(vec![1])).expect("it is empty");
-        newest.map.routing = routing;
+        let mut newest = CatalogSnapshot::new(VersionRow::FIRST, [], &Map::initial(vec![1])).expect("it is empty");
+        newest.map.routing_version = routing;
         if let Some(indexes) = indexes {
-            let table = Description::Table(Table { indexes, ..Table::new(TABLE, "t") });
+            let table = ObjectDescriptor::Table(Table { indexes, ..Table::new(TABLE, "t") });
             newest.catalog = Arc::new(Catalog::new(2, [table]));
             newest.rows.insert_mut(TABLE, Bytes::from_static(b"newest"));
         }
@@ -103,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pass_outlives_other_ddl_but_not_a_move_or_the_end_of_its_build() {
+    fn a_backfill_pass_survives_other_ddl_but_not_a_slot_move_or_the_end_of_its_build() {
         let (own, other) = (index(STORAGE, STORAGE, true), index(20_002, 20_002, true));
         assert_eq!(guard_after(0, Some(vec![other.clone(), own.clone()])), Some(Bytes::from_static(b"newest")));
         assert_eq!(guard_after(1, Some(vec![own])), None, "slots have moved");

@@ -16,7 +16,7 @@ use quorate_txn::coordinator::TxnError;
 use quorate_txn::protocol::{LogIndex, SetId};
 
 use super::SessionTransaction;
-use crate::database::errors::moved;
+use crate::database::errors::map_changed_error;
 use crate::store::catalog::{CatalogSnapshot, MAP, VersionRow, marker_of, table_key};
 
 impl SessionTransaction {
@@ -36,13 +36,14 @@ impl SessionTransaction {
 
     /// Compares the rows of [`Self::pending_keys`] with those that the plan used.
     pub(super) async fn compare(&mut self, set: SetId, rows: &[Option<Bytes>]) -> Result<(), Error> {
-        let changed = self.pending.iter().zip(rows).filter(|(id, row)| row.as_ref() != self.known.rows.get(*id));
+        let changed =
+            self.pending.iter().zip(rows).filter(|(id, row)| row.as_ref() != self.catalog_snapshot.rows.get(*id));
         let changed = Vec::from_iter(changed.map(|(id, _)| *id));
         if !changed.is_empty() {
             Box::pin(self.require_compatible(set, changed)).await?;
         }
         if !rows[self.pending.len()..].iter().eq(self.expected.iter().map(|(_, value)| value)) {
-            return Err(Error::retry("a sequence was set by another session"));
+            return Err(Error::serialization_failure("a sequence was set by another session"));
         }
         self.expected.clear();
         self.compared.append(&mut self.pending);
@@ -51,16 +52,18 @@ impl SessionTransaction {
 
     /// The error for a table whose row in `set` differs from the one that the plan used. Reloads the catalog, so that a
     /// retry succeeds.
-    pub(super) async fn outdated(&self, set: SetId, table: u32) -> Error {
-        let name = self.known.catalog.relation_name(table).unwrap_or_default();
+    pub(super) async fn outdated_plan_error(&self, set: SetId, table: u32) -> Error {
+        let name = self.catalog_snapshot.catalog.relation_name(table).unwrap_or_default();
         match self.database.refresh_catalog(set).await {
             Err(error) => error,
-            Ok(newest) if newest.map.routing != self.known.map.routing || table == MAP => moved(),
+            Ok(newest) if newest.map.routing_version != self.catalog_snapshot.map.routing_version || table == MAP => {
+                map_changed_error()
+            }
             Ok(_) if name.is_empty() => {
-                Error::retry("a schema on the search path was changed by a concurrent transaction")
+                Error::serialization_failure("a schema on the search path was changed by a concurrent transaction")
                     .with_hint("The transaction might succeed if retried.")
             }
-            Ok(_) => Error::retry(format!("table \"{name}\" was changed by a concurrent transaction"))
+            Ok(_) => Error::serialization_failure(format!("table \"{name}\" was changed by a concurrent transaction"))
                 .with_detail("TT005: the statement was planned with the table's earlier definition.")
                 .with_hint("The transaction might succeed if retried."),
         }
@@ -70,7 +73,7 @@ impl SessionTransaction {
     pub(super) async fn get_in(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
         self.read_from.get_or_insert(set);
         // Keys in the write buffer need no request that the catalog rows could join.
-        if self.pending.is_empty() || keys.iter().all(|key| self.txn.writes(set, key)) {
+        if self.pending.is_empty() || keys.iter().all(|key| self.txn.has_buffered_write(set, key)) {
             return self.get_relied_on(set, keys).await.map_err(self.fail());
         }
         let all = self.pending_keys_and(keys);
@@ -81,10 +84,10 @@ impl SessionTransaction {
         Ok(rows)
     }
 
-    pub(super) fn uses(&mut self, id: u32) {
+    pub(super) fn rely_on_catalog_row(&mut self, id: u32) {
         // Unmerged DDL has read the version row, which stands for all tables. A past catalog was read at its epoch.
         let has_read_version = self.altered.is_some() && !self.ddl.merges;
-        if !has_read_version && !self.txn.is_past() && !self.compared.contains(id) && self.pending.insert(id) {
+        if !has_read_version && !self.txn.is_historical() && !self.compared.contains(id) && self.pending.insert(id) {
             self.tables.log.rows.push(id);
         }
         self.want(id);
@@ -115,12 +118,12 @@ impl SessionTransaction {
 
     /// Whether a set has had the transaction's catalog since the change to its system rows at `index`.
     async fn confirm_catalog(&mut self, set: SetId, index: LogIndex) -> Result<bool, Error> {
-        let state = (index, self.known.version);
+        let state = (index, self.catalog_snapshot.version);
         if self.database.confirmed_catalogs.lock().get(&set) == Some(&state) {
             return Ok(true);
         }
         // Only a snapshot that is newer than the lock response is sure to show all changes up to that index.
-        let mut view = self.txn.view();
+        let mut view = self.txn.read_view();
         let mut rows = self.txn.get_in(&mut view, set, &[VersionRow::key()]).await.map_err(self.fail())?;
         let is_current = VersionRow::decode(rows.pop().flatten())? == state.1;
         if is_current {
@@ -133,25 +136,25 @@ impl SessionTransaction {
         if self.pending.is_empty() {
             return Ok(());
         }
-        self.take_cut(false).await?;
+        self.take_global_snapshot(false).await?;
         let set = self.comparing_set();
         if self.weak.as_ref().is_some_and(|weak| weak.has_adopted) {
             Box::pin(self.catch_up(&[set])).await?;
         }
-        let (set, rows) = Box::pin(self.get_anywhere(set, &self.pending_keys())).await?;
+        let (set, rows) = Box::pin(self.get_from_any_set(set, &self.pending_keys())).await?;
         self.compare(set, &rows).await
     }
 
     /// Reads catalog rows at `set`, and returns the set that responded. While no set participates, any other can
     /// replace one that is down.
-    pub(super) async fn get_anywhere(
+    pub(super) async fn get_from_any_set(
         &mut self,
         mut set: SetId,
         keys: &[Bytes],
     ) -> Result<(SetId, Vec<Option<Bytes>>), Error> {
-        let mut others = self.instead_of(set);
+        let mut others = self.fallback_sets(set);
         let rows = loop {
-            match (self.txn.get_to_check(set, keys).await, others.pop()) {
+            match (self.txn.get_even_if_doomed(set, keys).await, others.pop()) {
                 (Err(TxnError::Unavailable { set: down }), Some(other)) => (self.found_down, set) = (Some(down), other),
                 (read, _) => break read.map_err(self.fail())?,
             }
@@ -184,19 +187,20 @@ impl SessionTransaction {
     pub(super) fn accepts_changes(&self, id: u32) -> bool {
         self.weak.as_ref().is_some_and(|weak| {
             weak.validates_markers
-                && (weak.is_statement_checked || self.compared.contains(id) || weak.before.0.contains(id))
+                && (weak.is_statement_checked || self.compared.contains(id) || weak.at_statement_start.0.contains(id))
         })
     }
 
     /// Whether the writes under the transaction's version of a row are valid under `newer`.
     pub(super) fn is_compatible(&self, newer: &CatalogSnapshot, id: u32) -> bool {
         let test = if self.tables.lockers.contains(id) { Catalog::affects_lockers } else { Catalog::affects_writers };
-        newer.rows.get(&id) == self.known.rows.get(&id) || !self.affects(newer, id, test)
+        newer.rows.get(&id) == self.catalog_snapshot.rows.get(&id) || !self.affects(newer, id, test)
     }
 
     /// Whether rows have moved between the transaction's catalog and `newer`, or `test` objects to a row's change.
     pub(super) fn affects(&self, newer: &CatalogSnapshot, id: u32, test: fn(&Catalog, &Catalog, u32) -> bool) -> bool {
-        newer.map.routing != self.known.map.routing || test(&newer.catalog, &self.known.catalog, id)
+        newer.map.routing_version != self.catalog_snapshot.map.routing_version
+            || test(&newer.catalog, &self.catalog_snapshot.catalog, id)
     }
 
     /// Fails with 40001 unless the changes of these rows, which were found in `set`, are accepted and compatible.
@@ -207,7 +211,7 @@ impl SessionTransaction {
             conflict = changed.into_iter().find(|id| !self.is_compatible(&newest, *id));
         }
         match conflict {
-            Some(id) => Err(self.outdated(set, id).await),
+            Some(id) => Err(self.outdated_plan_error(set, id).await),
             None => Ok(()),
         }
     }
@@ -219,14 +223,14 @@ impl SessionTransaction {
         let is_new = self.pending.contains(id) && !self.accepts_changes(id);
         match self.weak.as_mut().filter(|weak| weak.validates_markers && is_new) {
             Some(weak) if has_table => weak.read_view.uses(id),
-            Some(weak) => weak.has_unseen_rows = true,
+            Some(weak) => weak.has_uncompared_rows = true,
             None => {}
         }
     }
 
     /// Checks the rows of a statement that has no table, with whose row they could be read.
-    pub(super) async fn check_unseen_rows(&mut self) -> Result<(), Error> {
-        let has_unseen = self.weak.as_mut().is_some_and(|weak| std::mem::take(&mut weak.has_unseen_rows));
+    pub(super) async fn check_uncompared_rows(&mut self) -> Result<(), Error> {
+        let has_unseen = self.weak.as_mut().is_some_and(|weak| std::mem::take(&mut weak.has_uncompared_rows));
         if has_unseen && !self.database.has_fresh_catalog() {
             Box::pin(self.renew_catalog()).await?;
         }

@@ -4,14 +4,14 @@ use std::time::SystemTime;
 
 use quorate_sql::catalog::Catalog;
 use quorate_sql::error::Error;
-use quorate_sql::storage::changes::{PLACE_OF_HISTORY, history_rows};
+use quorate_sql::storage::changes::{HISTORY_PLACEMENT, history_rows};
 use quorate_sql::storage::{Placement, Transaction as _};
 use quorate_sql::value::timestamp_from_system;
 
 use super::SessionTransaction;
 
 impl SessionTransaction {
-    pub(super) async fn write_record(&mut self) -> Result<(), Error> {
+    pub(super) async fn write_change_record(&mut self) -> Result<(), Error> {
         self.txn.read_as_of(None);
         // Any other write has already made the commit depend on the map.
         if !self.txn.has_written() && self.altered.is_none() {
@@ -25,7 +25,7 @@ impl SessionTransaction {
     }
 
     /// The same for a transaction with DDL, which commits `new` as this version of the catalog.
-    pub(super) async fn write_record_of_ddl(
+    pub(super) async fn write_ddl_change_record(
         &mut self,
         old: &Catalog,
         new: &Catalog,
@@ -33,9 +33,9 @@ impl SessionTransaction {
     ) -> Result<(), Error> {
         self.changes.push_committed_ddl(old, new, version)?;
         for (key, value) in history_rows(old, new, version) {
-            self.put_placed(PLACE_OF_HISTORY, key, value).await?;
+            self.put_placed(HISTORY_PLACEMENT, key, value).await?;
         }
-        if self.changes.is_empty() { Ok(()) } else { self.write_record().await }
+        if self.changes.is_empty() { Ok(()) } else { self.write_change_record().await }
     }
 
     async fn put_placed(&mut self, placement: Placement, key: bytes::Bytes, value: bytes::Bytes) -> Result<(), Error> {

@@ -19,28 +19,30 @@ use crate::store::catalog::range_of;
 const UNLOCKED_PARENTS_MAX: usize = 16;
 
 impl SessionTransaction {
-    /// See [`quorate_sql::storage::Transaction::hold_parents`].
+    /// See [`quorate_sql::storage::Transaction::lock_parents`].
     pub(super) async fn check_parents(
         &mut self,
         rows: &[(Placement, Bytes)],
         entries: &[(Placement, Bytes)],
     ) -> Result<Vec<Option<Bytes>>, Error> {
         if !self.has_lock_modes {
-            return self.get_keys(entries, ReadMode::Snapshot).await;
+            return self.get_keys(entries, ReadMode::Validated).await;
         }
         self.relies_on_map().await?;
         let (mut by_set, mut values) = (self.by_set(rows, false).await?, vec![None; entries.len()]);
         // An entry that the transaction has written needs no lock and no request.
-        for (set, places) in by_set.iter_mut().filter(|_| !entries.is_empty()) {
-            for at in places.extract_if(.., |at| self.txn.writes(*set, &entries[*at].1)).collect::<Vec<_>>() {
+        for (set, positions) in by_set.iter_mut().filter(|_| !entries.is_empty()) {
+            for at in
+                positions.extract_if(.., |at| self.txn.has_buffered_write(*set, &entries[*at].1)).collect::<Vec<_>>()
+            {
                 let own = self.txn.get(*set, std::slice::from_ref(&entries[at].1)).await;
                 values[at] = own.map_err(self.fail())?.pop().flatten();
             }
         }
-        by_set.retain(|(_, places)| !places.is_empty());
-        let check = |(set, places): &(SetId, Vec<usize>)| {
+        by_set.retain(|(_, positions)| !positions.is_empty());
+        let check = |(set, positions): &(SetId, Vec<usize>)| {
             let keys_of =
-                |all: &[(Placement, Bytes)]| places.iter().filter_map(|at| Some(all.get(*at)?.1.clone())).collect();
+                |all: &[(Placement, Bytes)]| positions.iter().filter_map(|at| Some(all.get(*at)?.1.clone())).collect();
             KeyCheck { set: *set, rows: keys_of(rows), reads: keys_of(entries) }
         };
         for part in by_set.extract_if(.., |(set, _)| self.txn.has_too_many_key_shares(*set)).collect::<Vec<_>>() {
@@ -48,18 +50,18 @@ impl SessionTransaction {
             part.1.into_iter().zip(found).for_each(|(at, value)| values[at] = value);
         }
         let checks = Vec::from_iter(by_set.iter().map(check));
-        let is_worth_locking = self.weak.is_some() || self.repeats || rows.len() > UNLOCKED_PARENTS_MAX;
+        let is_worth_locking = self.weak.is_some() || self.is_retry || rows.len() > UNLOCKED_PARENTS_MAX;
         if !self.txn.can_claim(&checks) {
-            self.end_optimism().await?;
+            self.end_optimistic().await?;
         } else if !is_worth_locking || self.optimistic.is_some() {
             checks.iter().for_each(|check| self.txn.claim_key_shares(check.set, &check.rows));
-            return self.get_keys(entries, ReadMode::Snapshot).await;
+            return self.get_keys(entries, ReadMode::Validated).await;
         }
         if checks.is_empty() {
             return Ok(values);
         }
         // A statement that may have waited must not become optimistic.
-        self.shortcut = None;
+        self.fast_path = None;
         self.validate_before_locking().await?;
         let found = match Box::pin(self.txn.check_keys(&checks)).await.map_err(self.fail()) {
             // The set may have left the database. A changed map makes the statement retry.
@@ -70,8 +72,8 @@ impl SessionTransaction {
         };
         self.read_from.get_or_insert(checks[0].set);
         self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
-        for ((_, places), found) in by_set.into_iter().zip(found) {
-            places.into_iter().zip(found).for_each(|(at, value)| values[at] = value);
+        for ((_, positions), found) in by_set.into_iter().zip(found) {
+            positions.into_iter().zip(found).for_each(|(at, value)| values[at] = value);
         }
         Ok(values)
     }
@@ -97,14 +99,14 @@ impl SessionTransaction {
         }
         self.relies_on_map().await?;
         // Without the parent's lock, a child would be refused instead of made to wait.
-        self.shortcut = None;
-        self.end_optimism().await?;
+        self.fast_path = None;
+        self.end_optimistic().await?;
         let batch = batch_of(entries, &self.by_set(entries, true).await?);
         Box::pin(self.txn.guard(&batch)).await.map_err(self.fail())?;
         Ok(true)
     }
 
-    /// See [`quorate_sql::storage::Transaction::await_removals`].
+    /// See [`quorate_sql::storage::Transaction::wait_for_deletes`].
     pub(super) async fn probe_keys(
         &mut self,
         keys: &[(Placement, Bytes)],
@@ -112,7 +114,7 @@ impl SessionTransaction {
         if !self.has_lock_modes || !self.is_read_committed() {
             return Ok(None);
         }
-        self.shortcut = None;
+        self.fast_path = None;
         self.relies_on_map().await?;
         self.validate_before_locking().await?;
         let by_set = self.by_set(keys, false).await?;

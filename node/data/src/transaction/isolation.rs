@@ -10,25 +10,25 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_sql::catalog::Catalog;
 use quorate_sql::error::Error;
-use quorate_sql::storage::{DetachedView, Isolation, StatementOptions};
-use quorate_txn::coordinator::{self, View};
+use quorate_sql::storage::{DetachedReadView, Isolation, StatementOptions};
+use quorate_txn::coordinator::{self, ReadView};
 use quorate_txn::protocol::SetId;
 
 use super::id_set::IdSet;
-use super::{CutAt, SessionTransaction};
-use crate::database::errors::moved;
+use super::{GlobalSnapshotAt, SessionTransaction};
+use crate::database::errors::map_changed_error;
 use crate::store::catalog::{CatalogSnapshot, VersionRow, table_key};
 
 /// The state of a transaction below SERIALIZABLE.
 pub(super) struct WeakIsolation {
     pub(super) isolation: Isolation,
     /// The running statement is the whole transaction.
-    alone: bool,
+    is_autocommit: bool,
     /// See [`StatementOptions::locks_tables`].
     pub(super) locks_tables: bool,
-    pub(super) read_view: ReadView,
+    pub(super) read_view: StatementView,
     /// When the running statement's views take a global read snapshot.
-    statement_cut: CutAt,
+    statement_snapshot_at: GlobalSnapshotAt,
     /// Sets that the transaction's own snapshot has caught up with since the statement began, or last waited.
     pub(super) caught_up: Vec<SetId>,
     /// The last set in which the running statement has locked rows.
@@ -41,67 +41,77 @@ pub(super) struct WeakIsolation {
     /// The catalog may be newer than the transaction's snapshot.
     pub(super) has_adopted: bool,
     /// `pending` and `compares_map` when the statement began.
-    pub(super) before: (IdSet, bool),
+    pub(super) at_statement_start: (IdSet, bool),
     /// The commit validates the markers of catalog rows instead of the rows.
     pub(super) validates_markers: bool,
     /// Compatible DDL is no conflict even for the rows that only the running statement uses.
     pub(super) is_statement_checked: bool,
     /// The running statement relies on catalog rows that no view compares.
-    pub(super) has_unseen_rows: bool,
+    pub(super) has_uncompared_rows: bool,
 }
 
 /// A read view, and the tables of the statements that read in it.
-pub(super) struct ReadView {
-    pub(super) view: View,
-    pub(super) cut: CutAt,
+pub(super) struct StatementView {
+    pub(super) view: ReadView,
+    pub(super) global_snapshot_at: GlobalSnapshotAt,
     /// Tables not yet passed to the transaction for validation.
     pub(super) used: IdSet,
     /// Tables still to be compared in the view.
-    unseen: IdSet,
+    uncompared: IdSet,
     /// The map's routing version when the view was detached.
     routing: Option<u64>,
 }
 
-impl ReadView {
-    fn new(txn: &mut coordinator::Transaction, cut: CutAt) -> ReadView {
-        ReadView::of(txn.view(), cut)
+impl StatementView {
+    fn new(txn: &mut coordinator::Transaction, snapshot_at: GlobalSnapshotAt) -> StatementView {
+        StatementView::of(txn.read_view(), snapshot_at)
     }
 
-    fn of(view: View, cut: CutAt) -> ReadView {
-        ReadView { view, cut, used: IdSet::default(), unseen: IdSet::default(), routing: None }
+    fn of(view: ReadView, snapshot_at: GlobalSnapshotAt) -> StatementView {
+        StatementView {
+            view,
+            global_snapshot_at: snapshot_at,
+            used: IdSet::default(),
+            uncompared: IdSet::default(),
+            routing: None,
+        }
     }
 
     pub(super) fn uses(&mut self, table: u32) {
         self.used.insert(table);
-        self.unseen.insert(table);
+        self.uncompared.insert(table);
     }
 }
 
 impl SessionTransaction {
     /// Fixes the isolation level at the first statement, and gives each READ COMMITTED statement a new view.
     pub(super) fn begin_view(&mut self, options: StatementOptions) {
-        let StatementOptions { isolation, alone, repeated, locks_tables, .. } = options;
-        let is_first = !std::mem::replace(&mut self.has_level, true);
+        let StatementOptions { isolation, single_statement: alone, is_retry: repeated, locks_tables, .. } = options;
+        let is_first = !std::mem::replace(&mut self.has_begun_statement, true);
         // A retried statement must not conflict again.
-        let cut = if repeated || isolation == Isolation::RepeatableRead { CutAt::Any } else { CutAt::Scan };
-        if is_first && isolation != Isolation::Serializable && self.queues && !self.txn.is_past() {
+        let snapshot_at = if repeated || isolation == Isolation::RepeatableRead {
+            GlobalSnapshotAt::Any
+        } else {
+            GlobalSnapshotAt::Scan
+        };
+        if is_first && isolation != Isolation::Serializable && self.queues && !self.txn.is_historical() {
             self.txn.scope_reads_to_savepoints();
-            let (read_view, before) = (ReadView::new(&mut self.txn, cut), Default::default());
+            let (read_view, before) = (StatementView::new(&mut self.txn, snapshot_at), Default::default());
             self.weak = Some(Box::new(WeakIsolation {
                 isolation,
-                alone,
+                is_autocommit: alone,
                 locks_tables,
                 read_view,
-                statement_cut: cut,
+                statement_snapshot_at: snapshot_at,
                 caught_up: Vec::new(),
                 locked_in: None,
                 locked_ahead: 0,
                 is_plain_change: false,
                 has_adopted: false,
-                before,
+                at_statement_start: before,
                 validates_markers: false,
                 is_statement_checked: false,
-                has_unseen_rows: false,
+                has_uncompared_rows: false,
             }));
             // An autocommit statement is retried instead, and is checked only by its commit.
             if !alone {
@@ -111,11 +121,12 @@ impl SessionTransaction {
         let Some(weak) = &mut self.weak else { return };
         weak.caught_up.clear();
         weak.is_statement_checked = false;
-        (weak.locked_in, weak.statement_cut, weak.is_plain_change) = (None, cut, false);
-        (weak.alone, weak.locks_tables, weak.before) = (alone, locks_tables, (self.pending.clone(), self.compares_map));
+        (weak.locked_in, weak.statement_snapshot_at, weak.is_plain_change) = (None, snapshot_at, false);
+        (weak.is_autocommit, weak.locks_tables, weak.at_statement_start) =
+            (alone, locks_tables, (self.pending.clone(), self.compares_map));
         if weak.isolation == Isolation::ReadCommitted && !is_first {
-            weak.read_view = ReadView::new(&mut self.txn, cut);
-            self.adopt(self.database.known());
+            weak.read_view = StatementView::new(&mut self.txn, snapshot_at);
+            self.adopt(self.database.catalog_snapshot());
         }
     }
 
@@ -123,18 +134,18 @@ impl SessionTransaction {
         self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::ReadCommitted)
     }
 
-    /// See [`quorate_sql::storage::Transaction::renew_view`].
-    pub(super) fn begin_nested_view(&mut self) -> Option<DetachedView> {
+    /// See [`quorate_sql::storage::Transaction::renew_read_view`].
+    pub(super) fn begin_nested_view(&mut self) -> Option<DetachedReadView> {
         let weak = self.weak.as_mut().filter(|weak| weak.isolation == Isolation::ReadCommitted)?;
         weak.caught_up.clear();
-        let fresh = ReadView::new(&mut self.txn, weak.statement_cut);
+        let fresh = StatementView::new(&mut self.txn, weak.statement_snapshot_at);
         Some(Box::new(std::mem::replace(&mut weak.read_view, fresh)))
     }
 
     /// Adopts a newer catalog, unless it changes something that the transaction depends on. Returns whether the
     /// transaction now has the newest one.
     pub(super) fn adopt(&mut self, new: Arc<CatalogSnapshot>) -> bool {
-        if new.version.version <= self.known.version.version {
+        if new.version.version <= self.catalog_snapshot.version.version {
             return true;
         }
         let has_changed = |id: &u32| {
@@ -142,9 +153,9 @@ impl SessionTransaction {
                 true => !self.affects(&new, *id, Catalog::affects_lockers),
                 false => self.accepts_changes(*id) && self.is_compatible(&new, *id),
             };
-            new.rows.get(id) != self.known.rows.get(id) && !is_accepted()
+            new.rows.get(id) != self.catalog_snapshot.rows.get(id) && !is_accepted()
         };
-        let has_moved = new.map.routing != self.known.map.routing;
+        let has_moved = new.map.routing_version != self.catalog_snapshot.map.routing_version;
         if self.compared.iter().chain(self.pending.iter()).any(has_changed)
             || (has_moved && !self.wrote_to.is_empty())
             || !self.rebase_onto(new)
@@ -160,47 +171,52 @@ impl SessionTransaction {
     }
 
     /// At REPEATABLE READ, a block's first statement fixes its snapshot, whatever that statement reads.
-    pub(super) fn needs_first_cut(&self) -> bool {
+    pub(super) fn needs_first_snapshot(&self) -> bool {
         self.weak.as_ref().is_some_and(|weak| {
             weak.isolation == Isolation::RepeatableRead
-                && !weak.alone
+                && !weak.is_autocommit
                 && !weak.locks_tables
-                && weak.read_view.cut == CutAt::Any
+                && weak.read_view.global_snapshot_at == GlobalSnapshotAt::Any
         })
     }
 
-    /// Takes the snapshot that [`Self::needs_first_cut`] asks for.
-    pub(super) async fn take_first_cut(&mut self) -> Result<(), Error> {
-        let routing = self.known.map.routing;
-        self.take_view_cut(false).await?;
+    /// Takes the snapshot that [`Self::needs_first_snapshot`] asks for.
+    pub(super) async fn take_first_snapshot(&mut self) -> Result<(), Error> {
+        let routing = self.catalog_snapshot.map.routing_version;
+        self.take_view_snapshot(false).await?;
         // Later statements could not be replanned.
-        self.database.refresh_anywhere().await?;
-        let is_newest = self.adopt(self.database.known());
-        if is_newest && self.known.map.routing == routing { Ok(()) } else { Err(moved()) }
+        self.database.refresh_from_any_set().await?;
+        let is_newest = self.adopt(self.database.catalog_snapshot());
+        if is_newest && self.catalog_snapshot.map.routing_version == routing {
+            Ok(())
+        } else {
+            Err(map_changed_error())
+        }
     }
 
     /// Called before a read in the view: takes a global read snapshot if this kind of read needs one.
     ///
     /// A database of one set needs it too. A staged commit leaves uncertain versions (rule 3, uncertainty interval),
     /// and a REPEATABLE READ block or a cursor can neither move its snapshot past them nor be retried.
-    pub(super) async fn take_view_cut(&mut self, scan: bool) -> Result<(), Error> {
-        let routing = self.known.map.routing;
+    pub(super) async fn take_view_snapshot(&mut self, scan: bool) -> Result<(), Error> {
+        let routing = self.catalog_snapshot.map.routing_version;
         let Some(weak) = &mut self.weak else { return Ok(()) };
         if weak.read_view.routing.is_some_and(|detached| detached != routing) {
-            return Err(moved());
+            return Err(map_changed_error());
         }
-        let is_wanted = weak.read_view.cut == CutAt::Any || (weak.read_view.cut == CutAt::Scan && scan);
+        let is_wanted = weak.read_view.global_snapshot_at == GlobalSnapshotAt::Any
+            || (weak.read_view.global_snapshot_at == GlobalSnapshotAt::Scan && scan);
         if weak.read_view.view.has_begun() || !is_wanted {
             return Ok(());
         }
-        weak.read_view.cut = CutAt::None;
+        weak.read_view.global_snapshot_at = GlobalSnapshotAt::None;
         Box::pin(self.take_read_snapshot(true, scan)).await
     }
 
     /// Reads keys of a set in the view, together with the catalog rows that are still to be compared there.
     pub(super) async fn get_in_view(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
         self.read_from.get_or_insert(set);
-        let tables = self.unseen_tables(set);
+        let tables = self.uncompared_tables(set);
         let Some(weak) = &mut self.weak else { return Err(Error::internal("a serializable transaction has no view")) };
         let all: Vec<Bytes> = tables.iter().copied().map(table_key).chain(keys.iter().cloned()).collect();
         let mut rows = self.txn.get_in(&mut weak.read_view.view, set, &all).await.map_err(self.fail())?;
@@ -210,27 +226,28 @@ impl SessionTransaction {
     }
 
     /// The tables whose catalog rows the next read of `set` in the view must compare.
-    pub(super) fn unseen_tables(&self, set: SetId) -> Vec<u32> {
-        let unseen = self.weak.iter().flat_map(|weak| weak.read_view.unseen.iter()).copied();
-        unseen.filter(|table| !self.txn.writes(set, &table_key(*table))).collect()
+    pub(super) fn uncompared_tables(&self, set: SetId) -> Vec<u32> {
+        let uncompared = self.weak.iter().flat_map(|weak| weak.read_view.uncompared.iter()).copied();
+        uncompared.filter(|table| !self.txn.has_buffered_write(set, &table_key(*table))).collect()
     }
 
-    /// Compares the catalog rows of [`Self::unseen_tables`] with those that the statement was planned with.
+    /// Compares the catalog rows of [`Self::uncompared_tables`] with those that the statement was planned with.
     pub(super) async fn compare_in_view(
         &mut self,
         set: SetId,
         tables: &[u32],
         rows: &[Option<Bytes>],
     ) -> Result<(), Error> {
-        let changed = tables.iter().zip(rows).filter(|(table, row)| row.as_ref() != self.known.rows.get(*table));
+        let changed =
+            tables.iter().zip(rows).filter(|(table, row)| row.as_ref() != self.catalog_snapshot.rows.get(*table));
         let changed = Vec::from_iter(changed.map(|(table, _)| *table));
         if let Some(&table) = changed.first() {
             if !self.weak.as_ref().is_some_and(|weak| weak.is_statement_checked) {
-                return Err(Box::pin(self.outdated(set, table)).await);
+                return Err(Box::pin(self.outdated_plan_error(set, table)).await);
             }
             Box::pin(self.require_compatible(set, changed)).await?;
         }
-        self.weak.iter_mut().for_each(|weak| weak.read_view.unseen.clear());
+        self.weak.iter_mut().for_each(|weak| weak.read_view.uncompared.clear());
         Ok(())
     }
 
@@ -239,13 +256,13 @@ impl SessionTransaction {
         let Some(weak) = &mut self.weak else { return };
         for &table in std::mem::take(&mut weak.read_view.used).iter() {
             self.compares_map |= self.altered.is_none();
-            self.uses(table);
+            self.rely_on_catalog_row(table);
         }
     }
 
     /// Whether a conflict at the commit only causes a retry that no client can tell from the first attempt. That holds
     /// for an autocommit change by key even after a lock wait, since it has no view that the retry would replace.
-    pub(super) fn is_retried_unseen(&self) -> bool {
+    pub(super) fn is_retried_transparently(&self) -> bool {
         self.is_first_attempt
             && self.weak.as_ref().is_some_and(|weak| {
                 weak.isolation == Isolation::ReadCommitted && weak.is_plain_change && !weak.read_view.view.has_begun()
@@ -255,10 +272,10 @@ impl SessionTransaction {
     /// Advances the snapshot before a range read that the commit depends on, which must not be older than the
     /// statement. An optimistic statement has waited for no lock, so it can be retried if its snapshot is too old.
     pub(super) async fn catch_up(&mut self, sets: &[SetId]) -> Result<(), Error> {
-        let may_be_behind = self.optimistic.is_some() || self.is_retried_unseen();
+        let may_be_behind = self.optimistic.is_some() || self.is_retried_transparently();
         let Some(weak) = self.weak.as_ref().filter(|_| !may_be_behind) else { return Ok(()) };
         let behind: Vec<SetId> = sets.iter().copied().filter(|set| !weak.caught_up.contains(set)).collect();
-        Box::pin(self.txn.catch_up_with(&behind)).await.map_err(self.fail())?;
+        Box::pin(self.txn.advance_to_latest_in(&behind)).await.map_err(self.fail())?;
         self.weak.iter_mut().for_each(|weak| weak.caught_up.extend(&behind));
         Ok(())
     }
@@ -268,11 +285,13 @@ impl SessionTransaction {
         let Some(weak) = &mut self.weak else { return Ok(()) };
         if !weak.read_view.view.has_begun() {
             // Tables that earlier statements depend on change only compatibly, which is announced, or fail the commit.
-            weak.read_view.unseen.retain(|table| !self.compared.contains(*table) && !weak.before.0.contains(*table));
-            if weak.alone {
+            weak.read_view
+                .uncompared
+                .retain(|table| !self.compared.contains(*table) && !weak.at_statement_start.0.contains(*table));
+            if weak.is_autocommit {
                 self.rely_on_tables();
-            } else if !weak.read_view.unseen.is_empty() && !weak.locks_tables {
-                if weak.isolation == Isolation::ReadCommitted && weak.read_view.unseen.is_subset(&self.pending) {
+            } else if !weak.read_view.uncompared.is_empty() && !weak.locks_tables {
+                if weak.isolation == Isolation::ReadCommitted && weak.read_view.uncompared.is_subset(&self.pending) {
                     return self.check_written_tables().await;
                 }
                 self.get_in_view(self.reading_set(), &[]).await?;
@@ -291,15 +310,19 @@ impl SessionTransaction {
         let set = weak.locked_in.or_else(led).unwrap_or(reading);
         // With an element of the set, the rows are read here. Without one, that would take a request.
         let remote = weak.locked_in.filter(|set| !router.has_element(*set));
-        let state = remote.and_then(|set| self.txn.system_index(set)).map(|index| (index, self.known.version));
+        let state =
+            remote.and_then(|set| self.txn.system_index(set)).map(|index| (index, self.catalog_snapshot.version));
         if state.is_some() && self.database.confirmed_catalogs.lock().get(&set) == state.as_ref() {
-            weak.read_view.unseen.clear();
+            weak.read_view.uncompared.clear();
             return Ok(());
         }
         // Only a snapshot that is newer than the lock response is sure to show all changes up to that index.
-        let view = if state.is_some() { self.txn.view() } else { self.txn.system_view(weak.locked_in) };
-        let unseen = weak.read_view.unseen.clone();
-        let read_view = std::mem::replace(&mut weak.read_view, ReadView { unseen, ..ReadView::of(view, CutAt::None) });
+        let view = if state.is_some() { self.txn.read_view() } else { self.txn.system_read_view(weak.locked_in) };
+        let uncompared = weak.read_view.uncompared.clone();
+        let read_view = std::mem::replace(
+            &mut weak.read_view,
+            StatementView { uncompared, ..StatementView::of(view, GlobalSnapshotAt::None) },
+        );
         let checked = self.get_in_view(set, &Vec::from_iter(state.map(|_| VersionRow::key()))).await;
         // A statement that goes on must not read table rows in the system view.
         if let Some(weak) = &mut self.weak {
@@ -329,45 +352,52 @@ impl SessionTransaction {
         };
         // Its reads may be stale, and its locks out of order.
         if self.optimistic.is_some() {
-            return Err(Error::retry("could not serialize access due to concurrent update"));
+            return Err(Error::serialization_failure("could not serialize access due to concurrent update"));
         }
         weak.locked_ahead = 0;
-        (self.pending, self.compares_map) = weak.before.clone();
+        (self.pending, self.compares_map) = weak.at_statement_start.clone();
         self.expected.clear();
         self.undo_promotions();
         self.compare_pending().await?;
         self.txn.validate().await.map_err(self.fail())?;
-        if self.adopt(self.database.known()) { Ok(()) } else { Err(changed_catalog()) }
+        if self.adopt(self.database.catalog_snapshot()) { Ok(()) } else { Err(catalog_changed_error()) }
     }
 
     /// Whether the catalog is the newest, at READ COMMITTED; `false` if there is a newer one now. The commit does not
     /// rely on the answer.
     pub(super) async fn renew_catalog(&mut self) -> Result<bool, Error> {
-        let before = self.known.version;
-        self.database.refresh_anywhere().await?;
-        if self.adopt(self.database.known()) { Ok(self.known.version == before) } else { Err(changed_catalog()) }
+        let before = self.catalog_snapshot.version;
+        self.database.refresh_from_any_set().await?;
+        if self.adopt(self.database.catalog_snapshot()) {
+            Ok(self.catalog_snapshot.version == before)
+        } else {
+            Err(catalog_changed_error())
+        }
     }
 
-    /// See [`quorate_sql::storage::Transaction::detach_view`].
-    pub(super) async fn detach(&mut self) -> Result<Option<DetachedView>, Error> {
+    /// See [`quorate_sql::storage::Transaction::detach_read_view`].
+    pub(super) async fn detach(&mut self) -> Result<Option<DetachedReadView>, Error> {
         let Some(weak) = self.weak.as_mut().filter(|weak| weak.isolation == Isolation::ReadCommitted) else {
             return Ok(None);
         };
-        if weak.read_view.cut == CutAt::Scan {
+        if weak.read_view.global_snapshot_at == GlobalSnapshotAt::Scan {
             if weak.read_view.view.has_begun() {
                 // Validation could fail after rows were already sent.
-                return Err(Error::retry("a large result needs a snapshot of all replica sets"));
+                return Err(Error::serialization_failure("a large result needs a snapshot of all replica sets"));
             }
-            weak.read_view.cut = CutAt::Any;
+            weak.read_view.global_snapshot_at = GlobalSnapshotAt::Any;
         }
-        self.take_view_cut(false).await?;
+        self.take_view_snapshot(false).await?;
         self.get_in_view(self.reading_set(), &[]).await?;
-        let (fresh, routing) = (ReadView::new(&mut self.txn, CutAt::Scan), Some(self.known.map.routing));
+        let (fresh, routing) = (
+            StatementView::new(&mut self.txn, GlobalSnapshotAt::Scan),
+            Some(self.catalog_snapshot.map.routing_version),
+        );
         let detached = self.weak.as_mut().map(|weak| std::mem::replace(&mut weak.read_view, fresh));
-        Ok(detached.map(|read_view| Box::new(ReadView { routing, ..read_view }) as DetachedView))
+        Ok(detached.map(|read_view| Box::new(StatementView { routing, ..read_view }) as DetachedReadView))
     }
 }
 
-pub(super) fn changed_catalog() -> Error {
-    Error::retry("the catalog was changed by a concurrent transaction")
+pub(super) fn catalog_changed_error() -> Error {
+    Error::serialization_failure("the catalog was changed by a concurrent transaction")
 }

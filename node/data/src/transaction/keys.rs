@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::future::join;
 use quorate_sql::error::Error;
 use quorate_sql::storage::{IfLocked, Isolation, LockStrength, Placement, ReadMode, RowLock};
-use quorate_txn::coordinator::{HELD_ROWS_MAX, IfHeld, Locked, Locking, SetReads, TxnError};
+use quorate_txn::coordinator::{HELD_ROWS_MAX, IfHeld, LockParams, LockResult, SetReads, TxnError};
 use quorate_txn::protocol::{LockMode, SetId, is_system_key};
 
 use super::SessionTransaction;
@@ -27,56 +27,63 @@ impl SessionTransaction {
     ) -> Result<Vec<Option<Bytes>>, Error> {
         let in_view = mode == ReadMode::Client && self.weak.is_some();
         if in_view {
-            self.take_view_cut(false).await?;
+            self.take_view_snapshot(false).await?;
         } else {
             self.relies_on_map().await?;
         }
-        if self.shortcut.is_some() && self.take_shortcut(keys, mode) {
-            mode = ReadMode::Snapshot;
+        if self.fast_path.is_some() && self.try_fast_path(keys, mode) {
+            mode = ReadMode::Validated;
         }
         match mode {
             ReadMode::Lock(how) => return Box::pin(self.lock_keys(keys, how, true)).await,
             // The statement has removed these unique keys. A rival's lock on one would only make it retry.
-            ReadMode::Claim | ReadMode::Vacate if self.is_retried_unseen() && self.has_deleted(keys) => {
+            ReadMode::UniqueCheck | ReadMode::UniqueRemoval
+                if self.is_retried_transparently() && self.has_deleted(keys) =>
+            {
                 return Ok(vec![None; keys.len()]);
             }
-            ReadMode::Claim | ReadMode::Vacate if self.weak.is_some() || (self.repeats && self.queues) => {
-                let strength = RowLock::for_change(mode == ReadMode::Vacate).strength;
+            ReadMode::UniqueCheck | ReadMode::UniqueRemoval
+                if self.weak.is_some() || (self.is_retry && self.queues) =>
+            {
+                let strength = RowLock::for_change(mode == ReadMode::UniqueRemoval).strength;
                 return Box::pin(self.lock_keys(keys, RowLock { strength, ..RowLock::EXCLUSIVE }, false)).await;
             }
-            _ => self.take_cut(false).await?,
+            _ => self.take_global_snapshot(false).await?,
         }
         // The most common read needs no grouping by set.
         if let [(Placement::Slot(slot), key)] = keys
             && !(in_view || self.partial.allowed || self.is_closed(*slot))
         {
-            return self.get_in(self.known.map.owner(*slot), std::slice::from_ref(key)).await;
+            return self.get_in(self.catalog_snapshot.map.owner(*slot), std::slice::from_ref(key)).await;
         }
         let mut values = vec![None; keys.len()];
         let by_set = self.by_set(keys, false).await?;
-        let keys_at = |places: &[usize]| -> Vec<Bytes> { places.iter().map(|at| keys[*at].1.clone()).collect() };
+        let keys_at = |positions: &[usize]| -> Vec<Bytes> { positions.iter().map(|at| keys[*at].1.clone()).collect() };
         let reads_newest = !in_view && self.reads_newest();
         if (by_set.len() > 1 || self.partial.allowed) && !reads_newest {
-            let reads =
-                |(set, places): &(SetId, Vec<usize>)| SetReads { set: *set, keys: keys_at(places), ranges: Vec::new() };
+            let reads = |(set, positions): &(SetId, Vec<usize>)| SetReads {
+                set: *set,
+                keys: keys_at(positions),
+                ranges: Vec::new(),
+            };
             let batch = by_set.iter().map(reads).collect();
             let results = Box::pin(self.read_batch(batch, in_view)).await?;
-            for ((_, places), results) in by_set.into_iter().zip(results) {
-                places.into_iter().zip(results.values).for_each(|(at, value)| values[at] = value);
+            for ((_, positions), results) in by_set.into_iter().zip(results) {
+                positions.into_iter().zip(results.values).for_each(|(at, value)| values[at] = value);
             }
             return Ok(values);
         }
         if by_set.len() > 1 && !self.partial.allowed {
             return Box::pin(self.get_newest(keys, by_set)).await;
         }
-        for (set, places) in by_set {
-            let wanted = keys_at(&places);
+        for (set, positions) in by_set {
+            let wanted = keys_at(&positions);
             let found = if in_view {
                 Box::pin(self.get_in_view(set, &wanted)).await?
             } else {
                 self.get_in(set, &wanted).await?
             };
-            for (at, value) in places.into_iter().zip(found) {
+            for (at, value) in positions.into_iter().zip(found) {
                 values[at] = value;
             }
         }
@@ -86,7 +93,7 @@ impl SessionTransaction {
     /// Whether the write buffer holds a deletion of each key.
     fn has_deleted(&self, keys: &[(Placement, Bytes)]) -> bool {
         keys.iter().all(|(placement, key)| {
-            matches!(placement, Placement::Slot(slot) if self.txn.deletes(self.known.map.owner(*slot), key))
+            matches!(placement, Placement::Slot(slot) if self.txn.has_buffered_delete(self.catalog_snapshot.map.owner(*slot), key))
         })
     }
 
@@ -96,13 +103,13 @@ impl SessionTransaction {
         for (at, (placement, _)) in keys.iter().enumerate() {
             // Changing a duplicated row locks it in every set.
             let sets = if locks && *placement == Placement::Duplicate {
-                self.complete()
+                self.readable_sets()
             } else {
                 self.sets(*placement).await?
             };
             for set in sets {
                 match by_set.iter_mut().find(|(known, _)| *known == set) {
-                    Some((_, places)) => places.push(at),
+                    Some((_, positions)) => positions.push(at),
                     None => by_set.push((set, vec![at])),
                 }
             }
@@ -120,38 +127,43 @@ impl SessionTransaction {
             }
             LockStrength::KeyShare | LockStrength::Share => LockMode::Shared,
             // Serializable children do not lock their parents, so they would be refused instead of made to wait.
-            LockStrength::Update if self.has_lock_modes && (self.weak.is_some() || self.repeats) => LockMode::Removal,
+            LockStrength::Update if self.has_lock_modes && (self.weak.is_some() || self.is_retry) => LockMode::Removal,
             LockStrength::Move if self.has_lock_modes => LockMode::Move,
             LockStrength::NoKeyUpdate | LockStrength::Update | LockStrength::Move => LockMode::Exclusive,
         }
     }
 
-    /// Locks keys. `is_seen` means that the client sees the rows, so at REPEATABLE READ they must not be newer than its
+    /// Locks keys. `is_client_read` means that the client sees the rows, so at REPEATABLE READ they must not be newer than its
     /// view.
     async fn lock_keys(
         &mut self,
         keys: &[(Placement, Bytes)],
         how: RowLock,
-        is_seen: bool,
+        is_client_read: bool,
     ) -> Result<Vec<Option<Bytes>>, Error> {
         let skip = how.if_locked != IfLocked::Wait;
         if skip && !self.queues {
             self.database.require_level_2("NOWAIT or SKIP LOCKED")?;
-            return Err(Error::retry("the grid was upgraded during the transaction"));
+            return Err(Error::serialization_failure("the grid was upgraded during the transaction"));
         }
-        let is_seen = is_seen && !keys.iter().any(|(_, key)| is_system_key(key));
-        let only_rows = how.only_rows && is_seen && self.has_lock_modes && self.weak.is_some();
+        let is_client_read = is_client_read && !keys.iter().any(|(_, key)| is_system_key(key));
+        let only_rows = how.only_existing_rows && is_client_read && self.has_lock_modes && self.weak.is_some();
         let is_explicit = how.is_explicit && self.has_lock_modes;
-        let mut locking = Locking { mode: self.lock_mode(how.strength), only_rows, is_explicit, ..Locking::default() };
+        let mut locking = LockParams {
+            mode: self.lock_mode(how.strength),
+            existing_only: only_rows,
+            is_explicit,
+            ..LockParams::default()
+        };
         let mut by_set = self.by_set(keys, true).await?;
         // A consistent lock order avoids deadlocks.
         by_set.sort_unstable_by_key(|(set, _)| *set);
         let is_repeatable = self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::RepeatableRead);
-        let values = if skip || (is_seen && is_repeatable) {
-            if is_seen {
+        let values = if skip || (is_client_read && is_repeatable) {
+            if is_client_read {
                 self.validate_before_locking().await?;
             }
-            Box::pin(self.lock_in_turn(keys, by_set, locking, how.if_locked, is_seen)).await?
+            Box::pin(self.lock_sequentially(keys, by_set, locking, how.if_locked, is_client_read)).await?
         } else {
             let aborts = self.aborts_on_held_locks(keys.len()).await?;
             let mut batch = batch_of(keys, &by_set);
@@ -159,16 +171,16 @@ impl SessionTransaction {
                 self.add_skipped_lock(&mut batch, &mut locking.mode);
             }
             let if_held = if aborts { IfHeld::Abort } else { IfHeld::Wait };
-            let values = self.lock_batch(&batch, locking, if_held, is_seen).await?;
+            let values = self.lock_batch(&batch, locking, if_held, is_client_read).await?;
             in_key_order(keys.len(), by_set, &batch, values)
         };
         self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
         // As in PostgreSQL, a statement still applies to a row that has got another key since it was found.
         if self.weak.as_ref().is_some_and(|weak| self.txn.take_move_after(&weak.read_view.view)) && !skip {
-            return Err(Error::retry("could not serialize access due to concurrent update"));
+            return Err(Error::serialization_failure("could not serialize access due to concurrent update"));
         }
         // The row may have moved, and a client that is told it does not exist may never commit.
-        if is_seen && values.contains(&None) {
+        if is_client_read && values.contains(&None) {
             Box::pin(self.compare_pending()).await?;
         }
         Ok(values)
@@ -184,10 +196,10 @@ impl SessionTransaction {
         if keys.len() < SCANNED_ROWS_MIN || self.partial.allowed {
             return Ok(0);
         }
-        self.shortcut = None;
+        self.fast_path = None;
         self.relies_on_map().await?;
         let owner = |(placement, _): &(Placement, Bytes)| match placement {
-            Placement::Slot(slot) if !self.is_closed(*slot) => Some(self.known.map.owner(*slot)),
+            Placement::Slot(slot) if !self.is_closed(*slot) => Some(self.catalog_snapshot.map.owner(*slot)),
             _ => None,
         };
         let Some(set) = owner(&keys[0]).filter(|set| keys.iter().all(|key| owner(key) == Some(*set))) else {
@@ -201,7 +213,7 @@ impl SessionTransaction {
         let (view, mode) = (self.weak.as_ref().map(|weak| &weak.read_view.view), self.lock_mode(strength));
         let locked = self.txn.lock_scanned(view, set, &keys, mode).await;
         // The set may hold locks even after an error.
-        self.writes_in(set);
+        self.note_write_in(set);
         self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
         Ok(if locked.map_err(self.fail())? { keys.len() } else { 0 })
     }
@@ -216,7 +228,7 @@ impl SessionTransaction {
             return self.get_keys(keys, ReadMode::EXCLUSIVE).await.map(drop);
         }
         // A statement that may have waited must not become optimistic.
-        self.shortcut = None;
+        self.fast_path = None;
         self.relies_on_map().await?;
         let mut batch = Vec::new();
         let next: Vec<_> = next.iter().filter(|key| !keys.contains(key)).cloned().collect();
@@ -225,7 +237,7 @@ impl SessionTransaction {
             by_set.sort_unstable_by_key(|(set, _)| *set);
             batch.extend(batch_of(step, &by_set));
         }
-        self.lock_batch(&batch, Locking::default(), IfHeld::Wait, true).await?;
+        self.lock_batch(&batch, LockParams::default(), IfHeld::Wait, true).await?;
         self.weak.iter_mut().for_each(|weak| weak.caught_up.clear());
         Ok(())
     }
@@ -243,7 +255,9 @@ impl SessionTransaction {
         }
         self.relies_on_map().await?;
         let with_set = |(placement, key): &(Placement, Bytes)| match placement {
-            Placement::Slot(slot) if !self.is_closed(*slot) => Some((self.known.map.owner(*slot), key.clone())),
+            Placement::Slot(slot) if !self.is_closed(*slot) => {
+                Some((self.catalog_snapshot.map.owner(*slot), key.clone()))
+            }
             _ => None,
         };
         let keys: Vec<(SetId, Bytes)> = keys.iter().map_while(with_set).take(HELD_ROWS_MAX).collect();
@@ -251,7 +265,7 @@ impl SessionTransaction {
             return Ok(());
         }
         let locked = self.txn.lock_ahead(&keys, self.lock_mode(strength)).await.map_err(self.fail())?;
-        keys[..locked].iter().for_each(|(set, _)| self.writes_in(*set));
+        keys[..locked].iter().for_each(|(set, _)| self.note_write_in(*set));
         self.weak.iter_mut().for_each(|weak| weak.locked_ahead = locked);
         Ok(())
     }
@@ -261,58 +275,60 @@ impl SessionTransaction {
     async fn lock_batch(
         &mut self,
         batch: &[(SetId, Vec<Bytes>)],
-        how: Locking<'static>,
+        how: LockParams<'static>,
         if_held: IfHeld,
-        is_seen: bool,
+        is_client_read: bool,
     ) -> Result<Vec<Vec<Option<Bytes>>>, Error> {
-        if is_seen && if_held == IfHeld::Wait {
+        if is_client_read && if_held == IfHeld::Wait {
             self.validate_before_locking().await?;
         }
-        let validates = is_seen && if_held == IfHeld::Abort;
+        let validates = is_client_read && if_held == IfHeld::Abort;
         let weak = self.weak.as_mut().filter(|weak| validates && weak.isolation == Isolation::ReadCommitted);
         let (validated, locked) = match weak.map(|weak| &mut weak.read_view.view).filter(|view| view.has_begun()) {
             Some(view) => Box::pin(join(view.validate(), self.txn.lock_sets_with(batch, how, if_held))).await,
             None => (Ok(()), self.txn.lock_sets_with(batch, how, if_held).await),
         };
         // Some sets may hold locks even after an error.
-        batch.iter().for_each(|(set, _)| self.writes_in(*set));
+        batch.iter().for_each(|(set, _)| self.note_write_in(*set));
         let locked = locked.and_then(|locked| validated.map(|()| locked)).map_err(self.fail())?;
         if let Some(weak) = &mut self.weak {
             // The client had sent this statement before its row was locked, so that response is new enough for it.
             let ahead = batch.last().filter(|_| weak.locked_ahead > 0).map(|(set, _)| *set);
             weak.locked_ahead = weak.locked_ahead.saturating_sub(1);
-            weak.locked_in = locked.asked.or(ahead).or(weak.locked_in);
+            weak.locked_in = locked.last_requested.or(ahead).or(weak.locked_in);
         }
         Ok(locked.values)
     }
 
     /// Locks one set after the other, for locks that skip rows or that are checked against the view.
-    async fn lock_in_turn(
+    async fn lock_sequentially(
         &mut self,
         keys: &[(Placement, Bytes)],
         by_set: KeysBySet,
-        how: Locking<'static>,
+        how: LockParams<'static>,
         if_locked: IfLocked,
-        is_seen: bool,
+        is_client_read: bool,
     ) -> Result<Vec<Option<Bytes>>, Error> {
         let (mut values, mut skipped, skip) = (vec![None; keys.len()], HashSet::new(), if_locked != IfLocked::Wait);
-        for (set, mut places) in by_set {
-            places.retain(|at| !skipped.contains(at));
-            let wanted: Vec<Bytes> = places.iter().map(|at| keys[*at].1.clone()).collect();
-            let repeatable = self.weak.as_ref().filter(|weak| is_seen && weak.isolation == Isolation::RepeatableRead);
-            let locking = Locking { skip, seen_in: repeatable.map(|weak| &weak.read_view.view), ..how };
+        for (set, mut positions) in by_set {
+            positions.retain(|at| !skipped.contains(at));
+            let wanted: Vec<Bytes> = positions.iter().map(|at| keys[*at].1.clone()).collect();
+            let repeatable =
+                self.weak.as_ref().filter(|weak| is_client_read && weak.isolation == Isolation::RepeatableRead);
+            let locking =
+                LockParams { skip_locked: skip, read_view: repeatable.map(|weak| &weak.read_view.view), ..how };
             let found = self.txn.lock(set, &wanted, locking).await.map_err(self.fail())?;
-            self.writes_in(set);
+            self.note_write_in(set);
             if let Some(weak) = self.weak.as_mut().filter(|_| !wanted.is_empty()) {
                 weak.locked_in = Some(set);
             }
-            for (at, locked) in places.into_iter().zip(found) {
+            for (at, locked) in positions.into_iter().zip(found) {
                 values[at] = match locked {
-                    Locked::Value(value) => value,
-                    Locked::Skipped if if_locked == IfLocked::Fail => {
+                    LockResult::Value(value) => value,
+                    LockResult::Skipped if if_locked == IfLocked::Fail => {
                         return Err(lock_not_available(&keys[at].1, &self.own_catalog()));
                     }
-                    Locked::Skipped => {
+                    LockResult::Skipped => {
                         skipped.insert(at);
                         None
                     }
@@ -358,13 +374,14 @@ impl SessionTransaction {
             return self.txn.get(set, keys).await;
         }
         let newest =
-            Box::pin(self.txn.lock(set, keys, Locking { mode: LockMode::Unlocked, ..Locking::default() })).await?;
-        Ok(newest.into_iter().map(|locked| if let Locked::Value(value) = locked { value } else { None }).collect())
+            Box::pin(self.txn.lock(set, keys, LockParams { mode: LockMode::Unlocked, ..LockParams::default() }))
+                .await?;
+        Ok(newest.into_iter().map(|locked| if let LockResult::Value(value) = locked { value } else { None }).collect())
     }
 }
 
 pub(super) fn batch_of(keys: &[(Placement, Bytes)], by_set: &KeysBySet) -> Vec<(SetId, Vec<Bytes>)> {
-    by_set.iter().map(|(set, places)| (*set, places.iter().map(|at| keys[*at].1.clone()).collect())).collect()
+    by_set.iter().map(|(set, positions)| (*set, positions.iter().map(|at| keys[*at].1.clone()).collect())).collect()
 }
 
 /// Puts the values of a batch into the order of the keys. The batch may have further sets, and further keys at the
@@ -377,8 +394,8 @@ pub(super) fn in_key_order(
 ) -> Vec<Option<Bytes>> {
     let (mut values, mut by_set) = (vec![None; keys], by_set.into_iter().peekable());
     for ((set, _), found) in batch.iter().zip(found) {
-        if let Some((_, places)) = by_set.next_if(|(wanted, _)| wanted == set) {
-            places.into_iter().zip(found).for_each(|(at, value)| values[at] = value);
+        if let Some((_, positions)) = by_set.next_if(|(wanted, _)| wanted == set) {
+            positions.into_iter().zip(found).for_each(|(at, value)| values[at] = value);
         }
     }
     values

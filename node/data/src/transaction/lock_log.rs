@@ -16,7 +16,7 @@ use quorate_txn::protocol::{SetId, Span};
 use super::SessionTransaction;
 use super::id_set::IdSet;
 use crate::database::table_locks::{HolderMark, Usage};
-use crate::store::catalog::{MAP, ddl_lock_key, locker_marker_key, marker_key, table_key};
+use crate::store::catalog::{MAP, locker_marker_key, marker_key, object_lock_key, table_key};
 
 /// The locks and reads that the coordinator's savepoints leave alone, oldest first. A lock is entered before it is
 /// requested, because a request that fails may have been granted in part.
@@ -77,7 +77,7 @@ impl SessionTransaction {
         }
         // Last, so that the writers who then proceed meet no locked catalog row.
         if let Some(holder) = &mut self.tables.holder {
-            Box::pin(holder.release_blocks(mark.holder, keeps_locks)).await;
+            Box::pin(holder.release_ddl_locks(mark.holder, keeps_locks)).await;
         }
         Ok(())
     }
@@ -117,11 +117,11 @@ impl SessionTransaction {
             self.compares_map = !self.wrote_to.is_empty();
             if self.compares_map {
                 self.tables.holder.iter_mut().for_each(|holder| _ = holder.try_use(&[(MAP, Usage::Definition)]));
-                self.uses(MAP);
+                self.rely_on_catalog_row(MAP);
             }
         }
         self.tables.holder.iter_mut().for_each(|holder| holder.release_usages(mark.holder, |id| kept.contains(id)));
-        self.tables.follow_release(&forgotten, &self.known.catalog);
+        self.tables.follow_release(&forgotten, &self.catalog_snapshot.catalog);
     }
 
     async fn release_at_leaders(&mut self, mark: &LockMark, kept: &IdSet) -> Result<(), Error> {
@@ -134,8 +134,8 @@ impl SessionTransaction {
         for id in kept.iter().copied().filter(|id| keys[mark.keys..].contains(&table_key(*id))) {
             validated.insert(id);
         }
-        let kept_ddl_locks = Vec::from_iter(validated.iter().copied().map(ddl_lock_key));
-        let mut released = BTreeSet::from_iter(keys.extract_if(mark.keys.., |key| !kept_ddl_locks.contains(key)));
+        let kept_object_locks = Vec::from_iter(validated.iter().copied().map(object_lock_key));
+        let mut released = BTreeSet::from_iter(keys.extract_if(mark.keys.., |key| !kept_object_locks.contains(key)));
         keys.iter().for_each(|older| _ = released.remove(older));
         let mut released_ranges = ranges.split_off(mark.ranges);
         released_ranges.retain(|newer| {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use quorate_sql::catalog::Table;
 use quorate_sql::key::storage_id;
-use quorate_sql::storage::TableUse;
+use quorate_sql::storage::TableAccess;
 
 use super::SessionTransaction;
 use super::id_set::IdSet;
@@ -34,13 +34,13 @@ impl Lockers {
 
 impl SessionTransaction {
     /// Notes the tables of a statement that is about to run, and the usages that it needs.
-    pub(super) fn want_tables(&mut self, tables: &[Arc<Table>], how: TableUse) {
-        if how == TableUse::Read {
+    pub(super) fn want_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) {
+        if how == TableAccess::Read {
             return self.want_to_read(tables);
         }
         for table in tables {
             self.scope.add_locked(table);
-            if how == TableUse::Write {
+            if how == TableAccess::Write {
                 self.promote(table.id);
             } else if self.weak.as_ref().is_some_and(|weak| weak.validates_markers)
                 && table.is_outside_partitioning()
@@ -64,7 +64,7 @@ impl SessionTransaction {
         if self.tables.lockers.only_locked.remove(table) {
             self.tables.lockers.promoted.push((table, self.compared.remove(table)));
             self.txn.set_marker(table_key(table), None);
-            self.uses(table);
+            self.rely_on_catalog_row(table);
         }
     }
 
@@ -79,7 +79,10 @@ impl SessionTransaction {
     /// Before a key is written. Referential actions write tables that their statement does not name.
     pub(super) fn promote_owner_of(&mut self, key: &[u8]) {
         let is_owner = |id: &u32| {
-            self.known.catalog.table_by_id(*id).is_some_and(|table| Some(table.storage_id) == storage_id(key))
+            self.catalog_snapshot
+                .catalog
+                .table_by_id(*id)
+                .is_some_and(|table| Some(table.storage_id) == storage_id(key))
         };
         if let Some(table) = self.tables.lockers.only_locked.iter().copied().find(is_owner) {
             self.promote(table);

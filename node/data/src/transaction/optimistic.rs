@@ -18,11 +18,11 @@ const KEYS_MAX: usize = 1024;
 
 /// How a single-statement transaction may start at this instance's own element.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Shortcut {
+pub(super) enum FastPath {
     /// A read that needs no message if the element has a lease.
     Lease,
     /// It changes a row without locking it first, so that its commit is its only message.
-    Optimism,
+    Optimistic,
 }
 
 /// The state of a statement that runs optimistically.
@@ -42,33 +42,35 @@ impl SessionTransaction {
     }
 
     /// Makes the statement optimistic, if it has not read by key yet and there were no recent conflicts.
-    pub(super) fn try_optimism(&mut self) -> bool {
-        if self.optimistic.is_none() && self.shortcut == Some(Shortcut::Optimism) {
-            if self.database.optimism.allows() {
+    pub(super) fn try_begin_optimistic(&mut self) -> bool {
+        if self.optimistic.is_none() && self.fast_path == Some(FastPath::Optimistic) {
+            if self.database.optimistic_policy.allows() {
                 self.optimistic = Some(Optimistic::default());
             } else {
-                self.shortcut = None;
+                self.fast_path = None;
             }
         }
         self.optimistic.is_some()
     }
 
     /// Tries to start the transaction at the local element of the set that owns all keys. Returns whether it did.
-    pub(super) fn take_shortcut(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> bool {
+    pub(super) fn try_fast_path(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> bool {
         let mut owners = keys.iter().map(|(placement, _)| match placement {
-            Placement::Slot(slot) if !self.known.map.closed.contains(slot) => Some(self.known.map.owner(*slot)),
+            Placement::Slot(slot) if !self.catalog_snapshot.map.closed.contains(slot) => {
+                Some(self.catalog_snapshot.map.owner(*slot))
+            }
             _ => None,
         });
         let set = owners.next().flatten().filter(|first| owners.all(|owner| owner == Some(*first)));
-        let is_taken = match (self.shortcut, set, mode, keys) {
-            (Some(Shortcut::Lease), Some(set), ReadMode::Client, _) => {
+        let is_taken = match (self.fast_path, set, mode, keys) {
+            (Some(FastPath::Lease), Some(set), ReadMode::Client, _) => {
                 !self.partial.allowed && self.txn.begin_by_lease(set)
             }
-            (Some(Shortcut::Optimism), Some(set), ReadMode::Lock(how), [(_, key)])
+            (Some(FastPath::Optimistic), Some(set), ReadMode::Lock(how), [(_, key)])
                 if !how.is_shared() && !how.is_explicit && how.if_locked == IfLocked::Wait =>
             {
                 let mode = self.lock_mode(how.strength);
-                let is_taken = self.try_optimism() && self.txn.begin_optimistically(set);
+                let is_taken = self.try_begin_optimistic() && self.txn.begin_optimistically(set);
                 if let Some(optimistic) = self.optimistic.as_mut().filter(|_| is_taken && self.weak.is_some()) {
                     optimistic.skipped_lock = Some((set, key.clone(), mode));
                 }
@@ -76,7 +78,7 @@ impl SessionTransaction {
             }
             _ => false,
         };
-        self.shortcut = None;
+        self.fast_path = None;
         is_taken
     }
 
@@ -85,7 +87,7 @@ impl SessionTransaction {
         let Some(optimistic) = &mut self.optimistic else { return Ok(false) };
         optimistic.keys += keys;
         if optimistic.keys > KEYS_MAX {
-            self.end_optimism().await?;
+            self.end_optimistic().await?;
         }
         Ok(self.optimistic.is_some() && self.weak.is_some())
     }
@@ -104,7 +106,7 @@ impl SessionTransaction {
     }
 
     /// Takes the skipped lock. The statement continues like any other.
-    pub(super) async fn end_optimism(&mut self) -> Result<(), Error> {
+    pub(super) async fn end_optimistic(&mut self) -> Result<(), Error> {
         let (mut batch, mut mode) = (Vec::new(), LockMode::Exclusive);
         self.add_skipped_lock(&mut batch, &mut mode);
         if !batch.is_empty() {

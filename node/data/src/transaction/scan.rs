@@ -10,11 +10,11 @@ mod splits;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use quorate_sql::error::Error;
-use quorate_sql::program;
+use quorate_sql::pushdown_plan;
 use quorate_sql::storage::{Placement, Scan, ScanCursor, ScanPage, StoredRow};
-use quorate_txn::coordinator::{self, ReadAhead, ReadAheadExtent, ScanProgram, ScanRange, SetReads};
+use quorate_txn::coordinator::{self, ReadAhead, ReadAheadExtent, ScanPushdown, ScanRange, SetReads};
 use quorate_txn::protocol::SetId;
-use quorate_txn::traits::Sets;
+use quorate_txn::traits::SetRouter;
 
 use super::SessionTransaction;
 use merged::SetPage;
@@ -25,10 +25,10 @@ use progress::ScanProgress;
 const PAGE_ROWS: u32 = 4096;
 const PAGE_BYTES: u32 = 1 << 20;
 /// Bounds of a pushdown plan's input for one page.
-const PROGRAM_ROWS: u32 = 65_536;
-const PROGRAM_BYTES: u32 = 16 << 20;
+const PUSHDOWN_ROWS: u32 = 65_536;
+const PUSHDOWN_BYTES: u32 = 16 << 20;
 /// The first page is short, because nothing is read in parallel with it.
-const FIRST_PROGRAM_ROWS: u32 = 4096;
+const FIRST_PUSHDOWN_ROWS: u32 = 4096;
 /// An unordered scan reads ahead in so many sets at a time.
 const SETS_AHEAD: usize = 16;
 /// The minimum number of rows in a page that is filtered by slot.
@@ -45,12 +45,12 @@ impl SessionTransaction {
             reverse: scan.reverse,
             rows_max: wanted.clamp(if filters_slots { FILTERED_ROWS_MIN } else { 1 }, PAGE_ROWS),
             bytes_max: PAGE_BYTES,
-            program: scan.program.clone().filter(|_| !filters_slots).map(|code| ScanProgram {
-                code,
-                rows_max: if is_first { FIRST_PROGRAM_ROWS } else { PROGRAM_ROWS },
-                bytes_max: PROGRAM_BYTES,
+            pushdown: scan.pushdown.clone().filter(|_| !filters_slots).map(|code| ScanPushdown {
+                plan: code,
+                rows_max: if is_first { FIRST_PUSHDOWN_ROWS } else { PUSHDOWN_ROWS },
+                bytes_max: PUSHDOWN_BYTES,
             }),
-            condition: scan.condition.clone(),
+            predicate: scan.condition.clone(),
         };
         SetReads { set, keys: Vec::new(), ranges: vec![range] }
     }
@@ -89,7 +89,7 @@ impl SessionTransaction {
         for (&set, mut results) in sets.iter().zip(results) {
             let mut page = results.pages.pop().ok_or_else(|| Error::internal("a scan returned no page"))?;
             if self.filters_slots(set, scan.placement) {
-                page.rows = self.served_by(set, page.rows)?;
+                page.rows = self.filter_owned_rows(set, page.rows)?;
             }
             progress.had_full_page |= page.resume.is_some();
             pages.push(page);
@@ -99,14 +99,14 @@ impl SessionTransaction {
 
     /// Whether a scan of the set may find rows that must be dropped, because their slots are moving or closed.
     fn filters_slots(&self, set: SetId, placement: Placement) -> bool {
-        placement != Placement::Duplicate && self.hides_rows(set)
+        placement != Placement::Duplicate && self.may_hold_unowned_rows(set)
     }
 
     /// An unordered scan: one set after the other, unless it is short.
     ///
     /// The cursor names the map's routing (8 bytes), the set (4) and the position in it. A cursor from a transaction
     /// with another map starts over, since unseen rows may have moved behind it.
-    pub(super) async fn scan_in_turn(
+    pub(super) async fn scan_sequentially(
         &mut self,
         sets: &[SetId],
         scan: &Scan,
@@ -114,10 +114,10 @@ impl SessionTransaction {
     ) -> Result<ScanPage, Error> {
         if scan.short && sets.len() > 1 {
             // The outputs of an unordered program cannot be merged, and a few rows are cheap to send as they are.
-            return self.scan_merged(sets, &Scan { program: None, ..scan.clone() }, from).await;
+            return self.scan_merged(sets, &Scan { pushdown: None, ..scan.clone() }, from).await;
         }
         let (mut progress, is_first) = (self.scans.resume(from.as_ref()), from.is_none());
-        let (routing, mut at, mut position) = (self.known.map.routing, 0, None);
+        let (routing, mut at, mut position) = (self.catalog_snapshot.map.routing_version, 0, None);
         if let Some(ScanCursor(mut cursor)) = from
             && cursor.try_get_u64() == Ok(routing)
             && let Ok(set) = cursor.try_get_u32()
@@ -131,7 +131,8 @@ impl SessionTransaction {
         let ((start, end), reads_ahead) = (bounds(scan, position), self.reads_ahead(scan, &progress));
         let mut points = Vec::new();
         if reads_ahead && sets.len() == 1 && !scan.reverse {
-            let find = || self.database.router.local(set).map(|it| splits::split_points(&*it, &scan.range, &start));
+            let find =
+                || self.database.router.local_element(set).map(|it| splits::split_points(&*it, &scan.range, &start));
             points.extend(
                 progress
                     .splits
@@ -154,16 +155,17 @@ impl SessionTransaction {
         let (page, output) = match page {
             // An ordered plan that was not pushed down runs here. As at the element, the page ends before the first
             // failing row.
-            page if scan.ordered && scan.program.is_some() && page.output.is_none() => {
+            page if scan.ordered && scan.pushdown.is_some() && page.output.is_none() => {
                 let part = SetPage::new(page, scan)?;
-                if let Some(error) = part.wrong {
+                if let Some(error) = part.row_error {
                     return Err(error);
                 }
-                let output = Some(program::from_keyed_rows(&part.rows)?);
+                let output = Some(pushdown_plan::from_keyed_rows(&part.rows)?);
                 (coordinator::Page { rows: Vec::new(), output: None, resume: part.resume }, output)
             }
             mut page => {
-                let output = page.output.take().transpose().map_err(|wrong| program::decode_error(&wrong))?;
+                let output =
+                    page.output.take().transpose().map_err(|row_error| pushdown_plan::decode_error(&row_error))?;
                 (page, output)
             }
         };

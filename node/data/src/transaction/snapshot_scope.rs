@@ -9,7 +9,7 @@ use quorate_levels::Feature;
 use quorate_sql::catalog::Table;
 use quorate_sql::error::Error;
 use quorate_sql::storage::Placement;
-use quorate_txn::coordinator::View;
+use quorate_txn::coordinator::ReadView;
 use quorate_txn::protocol::SetId;
 
 use super::SessionTransaction;
@@ -21,11 +21,11 @@ use crate::store::catalog::{CatalogSnapshot, VersionRow};
 pub(super) struct StatementScope {
     /// Its snapshot serves no later statement.
     has_own_snapshot: bool,
-    /// See [`quorate_sql::storage::Transaction::only_planned_tables`].
+    /// See [`quorate_sql::storage::Transaction::declare_planned_tables_only`].
     pub(super) is_complete: bool,
     sets: Sets,
     /// The set in which it reads duplicated rows, if it reads no others.
-    pub(super) copies_in: Option<SetId>,
+    pub(super) duplicates_set: Option<SetId>,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -42,13 +42,13 @@ impl StatementScope {
         StatementScope { has_own_snapshot, ..StatementScope::default() }
     }
 
-    pub(super) fn add(&mut self, table: &Table, known: &CatalogSnapshot) {
+    pub(super) fn add(&mut self, table: &Table, catalog_snapshot: &CatalogSnapshot) {
         self.sets = match (Placement::of_all(table), self.sets) {
             // Partitions and children are opened while the statement runs.
             _ if table.is_partitioned() || table.has_children() => Sets::Several,
             (placement, sets) if placement == Placement::Duplicate || !table.has_storage() => sets,
-            (Placement::Slot(slot), Sets::Any) => Sets::One(known.map.owner(slot)),
-            (Placement::Slot(slot), Sets::One(set)) if known.map.owner(slot) == set => Sets::One(set),
+            (Placement::Slot(slot), Sets::Any) => Sets::One(catalog_snapshot.map.owner(slot)),
+            (Placement::Slot(slot), Sets::One(set)) if catalog_snapshot.map.owner(slot) == set => Sets::One(set),
             _ => Sets::Several,
         };
     }
@@ -61,7 +61,7 @@ impl StatementScope {
     }
 
     /// Whether its snapshot serves only reads of duplicated rows, which any set has.
-    pub(super) fn reads_only_copies(&self) -> bool {
+    pub(super) fn reads_only_duplicates(&self) -> bool {
         self.sets == Sets::Any && self.has_own_snapshot && self.is_complete
     }
 
@@ -78,26 +78,26 @@ impl SessionTransaction {
     /// Gives the read view, or else the transaction, a read snapshot. Without one, reads are validated.
     /// `is_wide` means that the next read scans several sets.
     pub(super) async fn take_read_snapshot(&mut self, in_view: bool, is_wide: bool) -> Result<(), Error> {
-        if !in_view && !self.txn.may_take_cut() {
+        if !in_view && !self.txn.may_take_global_snapshot() {
             return Ok(());
         }
-        let mut holder = self.txn.view();
-        if is_wide || self.take_partial_cut(&mut holder).await?.is_none() {
-            holder = self.txn.view();
-            holder.take_cut(&self.known.map.participants()).await.map_err(self.fail())?;
+        let mut holder = self.txn.read_view();
+        if is_wide || self.take_partial_snapshot(&mut holder).await?.is_none() {
+            holder = self.txn.read_view();
+            holder.take_global_snapshot(&self.catalog_snapshot.map.participants()).await.map_err(self.fail())?;
         }
         let view = self.weak.as_mut().filter(|_| in_view).map(|weak| &mut weak.read_view.view);
-        self.txn.share_cut(view, &holder);
+        self.txn.share_global_snapshot(view, &holder);
         Ok(())
     }
 
     /// Whether `holder` has got a partial cut. `None` if a cut through all sets is needed.
-    async fn take_partial_cut(&mut self, holder: &mut View) -> Result<Option<bool>, Error> {
-        let known = self.known.clone();
-        let is_settled =
-            known.map.closed.is_empty() && known.map.members.values().all(|set| !set.strays && !set.filling);
+    async fn take_partial_snapshot(&mut self, holder: &mut ReadView) -> Result<Option<bool>, Error> {
+        let catalog_snapshot = self.catalog_snapshot.clone();
+        let is_settled = catalog_snapshot.map.closed.is_empty()
+            && catalog_snapshot.map.members.values().all(|set| !set.has_moved_rows && !set.filling);
         if self.database.feature_level() < Feature::PartialSnapshots.level()
-            || known.map.members.len() == 1
+            || catalog_snapshot.map.members.len() == 1
             || !is_settled
             || self.access != Access::Open
             || self.altered.is_some()
@@ -106,16 +106,16 @@ impl SessionTransaction {
         }
         // The statement compares the catalog rows of its tables at the snapshot anyway.
         if let Some(set) = self.scope.only_set() {
-            return holder.take_partial_cut(&[set]).await.map(Some).map_err(self.fail());
+            return holder.take_partial_snapshot(&[set]).await.map(Some).map_err(self.fail());
         }
         // Otherwise the block's own new tables would be hashed.
         let has_homes = self.database.has_auto_placement.load(Ordering::Relaxed);
-        let Some(sets) = has_homes.then(|| known.occupied_sets()).flatten() else { return Ok(None) };
-        if !holder.take_partial_cut(sets).await.map_err(self.fail())? {
+        let Some(sets) = has_homes.then(|| catalog_snapshot.occupied_sets()).flatten() else { return Ok(None) };
+        if !holder.take_partial_snapshot(sets).await.map_err(self.fail())? {
             return Ok(Some(false));
         }
         // A newer catalog may have tables in other sets.
         let mut rows = self.txn.get_in(holder, sets[0], &[VersionRow::key()]).await.map_err(self.fail())?;
-        Ok((VersionRow::decode(rows.pop().flatten())? == known.version).then_some(true))
+        Ok((VersionRow::decode(rows.pop().flatten())? == catalog_snapshot.version).then_some(true))
     }
 }

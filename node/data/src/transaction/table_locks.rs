@@ -20,15 +20,15 @@ use quorate_sql::catalog::{Catalog, Table};
 use quorate_sql::error::Error;
 use quorate_sql::key::storage_id;
 use quorate_sql::parse::TableLock;
-use quorate_sql::storage::{ExcludedReaders, Placement, StatementOptions, TableUse};
+use quorate_sql::storage::{ExcludedReaders, Placement, StatementOptions, TableAccess};
 
 use super::SessionTransaction;
 use super::id_set::IdSet;
-use super::isolation::changed_catalog;
+use super::isolation::catalog_changed_error;
 use super::lock_log::LockLog;
 use super::lockers::Lockers;
 use crate::database::state::CATALOG_LEASE;
-use crate::database::table_locks::{Block, Blocks, TableHolder, Usage, WaitPolicy};
+use crate::database::table_locks::{DdlLock, DdlLocks, TableHolder, Usage, WaitPolicy};
 use crate::store::catalog::{MAP, UNPLANNED_TABLES, locker_marker_key, marker_key, table_key};
 
 /// How long a transaction that may hold locks waits for a locked catalog row. Its DDL may be waiting for those locks.
@@ -156,7 +156,10 @@ impl TableLockState {
 impl SessionTransaction {
     /// Notes a catalog row that the commit will rely on.
     pub(super) fn want(&mut self, id: u32) {
-        if !self.tables.is_enabled || self.weak.is_none() || !(id == MAP || self.known.rows.contains_key(&id)) {
+        if !self.tables.is_enabled
+            || self.weak.is_none()
+            || !(id == MAP || self.catalog_snapshot.rows.contains_key(&id))
+        {
             return;
         }
         let usage = if self.tables.lockers.contains(id) { Usage::SharedRows } else { Usage::Definition };
@@ -170,8 +173,8 @@ impl SessionTransaction {
     /// Notes the tables of a statement that only reads.
     pub(super) fn want_to_read(&mut self, tables: &[Arc<Table>]) {
         let Some(options) = self.tables.reading.filter(|_| self.is_read_committed()) else { return };
-        if !options.alone || self.database.table_locks.has_blocks() {
-            for table in tables.iter().filter(|table| self.known.rows.contains_key(&table.id)) {
+        if !options.single_statement || self.database.table_locks.has_ddl_locks() {
+            for table in tables.iter().filter(|table| self.catalog_snapshot.rows.contains_key(&table.id)) {
                 self.tables.want(table.id, Usage::Read);
             }
         }
@@ -187,13 +190,13 @@ impl SessionTransaction {
         }
     }
 
-    /// See [`quorate_sql::storage::Transaction::outlast_users`].
+    /// See [`quorate_sql::storage::Transaction::wait_for_lockers`].
     pub(super) async fn await_users(&mut self, table: u32) -> Result<(), Error> {
         if !self.tables.is_enabled {
             return Ok(());
         }
         let timeout = self.lock_timeout;
-        self.holder().outlast_users(table, timeout).await.map_err(self.fail())
+        self.holder().await_current_users(table, timeout).await.map_err(self.fail())
     }
 
     fn is_locking_tables(&self) -> bool {
@@ -203,7 +206,7 @@ impl SessionTransaction {
     /// Before LOCK TABLE waits at a gate, it waits for the DDL on its tables, whose transaction may need that gate too.
     pub(super) async fn await_deferred(&mut self) -> Result<(), Error> {
         let (mut deferred, timeout) = (std::mem::take(&mut self.tables.deferred), self.lock_timeout);
-        if !self.database.table_locks.has_blocks() {
+        if !self.database.table_locks.has_ddl_locks() {
             return Ok(());
         }
         deferred.retain(|(id, usage)| !self.holder().has(*id, *usage));
@@ -226,7 +229,7 @@ impl SessionTransaction {
     fn note_granted(&mut self, usages: &[(u32, Usage)]) {
         for (id, usage) in usages.iter().filter(|(_, usage)| *usage != Usage::Read) {
             self.tables.since.get_or_insert_with(Instant::now);
-            let Some(table) = self.known.catalog.table_by_id(*id) else { continue };
+            let Some(table) = self.catalog_snapshot.catalog.table_by_id(*id) else { continue };
             match usage {
                 Usage::Write => self.tables.unwritten.remove(&table.storage_id),
                 _ => self.tables.unwritten.insert(table.storage_id, table.id),
@@ -235,9 +238,14 @@ impl SessionTransaction {
     }
 
     /// Whether a READ COMMITTED transaction, or LOCK TABLE, knows of a newer catalog than its own.
-    fn has_catalog_news(&self) -> bool {
-        let newest = || self.database.board.announced_catalog().max(self.database.known().version.version);
-        (self.is_read_committed() || self.is_locking_tables()) && newest() > self.known.version.version
+    fn has_newer_catalog(&self) -> bool {
+        let newest = || {
+            self.database
+                .session_registry
+                .announced_catalog_version()
+                .max(self.database.catalog_snapshot().version.version)
+        };
+        (self.is_read_committed() || self.is_locking_tables()) && newest() > self.catalog_snapshot.version.version
     }
 
     /// Whether compatible DDL may have given up telling this gateway.
@@ -248,12 +256,12 @@ impl SessionTransaction {
     }
 
     fn may_be_outdated(&self) -> bool {
-        self.tables.is_enabled && (self.has_catalog_news() || (self.tables.is_planning && self.has_lease_expired()))
+        self.tables.is_enabled && (self.has_newer_catalog() || (self.tables.is_planning && self.has_lease_expired()))
     }
 
-    /// See [`quorate_sql::storage::Transaction::try_tables`].
-    pub(super) fn try_use_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> bool {
-        if self.altered.is_some() || self.database.held.any() {
+    /// See [`quorate_sql::storage::Transaction::try_acquire_tables`].
+    pub(super) fn try_use_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> bool {
+        if self.altered.is_some() || self.database.blocked_tables.any() {
             return false;
         }
         if !self.tables.is_enabled || self.weak.is_none() {
@@ -289,14 +297,15 @@ impl SessionTransaction {
         if !must_wait && !self.may_be_outdated() {
             return Ok(false);
         }
-        let is_announced = self.database.board.announced_catalog() > self.database.known().version.version;
+        let is_announced = self.database.session_registry.announced_catalog_version()
+            > self.database.catalog_snapshot().version.version;
         if (must_wait || is_announced || self.has_lease_expired())
             && self.database.refresh_catalog(self.reading_set()).await.is_err()
         {
             self.newest_catalog().await?;
         }
-        let newest = self.database.known();
-        if newest.version.version <= self.known.version.version {
+        let newest = self.database.catalog_snapshot();
+        if newest.version.version <= self.catalog_snapshot.version.version {
             return Ok(false);
         }
         if self.tables.is_planning && (self.is_read_committed() || self.is_untouched()) && self.adopt(newest.clone()) {
@@ -304,7 +313,7 @@ impl SessionTransaction {
         }
         // A read view compares the definitions of its tables itself.
         let holds = |(id, usage): &(u32, Usage)| *usage == Usage::Read || self.is_compatible(&newest, *id);
-        if wanted.iter().all(holds) { Ok(false) } else { Err(changed_catalog()) }
+        if wanted.iter().all(holds) { Ok(false) } else { Err(catalog_changed_error()) }
     }
 
     /// Before keys are locked for a change.
@@ -319,11 +328,11 @@ impl SessionTransaction {
         Ok(())
     }
 
-    /// See [`quorate_sql::storage::Transaction::await_tables`].
-    pub(super) async fn use_tables(&mut self, tables: &[Arc<Table>], how: TableUse) -> Result<bool, Error> {
+    /// See [`quorate_sql::storage::Transaction::acquire_tables`].
+    pub(super) async fn use_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> Result<bool, Error> {
         let accepts_ddl = self.weak.as_ref().is_some_and(|weak| weak.validates_markers);
         for table in tables {
-            let committed = &self.known.catalog;
+            let committed = &self.catalog_snapshot.catalog;
             let is_altered = self.altered.as_ref().is_some_and(|own| {
                 committed.table_by_id(table.id).is_some_and(|old| old.version != table.version)
                     && (!accepts_ddl
@@ -342,8 +351,8 @@ impl SessionTransaction {
         let held = tables
             .iter()
             .flat_map(|table| table.with_related())
-            .find(|table| self.database.held.contains(*table) && !self.tables.locked_rows.contains(*table));
-        let Some(held) = held.filter(|_| how != TableUse::Read && !accepts_ddl) else { return Ok(false) };
+            .find(|table| self.database.blocked_tables.contains(*table) && !self.tables.locked_rows.contains(*table));
+        let Some(held) = held.filter(|_| how != TableAccess::Read && !accepts_ddl) else { return Ok(false) };
         let waiting = self.database.await_table(held, self.reading_set());
         if self.is_untouched() && self.tables.holder.is_none() {
             return waiting.await.map(|()| true);
@@ -354,7 +363,7 @@ impl SessionTransaction {
 
     /// See [`quorate_sql::storage::Transaction::lock_table`].
     pub(super) async fn lock_explicitly(&mut self, table: u32, mode: TableLock, wait: bool) -> Result<(), Error> {
-        if !self.tables.is_enabled || self.txn.is_past() || !self.known.rows.contains_key(&table) {
+        if !self.tables.is_enabled || self.txn.is_historical() || !self.catalog_snapshot.rows.contains_key(&table) {
             return Ok(());
         }
         let timeout = if wait { self.lock_timeout } else { Some(Duration::ZERO) };
@@ -363,14 +372,14 @@ impl SessionTransaction {
         if mode < TableLock::Share {
             return Ok(());
         }
-        let block = if mode == TableLock::AccessExclusive { Block::AllAndReaders } else { Block::Writes };
-        let policy = WaitPolicy { timeout, yields: false, outlasts_stalls: block == Block::AllAndReaders };
-        self.holder().block([(table, block)].into(), policy).await.map_err(self.fail())
+        let ddl_lock = if mode == TableLock::AccessExclusive { DdlLock::AllAndReaders } else { DdlLock::Writes };
+        let policy = WaitPolicy { timeout, yields: false, waits_out_stalls: ddl_lock == DdlLock::AllAndReaders };
+        self.holder().acquire_ddl_locks([(table, ddl_lock)].into(), policy).await.map_err(self.fail())
     }
 
     /// See [`quorate_sql::storage::Transaction::lock_as_reader`].
     pub(super) async fn lock_for_reading(&mut self, table: u32, wait: bool) -> Result<bool, Error> {
-        if self.tables.reading.is_none() || self.txn.is_past() {
+        if self.tables.reading.is_none() || self.txn.is_historical() {
             return Ok(false);
         }
         // No later operation of the transaction shall make the commit rely on the table.
@@ -382,53 +391,54 @@ impl SessionTransaction {
         self.holder().await_use(&wanted, &wanted, timeout).await.map_err(self.fail())?;
         // The retry finds out whether the name now means another table, or none.
         let is_gone = self.is_read_committed() && self.newest_catalog().await?.catalog.table_by_id(table).is_none();
-        if is_gone { Err(changed_catalog()) } else { Ok(true) }
+        if is_gone { Err(catalog_changed_error()) } else { Ok(true) }
     }
 
     /// Whether the change of a row from the committed catalog to `own` affects its writers, but not its lockers.
     /// DDL that holds the writers of an unchanged table may go on to any change.
     fn spares_lockers(&self, own: &Catalog, id: u32) -> bool {
-        own.affects_writers(&self.known.catalog, id) && !own.affects_lockers(&self.known.catalog, id)
+        own.affects_writers(&self.catalog_snapshot.catalog, id)
+            && !own.affects_lockers(&self.catalog_snapshot.catalog, id)
     }
 
     /// The block for DDL that makes `own` the transaction's catalog.
-    pub(super) fn block_for(&self, own: &Catalog, id: u32, spares_lockers: bool) -> Block {
+    pub(super) fn ddl_lock_for(&self, own: &Catalog, id: u32, spares_lockers: bool) -> DdlLock {
         match &self.tables.excluded_readers {
-            ExcludedReaders::OfAll => Block::AllAndReaders,
-            ExcludedReaders::Of(ids) if ids.contains(&id) || own.object(id).is_none() => Block::AllAndReaders,
-            _ if spares_lockers => Block::AllButLockers,
-            _ => Block::All,
+            ExcludedReaders::OfAll => DdlLock::AllAndReaders,
+            ExcludedReaders::Of(ids) if ids.contains(&id) || own.object(id).is_none() => DdlLock::AllAndReaders,
+            _ if spares_lockers => DdlLock::AllButLockers,
+            _ => DdlLock::All,
         }
     }
 
     /// Waits for the users of these tables and sequences, as far as they are committed, and keeps new ones waiting.
-    pub(super) async fn block_users(&mut self, mut blocks: Blocks) -> Result<(), Error> {
-        blocks.retain(|id, _| self.known.rows.contains_key(id));
-        if !self.tables.is_enabled || blocks.is_empty() {
+    pub(super) async fn block_users(&mut self, mut ddl_locks: DdlLocks) -> Result<(), Error> {
+        ddl_locks.retain(|id, _| self.catalog_snapshot.rows.contains_key(id));
+        if !self.tables.is_enabled || ddl_locks.is_empty() {
             return Ok(());
         }
         if self.tables.excluded_readers == ExcludedReaders::Unplanned {
-            blocks.insert(UNPLANNED_TABLES, Block::AllAndReaders);
+            ddl_locks.insert(UNPLANNED_TABLES, DdlLock::AllAndReaders);
         }
         // A transaction without statements is the grid's own work, or ends an online change.
-        let yields = self.tables.yields || !self.has_level;
-        let policy = WaitPolicy { timeout: self.lock_timeout, yields, outlasts_stalls: false };
-        if policy.yields && !self.holder().has_blocks() {
+        let yields = self.tables.yields || !self.has_begun_statement;
+        let policy = WaitPolicy { timeout: self.lock_timeout, yields, waits_out_stalls: false };
+        if policy.yields && !self.holder().has_ddl_locks() {
             // Its commit needs every set. The users of sound sets must not wait while it finds out that one is down.
-            Box::pin(self.database.coordinator.standings(&self.complete())).await.map_err(self.fail())?;
+            Box::pin(self.database.coordinator.epoch_statuses(&self.readable_sets())).await.map_err(self.fail())?;
         }
-        Box::pin(self.holder().block(blocks, policy)).await.map_err(self.fail())
+        Box::pin(self.holder().acquire_ddl_locks(ddl_locks, policy)).await.map_err(self.fail())
     }
 
-    /// See [`quorate_sql::storage::Transaction::hold_writers`].
+    /// See [`quorate_sql::storage::Transaction::block_writers`].
     pub(super) async fn stop_writers(&mut self, table: u32) -> Result<(), Error> {
         self.promote(table);
         let own = self.own_catalog();
-        self.block_users([(table, self.block_for(&own, table, self.spares_lockers(&own, table)))].into()).await?;
-        if self.lock_descriptions(vec![table], vec![table]).await? {
-            self.txn.catch_up_with(&self.complete()).await.map_err(self.fail())?;
+        self.block_users([(table, self.ddl_lock_for(&own, table, self.spares_lockers(&own, table)))].into()).await?;
+        if self.lock_descriptors(vec![table], vec![table]).await? {
+            self.txn.advance_to_latest_in(&self.readable_sets()).await.map_err(self.fail())?;
             // Its rows are about to be read by the definition in the transaction's catalog.
-            self.uses(table);
+            self.rely_on_catalog_row(table);
             self.compare_pending().await?;
         }
         Ok(())
@@ -436,17 +446,17 @@ impl SessionTransaction {
 
     /// Locks catalog rows and markers in every set, which blocks the commits that validate them. Returns whether any
     /// committed row was newly locked.
-    pub(super) async fn lock_descriptions(&mut self, mut rows: Vec<u32>, mut markers: Vec<u32>) -> Result<bool, Error> {
+    pub(super) async fn lock_descriptors(&mut self, mut rows: Vec<u32>, mut markers: Vec<u32>) -> Result<bool, Error> {
         let (TableLockState { is_enabled, locked_rows, locked_markers, .. }, own) = (&self.tables, self.own_catalog());
-        rows.retain(|id| self.known.rows.contains_key(id) && !locked_rows.contains(*id));
-        markers.retain(|id| *is_enabled && self.known.rows.contains_key(id));
+        rows.retain(|id| self.catalog_snapshot.rows.contains_key(id) && !locked_rows.contains(*id));
+        markers.retain(|id| *is_enabled && self.catalog_snapshot.rows.contains_key(id));
         let mut of_lockers = markers.clone();
         of_lockers.retain(|id| !self.tables.locked_locker_markers.contains(*id) && !self.spares_lockers(&own, *id));
         markers.retain(|id| !locked_markers.contains(*id));
         let keys = rows.iter().copied().map(table_key).chain(markers.iter().copied().map(marker_key));
         let keys = Vec::from_iter(keys.chain(of_lockers.iter().copied().map(locker_marker_key)));
         self.tables.log.keys.extend_from_slice(&keys);
-        self.txn.lock_everywhere(&self.complete(), &keys).await.map_err(self.fail())?;
+        self.txn.lock_in_all_sets(&self.readable_sets(), &keys).await.map_err(self.fail())?;
         for id in &rows {
             self.tables.locked_rows.insert(*id);
         }

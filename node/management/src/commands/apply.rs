@@ -25,8 +25,8 @@ use quorate_levels::Feature;
 
 use super::command::{Command, Reply};
 use super::refusal::Refused;
-use super::validation::require;
-use crate::model::{Grid, Model, Next};
+use super::validation::require_level;
+use crate::model::{Grid, Model, NextNumbers};
 
 impl Model {
     /// Applies a command of the management group's log.
@@ -35,7 +35,7 @@ impl Model {
     /// When the command is refused; the model is unchanged then.
     pub fn apply(&mut self, command: &Command) -> Result<Reply, Refused> {
         let (at, before) = (command.at_ms(), self.next.clone());
-        if self.grid.is_none() && !matches!(command, Command::CreateGrid { .. } | Command::BeginEra { .. }) {
+        if self.grid.is_none() && !matches!(command, Command::CreateGrid { .. } | Command::BeginGeneration { .. }) {
             return Err(Refused::NoGrid);
         }
         let reply = match command {
@@ -50,10 +50,10 @@ impl Model {
                 self.instance_down(*instance, *incarnation, message, at)
             }
             Command::InstanceSupervisor { instance, address, .. } => self.instance_supervisor(*instance, address, at),
-            Command::InstanceRoom { instance, is_short, .. } => self.instance_room(*instance, *is_short, at),
+            Command::InstanceDiskSpace { instance, is_short, .. } => self.instance_disk_space(*instance, *is_short, at),
             Command::CreateDatabase { name, replica_sets, isolation, auto_placement, .. } => {
                 if isolation.is_some() {
-                    require("An isolation level for a database", Feature::IsolationLevels.level(), self.level)?;
+                    require_level("An isolation level for a database", Feature::IsolationLevels.level(), self.level)?;
                 }
                 let (number, reply) = (self.next.database, self.create_database(name, *replica_sets, at)?);
                 self.database_mut(number).options.has_auto_placement = *auto_placement;
@@ -70,8 +70,8 @@ impl Model {
             Command::CloseDatabase { name, .. } => self.close(name, at),
             Command::UnloadDatabase { name, force, .. } => self.unload(name, *force, at),
             Command::DisconnectDatabase { name, mode, .. } => self.disconnect(name, *mode, at),
-            Command::Disconnected { instance, incarnation, database, wish, sessions, .. } => {
-                self.disconnected(*instance, *incarnation, *database, (*wish, *sessions), at)
+            Command::Disconnected { instance, incarnation, database, request: request_number, sessions, .. } => {
+                self.disconnected(*instance, *incarnation, *database, (*request_number, *sessions), at)
             }
             Command::DestroyElements { name, instance, .. } => self.destroy_elements(name, instance, at),
             Command::DestroyDatabase { name, .. } => self.destroy(name, at),
@@ -81,7 +81,7 @@ impl Model {
             Command::ReplaceElement { element, message, .. } => self.replace(*element, message, at),
             Command::PreferLeader { element, .. } => self.prefer_leader(*element, at),
             Command::FinalizeUpgrade { level, .. } => Ok(self.finalize_upgrade(*level, at)),
-            Command::DefaultPlacement { is_auto, .. } if *is_auto == self.has_auto_placement => Ok(self.already()),
+            Command::DefaultPlacement { is_auto, .. } if *is_auto == self.has_auto_placement => Ok(self.unchanged()),
             Command::DefaultPlacement { is_auto, .. } => {
                 self.has_auto_placement = *is_auto;
                 let word = if *is_auto { "auto" } else { "hash" };
@@ -98,10 +98,10 @@ impl Model {
             Command::Roles { change, .. } => self.change_roles(change, at),
             Command::AddManager { instance, .. } => self.add_manager(*instance, at),
             Command::RemoveManager { instance, .. } => self.remove_manager(*instance, at),
-            Command::SeatsTaken { seats, .. } => Ok(self.seats_taken(seats, at)),
-            Command::BeginEra { model, .. } => Ok(self.begin_era(model)),
+            Command::ConfirmMemberships { memberships, .. } => Ok(self.confirm_memberships(memberships, at)),
+            Command::BeginGeneration { model, .. } => Ok(self.begin_generation(model)),
         }?;
-        let Next { instance, database, element } = self.next;
+        let NextNumbers { instance, database, element } = self.next;
         assert!(
             instance >= before.instance && database >= before.database && element >= before.element,
             "numbers are never reused"

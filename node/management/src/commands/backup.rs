@@ -16,7 +16,8 @@ pub enum Change {
     /// Makes the database, to be filled by this restore.
     Create {
         /// The restore.
-        wish: BackupRequest,
+        #[serde(rename = "wish")]
+        request: BackupRequest,
         /// Of the database that the backup is of.
         lineage: u16,
         /// As in `dbCreate`.
@@ -38,11 +39,13 @@ pub enum Change {
         has_auto_placement: bool,
     },
     /// Steers the jobs of a location, or all.
-    Steer {
+    #[serde(rename = "steer")]
+    Control {
         /// The location; `None` for all.
         location: Option<String>,
         /// How.
-        order: JobControl,
+        #[serde(rename = "order")]
+        control: JobControl,
     },
     /// Sets [`Job::failure`](crate::model::backup::Job::failure).
     Failing {

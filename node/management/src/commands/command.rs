@@ -75,7 +75,8 @@ pub enum Command {
         at_ms: Millis,
     },
     /// The disk of an instance is down to its reserve, or no longer.
-    InstanceRoom {
+    #[serde(rename = "instance_room")]
+    InstanceDiskSpace {
         /// Which.
         instance: InstanceNumber,
         /// Whether it is.
@@ -157,7 +158,8 @@ pub enum Command {
         /// The database.
         database: DatabaseNumber,
         /// Number of the request.
-        wish: u64,
+        #[serde(rename = "wish")]
+        request: u64,
         /// How many sessions were ended.
         sessions: u32,
         /// Proposer's time.
@@ -308,15 +310,18 @@ pub enum Command {
         at_ms: Millis,
     },
     /// The voters of the management group are those that were wanted.
-    SeatsTaken {
+    #[serde(rename = "seats_taken")]
+    ConfirmMemberships {
         /// The desired memberships. If that has changed since, nothing happens.
-        seats: Memberships,
+        #[serde(rename = "seats")]
+        memberships: Memberships,
         /// Proposer's time.
         at_ms: Millis,
     },
     /// The first command in the log of a new era.
-    BeginEra {
-        /// The initial model: see [`Model::succession`].
+    #[serde(rename = "begin_era")]
+    BeginGeneration {
+        /// The initial model: see [`Model::with_next_generation`].
         model: Box<Model>,
         /// Proposer's time.
         at_ms: Millis,
@@ -332,7 +337,7 @@ impl Command {
             | Self::RegisterInstance { at_ms, .. }
             | Self::InstanceUp { at_ms, .. }
             | Self::InstanceDown { at_ms, .. }
-            | Self::InstanceRoom { at_ms, .. }
+            | Self::InstanceDiskSpace { at_ms, .. }
             | Self::InstanceSupervisor { at_ms, .. }
             | Self::CreateDatabase { at_ms, .. }
             | Self::CreateElements { at_ms, .. }
@@ -358,8 +363,8 @@ impl Command {
             | Self::Keys { at_ms, .. }
             | Self::AddManager { at_ms, .. }
             | Self::RemoveManager { at_ms, .. }
-            | Self::SeatsTaken { at_ms, .. }
-            | Self::BeginEra { at_ms, .. }
+            | Self::ConfirmMemberships { at_ms, .. }
+            | Self::BeginGeneration { at_ms, .. }
             | Self::DefaultPlacement { at_ms, .. }
             | Self::FinalizeUpgrade { at_ms, .. } => *at_ms,
         }
@@ -386,8 +391,8 @@ impl Command {
             | Self::Relocate { .. }
             | Self::AddManager { .. }
             | Self::RemoveManager { .. }
-            | Self::SeatsTaken { .. } => Feature::ManagementGenerations.level(),
-            Self::BeginEra { model, .. } => model.level,
+            | Self::ConfirmMemberships { .. } => Feature::ManagementGenerations.level(),
+            Self::BeginGeneration { model, .. } => model.level,
             _ => FIRST_LEVEL,
         }
     }
@@ -421,7 +426,8 @@ pub struct ElementReport {
     pub failed_at: Option<u32>,
     /// Its log position and epochs, if it waits for seed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recollection: Option<crate::model::durability::RecoveryState>,
+    #[serde(rename = "recollection")]
+    pub recovery_state: Option<crate::model::durability::RecoveryState>,
 }
 
 /// Answer to an accepted command.

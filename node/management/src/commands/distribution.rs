@@ -158,7 +158,7 @@ impl DistributionError {
 
 impl Database {
     /// The set that operators know by a number.
-    pub(crate) fn numbered(&self, number: u32) -> Result<&ReplicaSet, DistributionError> {
+    pub(crate) fn set_by_number(&self, number: u32) -> Result<&ReplicaSet, DistributionError> {
         let set = self.sets.get((number as usize).wrapping_sub(1));
         set.ok_or_else(|| DistributionError::NoSet(self.name.clone(), number))
     }

@@ -14,9 +14,11 @@ pub enum Change {
     /// Of one that was made, only when all instances that are up have heard of the phase.
     Attempted(Attempt),
     /// All sets go back, if enough copies have said what they have.
-    GoBack,
+    #[serde(rename = "go_back")]
+    EpochRollback,
     /// An operator has agreed to that, with the copies whose instances run.
-    Insist,
+    #[serde(rename = "insist")]
+    ForceRollback,
 }
 
 /// The reason why durability cannot be changed. Strings are database names.

@@ -13,7 +13,8 @@ use crate::model::roles::{Role, Secret};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
     /// The job that restores it.
-    pub wish: BackupRequest,
+    #[serde(rename = "wish")]
+    pub request: BackupRequest,
     /// The time of its epoch.
     pub time_ms: Millis,
     /// From its manifest.

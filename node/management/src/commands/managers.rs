@@ -15,7 +15,8 @@ pub enum ManagerError {
     TooMany,
     /// Another membership is changing.
     #[error("Instance {0} is still joining or leaving the management instances")]
-    UnderWay(String),
+    #[serde(rename = "under_way")]
+    InProgress(String),
     /// It could not do what is wanted of it.
     #[error("Instance {0} is down")]
     Down(String),
@@ -36,28 +37,29 @@ pub enum ManagerError {
     Unforced(String),
     /// Numbers have no room for another era.
     #[error("Management has already been recovered by force {GENERATIONS_MAX} times, which is the limit")]
-    LastEra,
+    #[serde(rename = "last_era")]
+    LastGeneration,
 }
 
 impl ManagerError {
     pub(crate) fn number(&self) -> u32 {
         match self {
             Self::TooMany => 33,
-            Self::UnderWay(_) => 34,
+            Self::InProgress(_) => 34,
             Self::Down(_) => 35,
             Self::Needed(_) => 36,
             Self::Active(_) => 37,
             Self::NoStandby(_) => 38,
             Self::NotLost(_) => 39,
             Self::Unforced(_) => 40,
-            Self::LastEra => 41,
+            Self::LastGeneration => 41,
         }
     }
 
     pub(crate) fn hint(&self) -> String {
         match self {
             Self::TooMany => "Remove one first: quorate-admin mgmtStandbyStop INSTANCE".to_owned(),
-            Self::UnderWay(name) => {
+            Self::InProgress(name) => {
                 format!("Wait for that to finish, or remove it: quorate-admin mgmtStandbyStop {name}")
             }
             Self::Down(_) => {
@@ -78,7 +80,7 @@ impl ManagerError {
                 "Start every instance that you can. If the majority is permanently lost, repeat the command with -force"
                     .to_owned()
             }
-            Self::LastEra => "Bring the management instances back, or copy the rows into a new grid".to_owned(),
+            Self::LastGeneration => "Bring the management instances back, or copy the rows into a new grid".to_owned(),
         }
     }
 }

@@ -3,7 +3,7 @@
 use quorate_levels::FeatureLevel;
 
 use super::refusal::Refused;
-use crate::model::blueprint::{DeclaredInstance, Hosts};
+use crate::model::declared_topology::{DeclaredInstance, Hosts};
 use crate::model::lifecycle::Target;
 use crate::model::{Database, Instance, Model, NAME_BYTES_MAX};
 
@@ -13,12 +13,12 @@ const TEXT_BYTES_MAX: usize = 1024;
 const HOSTS_BYTES_MAX: usize = 256 << 10;
 
 /// Refuses what a grid cannot do at its `level`.
-pub(crate) fn require(what: &str, needed: FeatureLevel, level: FeatureLevel) -> Result<(), Refused> {
+pub(crate) fn require_level(what: &str, needed: FeatureLevel, level: FeatureLevel) -> Result<(), Refused> {
     if level < needed { Err(Refused::NeedsLevel { what: what.to_owned(), needed, level }) } else { Ok(()) }
 }
 
 impl Model {
-    pub(crate) fn existing(&self, name: &str) -> Result<&Database, Refused> {
+    pub(crate) fn existing_database(&self, name: &str) -> Result<&Database, Refused> {
         let database = self.database(name).ok_or_else(|| Refused::NoDatabase(name.to_owned()))?;
         if database.target == Target::Destroyed {
             return Err(Refused::BeingDestroyed(name.to_owned()));

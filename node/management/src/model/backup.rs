@@ -87,7 +87,7 @@ pub enum JobKind {
 impl JobKind {
     /// As operators know it.
     #[must_use]
-    pub fn word(&self) -> &'static str {
+    pub fn as_str(&self) -> &'static str {
         match self {
             JobKind::Full => "full",
             JobKind::Incremental => "incremental",
@@ -108,9 +108,11 @@ impl JobKind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupRequest {
     /// Where.
-    pub place: BackupLocation,
+    #[serde(rename = "place")]
+    pub location: BackupLocation,
     /// The requested operation.
-    pub work: JobKind,
+    #[serde(rename = "work")]
+    pub kind: JobKind,
     /// So many full backups are kept; without this and the next, all.
     pub keep: Option<u32>,
     /// And what it takes to go back so many seconds.
@@ -130,8 +132,8 @@ impl BackupRequest {
     #[must_use]
     pub fn new(place: BackupLocation, work: JobKind) -> BackupRequest {
         BackupRequest {
-            place,
-            work,
+            location: place,
+            kind: work,
             keep: None,
             keep_seconds: None,
             bandwidth: 0,
@@ -184,7 +186,8 @@ pub struct Job {
     /// Differs from that of any other job of the grid.
     pub run: u64,
     /// The request.
-    pub wish: BackupRequest,
+    #[serde(rename = "wish")]
+    pub request: BackupRequest,
     /// How far it is.
     pub state: State,
     /// When the first job of this sort for this location was wanted.
@@ -208,14 +211,14 @@ impl Job {
 
     /// Whether it is a continuous backup that has not ended.
     pub(crate) fn is_continuous(&self) -> bool {
-        self.wish.work == JobKind::Continuous && self.is_open()
+        self.request.kind == JobKind::Continuous && self.is_open()
     }
 
     /// Whether a request would take its place.
-    pub(crate) fn is_like(&self, wish: &BackupRequest) -> bool {
-        let (own, other) = (&self.wish.work, &wish.work);
-        self.wish.place.location == wish.place.location
-            && (own.word() == other.word() || (own.writes() && other.writes()))
+    pub(crate) fn is_replaced_by(&self, request: &BackupRequest) -> bool {
+        let (own, other) = (&self.request.kind, &request.kind);
+        self.request.location.location == request.location.location
+            && (own.as_str() == other.as_str() || (own.writes() && other.writes()))
     }
 }
 
@@ -254,24 +257,26 @@ impl Backups {
     /// The restore that has not brought all rows yet.
     #[must_use]
     pub fn incomplete(&self) -> Option<&Job> {
-        self.jobs.iter().find(|job| matches!(job.wish.work, JobKind::Restore(_)) && job.state != State::Done)
+        self.jobs.iter().find(|job| matches!(job.request.kind, JobKind::Restore(_)) && job.state != State::Done)
     }
 
     /// The latest job that takes backups to a location.
     pub(crate) fn writer(&self, location: &str) -> Option<&Job> {
-        self.jobs.iter().find(|job| job.wish.work.writes() && job.wish.place.location == location)
+        self.jobs.iter().find(|job| job.request.kind.writes() && job.request.location.location == location)
     }
 
     /// The jobs that have written a backup, each with the time up to which that is known to be current.
     pub(crate) fn sources(&self) -> impl Iterator<Item = (&Job, Millis)> {
-        let writers = self.jobs.iter().filter(|job| job.wish.work.writes());
+        let writers = self.jobs.iter().filter(|job| job.request.kind.writes());
         writers.filter_map(|job| Some((job, job.last_good.as_ref()?.current_ms)))
     }
 
     /// The backups at a place whose last verification has failed. No backup may build on them.
     pub fn unverified(&self, place: &BackupLocation) -> impl Iterator<Item = &str> {
-        self.jobs.iter().filter_map(move |job| match (&job.wish.work, &job.state) {
-            (JobKind::Verify(backup), State::Failed(_)) if job.wish.place.is_same_folder(place) => Some(&**backup),
+        self.jobs.iter().filter_map(move |job| match (&job.request.kind, &job.state) {
+            (JobKind::Verify(backup), State::Failed(_)) if job.request.location.is_same_folder(place) => {
+                Some(&**backup)
+            }
             _ => None,
         })
     }
@@ -279,16 +284,16 @@ impl Backups {
     /// Warnings about failed jobs, and about backups that are too old at `now`.
     pub(crate) fn warnings(&self, now: Millis) -> Vec<String> {
         let good_at = |job: &Job| job.last_good.as_ref().map(|good| good.current_ms);
-        let newest = self.jobs.iter().filter(|job| job.wish.work.writes()).filter_map(good_at).max();
+        let newest = self.jobs.iter().filter(|job| job.request.kind.writes()).filter_map(good_at).max();
         let mut warnings = Vec::new();
-        for job in self.jobs.iter().filter(|job| !matches!(job.wish.work, JobKind::Restore(_))) {
-            let BackupRequest { place: BackupLocation { location, .. }, work, warn_after, .. } = &job.wish;
+        for job in self.jobs.iter().filter(|job| !matches!(job.request.kind, JobKind::Restore(_))) {
+            let BackupRequest { location: BackupLocation { location, .. }, kind: work, warn_after, .. } = &job.request;
             if let State::Failed(why) = &job.state {
                 let what = if work.writes() { "the last backup to" } else { "verification of the backup at" };
                 warnings.push(format!("{what} {location} has failed: {why}"));
             }
             if let (Some(why), State::Running) = (&job.failure, &job.state) {
-                warnings.push(format!("the {} job for {location} keeps failing and retrying: {why}", work.word()));
+                warnings.push(format!("the {} job for {location} keeps failing and retrying: {why}", work.as_str()));
             }
             // Unless more was asked of a location, a recent backup anywhere will do.
             let (limit, good) = match (warn_after, work) {

@@ -14,7 +14,7 @@ use super::moves::{MemberSpec, Move};
 use super::options::{Creation, Isolation, Options, RequestId};
 
 /// The number of copies that needs a witness.
-pub(crate) const WITNESSED: usize = 2;
+pub(crate) const K_WITH_WITNESS: usize = 2;
 
 /// Which replica set holds which slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,7 +128,8 @@ pub struct Element {
     /// Its files were made. Where they are missing afterwards, they are lost: the element must not be made again.
     pub created: bool,
     /// One of those that found its Raft group together; others join it.
-    pub founder: bool,
+    #[serde(rename = "founder")]
+    pub is_initial_member: bool,
     /// It votes and keeps the log, but no rows; for life.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub witness: bool,
@@ -143,20 +144,22 @@ pub struct Element {
     pub seed: Option<ElementNumber>,
     /// With the rows as they were at the epoch with this timestamp.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub back_to: Option<u64>,
+    #[serde(rename = "back_to")]
+    pub rollback_to: Option<u64>,
     /// Its log position and epochs when it last waited for seed, unless it has run since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recollection: Option<RecoveryState>,
+    #[serde(rename = "recollection")]
+    pub recovery_state: Option<RecoveryState>,
 }
 
 impl Element {
     /// Whether it can be one of a majority, if its instance runs.
     pub(crate) fn can_vote(&self) -> bool {
-        !(self.status.is_failed() || self.is_joining || self.is_forgetful())
+        !(self.status.is_failed() || self.is_joining || self.may_have_lost_writes())
     }
 
     /// Whether it has left its replica set, or never will be in it.
-    pub(crate) fn is_out(&self) -> bool {
+    pub(crate) fn is_removed(&self) -> bool {
         self.replaced_by.is_some() || self.status.is_evicted() || self.status.is_gone()
     }
 
@@ -167,11 +170,11 @@ impl Element {
 
     /// Whether it may lack what it has acknowledged.
     #[must_use]
-    pub fn is_forgetful(&self) -> bool {
-        self.recollection.as_ref().is_some_and(|has| has.is_forgetful)
+    pub fn may_have_lost_writes(&self) -> bool {
+        self.recovery_state.as_ref().is_some_and(|has| has.may_have_lost_writes)
     }
 
-    pub(crate) fn post(&self) -> MemberSpec {
+    pub(crate) fn member_spec(&self) -> MemberSpec {
         MemberSpec { instance: self.instance, witness: self.witness }
     }
 }
@@ -195,7 +198,7 @@ impl Database {
     }
 
     /// The sets that hold slots by the recorded map, in the operators' order.
-    pub(crate) fn holders(&self) -> Vec<SetId> {
+    pub(crate) fn slot_owners(&self) -> Vec<SetId> {
         let holders: BTreeSet<_> = self.map.slots.iter().collect();
         self.sets.iter().map(|set| set.id).filter(|set| holders.contains(set)).collect()
     }

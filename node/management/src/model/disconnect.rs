@@ -25,7 +25,7 @@ pub enum DisconnectMode {
 impl DisconnectMode {
     /// The word of commands and displays.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Transactional => "transactional",
             Self::Immediate => "immediate",

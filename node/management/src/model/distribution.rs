@@ -85,16 +85,18 @@ pub enum Purpose {
     /// The slots of lost sets get served again.
     Recover,
     /// The same for all sets, which have gone back to one epoch.
-    GoBack,
+    #[serde(rename = "go_back")]
+    EpochRollback,
 }
 
 /// A replica set that will never answer again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Succession {
+pub struct SetReplacement {
     /// Which.
     pub set: SetId,
     /// The generation that was founded from one of its copies.
-    pub successor: Option<SetId>,
+    #[serde(rename = "successor")]
+    pub replacement: Option<SetId>,
 }
 
 /// How the last goal ended.
@@ -111,9 +113,11 @@ pub struct GoalOutcome {
 #[serde(default)]
 pub struct Distribution {
     /// Not applied yet.
-    pub marks: PendingChanges,
+    #[serde(rename = "marks")]
+    pub pending: PendingChanges,
     /// Applied since the last reset: a command that is repeated must not take further sets.
-    pub dismissals: Vec<SetRemoval>,
+    #[serde(rename = "dismissals")]
+    pub removals: Vec<SetRemoval>,
     /// The pending changes that the goal was made from, if any.
     pub applied: Option<PendingChanges>,
     /// For each set that was founded from a copy, when the last thing happened that this knew of.
@@ -121,7 +125,8 @@ pub struct Distribution {
     /// Being carried out.
     pub goal: Option<Goal>,
     /// Only grows, and keeps its order: replica sets tell by its length who knows more.
-    pub successions: Vec<Succession>,
+    #[serde(rename = "successions")]
+    pub set_replacements: Vec<SetReplacement>,
     /// How many sets the database was made with, from the first goal on. They tell the map as long as none is stored.
     pub first_sets: Option<u32>,
     /// No rows are moved.
@@ -129,7 +134,8 @@ pub struct Distribution {
     /// The most bytes of rows a second; 0: any.
     pub bandwidth: u64,
     /// Of the goal before.
-    pub ending: Option<GoalOutcome>,
+    #[serde(rename = "ending")]
+    pub last_outcome: Option<GoalOutcome>,
     /// Its losses of rows.
     #[serde(skip_serializing_if = "History::is_empty")]
     pub history: History,
@@ -143,14 +149,14 @@ impl Distribution {
     /// Whether slots of lost sets are still to be served again.
     #[must_use]
     pub fn is_recovering(&self) -> bool {
-        self.goal.as_ref().is_some_and(|goal| matches!(goal.purpose, Purpose::Recover | Purpose::GoBack))
+        self.goal.as_ref().is_some_and(|goal| matches!(goal.purpose, Purpose::Recover | Purpose::EpochRollback))
     }
 
     /// The replica sets that may have lost rows. Those that were removed below feature level 3 count too, since the
     /// model does not tell them from evicted ones.
     #[must_use]
     pub fn lost_sets(&self) -> Vec<SetId> {
-        self.successions.iter().map(|ended| ended.set).filter(|set| !self.history.drained.contains(set)).collect()
+        self.set_replacements.iter().map(|ended| ended.set).filter(|set| !self.history.drained.contains(set)).collect()
     }
 }
 

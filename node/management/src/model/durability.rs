@@ -25,7 +25,8 @@ pub enum Phase {
     /// Not at all, until an epoch is made: the database may have to go back.
     ReadOnly,
     /// No copy runs; they say what they have.
-    GoingBack,
+    #[serde(rename = "going_back")]
+    RollingBack,
 }
 
 /// An epoch, as a copy knows it.
@@ -52,9 +53,11 @@ pub struct Durability {
     /// The model's sequence when either changed, or the sets did. An epoch counts only if its maker knew this.
     pub since: u64,
     /// While it goes back: the copies that are missing are lost permanently, as an operator has said.
-    pub is_insisted: bool,
+    #[serde(rename = "is_insisted")]
+    pub is_forced: bool,
     /// Where the database has last gone back to.
-    pub went_back: Option<Epoch>,
+    #[serde(rename = "went_back")]
+    pub last_rollback: Option<Epoch>,
 }
 
 impl Durability {
@@ -65,7 +68,7 @@ impl Durability {
     /// Whether changes are refused.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
-        matches!(self.phase, Phase::ReadOnly | Phase::GoingBack)
+        matches!(self.phase, Phase::ReadOnly | Phase::RollingBack)
     }
 }
 
@@ -73,7 +76,8 @@ impl Durability {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryState {
     /// It may lack what it has acknowledged.
-    pub is_forgetful: bool,
+    #[serde(rename = "is_forgetful")]
+    pub may_have_lost_writes: bool,
     /// Term and index of the last entry of its log.
     pub last: (u64, u64),
     /// The epochs that it can roll back to, ascending.
@@ -86,5 +90,6 @@ pub struct Attempt {
     /// [`Durability::since`] when it began.
     pub since: u64,
     /// There is one.
-    pub is_made: bool,
+    #[serde(rename = "is_made")]
+    pub succeeded: bool,
 }

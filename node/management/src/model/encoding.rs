@@ -32,7 +32,7 @@ pub enum DecodeError {
 }
 
 #[derive(Serialize)]
-struct Written<'a, T> {
+struct Envelope<'a, T> {
     format: u32,
     body: &'a T,
 }
@@ -43,12 +43,12 @@ struct Format {
 }
 
 #[derive(Deserialize)]
-struct Read<T> {
+struct EnvelopeBody<T> {
     body: T,
 }
 
 pub(crate) fn encode<T: Serialize>(format: FeatureLevel, body: &T) -> Vec<u8> {
-    serde_json::to_vec(&Written { format, body }).expect("these types have text keys and no failing serialisers")
+    serde_json::to_vec(&Envelope { format, body }).expect("these types have text keys and no failing serialisers")
 }
 
 pub(crate) fn decode<T: for<'de> Deserialize<'de>>(what: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
@@ -58,7 +58,7 @@ pub(crate) fn decode<T: for<'de> Deserialize<'de>>(what: &'static str, bytes: &[
     if !(FIRST_LEVEL..=NEWEST_LEVEL).contains(&format) {
         return Err(DecodeError::Version { what, found: format });
     }
-    Ok(serde_json::from_slice::<Read<T>>(bytes).map_err(damaged)?.body)
+    Ok(serde_json::from_slice::<EnvelopeBody<T>>(bytes).map_err(damaged)?.body)
 }
 
 impl Model {
@@ -83,13 +83,13 @@ mod tests {
     use crate::testing;
 
     #[test]
-    fn state_survives() {
+    fn a_model_round_trips() {
         let model = testing::a1_open();
         assert_eq!(Model::decode(&model.encode()).expect("own bytes"), model);
     }
 
     #[test]
-    fn another_version_is_named() {
+    fn an_unknown_format_version_is_reported() {
         let text = String::from_utf8(testing::a1_open().encode()).expect("JSON is UTF-8").replacen(":1,", ":7,", 1);
         let error = Model::decode(text.as_bytes()).expect_err("format 7 is unknown");
         assert!(matches!(error, DecodeError::Version { what: "state", found: 7 }), "{error}");

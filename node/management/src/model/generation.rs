@@ -21,7 +21,8 @@ pub struct Generation {
     /// 0 for the one that `gridCreate` began.
     pub number: u32,
     /// Tells two apart that were begun on both sides of a cut; 0 in the first.
-    pub founder: InstanceNumber,
+    #[serde(rename = "founder")]
+    pub bootstrapped_by: InstanceNumber,
 }
 
 impl Generation {
@@ -34,18 +35,18 @@ impl Generation {
     /// Names its Raft group, as generation and id name a replica set.
     #[must_use]
     pub fn group(self) -> u32 {
-        self.number << 20 | self.founder
+        self.number << 20 | self.bootstrapped_by
     }
 
     /// Where its sequence and its elements begin. Decimal, for people read them: 10003000001 is the first of era 1.3.
     pub(crate) fn first_number(self) -> u64 {
-        (u64::from(self.number) * 10_000 + u64::from(self.founder)) * 1_000_000 + 1
+        (u64::from(self.number) * 10_000 + u64::from(self.bootstrapped_by)) * 1_000_000 + 1
     }
 }
 
 impl fmt::Display for Generation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_first() { f.write_str("0") } else { write!(f, "{}.{}", self.number, self.founder) }
+        if self.is_first() { f.write_str("0") } else { write!(f, "{}.{}", self.number, self.bootstrapped_by) }
     }
 }
 
@@ -53,7 +54,8 @@ impl fmt::Display for Generation {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
     /// Counts first.
-    pub era: Generation,
+    #[serde(rename = "era")]
+    pub generation: Generation,
     /// Counts within it.
     pub sequence: u64,
 }

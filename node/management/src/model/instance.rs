@@ -22,7 +22,7 @@ pub struct InstanceSpec {
     pub data_space_group: Option<u32>,
     /// Holds elements.
     pub data: bool,
-    /// Is meant to manage. Founders of a grid do from the start; [`Model::seats`](crate::model::Model::seats) says who
+    /// Is meant to manage. Founders of a grid do from the start; [`Model::memberships`](crate::model::Model::seats) says who
     /// does now.
     pub management: bool,
     /// Counts as a machine of its own although others share its host.
@@ -53,7 +53,8 @@ pub struct Instance {
     pub message: String,
     /// It is up, and its disk is down to the reserve; recorded from feature level 2 on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_short_of_room: bool,
+    #[serde(rename = "is_short_of_room")]
+    pub is_low_on_disk: bool,
     /// Where its supervisor is reached, `host:port`; recorded from feature level 2 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub supervisor: Option<String>,

@@ -32,7 +32,7 @@ impl Keys {
         self.used.is_empty() && self.revoked.is_empty()
     }
 
-    pub(crate) fn present(&self, instance: InstanceNumber) -> Option<&str> {
+    pub(crate) fn current_key(&self, instance: InstanceNumber) -> Option<&str> {
         self.used.get(&instance)?.last().map(String::as_str)
     }
 }

@@ -25,15 +25,15 @@ pub struct Placement {
 
 /// Why no layout exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NoLayout {
+pub struct LayoutError {
     /// The unmet requirement.
     pub why: String,
     /// The remedy.
     pub hint: String,
 }
 
-fn refuse<T>(why: impl Into<String>, hint: impl Into<String>) -> Result<T, NoLayout> {
-    Err(NoLayout { why: why.into(), hint: hint.into() })
+fn refuse<T>(why: impl Into<String>, hint: impl Into<String>) -> Result<T, LayoutError> {
+    Err(LayoutError { why: why.into(), hint: hint.into() })
 }
 
 /// The default layout of a database over all data instances among `instances`.
@@ -45,7 +45,7 @@ pub fn default_layout<'a>(
     instances: impl IntoIterator<Item = &'a Instance>,
     k: u32,
     replica_sets: Option<u32>,
-) -> Result<Vec<Placement>, NoLayout> {
+) -> Result<Vec<Placement>, LayoutError> {
     let data: Vec<&Instance> = instances.into_iter().filter(|instance| instance.spec.data).collect();
     let names =
         |instances: &[&Instance]| instances.iter().map(|instance| instance.full_name()).collect::<Vec<_>>().join(", ");
@@ -84,7 +84,7 @@ pub fn default_layout<'a>(
             );
         }
     }
-    Ok((0..checked(replica_sets.unwrap_or(rows.len() as u32))?)
+    Ok((0..check_set_count(replica_sets.unwrap_or(rows.len() as u32))?)
         .map(|set| {
             let (row, turn) = (set % rows.len(), set / rows.len());
             Placement {
@@ -95,7 +95,7 @@ pub fn default_layout<'a>(
         .collect())
 }
 
-fn checked(sets: u32) -> Result<usize, NoLayout> {
+fn check_set_count(sets: u32) -> Result<usize, LayoutError> {
     if sets == 0 || sets > SETS_MAX {
         return refuse(format!("the number of replica sets must be from 1 to {SETS_MAX}, not {sets}"), "");
     }
@@ -111,13 +111,13 @@ pub fn free_layout<'a>(
     instances: impl IntoIterator<Item = &'a Instance>,
     k: u32,
     replica_sets: Option<u32>,
-) -> Result<Vec<Placement>, NoLayout> {
+) -> Result<Vec<Placement>, LayoutError> {
     let data: Vec<&Instance> = instances.into_iter().filter(|instance| instance.spec.data).collect();
     if data.len() < k as usize {
         return default_layout(data, k, replica_sets);
     }
     let (mut held, mut led, mut layout) = (vec![0; data.len()], vec![0; data.len()], Vec::new());
-    for _ in 0..checked(replica_sets.unwrap_or(data.len() as u32))? {
+    for _ in 0..check_set_count(replica_sets.unwrap_or(data.len() as u32))? {
         let mut chosen: Vec<usize> = Vec::new();
         while chosen.len() < k as usize {
             let apart =
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_placed_is_said() {
+    fn an_impossible_layout_is_refused_with_the_reason() {
         let why = |instances: &[Instance], k, sets| default_layout(instances, k, sets).expect_err("does not fit").why;
         assert_eq!(
             why(&[instance(1, 1), instance(2, 2)], 3, None),

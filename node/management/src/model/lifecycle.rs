@@ -130,7 +130,7 @@ pub enum Target {
 impl Target {
     /// The word of `dbStatus --json`.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Destroyed => "destroyed",
             Self::Unloaded => "unloaded",
@@ -168,7 +168,7 @@ impl Status {
 
     /// The word that operators see.
     #[must_use]
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Uncreated => "uncreated",
             Creating => "creating",
@@ -261,18 +261,18 @@ impl Status {
 
 /// Whether an element may go from one status to the other, by a report or by a decision of the management group.
 #[must_use]
-pub fn allowed(from: Status, to: Status) -> bool {
-    reported(from, to) || decided(from, to)
+pub fn is_allowed(from: Status, to: Status) -> bool {
+    is_reportable(from, to) || is_set_by_manager(from, to)
 }
 
 /// Whether an instance may report that an element went from one status to the other.
 #[must_use]
-pub fn reported(from: Status, to: Status) -> bool {
+pub fn is_reportable(from: Status, to: Status) -> bool {
     REPORTED.contains(&(from, to))
 }
 
 /// Whether the management group may decide that an element goes from one status to the other.
-fn decided(from: Status, to: Status) -> bool {
+fn is_set_by_manager(from: Status, to: Status) -> bool {
     match (from, to) {
         (from, Down) => from.is_live(),
         // The instance is up again. `creating`: it went down before the element was made.
@@ -298,14 +298,14 @@ pub fn path(from: Status, to: Status, target: Target) -> Option<Vec<Status>> {
     if from == to {
         return Some(Vec::new());
     }
-    if reported(from, to) {
+    if is_reportable(from, to) {
         return Some(vec![to]);
     }
-    search(from, to, |edge| wanted(edge, target)).or_else(|| search(from, to, |_| true))
+    search(from, to, |edge| fits_target(edge, target)).or_else(|| search(from, to, |_| true))
 }
 
 /// Whether an instance that follows its orders would take this step for a database with this target.
-fn wanted(edge: (Status, Status), target: Target) -> bool {
+fn fits_target(edge: (Status, Status), target: Target) -> bool {
     match edge {
         (Opened, Closing) => target != Target::Open,
         (Loaded, Opening) => target == Target::Open,
@@ -345,7 +345,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_the_specified_one() {
+    fn the_transition_table_matches_the_specification() {
         // Every allowed change, one line a status; what is not listed is forbidden.
         let expected = "\
 uncreated → creating, evicted, destroying
@@ -372,16 +372,17 @@ destroyed → ";
         let actual: Vec<String> = Status::ALL
             .into_iter()
             .map(|from| {
-                let to: Vec<&str> = Status::ALL.into_iter().filter(|to| allowed(from, *to)).map(Status::word).collect();
-                format!("{} → {}", from.word(), to.join(", "))
+                let to: Vec<&str> =
+                    Status::ALL.into_iter().filter(|to| is_allowed(from, *to)).map(Status::as_str).collect();
+                format!("{} → {}", from.as_str(), to.join(", "))
             })
             .collect();
         assert_eq!(actual.join("\n"), expected);
     }
 
     #[test]
-    fn words_are_distinct() {
-        let mut words: Vec<&str> = Status::ALL.into_iter().map(Status::word).collect();
+    fn status_names_are_distinct() {
+        let mut words: Vec<&str> = Status::ALL.into_iter().map(Status::as_str).collect();
         words.sort_unstable();
         words.dedup();
         assert_eq!(words.len(), 21);
@@ -413,7 +414,7 @@ destroyed → ";
                     let Some(run) = path(from, to, target) else { continue };
                     let mut at = from;
                     for next in run {
-                        assert!(reported(at, next), "{} → {}", at.word(), next.word());
+                        assert!(is_reportable(at, next), "{} → {}", at.as_str(), next.as_str());
                         at = next;
                     }
                     assert_eq!(at, to);
@@ -423,10 +424,10 @@ destroyed → ";
     }
 
     #[test]
-    fn nothing_comes_back_from_eviction_or_destruction() {
+    fn eviction_and_destruction_are_irreversible() {
         for from in [EvictedLoaded, EvictedUnloading, Evicted, Destroyed, Destroying, Down] {
             for to in [Loading, Loaded, Opened] {
-                assert_eq!(path(from, to, Target::Open), None, "{} → {}", from.word(), to.word());
+                assert_eq!(path(from, to, Target::Open), None, "{} → {}", from.as_str(), to.as_str());
             }
         }
     }

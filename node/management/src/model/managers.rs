@@ -40,7 +40,7 @@ pub enum Stage {
 impl Membership {
     /// That of an instance with which an era begins.
     #[must_use]
-    pub fn of_founder(instance: InstanceNumber) -> Self {
+    pub fn initial(instance: InstanceNumber) -> Self {
         Self { member: u64::from(instance), stage: Stage::Voting }
     }
 }

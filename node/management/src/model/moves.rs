@@ -63,5 +63,6 @@ pub struct Outcome {
     /// The move.
     pub id: MoveId,
     /// True if the new members vote and the old ones have left. False if the move was rolled back.
-    pub arrived: bool,
+    #[serde(rename = "arrived")]
+    pub completed: bool,
 }

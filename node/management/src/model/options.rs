@@ -19,7 +19,7 @@ pub enum Isolation {
 impl Isolation {
     /// As SQL says it.
     #[must_use]
-    pub fn words(self) -> &'static str {
+    pub fn as_sql(self) -> &'static str {
         match self {
             Isolation::ReadCommitted => "read committed",
             Isolation::RepeatableRead => "repeatable read",

@@ -66,7 +66,8 @@ pub struct Roles {
     /// By name.
     pub all: BTreeMap<String, Role>,
     /// How many there ever were.
-    pub(crate) made: u32,
+    #[serde(rename = "made")]
+    pub(crate) created_count: u32,
     /// Once the grid is secured: random, so that all instances can make up the same salt for a role that does not
     /// exist.
     pub seed: Option<Secret>,
@@ -82,8 +83,8 @@ impl Roles {
 
     pub(crate) fn put(&mut self, name: &str, role: Role) {
         let oid = self.all.get(name).map(|known| known.oid).unwrap_or_else(|| {
-            self.made += 1;
-            FIRST_OID + self.made - 1
+            self.created_count += 1;
+            FIRST_OID + self.created_count - 1
         });
         self.all.insert(name.to_owned(), Role { oid, changed: self.version + 1, ..role });
     }

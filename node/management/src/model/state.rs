@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::backup::BackupRequest;
-use super::database::{Database, Element, ReplicaSet, WITNESSED};
+use super::database::{Database, Element, K_WITH_WITNESS, ReplicaSet};
 use super::generation::{Generation, Position};
 use super::ids::{DatabaseNumber, ElementNumber, InstanceNumber, Millis, SLOTS, SetId};
 use super::instance::Instance;
@@ -23,14 +23,16 @@ pub const EVENTS_MAX: usize = 1000;
 impl Model {
     /// The members of the management group.
     #[must_use]
-    pub fn seats(&self) -> Memberships {
-        let founders =
-            || self.management().map(|instance| (instance.number, Membership::of_founder(instance.number))).collect();
-        self.seats.clone().unwrap_or_else(founders)
+    pub fn memberships(&self) -> Memberships {
+        let initial_instances =
+            || self.management().map(|instance| (instance.number, Membership::initial(instance.number))).collect();
+        self.memberships.clone().unwrap_or_else(initial_instances)
     }
 
     pub(crate) fn manages(&self, instance: &Instance) -> bool {
-        self.seats.as_ref().map_or(instance.spec.management, |seats| seats.contains_key(&instance.number))
+        self.memberships
+            .as_ref()
+            .map_or(instance.spec.management, |memberships| memberships.contains_key(&instance.number))
     }
 
     /// A database by name.
@@ -75,7 +77,7 @@ impl Model {
 
     /// Whether no instance that joins from now on gets this number.
     #[must_use]
-    pub fn has_given_out(&self, instance: InstanceNumber) -> bool {
+    pub fn has_allocated(&self, instance: InstanceNumber) -> bool {
         instance < self.next.instance
     }
 
@@ -130,7 +132,7 @@ impl Model {
             );
         }
         assert!(self.grid.is_some() || self.instances.is_empty(), "nothing exists before the grid");
-        assert!(self.seats().keys().all(|number| self.instances.contains_key(number)), "managers are instances");
+        assert!(self.memberships().keys().all(|number| self.instances.contains_key(number)), "managers are instances");
         assert!(self.events.len() <= EVENTS_MAX, "events are bounded");
     }
 
@@ -151,7 +153,11 @@ impl Model {
         let copies = self.copies(set).count();
         let changing = self.topology.wanted.k.is_some() || database.target == Target::Destroyed;
         assert!(changing || copies == self.k() as usize, "{what} has k copies");
-        assert_eq!(set.members.len(), copies + usize::from(copies == WITNESSED), "{what}: two copies have a witness");
+        assert_eq!(
+            set.members.len(),
+            copies + usize::from(copies == K_WITH_WITNESS),
+            "{what}: two copies have a witness"
+        );
         assert!(
             self.copies(set).any(|copy| copy.number == set.preferred_leader),
             "{what}: its preferred leader is a copy"
@@ -161,7 +167,7 @@ impl Model {
     /// How new it is.
     #[must_use]
     pub fn position(&self) -> Position {
-        Position { era: self.era, sequence: self.sequence }
+        Position { generation: self.generation, sequence: self.sequence }
     }
 
     /// Copies of every row; 0 without a grid.
@@ -196,7 +202,7 @@ pub struct Event {
 
 /// Next numbers to give out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Next {
+pub struct NextNumbers {
     pub(crate) instance: InstanceNumber,
     pub(crate) database: DatabaseNumber,
     pub(crate) element: ElementNumber,
@@ -215,10 +221,12 @@ pub struct Model {
     pub has_auto_placement: bool,
     /// Which management group this is the state of.
     #[serde(default, skip_serializing_if = "Generation::is_first")]
-    pub era: Generation,
+    #[serde(rename = "era")]
+    pub generation: Generation,
     /// The members of the management group; `None` as long as the roles of the instances tell.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) seats: Option<Memberships>,
+    #[serde(rename = "seats")]
+    pub(crate) memberships: Option<Memberships>,
     /// Instances that come and go.
     #[serde(default, skip_serializing_if = "Topology::is_untouched")]
     pub topology: Topology,
@@ -249,7 +257,7 @@ pub struct Model {
     /// The newest events, oldest first; at most [`EVENTS_MAX`].
     pub events: VecDeque<Event>,
     /// Numbers to give out.
-    pub next: Next,
+    pub next: NextNumbers,
 }
 
 impl Default for Model {
@@ -258,8 +266,8 @@ impl Default for Model {
             grid: None,
             level: FIRST_LEVEL,
             has_auto_placement: false,
-            era: Generation::default(),
-            seats: None,
+            generation: Generation::default(),
+            memberships: None,
             topology: Topology::default(),
             roles: Default::default(),
             keys: Default::default(),
@@ -272,7 +280,7 @@ impl Default for Model {
             grid_backups: BTreeMap::new(),
             elements: BTreeMap::new(),
             events: VecDeque::new(),
-            next: Next { instance: 1, database: 1, element: 1 },
+            next: NextNumbers { instance: 1, database: 1, element: 1 },
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use super::blueprint;
+use super::declared_topology;
 use super::ids::{ElementNumber, InstanceNumber};
 use super::instance::InstanceSpec;
 
@@ -20,7 +20,7 @@ pub struct DesiredTopology {
     pub k: Option<u32>,
     /// All that is to be declared of hosts, if that changes. Only in the draft.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub hosts: Option<blueprint::Hosts>,
+    pub hosts: Option<declared_topology::Hosts>,
 }
 
 /// The topology as the model records it.
@@ -47,9 +47,9 @@ pub struct Topology {
     /// The most bytes a second of a copy that moves an element; 0: any.
     pub bandwidth: u64,
     /// The hosts that operators have declared.
-    pub hosts: blueprint::Hosts,
+    pub hosts: declared_topology::Hosts,
     /// The last ones before the current one, the oldest first.
-    pub versions: VecDeque<blueprint::Version>,
+    pub versions: VecDeque<declared_topology::Version>,
 }
 
 impl Topology {
@@ -59,7 +59,7 @@ impl Topology {
 
     /// Whether an instance must not run any more.
     #[must_use]
-    pub fn is_over(&self, instance: InstanceNumber) -> bool {
+    pub fn must_stop(&self, instance: InstanceNumber) -> bool {
         self.released.contains(&instance) || self.departed.contains_key(&instance)
     }
 }

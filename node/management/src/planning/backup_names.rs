@@ -87,7 +87,9 @@ impl LocationIndex<'_> {
     /// The databases of this grid that are backed up to a folder, each with the run of its job.
     pub(crate) fn writers(&self, folder: &str) -> impl Iterator<Item = (&Database, u64)> {
         let writers = self.model.backup_writers(&self.root.location);
-        writers.filter(move |(_, job)| job.wish.place.database == folder).map(|(database, job)| (database, job.run))
+        writers
+            .filter(move |(_, job)| job.request.location.database == folder)
+            .map(|(database, job)| (database, job.run))
     }
 
     /// The owner of a backup in a folder. Without an identity, it is the database that was last backed up there.

@@ -11,7 +11,7 @@ const FIRST_REQUEST: RequestId = 0xB007_5742_0000_0000;
 
 /// The bootstrap steps that the configuration asks for.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted {
+pub struct RequestedSteps {
     /// A superuser with a password.
     pub password: bool,
     /// A database.
@@ -31,7 +31,7 @@ pub enum Step {
 
 /// `None` once the bootstrap has finished.
 #[must_use]
-pub fn next(model: &Model, wanted: Wanted) -> Option<Step> {
+pub fn next(model: &Model, wanted: RequestedSteps) -> Option<Step> {
     if wanted.password && model.roles.seed.is_none() {
         return Some(Step::Secure);
     }
@@ -55,12 +55,12 @@ mod tests {
     use crate::commands::databases::{Change, Definition};
     use crate::commands::{Command, roles};
     use crate::model::roles::Secret;
-    use crate::testing::{THEN, accept, grid, loaded};
+    use crate::testing::{FIXED_TIME, accept, grid, loaded};
 
-    const ALL: Wanted = Wanted { password: true, database: true };
+    const ALL: RequestedSteps = RequestedSteps { password: true, database: true };
 
     fn change(model: &mut Model, change: Change) {
-        accept(model, Command::Databases { change, at_ms: THEN });
+        accept(model, Command::Databases { change, at_ms: FIXED_TIME });
     }
 
     fn create(model: &mut Model) -> RequestId {
@@ -72,13 +72,13 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_creation_is_repeated_and_a_dropped_database_is_not() {
+    fn a_failed_creation_is_retried_but_a_dropped_database_is_not_recreated() {
         let mut model = Model { level: NEWEST_LEVEL, ..grid(3, 3) };
-        assert_eq!(next(&model, Wanted { password: false, database: false }), None);
+        assert_eq!(next(&model, RequestedSteps { password: false, database: false }), None);
         assert_eq!(next(&model, ALL), Some(Step::Secure));
         let (verifier, seed) = (Secret("v".to_owned()), Secret("s".to_owned()));
         let secure = roles::Change::Secure { superuser: "ann".to_owned(), verifier, seed };
-        accept(&mut model, Command::Roles { change: secure, at_ms: THEN });
+        accept(&mut model, Command::Roles { change: secure, at_ms: FIXED_TIME });
 
         let request = create(&mut model);
         change(&mut model, Change::Abort { request, reason: "no majority".to_owned() });
@@ -91,6 +91,6 @@ mod tests {
 
     #[test]
     fn a_grid_with_a_database_gets_no_other() {
-        assert_eq!(next(&loaded(3, 3, None), Wanted { password: false, database: true }), None);
+        assert_eq!(next(&loaded(3, 3, None), RequestedSteps { password: false, database: true }), None);
     }
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::model::disconnect::DisconnectMode;
-use crate::model::distribution::Succession;
+use crate::model::distribution::SetReplacement;
 use crate::model::durability::Phase;
 use crate::model::generation::{Generation, Position};
 use crate::model::level::first_level;
@@ -50,7 +50,7 @@ impl DesiredState {
     #[must_use]
     pub fn position(&self) -> Position {
         Position {
-            era: self.model.as_ref().map_or_else(Generation::default, |model| model.era),
+            generation: self.model.as_ref().map_or_else(Generation::default, |model| model.generation),
             sequence: self.sequence,
         }
     }
@@ -102,8 +102,9 @@ pub struct DatabaseDirectory {
     pub first_sets: Option<u32>,
     /// The sets that will never answer again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub successions: Vec<Succession>,
-    /// The sets in `successions` that lost no commit of a complete epoch: drained, or rolled back with all others.
+    #[serde(rename = "successions")]
+    pub set_replacements: Vec<SetReplacement>,
+    /// The sets in `set_replacements` that lost no commit of a complete epoch: drained, or rolled back with all others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub intact_sets: Vec<SetId>,
     /// Slots of those are still to be served again.
@@ -157,7 +158,8 @@ pub struct SetDirectory {
     pub witnesses: Vec<ElementNumber>,
     /// The instance of one of them whose disk is down to its reserve, by name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub short_of_room: Option<String>,
+    #[serde(rename = "short_of_room")]
+    pub low_on_disk: Option<String>,
     /// All such instances, if the set goes on accepting writes without them; otherwise empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tolerated_full_disks: Vec<InstanceNumber>,
@@ -197,7 +199,8 @@ pub struct DesiredElement {
     pub created: bool,
     /// Founds the group, together with the other members, when it is made; otherwise it is made empty and its leader
     /// lets it in.
-    pub founder: bool,
+    #[serde(rename = "founder")]
+    pub is_initial_member: bool,
     /// The members that the group should have. The leader changes the membership towards them.
     pub members: Vec<MemberPlace>,
     /// Which member should lead. A leader that is not this one hands over once that one has caught up.
@@ -209,13 +212,15 @@ pub struct DesiredElement {
     pub level: FeatureLevel,
     /// The membership changes for the leader to make.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub steering: Option<MembershipPlan>,
+    #[serde(rename = "steering")]
+    pub membership_plan: Option<MembershipPlan>,
     /// It is not made empty, but from what this element of the generation before has here: its number, and its set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed: Option<(ElementNumber, SetId)>,
     /// As that was at the epoch with this timestamp.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub back_to: Option<u64>,
+    #[serde(rename = "back_to")]
+    pub rollback_to: Option<u64>,
     /// It may acknowledge commits that it has not synced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_relaxed: bool,
@@ -224,7 +229,8 @@ pub struct DesiredElement {
     pub is_halted: bool,
     /// The disk of some member of its set is down to its reserve.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_short_of_room: bool,
+    #[serde(rename = "is_short_of_room")]
+    pub is_low_on_disk: bool,
 }
 
 /// The desired elements of a data instance.
@@ -254,12 +260,12 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<DesiredElement>
                 created: element.created,
                 // Once one of the founders was replaced, the group is long founded, with another membership than the
                 // one here.
-                founder: element.founder
-                    && set.is_some_and(|set| set.members.iter().all(|member| model.elements[member].founder)),
+                is_initial_member: element.is_initial_member
+                    && set.is_some_and(|set| set.members.iter().all(|member| model.elements[member].is_initial_member)),
                 members: set.map_or_else(Vec::new, |set| places(model, &set.members)),
                 preferred_leader: set.map_or(0, |set| set.preferred_leader),
                 recorded: element.status,
-                steering: (model.level >= Feature::TopologyChanges.level()).then(|| MembershipPlan {
+                membership_plan: (model.level >= Feature::TopologyChanges.level()).then(|| MembershipPlan {
                     moving: set.and_then(|set| set.moving.clone()),
                     paused: model.topology.paused,
                     bandwidth: match &database.distribution {
@@ -276,11 +282,11 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<DesiredElement>
                     is_pinned: set.is_some_and(|set| model.topology.pinned.contains(&set.preferred_leader)),
                 }),
                 level: model.level,
-                back_to: element.back_to,
+                rollback_to: element.rollback_to,
                 is_relaxed: !element.witness
                     && model.set_of(element).is_some_and(|set| model.is_relaxed(database, set)),
-                is_halted: !element.witness && database.durability.phase == Phase::GoingBack,
-                is_short_of_room: set.is_some_and(|set| short_of_room(model, set).is_some()),
+                is_halted: !element.witness && database.durability.phase == Phase::RollingBack,
+                is_low_on_disk: set.is_some_and(|set| low_on_disk(model, set).is_some()),
                 seed: element.seed.map(|seed| (seed, element.set - (1 << ID_BITS))),
             }
         })
@@ -289,7 +295,7 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<DesiredElement>
 
 /// Everything to tell an instance; `None` before the grid exists.
 #[must_use]
-pub fn orders(model: &Model, instance: InstanceNumber) -> Option<DesiredState> {
+pub fn desired_state_for(model: &Model, instance: InstanceNumber) -> Option<DesiredState> {
     let grid = model.grid.as_ref()?;
     Some(DesiredState {
         grid: grid.uuid,
@@ -331,8 +337,8 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
             disconnect: database
                 .disconnect
                 .as_ref()
-                .filter(|wish| wish.is_pending(instance))
-                .map(|wish| (wish.number, wish.mode)),
+                .filter(|request| request.is_pending(instance))
+                .map(|request| (request.number, request.mode)),
             sets: database
                 .sets
                 .iter()
@@ -343,7 +349,7 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
                     members: all_places(model, set),
                     preferred_leader: set.preferred_leader,
                     witnesses: set.members.iter().copied().filter(|member| model.elements[member].witness).collect(),
-                    short_of_room: short_of_room(model, set).map(Instance::full_name),
+                    low_on_disk: low_on_disk(model, set).map(Instance::full_name),
                     tolerated_full_disks: tolerated_full_disks(model, set),
                 })
                 .collect(),
@@ -358,7 +364,7 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
                 since: database.durability.since,
                 has_lost_set: model.has_lost_set(database),
             }),
-            successions: database.distribution.successions.clone(),
+            set_replacements: database.distribution.set_replacements.clone(),
             intact_sets: [&database.distribution.history.drained[..], &database.distribution.history.rolled_back]
                 .concat(),
             recovering: database.distribution.is_recovering(),
@@ -374,9 +380,9 @@ fn all_places(model: &Model, set: &ReplicaSet) -> Vec<MemberPlace> {
 }
 
 /// An instance that has to take what is written to a set, and has no room for it.
-pub(crate) fn short_of_room<'a>(model: &'a Model, set: &ReplicaSet) -> Option<&'a Instance> {
+pub(crate) fn low_on_disk<'a>(model: &'a Model, set: &ReplicaSet) -> Option<&'a Instance> {
     let mut instances = all_places(model, set).into_iter().filter_map(|place| model.instances.get(&place.instance));
-    instances.find(|instance| instance.is_short_of_room)
+    instances.find(|instance| instance.is_low_on_disk)
 }
 
 /// The set's instances whose disks are nearly full, if the running copies with free space are a majority. A move needs
@@ -385,11 +391,12 @@ pub(crate) fn tolerated_full_disks(model: &Model, set: &ReplicaSet) -> Vec<Insta
     let members = places(model, &set.members);
     let instance = |place: &MemberPlace| model.instances.get(&place.instance);
     let copies = members.iter().filter(|place| !model.elements[&place.element].witness).filter_map(instance);
-    let with_room = copies.filter(|instance| instance.up && !instance.is_short_of_room).count();
-    if model.level < Feature::ToleratedFullDisks.level() || set.moving.is_some() || with_room * 2 <= members.len() {
+    let with_disk_space = copies.filter(|instance| instance.up && !instance.is_low_on_disk).count();
+    if model.level < Feature::ToleratedFullDisks.level() || set.moving.is_some() || with_disk_space * 2 <= members.len()
+    {
         return Vec::new();
     }
-    members.iter().filter_map(instance).filter(|it| it.is_short_of_room).map(|it| it.number).collect()
+    members.iter().filter_map(instance).filter(|it| it.is_low_on_disk).map(|it| it.number).collect()
 }
 
 fn places(model: &Model, members: &[ElementNumber]) -> Vec<MemberPlace> {
@@ -422,20 +429,20 @@ impl DesiredElement {
     /// The move in progress in its set.
     #[must_use]
     pub fn moving(&self) -> Option<&Move> {
-        self.steering.as_ref()?.moving.as_ref()
+        self.membership_plan.as_ref()?.moving.as_ref()
     }
 
     /// The elements of its set that keep no rows.
     #[must_use]
     pub fn witnesses(&self) -> &[ElementNumber] {
-        self.steering.as_ref().map_or(&[], |steering| &steering.witnesses)
+        self.membership_plan.as_ref().map_or(&[], |plan| &plan.witnesses)
     }
 
     /// Whether the lead of its set may go where the load comes from. Not at feature level 1, whose binaries would hand
     /// it back.
     #[must_use]
     pub fn may_follow_load(&self) -> bool {
-        self.steering.as_ref().is_some_and(|steering| !steering.is_pinned)
+        self.membership_plan.as_ref().is_some_and(|plan| !plan.is_pinned)
     }
 
     /// Whether an element of its set could serve the rows in its place.
@@ -446,9 +453,10 @@ impl DesiredElement {
 
     /// The voters that a leader is to bring about, and what it reports when it has. During a joint change, `votes`
     /// speaks of where that leads.
-    pub fn aim(&self, votes: impl Fn(ElementNumber) -> bool) -> (Vec<MemberPlace>, Option<Outcome>) {
+    pub fn target_voters(&self, votes: impl Fn(ElementNumber) -> bool) -> (Vec<MemberPlace>, Option<Outcome>) {
         let mut members = self.members.clone();
-        let Some(MembershipPlan { moving: Some(Move { id, ref from, ref to, abandoned }), paused, .. }) = self.steering
+        let Some(MembershipPlan { moving: Some(Move { id, ref from, ref to, abandoned }), paused, .. }) =
+            self.membership_plan
         else {
             return (members, None);
         };
@@ -458,7 +466,7 @@ impl DesiredElement {
             members.retain(|member| !from.contains(&member.element));
             members.extend(to);
         }
-        (members, (arrived || abandoned).then_some(Outcome { id, arrived }))
+        (members, (arrived || abandoned).then_some(Outcome { id, completed: arrived }))
     }
 }
 
@@ -468,21 +476,24 @@ mod tests {
     use crate::testing;
 
     fn goals(model: &Model, instance: InstanceNumber) -> Vec<(ElementNumber, Goal, bool)> {
-        reconcile(model, instance).iter().map(|order| (order.element, order.goal, order.founder)).collect()
+        reconcile(model, instance)
+            .iter()
+            .map(|desired| (desired.element, desired.goal, desired.is_initial_member))
+            .collect()
     }
 
     #[test]
-    fn an_instance_is_told_its_own_elements() {
+    fn the_desired_state_lists_only_the_elements_of_its_instance() {
         let model = testing::a1_open();
         assert_eq!(goals(&model, 2), [(2, Goal::Open, true), (5, Goal::Open, true), (8, Goal::Open, true)]);
-        let order = &reconcile(&model, 2)[1];
-        let members: Vec<_> = order.members.iter().map(|member| (member.element, member.instance)).collect();
-        assert_eq!((order.set, order.preferred_leader, members), (2, 5, vec![(4, 1), (5, 2), (6, 3)]));
-        assert!(order.created);
+        let desired = &reconcile(&model, 2)[1];
+        let members: Vec<_> = desired.members.iter().map(|member| (member.element, member.instance)).collect();
+        assert_eq!((desired.set, desired.preferred_leader, members), (2, 5, vec![(4, 1), (5, 2), (6, 3)]));
+        assert!(desired.created);
     }
 
     #[test]
-    fn a_replaced_element_is_destroyed_and_its_successor_joins() {
+    fn a_replaced_element_is_destroyed_and_its_replacement_joins() {
         let mut model = testing::a1_open();
         testing::report(&mut model, 2, &[(5, Status::LoadFailed, "files are missing")]);
         testing::replace(&mut model, 5);
@@ -495,10 +506,10 @@ mod tests {
             [(1, Goal::Open, true), (4, Goal::Open, false), (7, Goal::Open, true)],
             "nobody founds a set anew whose members are not the first ones"
         );
-        let order = &reconcile(&model, 2)[3];
-        assert!(!order.created, "its files are still to be made");
-        assert_eq!(order.members.iter().map(|member| member.element).collect::<Vec<_>>(), [4, 10, 6]);
-        assert_eq!(order.preferred_leader, 10);
+        let desired = &reconcile(&model, 2)[3];
+        assert!(!desired.created, "its files are still to be made");
+        assert_eq!(desired.members.iter().map(|member| member.element).collect::<Vec<_>>(), [4, 10, 6]);
+        assert_eq!(desired.preferred_leader, 10);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use quorate_proto::admin as pb;
 use uuid::Uuid;
 
 use crate::commands::Refused;
-use crate::model::blueprint::{Blueprint, DeclaredInstance, Host};
+use crate::model::declared_topology::{DeclaredInstance, DeclaredTopology, Host};
 use crate::model::topology::DesiredTopology;
 use crate::model::{InstanceSpec, Model};
 
@@ -14,7 +14,7 @@ use crate::model::{InstanceSpec, Model};
 pub(crate) struct Editor<'a> {
     pub model: &'a Model,
     pub draft: DesiredTopology,
-    pub written: Vec<String>,
+    pub messages: Vec<String>,
 }
 
 fn refused<T>(why: String) -> Result<T, Refused> {
@@ -22,8 +22,8 @@ fn refused<T>(why: String) -> Result<T, Refused> {
 }
 
 impl Editor<'_> {
-    fn latest(&self) -> Blueprint {
-        self.model.blueprint(&self.draft)
+    fn latest(&self) -> DeclaredTopology {
+        self.model.declared_topology(&self.draft)
     }
 
     fn host(&self, name: &str) -> Result<Host, Refused> {
@@ -35,10 +35,10 @@ impl Editor<'_> {
     }
 
     /// Whether a version that is kept has a host like this.
-    fn had(&self, host: &str, is: impl Fn(&Host) -> bool) -> bool {
-        let current = self.model.blueprint(&DesiredTopology::default());
-        let kept = self.model.topology.versions.iter().map(|version| &version.blueprint);
-        kept.chain([&current]).filter_map(|blueprint| blueprint.hosts.get(host)).any(is)
+    fn had_host(&self, host: &str, is: impl Fn(&Host) -> bool) -> bool {
+        let current = self.model.declared_topology(&DesiredTopology::default());
+        let kept = self.model.topology.versions.iter().map(|version| &version.topology);
+        kept.chain([&current]).filter_map(|declared| declared.hosts.get(host)).any(is)
     }
 
     /// The draft, which is empty if it leaves all as it is.
@@ -48,34 +48,34 @@ impl Editor<'_> {
         {
             self.draft.hosts = None;
         }
-        (self.draft, self.written)
+        (self.draft, self.messages)
     }
 
-    pub(crate) fn create_host(&mut self, wish: &pb::NewHost) -> Result<(), Refused> {
-        let like = wish.like.as_deref().map(|like| self.host(like)).transpose()?.unwrap_or_default();
-        let internal_address = wish.internal_address.clone().unwrap_or_else(|| wish.name.clone());
+    pub(crate) fn create_host(&mut self, request: &pb::NewHost) -> Result<(), Refused> {
+        let like = request.like.as_deref().map(|like| self.host(like)).transpose()?.unwrap_or_default();
+        let internal_address = request.internal_address.clone().unwrap_or_else(|| request.name.clone());
         let host = Host {
-            external_address: wish.external_address.clone().unwrap_or_else(|| internal_address.clone()),
+            external_address: request.external_address.clone().unwrap_or_else(|| internal_address.clone()),
             internal_address,
-            data_space_group: wish.data_space_group.or(like.data_space_group).filter(|group| *group != 0),
-            comment: wish.comment.clone().unwrap_or(like.comment),
+            data_space_group: request.data_space_group.or(like.data_space_group).filter(|group| *group != 0),
+            comment: request.comment.clone().unwrap_or(like.comment),
             ..Host::default()
         };
-        match self.host(&wish.name).map(|known| Host { installations: [].into(), instances: [].into(), ..known }) {
+        match self.host(&request.name).map(|known| Host { installations: [].into(), instances: [].into(), ..known }) {
             Ok(known) if known == host => {}
-            Ok(_) => return refused(format!("host {} already exists", wish.name)),
-            Err(_) => *self.declared(&wish.name) = host,
+            Ok(_) => return refused(format!("host {} already exists", request.name)),
+            Err(_) => *self.declared(&request.name) = host,
         }
-        self.written.push(format!("Host {} created in Model", wish.name));
-        if wish.cascade {
+        self.messages.push(format!("Host {} created in Model", request.name));
+        if request.cascade {
             for (name, location) in like.installations {
-                self.written.push(format!("Installation {name} created in Model"));
-                self.declared(&wish.name).installations.insert(name, location);
+                self.messages.push(format!("Installation {name} created in Model"));
+                self.declared(&request.name).installations.insert(name, location);
             }
             for (name, placed) in like.instances {
-                self.written.push(format!("Instance {name} created in Model"));
-                if !self.host(&wish.name)?.instances.contains_key(&name) {
-                    self.expect(&wish.name, &name, placed);
+                self.messages.push(format!("Instance {name} created in Model"));
+                if !self.host(&request.name)?.instances.contains_key(&name) {
+                    self.expect_instance(&request.name, &name, placed);
                 }
             }
         }
@@ -84,7 +84,7 @@ impl Editor<'_> {
 
     pub(crate) fn delete_host(&mut self, name: &str, cascade: bool) -> Result<(), Refused> {
         let host = match self.host(name) {
-            Err(_) if self.had(name, |_| true) => Host::default(),
+            Err(_) if self.had_host(name, |_| true) => Host::default(),
             host => host?,
         };
         let mut parts = host
@@ -96,29 +96,29 @@ impl Editor<'_> {
             return refused(format!("host {name} still has {kind} {part}; delete that first, or pass -cascade"));
         }
         for instance in host.instances.keys() {
-            self.dismiss(name, instance)?;
+            self.delete_instance(name, instance)?;
         }
-        self.written
+        self.messages
             .extend(host.installations.keys().map(|it| format!("Installation {it} on Host {name} deleted from Model")));
         self.draft.hosts.get_or_insert_with(|| self.model.topology.hosts.clone()).remove(name);
-        self.written.push(format!("Host {name} deleted from Model"));
+        self.messages.push(format!("Host {name} deleted from Model"));
         Ok(())
     }
 
-    pub(crate) fn create_installation(&mut self, wish: &pb::Installation) -> Result<(), Refused> {
-        let pb::Installation { host, name, location } = wish;
+    pub(crate) fn create_installation(&mut self, request: &pb::Installation) -> Result<(), Refused> {
+        let pb::Installation { host, name, location } = request;
         if self.host(host)?.installations.get(name).is_some_and(|known| known != location) {
             return refused(format!("host {host} already has an installation {name}"));
         }
         self.declared(host).installations.insert(name.clone(), location.clone());
-        self.written.push(format!("Installation {name} on Host {host} created in Model"));
+        self.messages.push(format!("Installation {name} on Host {host} created in Model"));
         Ok(())
     }
 
-    pub(crate) fn delete_installation(&mut self, wish: &pb::Installation) -> Result<(), Refused> {
-        let pb::Installation { host, name, .. } = wish;
+    pub(crate) fn delete_installation(&mut self, request: &pb::Installation) -> Result<(), Refused> {
+        let pb::Installation { host, name, .. } = request;
         let (known, has) = (self.host(host)?, |known: &Host| known.installations.contains_key(name));
-        if !has(&known) && !self.had(host, has) {
+        if !has(&known) && !self.had_host(host, has) {
             return refused(format!("host {host} has no installation {name}"));
         }
         if let Some((user, _)) = known.instances.iter().find(|(_, placed)| placed.installation == *name) {
@@ -127,19 +127,19 @@ impl Editor<'_> {
         let declared = self.declared(host);
         declared.installations.remove(name);
         declared.instances.retain(|_, placed| placed.installation != *name);
-        self.written.push(format!("Installation {name} on Host {host} deleted from Model"));
+        self.messages.push(format!("Installation {name} on Host {host} deleted from Model"));
         Ok(())
     }
 
     /// Notes where an instance is that was just written into the draft, and gives it the group of its host.
-    pub(crate) fn place(&mut self, spec: &mut InstanceSpec, wish: &pb::Newcomer) {
+    pub(crate) fn place(&mut self, spec: &mut InstanceSpec, request: &pb::Newcomer) {
         let declared = self.draft.hosts.as_ref().unwrap_or(&self.model.topology.hosts).get(&spec.host);
         spec.data_space_group = spec.data_space_group.or(declared.and_then(|host| host.data_space_group));
         let only =
             declared.filter(|host| host.installations.len() == 1).and_then(|host| host.installations.keys().next());
-        let installation = wish.installation.as_ref().or(only).cloned().unwrap_or_default();
+        let installation = request.installation.as_ref().or(only).cloned().unwrap_or_default();
         let placed = DeclaredInstance {
-            location: wish.location.clone().unwrap_or_default(),
+            location: request.location.clone().unwrap_or_default(),
             installation,
             ..DeclaredInstance::default()
         };
@@ -148,7 +148,7 @@ impl Editor<'_> {
         }
     }
 
-    fn expect(&mut self, host: &str, name: &str, placed: DeclaredInstance) {
+    fn expect_instance(&mut self, host: &str, name: &str, placed: DeclaredInstance) {
         let spec = InstanceSpec {
             host: host.to_owned(),
             name: name.to_owned(),
@@ -165,7 +165,7 @@ impl Editor<'_> {
     }
 
     /// Deletes an instance of the latest version.
-    pub(crate) fn dismiss(&mut self, host: &str, name: &str) -> Result<(), Refused> {
+    pub(crate) fn delete_instance(&mut self, host: &str, name: &str) -> Result<(), Refused> {
         let full_name = format!("{host}.{name}");
         let was_drafted = self.draft.expected.remove(&full_name).is_some();
         match self.model.staying().find(|known| known.full_name() == full_name) {
@@ -178,13 +178,13 @@ impl Editor<'_> {
                 ));
             }
         }
-        self.written.push(format!("Instance {name} on Host {host} deleted from Model"));
+        self.messages.push(format!("Instance {name} on Host {host} deleted from Model"));
         Ok(())
     }
 
     /// Makes the draft what leads from the current version to this one.
     pub(crate) fn import(&mut self, json: &str) -> Result<(), Refused> {
-        let wanted: Blueprint = serde_json::from_str(json)
+        let wanted: DeclaredTopology = serde_json::from_str(json)
             .or_else(|error| refused(format!("the file is not in the format that modelExport writes: {error}")))?;
         self.draft = DesiredTopology::default();
         let current = self.latest();
@@ -192,17 +192,17 @@ impl Editor<'_> {
             return Ok(());
         }
         self.draft.k = Some(wanted.k).filter(|k| *k != current.k);
-        self.written.extend(self.draft.k.map(|k| format!("K set to {k} in Model")));
+        self.messages.extend(self.draft.k.map(|k| format!("K set to {k} in Model")));
         self.draft.hosts = Some(wanted.hosts.clone());
-        let find = |of: &'_ Blueprint, host: &str, name: &str| of.hosts.get(host)?.instances.get(name).cloned();
+        let find = |of: &'_ DeclaredTopology, host: &str, name: &str| of.hosts.get(host)?.instances.get(name).cloned();
         for (host, known) in &current.hosts {
             for name in known.instances.keys().filter(|name| find(&wanted, host, name).is_none()) {
-                self.dismiss(host, name)?;
+                self.delete_instance(host, name)?;
             }
-            self.written.extend((!wanted.hosts.contains_key(host)).then(|| format!("Host {host} deleted from Model")));
+            self.messages.extend((!wanted.hosts.contains_key(host)).then(|| format!("Host {host} deleted from Model")));
         }
         for (host, declared) in &wanted.hosts {
-            self.written.extend((!current.hosts.contains_key(host)).then(|| format!("Host {host} created in Model")));
+            self.messages.extend((!current.hosts.contains_key(host)).then(|| format!("Host {host} created in Model")));
             for (name, placed) in &declared.instances {
                 match find(&current, host, name) {
                     Some(known) if (known.data, known.management) == (placed.data, placed.management) => {}
@@ -216,8 +216,8 @@ impl Editor<'_> {
                         return refused(format!("instance {host}.{name} has no role"));
                     }
                     None => {
-                        self.expect(host, name, placed.clone());
-                        self.written.push(format!("Instance {name} on Host {host} created in Model"));
+                        self.expect_instance(host, name, placed.clone());
+                        self.messages.push(format!("Instance {name} on Host {host} created in Model"));
                     }
                 }
             }

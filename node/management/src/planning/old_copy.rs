@@ -24,7 +24,8 @@ pub enum OldCopyError {
         "{0} shares replica sets with other instances, which have newer rows; replace it instead: quorate-admin \
          instanceReplace {0} -apply"
     )]
-    Shares(String),
+    #[serde(rename = "Shares")]
+    SharedSet(String),
     /// Newcomers may have later entries of a replica set.
     #[error(
         "a replica set of {0} was being copied to other instances, which may have newer rows: only its newest data \
@@ -40,7 +41,8 @@ pub enum OldCopyError {
     #[error(
         "{0} is a management instance, and this copy lacks its Raft votes. First run: quorate-admin mgmtStandbyStop {0}"
     )]
-    Manages(String),
+    #[serde(rename = "Manages")]
+    Manager(String),
 }
 
 impl Model {
@@ -48,7 +50,7 @@ impl Model {
     ///
     /// # Errors
     /// If the copy is unsafe. The error names the remedy.
-    pub fn may_go_back(&self, directory: Uuid) -> Result<InstanceNumber, OldCopyError> {
+    pub fn may_use_old_copy(&self, directory: Uuid) -> Result<InstanceNumber, OldCopyError> {
         let instance =
             self.instances.values().find(|known| known.spec.identity == directory).ok_or(OldCopyError::Unknown)?;
         let mut hosted = self
@@ -56,11 +58,11 @@ impl Model {
             .values()
             .filter(|element| element.instance == instance.number && element.replaced_by.is_none());
         if hosted.clone().any(|element| self.set_of(element).is_none_or(|set| set.members.len() > 1)) {
-            Err(OldCopyError::Shares(instance.full_name()))
+            Err(OldCopyError::SharedSet(instance.full_name()))
         } else if hosted.any(|element| self.set_of(element).is_some_and(|set| set.moving.is_some())) {
             Err(OldCopyError::Moving(instance.full_name()))
         } else if self.manages(instance) {
-            Err(OldCopyError::Manages(instance.full_name()))
+            Err(OldCopyError::Manager(instance.full_name()))
         } else if instance.up {
             Err(OldCopyError::Up(instance.full_name()))
         } else {
@@ -73,8 +75,8 @@ impl Model {
 ///
 /// # Errors
 /// [`OldCopyError::OtherMembers`].
-pub fn voted_alone(then: &[DesiredElement], now: &[DesiredElement]) -> Result<(), OldCopyError> {
-    let mut kept = then.iter().filter(|old| now.iter().any(|order| order.element == old.element));
+pub fn check_sole_voter(then: &[DesiredElement], now: &[DesiredElement]) -> Result<(), OldCopyError> {
+    let mut kept = then.iter().filter(|old| now.iter().any(|desired| desired.element == old.element));
     kept.all(|old| old.members.len() == 1 && old.moving().is_none()).then_some(()).ok_or(OldCopyError::OtherMembers)
 }
 
@@ -87,17 +89,17 @@ mod tests {
     fn a_copy_from_before_k_fell_is_refused() {
         let [shared, alone] = [3, 1].map(|k| crate::planning::desired_state::reconcile(&loaded(3, k, Some(1)), 1));
         assert_eq!(
-            (voted_alone(&shared, &alone), voted_alone(&alone, &alone)),
+            (check_sole_voter(&shared, &alone), check_sole_voter(&alone, &alone)),
             (Err(OldCopyError::OtherMembers), Ok(()))
         );
     }
 
     #[test]
-    fn only_who_votes_alone_and_is_down_may_go_back() {
-        let ask = |model: &Model, instance| model.may_go_back(spec(instance).identity);
-        assert!(matches!(ask(&loaded(6, 3, None), 4), Err(OldCopyError::Shares(_))));
+    fn only_a_sole_voter_that_is_down_may_use_an_old_copy() {
+        let ask = |model: &Model, instance| model.may_use_old_copy(spec(instance).identity);
+        assert!(matches!(ask(&loaded(6, 3, None), 4), Err(OldCopyError::SharedSet(_))));
         let mut model = loaded(4, 1, None);
-        assert!(matches!(ask(&model, 3), Err(OldCopyError::Manages(_))));
+        assert!(matches!(ask(&model, 3), Err(OldCopyError::Manager(_))));
         assert!(matches!(ask(&model, 4), Err(OldCopyError::Up(_))));
         instance_down(&mut model, 4);
         assert_eq!((ask(&model, 4), ask(&model, 5)), (Ok(4), Err(OldCopyError::Unknown)));

@@ -20,7 +20,7 @@ use crate::model::{Database, Element, ElementNumber, Instance, InstanceNumber, M
 /// The next step of the active manager.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "one exists at a time, and it is matched by its command")]
-pub enum Next {
+pub enum NextStep {
     /// It proposes this.
     Do(Command),
     /// Nothing, for this reason.
@@ -31,35 +31,35 @@ pub enum Next {
 
 /// The next step.
 #[must_use]
-pub fn next(model: &Model, now: Millis) -> Next {
+pub fn next(model: &Model, now: Millis) -> NextStep {
     let (planner, topology) = (Planner { model, now }, &model.topology);
-    let is_wished = topology.balancing || topology.wanted != Default::default() || planner.replace().is_some();
-    if !is_wished && model.moves().next().is_none() {
-        return Next::Done;
+    let is_requested = topology.balancing || topology.wanted != Default::default() || planner.replace().is_some();
+    if !is_requested && model.moves().next().is_none() {
+        return NextStep::Done;
     }
     if let Some(step) = planner.abandon() {
         return step;
     }
     if topology.paused {
-        return Next::Wait("moves are paused; to resume: quorate-admin gridBalance -start".to_owned());
+        return NextStep::Wait("moves are paused; to resume: quorate-admin gridBalance -start".to_owned());
     }
     // So that nothing is moved twice.
     if let Some(name) = topology.wanted.expected.keys().next() {
-        return Next::Wait(format!("instance {name} is expected: start it, with an empty data directory"));
+        return NextStep::Wait(format!("instance {name} is expected: start it, with an empty data directory"));
     }
-    let instances = planner.reseat().or_else(|| planner.release());
+    let instances = planner.replace_leaving_managers().or_else(|| planner.release());
     let elements = planner
         .moving(true)
         .or_else(|| {
             first_possible(
-                [Planner::reshape, Planner::evacuate, Planner::replace, Planner::relieve]
+                [Planner::reshape, Planner::evacuate, Planner::replace, Planner::move_witness_off_data_instance]
                     .iter()
                     .filter_map(|step| step(&planner)),
             )
         })
         .or_else(|| planner.moving(false))
         .or_else(|| planner.balance());
-    first_possible(elements.into_iter().chain(instances)).unwrap_or(Next::Done)
+    first_possible(elements.into_iter().chain(instances)).unwrap_or(NextStep::Done)
 }
 
 /// Whether all that operators have applied is carried out, and the work is spread as far as it can be without what is
@@ -68,11 +68,11 @@ pub fn next(model: &Model, now: Millis) -> Next {
 pub fn is_applied(model: &Model) -> bool {
     let planner = Planner { model, now: 0 };
     let is_away = |member: &Element| !model.instances[&member.instance].up || member.status.is_failed();
-    let mut left = planner.loaded_databases().flat_map(|database| planner.evening_moves(database));
+    let mut left = planner.loaded_databases().flat_map(|database| planner.balancing_moves(database));
     match next(model, 0) {
-        Next::Done => true,
-        Next::Do(_) => false,
-        Next::Wait(_) => {
+        NextStep::Done => true,
+        NextStep::Do(_) => false,
+        NextStep::Wait(_) => {
             model.topology.wanted == Default::default()
                 && model.moves().next().is_none()
                 && left.all(|(set, _, to)| !to.up || model.members(set).any(is_away))
@@ -81,10 +81,10 @@ pub fn is_applied(model: &Model) -> bool {
 }
 
 /// The first step that can be taken, or else the first reason to wait.
-fn first_possible(steps: impl Iterator<Item = Next>) -> Option<Next> {
+fn first_possible(steps: impl Iterator<Item = NextStep>) -> Option<NextStep> {
     let mut waiting = None;
     for step in steps {
-        if matches!(step, Next::Do(_)) {
+        if matches!(step, NextStep::Do(_)) {
             return Some(step);
         }
         waiting.get_or_insert(step);
@@ -99,7 +99,7 @@ impl Load {
     fn of<'a>(elements: impl Iterator<Item = &'a Element>) -> Self {
         let mut counts = BTreeMap::new();
         elements
-            .filter(|element| !element.is_out() && !element.witness)
+            .filter(|element| !element.is_removed() && !element.witness)
             .for_each(|element| *counts.entry(element.instance).or_default() += 1);
         Self(counts)
     }
@@ -109,7 +109,7 @@ impl Load {
     }
 
     /// How many more one has than the other.
-    fn slope(&self, from: InstanceNumber, to: InstanceNumber) -> usize {
+    fn difference(&self, from: InstanceNumber, to: InstanceNumber) -> usize {
         self.on(from).saturating_sub(self.on(to))
     }
 }
@@ -120,8 +120,8 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    fn change(&self, change: Change) -> Next {
-        Next::Do(Command::Topology { change, at_ms: self.now })
+    fn change(&self, change: Change) -> NextStep {
+        NextStep::Do(Command::Topology { change, at_ms: self.now })
     }
 
     fn members<'s>(&'s self, database: &'s Database) -> impl Iterator<Item = (&'s ReplicaSet, &'s Element)> {
@@ -136,10 +136,10 @@ impl Planner<'_> {
     }
 
     /// Why a set cannot change its members.
-    fn blocker(&self, set: &ReplicaSet) -> Option<Next> {
+    fn blocker(&self, set: &ReplicaSet) -> Option<NextStep> {
         let element = &self.model.elements[&set.preferred_leader];
         let Database { name, target, .. } = &self.model.databases[&element.database];
-        Some(Next::Wait(match target {
+        Some(NextStep::Wait(match target {
             Target::Destroyed => format!("database {name} is still being destroyed"),
             Target::Unloaded => format!("database {name} is not loaded"),
             _ if self.loaded(set) * 2 <= set.members.len() => {
@@ -150,7 +150,7 @@ impl Planner<'_> {
     }
 
     /// Gives up a move that cannot arrive, or that brings no copy while one that stays has failed.
-    fn abandon(&self) -> Option<Next> {
+    fn abandon(&self) -> Option<NextStep> {
         let model = self.model;
         let lost =
             |to: &Element| !model.instances[&to.instance].up || model.is_leaving(to.instance) || to.has_lost_files();
@@ -163,8 +163,8 @@ impl Planner<'_> {
         Some(self.change(Change::Abandon(moving.id)))
     }
 
-    fn others_are_loaded(&self, set: &ReplicaSet, going: &[ElementNumber]) -> bool {
-        self.model.members(set).all(|member| going.contains(&member.number) || member.status.is_loaded())
+    fn others_are_loaded(&self, set: &ReplicaSet, leaving: &[ElementNumber]) -> bool {
+        self.model.members(set).all(|member| leaving.contains(&member.number) || member.status.is_loaded())
     }
 
     fn name(&self, set: &ReplicaSet) -> String {
@@ -172,7 +172,7 @@ impl Planner<'_> {
     }
 
     /// A move in progress that can go on, or one that cannot; that is in the way of no other set's repair.
-    fn moving(&self, going_on: bool) -> Option<Next> {
+    fn moving(&self, going_on: bool) -> Option<NextStep> {
         let (set, moving) = self.model.moves().find(|(set, _)| self.blocker(set).is_none() == going_on)?;
         let to: Vec<_> = moving.to.iter().map(|to| self.model.instances[&to.instance].full_name()).collect();
         let what = match (moving.abandoned, &to[..]) {
@@ -181,26 +181,27 @@ impl Planner<'_> {
             (false, [to]) => format!("is moving an element to {to}"),
             (false, _) => format!("is adding elements on {}", to.join(" and ")),
         };
-        self.blocker(set).or_else(|| Some(Next::Wait(format!("{} {what}", self.name(set)))))
+        self.blocker(set).or_else(|| Some(NextStep::Wait(format!("{} {what}", self.name(set)))))
     }
 
-    fn begin(&self, set: &ReplicaSet, from: Vec<ElementNumber>, to: Vec<MemberSpec>) -> Next {
+    fn begin(&self, set: &ReplicaSet, from: Vec<ElementNumber>, to: Vec<MemberSpec>) -> NextStep {
         let (model, name) = (self.model, self.name(set));
-        if let Some(busy) = to.iter().find(|to| model.has_any_of(to.instance, &model.elements[&set.preferred_leader])) {
-            return Next::Wait(format!(
+        if let Some(busy) = to.iter().find(|to| model.hosts_set_of(to.instance, &model.elements[&set.preferred_leader]))
+        {
+            return NextStep::Wait(format!(
                 "{} is still removing files of {name}",
                 model.instances[&busy.instance].full_name()
             ));
         }
         // Leaving members may hold entries that an absent copy lacks, and a new witness begins at the end of the log.
         if to.iter().all(|to| to.witness) && !self.others_are_loaded(set, &from) {
-            return Next::Wait(format!("not all elements of {name} are loaded"));
+            return NextStep::Wait(format!("not all elements of {name} are loaded"));
         }
         self.change(Change::Move(Step { members: set.members.clone(), from, to }))
     }
 
-    fn shift(&self, set: &ReplicaSet, element: &Element, target: &Instance) -> Next {
-        self.begin(set, vec![element.number], vec![MemberSpec { instance: target.number, ..element.post() }])
+    fn move_element(&self, set: &ReplicaSet, element: &Element, target: &Instance) -> NextStep {
+        self.begin(set, vec![element.number], vec![MemberSpec { instance: target.number, ..element.member_spec() }])
     }
 
     /// The best instance for one more member beside `others`, or what is waited for.
@@ -211,7 +212,7 @@ impl Planner<'_> {
         let free = model
             .staying()
             .filter(|target| target.up && model.members(set).all(|member| member.instance != target.number));
-        let targets = free.filter(|target| model.suits(MemberSpec { instance: target.number, witness }, others));
+        let targets = free.filter(|target| model.can_place(MemberSpec { instance: target.number, witness }, others));
         targets.min_by_key(|target| (target.spec.data, own.on(target.number), all.on(target.number))).ok_or_else(|| {
             let what = match witness {
                 true => "instance for its witness, on a different host than its remaining copies",
@@ -222,7 +223,7 @@ impl Planner<'_> {
     }
 
     /// Moves an element off a leaving instance: first those that are missed.
-    fn evacuate(&self) -> Option<Next> {
+    fn evacuate(&self) -> Option<NextStep> {
         let model = self.model;
         let all = model.databases.values().flat_map(|database| self.members(database));
         let mut leaving: Vec<_> = all.filter(|(_, element)| model.is_leaving(element.instance)).collect();
@@ -233,13 +234,13 @@ impl Planner<'_> {
     }
 
     /// Moves an element to the instance that an operator has named for its database.
-    fn replace(&self) -> Option<Next> {
+    fn replace(&self) -> Option<NextStep> {
         let going_on = self.loaded_databases().filter(|database| !database.distribution.paused);
         first_possible(going_on.flat_map(|database| self.model.replacements(database)).map(|(set, element, target)| {
-            self.blocker(set).unwrap_or_else(|| match (target.up, self.model.fits(set, element, target)) {
-                (true, true) => self.shift(set, element, target),
-                (false, _) => Next::Wait(format!("instance {} is down", target.full_name())),
-                (_, false) => Next::Wait(format!(
+            self.blocker(set).unwrap_or_else(|| match (target.up, self.model.can_move_to(set, element, target)) {
+                (true, true) => self.move_element(set, element, target),
+                (false, _) => NextStep::Wait(format!("instance {} is down", target.full_name())),
+                (_, false) => NextStep::Wait(format!(
                     "{} already has an element in the same host or data space group as {}",
                     self.name(set),
                     target.full_name()
@@ -248,12 +249,12 @@ impl Planner<'_> {
         }))
     }
 
-    fn place(&self, set: &ReplicaSet, element: &Element) -> Next {
-        let others = self.model.posts(set, &[element.number]);
+    fn place(&self, set: &ReplicaSet, element: &Element) -> NextStep {
+        let others = self.model.member_specs(set, &[element.number]);
         match self.target(set, &others, element.witness) {
-            Ok(target) => self.shift(set, element, target),
-            Err(why) if element.witness => Next::Wait(why),
-            Err(why) => self.make_way(set, &others, why),
+            Ok(target) => self.move_element(set, element, target),
+            Err(why) if element.witness => NextStep::Wait(why),
+            Err(why) => self.move_blocking_witness(set, &others, why),
         }
     }
 
@@ -261,7 +262,7 @@ impl Planner<'_> {
         self.model.databases.values().filter(|database| database.target >= Target::Loaded)
     }
 
-    fn balance(&self) -> Option<Next> {
+    fn balance(&self) -> Option<NextStep> {
         self.model.topology.balancing.then(|| {
             first_possible(self.loaded_databases().filter_map(|database| self.spread_elements(database)))
                 .or_else(|| self.loaded_databases().find_map(|database| self.spread_leaders(database)))
@@ -270,80 +271,90 @@ impl Planner<'_> {
     }
 
     /// The copies of a database that would make it more even elsewhere, and where; the best first.
-    fn evening_moves<'s>(
+    fn balancing_moves<'s>(
         &'s self,
         database: &'s Database,
     ) -> impl Iterator<Item = (&'s ReplicaSet, &'s Element, &'s Instance)> {
         let model = self.model;
         let (own, all) = (Load::of(model.elements_of(database.number)), Load::of(model.elements.values()));
-        let gain = |from, to| (own.slope(from, to), all.slope(from, to));
+        let gain = |from, to| (own.difference(from, to), all.difference(from, to));
         let mut pairs: Vec<_> = own.0.keys().flat_map(|from| model.staying().map(move |to| (*from, to))).collect();
         pairs.retain(|(from, to)| gain(*from, to.number) >= (1, 2));
         pairs.sort_by_key(|(from, to)| std::cmp::Reverse(gain(*from, to.number)));
         pairs.into_iter().flat_map(move |(from, to)| {
             let fitting = self.members(database).filter(move |(set, element)| {
-                element.instance == from && !element.witness && model.fits(set, element, to)
+                element.instance == from && !element.witness && model.can_move_to(set, element, to)
             });
             fitting.map(move |(set, element)| (set, element, to))
         })
     }
 
-    fn spread_elements(&self, database: &Database) -> Option<Next> {
-        first_possible(self.evening_moves(database).map(|(set, element, to)| {
+    fn spread_elements(&self, database: &Database) -> Option<NextStep> {
+        first_possible(self.balancing_moves(database).map(|(set, element, to)| {
             match (to.up, self.loaded(set) == set.members.len()) {
-                (true, true) => self.shift(set, element, to),
-                (false, _) => Next::Wait(format!("instance {} is down", to.full_name())),
-                (_, false) => Next::Wait(format!("not all elements of {} are loaded", self.model.set_name(element))),
+                (true, true) => self.move_element(set, element, to),
+                (false, _) => NextStep::Wait(format!("instance {} is down", to.full_name())),
+                (_, false) => {
+                    NextStep::Wait(format!("not all elements of {} are loaded", self.model.set_name(element)))
+                }
             }
         }))
     }
 
-    fn spread_leaders(&self, database: &Database) -> Option<Next> {
+    fn spread_leaders(&self, database: &Database) -> Option<NextStep> {
         let leader = |set: &ReplicaSet| &self.model.elements[&set.preferred_leader];
         let led = Load::of(database.sets.iter().map(leader));
         let (_, better) = self
             .members(database)
-            .find(|(set, element)| !element.witness && led.slope(leader(set).instance, element.instance) >= 2)?;
-        Some(Next::Do(Command::PreferLeader { element: better.number, at_ms: self.now }))
+            .find(|(set, element)| !element.witness && led.difference(leader(set).instance, element.instance) >= 2)?;
+        Some(NextStep::Do(Command::PreferLeader { element: better.number, at_ms: self.now }))
     }
 
     /// Gives the memberships of leaving managers to others. One that is down goes first, one that is up last: so the
     /// majority is never thinner than before.
-    fn reseat(&self) -> Option<Next> {
-        let (model, seats, at_ms) = (self.model, self.model.seats(), self.now);
+    fn replace_leaving_managers(&self) -> Option<NextStep> {
+        let (model, memberships, at_ms) = (self.model, self.model.memberships(), self.now);
         if model.topology.managers == 0 {
             return None;
         }
-        let stuck = model.management().find(|manager| !manager.up && seats[&manager.number].stage == Stage::Joining);
+        let stuck =
+            model.management().find(|manager| !manager.up && memberships[&manager.number].stage == Stage::Joining);
         let leaving = stuck.or_else(|| {
             model.management().filter(|manager| model.is_leaving(manager.number)).min_by_key(|manager| manager.up)
         });
-        if stuck.is_none() && seats.values().any(|seat| seat.stage != Stage::Voting) {
-            return Some(Next::Wait("the management instances are changing".to_owned()));
+        if stuck.is_none() && memberships.values().any(|membership| membership.stage != Stage::Voting) {
+            return Some(NextStep::Wait("the management instances are changing".to_owned()));
         }
         let (staying, free): (Vec<&Instance>, Vec<_>) = model.staying().partition(|instance| model.manages(instance));
-        let alone = |heir: &Instance| !staying.iter().any(|manager| manager.spec.shares_machine(&heir.spec));
-        let heir = free.into_iter().filter(|heir| heir.up).max_by_key(|heir| (alone(heir), heir.spec.management));
-        let lacking = staying.len() < model.topology.managers && seats.len() < MANAGERS_MAX;
-        let command = match heir.filter(|_| lacking && leaving.is_none_or(|manager| manager.up)) {
-            Some(heir) => Command::AddManager { instance: heir.number, at_ms },
+        let alone =
+            |replacement: &Instance| !staying.iter().any(|manager| manager.spec.shares_machine(&replacement.spec));
+        let replacement = free
+            .into_iter()
+            .filter(|replacement| replacement.up)
+            .max_by_key(|replacement| (alone(replacement), replacement.spec.management));
+        let lacking = staying.len() < model.topology.managers && memberships.len() < MANAGERS_MAX;
+        let command = match replacement.filter(|_| lacking && leaving.is_none_or(|manager| manager.up)) {
+            Some(replacement) => Command::AddManager { instance: replacement.number, at_ms },
             None => Command::RemoveManager { instance: leaving?.number, at_ms },
         };
         Some(
-            model.clone().apply(&command).map_or_else(|refused| Next::Wait(refused.to_string()), |_| Next::Do(command)),
+            model
+                .clone()
+                .apply(&command)
+                .map_or_else(|refused| NextStep::Wait(refused.to_string()), |_| NextStep::Do(command)),
         )
     }
 
-    fn release(&self) -> Option<Next> {
+    fn release(&self) -> Option<NextStep> {
         let model = self.model;
         first_possible(model.topology.wanted.leaving.iter().map(|number| {
             let instance = &model.instances[number];
-            if !instance.up && model.remains(*number).next().is_some() {
+            if !instance.up && model.leftover_elements(*number).next().is_some() {
                 self.change(Change::WriteOff(*number))
             } else if !model.is_empty(instance) {
-                Next::Wait(format!("instance {} still has elements", instance.full_name()))
+                NextStep::Wait(format!("instance {} still has elements", instance.full_name()))
             } else if instance.up && model.topology.released.contains(number) {
-                Next::Wait(format!("instance {} is draining", instance.full_name()))
+                NextStep::Wait(format!("instance {} is draining", instance.full_name()))
             } else {
                 self.change(Change::Release(*number))
             }

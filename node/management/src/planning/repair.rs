@@ -3,7 +3,7 @@
 //! The active manager calls [`due`] after every change and proposes the result. The commands are idempotent, so it may
 //! fail between any two steps.
 
-use super::planner::{self, Next};
+use super::planner::{self, NextStep};
 use crate::commands::Command;
 use crate::commands::durability::Change;
 use crate::model::durability::Phase;
@@ -17,7 +17,7 @@ pub const LOST_FILES: &str = "files lost or damaged";
 impl Element {
     pub(crate) fn has_lost_files(&self) -> bool {
         (self.status == Status::LoadFailed && self.message.starts_with(LOST_FILES))
-            || (self.status == Status::WaitingForSeed && self.is_forgetful())
+            || (self.status == Status::WaitingForSeed && self.may_have_lost_writes())
     }
 }
 
@@ -27,13 +27,14 @@ pub fn due(model: &Model, now: Millis, is_current: impl Fn(InstanceNumber) -> bo
     let replaceable = model.elements.values().filter(|element| {
         // A forgetful copy has rows that may be needed. What is recorded of the others may be from before they lost
         // their power too.
-        let helps =
-            |other: &Element| other.status.is_loaded() && (!element.is_forgetful() || is_current(other.instance));
+        let helps = |other: &Element| {
+            other.status.is_loaded() && (!element.may_have_lost_writes() || is_current(other.instance))
+        };
         is_replaceable(model, element, helps)
     });
     let step = match planner::next(model, now) {
-        Next::Do(command) => Some(command),
-        Next::Wait(_) | Next::Done => None,
+        NextStep::Do(command) => Some(command),
+        NextStep::Wait(_) | NextStep::Done => None,
     };
     replaceable
         .map(|element| Command::ReplaceElement {
@@ -42,7 +43,7 @@ pub fn due(model: &Model, now: Millis, is_current: impl Fn(InstanceNumber) -> bo
             at_ms: now,
         })
         .chain(step)
-        .chain(model.going_back(now))
+        .chain(model.epoch_rollbacks(now))
         .collect()
 }
 
@@ -59,7 +60,7 @@ fn is_replaceable(model: &Model, element: &Element, helps: impl Fn(&Element) -> 
     }
     let database = &model.databases[&element.database];
     // It may be the best that there is to go back from.
-    let wanted = database.target >= Target::Loaded && database.durability.phase != Phase::GoingBack;
+    let wanted = database.target >= Target::Loaded && database.durability.phase != Phase::RollingBack;
     let Some(set) = model.set_of(element) else { return false };
     let helpers = model.members(set).filter(|member| helps(member)).count();
     wanted && helpers * 2 > set.members.len()
@@ -67,12 +68,14 @@ fn is_replaceable(model: &Model, element: &Element, helps: impl Fn(&Element) -> 
 
 impl Model {
     /// Takes databases back whose copies have said enough.
-    pub(crate) fn going_back(&self, now: Millis) -> impl Iterator<Item = Command> {
-        let ready =
-            self.databases.values().filter(|database| self.plan(database, database.durability.is_insisted).is_some());
+    pub(crate) fn epoch_rollbacks(&self, now: Millis) -> impl Iterator<Item = Command> {
+        let ready = self
+            .databases
+            .values()
+            .filter(|database| self.epoch_rollback_plan(database, database.durability.is_forced).is_some());
         ready.map(move |database| Command::Durability {
             name: database.name.clone(),
-            change: Change::GoBack,
+            change: Change::EpochRollback,
             at_ms: now,
         })
     }
@@ -102,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_repaired_is_left_to_the_operator() {
+    fn a_repairable_failure_is_left_to_the_operator() {
         let mut model = testing::a1_open();
         report(&mut model, 2, &[(5, Status::LoadFailed, "permission denied")]);
         assert_eq!(due(&model, 9, |_| true), []);

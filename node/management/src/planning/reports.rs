@@ -12,15 +12,15 @@ use crate::model::{DatabaseNumber, InstanceNumber, Millis, Model};
 impl Model {
     /// The change to propose when an instance says that it uses this key.
     #[must_use]
-    pub fn news_of_key(&self, instance: InstanceNumber, key: &str) -> Option<keys::Change> {
-        let is_news = self.instances.contains_key(&instance) && self.keys.present(instance) != Some(key);
-        (is_news && self.level >= Feature::CertificateRevocation.level() && !self.refused_keys().contains(key))
+    pub fn change_for_key(&self, instance: InstanceNumber, key: &str) -> Option<keys::Change> {
+        let is_changed = self.instances.contains_key(&instance) && self.keys.current_key(instance) != Some(key);
+        (is_changed && self.level >= Feature::CertificateRevocation.level() && !self.refused_keys().contains(key))
             .then(|| keys::Change::Used(instance, key.to_owned()))
     }
 
     /// The commands that a report calls for: none when it says nothing new.
     #[must_use]
-    pub fn news(&self, report: &InstanceReport, now: Millis) -> Vec<Command> {
+    pub fn commands_for_report(&self, report: &InstanceReport, now: Millis) -> Vec<Command> {
         let Some(instance) = self.instances.get(&report.instance) else { return Vec::new() };
         let mut commands = Vec::new();
         let start = report.start.filter(|_| self.level >= Feature::InstanceReports.level());
@@ -33,15 +33,15 @@ impl Model {
                 at_ms: now,
             });
         }
-        let is_short = report.is_short_of_room;
+        let is_short = report.is_low_on_disk;
         if self.level >= Feature::InstanceReports.level()
             && report.incarnation >= instance.incarnation
-            && is_short != instance.is_short_of_room
+            && is_short != instance.is_low_on_disk
         {
-            commands.push(Command::InstanceRoom { instance: report.instance, is_short, at_ms: now });
+            commands.push(Command::InstanceDiskSpace { instance: report.instance, is_short, at_ms: now });
         }
         let elements: Vec<ElementReport> =
-            report.elements.iter().filter(|element| self.is_news(element)).cloned().collect();
+            report.elements.iter().filter(|element| self.differs_from(element)).cloned().collect();
         if !elements.is_empty() {
             commands.push(Command::ReportElements {
                 instance: report.instance,
@@ -55,22 +55,28 @@ impl Model {
 
     /// The command to propose when an instance names this supervisor.
     #[must_use]
-    pub fn news_of_supervisor(
+    pub fn command_for_supervisor(
         &self,
         instance: InstanceNumber,
         address: Option<&String>,
         now: Millis,
     ) -> Option<Command> {
-        let is_news = self.level >= Feature::InstanceReports.level()
+        let is_changed = self.level >= Feature::InstanceReports.level()
             && self.instances.get(&instance)?.supervisor.as_ref() != address;
-        is_news.then(|| Command::InstanceSupervisor { instance, address: address.cloned(), at_ms: now })
+        is_changed.then(|| Command::InstanceSupervisor { instance, address: address.cloned(), at_ms: now })
     }
 
-    /// The command that a gateway's attempt calls for. `heard` is the newest sequence that all instances act on that
+    /// The command that a gateway's attempt calls for. `acknowledged` is the newest sequence that all instances act on that
     /// are up.
     #[must_use]
-    pub fn news_of_epoch(&self, number: DatabaseNumber, attempt: Attempt, heard: u64, now: Millis) -> Option<Command> {
-        let database = self.databases.get(&number).filter(|_| !attempt.is_made || heard >= attempt.since)?;
+    pub fn command_for_epoch(
+        &self,
+        number: DatabaseNumber,
+        attempt: Attempt,
+        acknowledged: u64,
+        now: Millis,
+    ) -> Option<Command> {
+        let database = self.databases.get(&number).filter(|_| !attempt.succeeded || acknowledged >= attempt.since)?;
         let command =
             Command::Durability { name: database.name.clone(), change: Change::Attempted(attempt), at_ms: now };
         self.phase_after(database, attempt).map(|_| command)
@@ -91,5 +97,6 @@ pub struct InstanceReport {
     pub elements: Vec<ElementReport>,
     /// Its disk is down to the reserve.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_short_of_room: bool,
+    #[serde(rename = "is_short_of_room")]
+    pub is_low_on_disk: bool,
 }

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status as GrpcStatus};
 
-use super::admin::{ACTIVE_TIMEOUT, AdminService, LOOK_AGAIN, forwarded_change};
+use super::admin::{ACTIVE_TIMEOUT, AdminService, POLL_INTERVAL, forwarded_change};
 use super::port::PortError;
 use crate::commands::{Command, Reply, keys, roles};
 use crate::model::roles::Secret;
@@ -16,11 +16,12 @@ const FINGERPRINT_DIGITS: usize = 32;
 
 impl AdminService {
     /// Proposes a command, and waits a few seconds at most until the instances that are up have heard of it.
-    pub(super) async fn announce(&self, command: Command) -> Result<(), PortError> {
+    pub(super) async fn propose_and_propagate(&self, command: Command) -> Result<(), PortError> {
         let (reply, until) = (self.port.propose(command).await??, Instant::now() + ACTIVE_TIMEOUT);
-        let is_unheard = || matches!(reply, Reply::Changed { sequence } if self.port.live().heard_sequence < sequence);
-        while is_unheard() && Instant::now() < until {
-            tokio::time::sleep(LOOK_AGAIN).await;
+        let is_unacknowledged =
+            || matches!(reply, Reply::Changed { sequence } if self.port.live().acknowledged_sequence < sequence);
+        while is_unacknowledged() && Instant::now() < until {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -37,11 +38,11 @@ impl AdminService {
             let already = self.port.read().await?.roles.seed.is_some();
             let (verifier, seed) = (Secret(verifier.clone()), Secret(uuid::Uuid::new_v4().to_string()));
             let change = roles::Change::Secure { superuser: superuser.clone(), verifier, seed };
-            self.announce(Command::Roles { change, at_ms: self.port.now_ms() }).await?;
+            self.propose_and_propagate(Command::Roles { change, at_ms: self.port.now_ms() }).await?;
             Ok(pb::GridSecureReply { already })
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.grid_secure(request).await };
-        self.inquire(&request, here, there).await.map_err(forwarded_change)
+        self.on_active(&request, here, there).await.map_err(forwarded_change)
     }
 
     pub(super) async fn revoke(
@@ -58,11 +59,14 @@ impl AdminService {
                 .into_status(tonic::Code::InvalidArgument));
         }
         let here = || async {
-            self.announce(Command::Keys { change: keys::Change::Revoke(key.clone()), at_ms: self.port.now_ms() })
-                .await?;
+            self.propose_and_propagate(Command::Keys {
+                change: keys::Change::Revoke(key.clone()),
+                at_ms: self.port.now_ms(),
+            })
+            .await?;
             Ok(pb::GridRevokeReply { refused: self.port.read().await?.refused_keys().into_iter().collect() })
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.grid_revoke(request).await };
-        self.inquire(&request, here, there).await.map_err(forwarded_change)
+        self.on_active(&request, here, there).await.map_err(forwarded_change)
     }
 }

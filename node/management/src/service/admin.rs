@@ -32,10 +32,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often another instance that owes an answer is asked for a sign of life, and how long it may take to give one: a
 /// process that hangs, or a network that swallows everything, is no reason to wait permanently.
-const LIFE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(2));
+const KEEPALIVE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(2));
 
 /// Between two looks for the active instance.
-pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(50);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Counts how often a request was forwarded.
 const FORWARDED: &str = "quorate-forwarded";
@@ -47,22 +47,22 @@ const FORWARDED_MAX: u32 = 2;
 pub struct AdminService {
     pub(super) port: Arc<dyn Port>,
     /// Held from the look whether instances can be spared until that is acted on.
-    pub(super) sparing: tokio::sync::Mutex<()>,
+    pub(super) stop_lock: tokio::sync::Mutex<()>,
 }
 
 impl AdminService {
     /// The service of one instance.
     pub fn new(port: Arc<dyn Port>) -> Self {
-        Self { port, sparing: tokio::sync::Mutex::default() }
+        Self { port, stop_lock: tokio::sync::Mutex::default() }
     }
 
     /// Asks the group, here or where it decides, until somebody answers or the time is up.
-    pub(super) async fn ask<Q, T, F, A>(
+    pub(super) async fn route<Q, T, F, A>(
         &self,
         request: &Request<Q>,
         here: impl Fn() -> F + Send,
         there: impl Fn(AdminClient<Channel>, Request<Q>) -> A + Send,
-    ) -> Result<Answer<T>, PortError>
+    ) -> Result<Routed<T>, PortError>
     where
         Q: Clone + Send + Sync,
         F: Future<Output = Result<T, PortError>> + Send,
@@ -83,7 +83,7 @@ impl AdminService {
                             match there(client, copy).await {
                                 // It had just stepped down: nothing was decided there.
                                 Err(status) if is_not_active(&status) => reason = status.message().to_owned(),
-                                answer => return Ok(Answer::There(answer)),
+                                response => return Ok(Routed::Forwarded(response)),
                             }
                         }
                         Err(error) => {
@@ -96,17 +96,17 @@ impl AdminService {
                 }
                 Err(PortError::NotActive { .. }) => {}
                 Err(PortError::NoMajority(why)) => reason = why,
-                answer => return answer.map(Answer::Here),
+                response => return response.map(Routed::Local),
             }
             if Instant::now() >= until {
                 return Err(PortError::NoMajority(reason));
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Answers what has no stale answer.
-    pub(super) async fn inquire<Q, T, F, A>(
+    pub(super) async fn on_active<Q, T, F, A>(
         &self,
         request: &Request<Q>,
         here: impl Fn() -> F + Send,
@@ -117,9 +117,9 @@ impl AdminService {
         F: Future<Output = Result<T, PortError>> + Send,
         A: Future<Output = Result<Response<T>, GrpcStatus>> + Send,
     {
-        match self.ask(request, here, there).await {
-            Ok(Answer::Here(reply)) => Ok(Response::new(reply)),
-            Ok(Answer::There(answer)) => answer,
+        match self.route(request, here, there).await {
+            Ok(Routed::Local(reply)) => Ok(Response::new(reply)),
+            Ok(Routed::Forwarded(response)) => response,
             Err(error) => Err(refusal(error)),
         }
     }
@@ -171,34 +171,34 @@ impl AdminService {
                 Ok(pb::DbChangeReply { database: subject.0, sequence, already, instance: subject.1 })
             }
         };
-        match self.ask(&request, propose, there).await {
-            Ok(Answer::Here(reply)) => Ok(Response::new(reply)),
+        match self.route(&request, propose, there).await {
+            Ok(Routed::Local(reply)) => Ok(Response::new(reply)),
             // The connection broke after the request was sent: whether it was taken is not known.
-            Ok(Answer::There(Err(status))) if status.details().is_empty() => {
+            Ok(Routed::Forwarded(Err(status))) if status.details().is_empty() => {
                 Err(refusal(PortError::Unknown(status.message().to_owned())))
             }
-            Ok(Answer::There(answer)) => answer,
+            Ok(Routed::Forwarded(response)) => response,
             Err(error) => Err(refusal(error)),
         }
     }
 
     /// The model once every instance of a new grid is up, so that nobody is shown as missing who is about to appear; or
     /// as it is after [`ACTIVE_TIMEOUT`].
-    pub(super) async fn all_up(&self, made: Arc<Model>) -> Arc<Model> {
+    pub(super) async fn wait_until_all_up(&self, made: Arc<Model>) -> Arc<Model> {
         let until = Instant::now() + ACTIVE_TIMEOUT;
         let mut model = made;
         while !model.instances.values().all(|instance| instance.up) && Instant::now() < until {
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             model = self.port.last_known().unwrap_or(model);
         }
         model
     }
 
     /// Answers a question from the newest state, or from the last known one with the reason why it is stale.
-    pub(super) async fn question<Q, T, A>(
+    pub(super) async fn read_or_stale<Q, T, A>(
         &self,
         request: Request<Q>,
-        answer: impl Fn(&Model, &LiveView) -> Result<T, Refused> + Send + Sync,
+        response: impl Fn(&Model, &LiveView) -> Result<T, Refused> + Send + Sync,
         there: impl Fn(AdminClient<Channel>, Request<Q>) -> A + Send + Sync,
         stale: impl Fn(&mut T, pb::Stale) + Send,
     ) -> Result<Response<T>, GrpcStatus>
@@ -209,18 +209,18 @@ impl AdminService {
     {
         let read = || async {
             let model = self.port.read().await?;
-            answer(&model, &self.port.live()).map_err(PortError::Refused)
+            response(&model, &self.port.live()).map_err(PortError::Refused)
         };
-        let gone = |answer: &Result<Answer<T>, PortError>| matches!(answer, Ok(Answer::There(Err(status))) if status.details().is_empty());
-        let mut asked = self.ask(&request, &read, &there).await;
+        let gone = |response: &Result<Routed<T>, PortError>| matches!(response, Ok(Routed::Forwarded(Err(status))) if status.details().is_empty());
+        let mut asked = self.route(&request, &read, &there).await;
         if gone(&asked) {
             // By now another one may be active. A read-only request is safe to retry.
-            asked = self.ask(&request, &read, &there).await;
+            asked = self.route(&request, &read, &there).await;
         }
         let reason = match asked {
-            Ok(Answer::Here(reply)) => return Ok(Response::new(reply)),
-            Ok(Answer::There(Err(status))) if status.details().is_empty() => status.message().to_owned(),
-            Ok(Answer::There(reply)) => return reply,
+            Ok(Routed::Local(reply)) => return Ok(Response::new(reply)),
+            Ok(Routed::Forwarded(Err(status))) if status.details().is_empty() => status.message().to_owned(),
+            Ok(Routed::Forwarded(reply)) => return reply,
             Err(PortError::NoMajority(reason)) => reason,
             Err(error) => return Err(refusal(error)),
         };
@@ -228,25 +228,25 @@ impl AdminService {
             return Err(refusal(PortError::NoMajority(reason)));
         };
         warn!(reason, "answered with the last known state");
-        let mut reply = answer(&model, &self.port.live()).map_err(|refused| refusal(PortError::Refused(refused)))?;
+        let mut reply = response(&model, &self.port.live()).map_err(|refused| refusal(PortError::Refused(refused)))?;
         stale(&mut reply, pb::Stale { known_ms: model.changed_ms, reason });
         Ok(Response::new(reply))
     }
 }
 
 /// Where an answer came from.
-pub(super) enum Answer<T> {
-    Here(T),
-    There(Result<Response<T>, GrpcStatus>),
+pub(super) enum Routed<T> {
+    Local(T),
+    Forwarded(Result<Response<T>, GrpcStatus>),
 }
 
 async fn connect(port: &dyn Port, address: &str) -> Result<AdminClient<Channel>, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .connect_timeout(CONNECT_TIMEOUT)
-        .http2_keep_alive_interval(LIFE.0)
-        .keep_alive_timeout(LIFE.1);
+        .http2_keep_alive_interval(KEEPALIVE.0)
+        .keep_alive_timeout(KEEPALIVE.1);
     Ok(AdminClient::new(port.connect(endpoint, address).await?)
-        .max_decoding_message_size(quorate_proto::ANSWER_BYTES_MAX as usize))
+        .max_decoding_message_size(quorate_proto::RESPONSE_BYTES_MAX as usize))
 }
 
 /// How often a request was forwarded until it came here.
@@ -269,7 +269,7 @@ pub(super) fn forwarded_change(status: GrpcStatus) -> GrpcStatus {
 
 /// A database that is wanted in memory.
 pub(super) fn loaded<'m>(model: &'m Model, name: &str) -> Result<&'m Database, Refused> {
-    let database = model.existing(name)?;
+    let database = model.existing_database(name)?;
     if database.target == Target::Unloaded { Err(Refused::NotLoaded(name.to_owned())) } else { Ok(database) }
 }
 

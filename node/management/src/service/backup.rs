@@ -10,10 +10,10 @@ use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 
 use super::admin::AdminService;
-use super::backup_lookup::{Found, RestorePoint, unusable};
+use super::backup_lookup::{RestorePoint, SearchResult, unusable};
 use super::port::{Depth, PortError};
 use crate::commands::backup::{BackupError, Change, JobControl};
-use crate::commands::validation::require;
+use crate::commands::validation::require_level;
 use crate::commands::{Command, Refused, Reply};
 use crate::model::backup::{BackupLocation, BackupRequest, CompletedBackup, Job, JobKind, Progress, State};
 use crate::model::backup_identity::DatabaseIdentity;
@@ -25,7 +25,7 @@ use crate::planning::backup_names::{LocationIndex, Owner, Selector};
 const LOCATION_BYTES_MAX: usize = 2048;
 
 /// Time limit for looking up the latest backup before a recovery.
-const ADVICE_TIME: Duration = Duration::from_secs(10);
+const ADVICE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The folder in which a location is tried for databases that do not exist yet. It is no valid database name.
 const PROBE_FOLDER: &str = ".probe";
@@ -54,19 +54,19 @@ fn normalize_location(location: &str) -> &str {
     Some(location.trim_end_matches('/')).filter(|trimmed| !trimmed.is_empty()).unwrap_or(location)
 }
 
-pub(super) fn per_second(mib: Option<u32>) -> u64 {
+pub(super) fn bytes_per_second(mib: Option<u32>) -> u64 {
     u64::from(mib.unwrap_or(0)) << 20
 }
 
-fn job_request(asked: &pb::DbBackupRequest, place: BackupLocation, work: JobKind) -> BackupRequest {
+fn job_request(args: &pb::DbBackupRequest, place: BackupLocation, work: JobKind) -> BackupRequest {
     BackupRequest {
-        place,
-        work,
-        keep: asked.keep.map(|keep| keep.max(1)),
-        keep_seconds: asked.keep_seconds,
-        bandwidth: per_second(asked.bandwidth),
-        warn_after: asked.warn_after_seconds,
-        with_passwords: asked.with_passwords,
+        location: place,
+        kind: work,
+        keep: args.keep.map(|keep| keep.max(1)),
+        keep_seconds: args.keep_seconds,
+        bandwidth: bytes_per_second(args.bandwidth),
+        warn_after: args.warn_after_seconds,
+        with_passwords: args.with_passwords,
     }
 }
 
@@ -74,7 +74,7 @@ fn job_request(asked: &pb::DbBackupRequest, place: BackupLocation, work: JobKind
 fn deletion_targets(
     index: &LocationIndex<'_>,
     selector: Selector<'_>,
-    found: &Found,
+    found: &SearchResult,
 ) -> BTreeMap<String, Option<Vec<String>>> {
     let mut targets = BTreeMap::new();
     for folder in index.folders.keys() {
@@ -92,36 +92,38 @@ fn deletion_targets(
 }
 
 impl AdminService {
-    pub(super) async fn backup(&self, asked: &pb::DbBackupRequest) -> Result<pb::DbBackupReply, PortError> {
-        let (name, model) = (&asked.database, self.port.read().await?);
-        if asked.whole_grid {
-            return self.grid_backup(&model, asked).await;
+    pub(super) async fn backup(&self, args: &pb::DbBackupRequest) -> Result<pb::DbBackupReply, PortError> {
+        let (name, model) = (&args.database, self.port.read().await?);
+        if args.whole_grid {
+            return self.grid_backup(&model, args).await;
         }
-        model.existing(name)?;
-        let order = match asked.action.as_str() {
+        model.existing_database(name)?;
+        let control = match args.action.as_str() {
             "" => None,
             "pause" => Some(JobControl::Pause),
             "resume" => Some(JobControl::Resume),
             "cancel" => Some(JobControl::Cancel),
-            _ => return self.start(&model, asked).await,
+            _ => return self.start(&model, args).await,
         };
-        for order in asked.bandwidth.map(|mib| JobControl::Limit(per_second(Some(mib)))).into_iter().chain(order) {
-            let location = asked.location.as_deref().map(|location| normalize_location(location).to_owned());
-            self.record(name, Change::Steer { location, order }).await?;
+        for control in
+            args.bandwidth.map(|mib| JobControl::Limit(bytes_per_second(Some(mib)))).into_iter().chain(control)
+        {
+            let location = args.location.as_deref().map(|location| normalize_location(location).to_owned());
+            self.record(name, Change::Control { location, control }).await?;
         }
         self.jobs(name, None).await
     }
 
     /// Starts the continuous backup of later databases, or cancels that of all.
-    async fn grid_backup(&self, model: &Model, asked: &pb::DbBackupRequest) -> Result<pb::DbBackupReply, PortError> {
-        let root = location_root(asked.location.as_deref().unwrap_or_default(), asked.key_file.as_ref())?;
+    async fn grid_backup(&self, model: &Model, args: &pb::DbBackupRequest) -> Result<pb::DbBackupReply, PortError> {
+        let root = location_root(args.location.as_deref().unwrap_or_default(), args.key_file.as_ref())?;
         let location = root.location.clone();
         let command = |request| Command::GridBackup { location: location.clone(), request, at_ms: self.port.now_ms() };
-        let already = match asked.action.as_str() {
+        let already = match args.action.as_str() {
             "continuous" => {
-                let command = command(Some(job_request(asked, root.clone(), JobKind::Continuous)));
+                let command = command(Some(job_request(args, root.clone(), JobKind::Continuous)));
                 model.clone().apply(&command)?;
-                self.probe(asked, &root.with_folder(PROBE_FOLDER)).await?;
+                self.probe(args, &root.with_folder(PROBE_FOLDER)).await?;
                 self.propose_checked(command).await?
             }
             "cancel" => {
@@ -131,7 +133,7 @@ impl AdminService {
                 for (database, _) in
                     Vec::from_iter(model.backup_writers(&location).filter(|(_, job)| job.is_continuous()))
                 {
-                    let cancel = Change::Steer { location: Some(location.clone()), order: JobControl::Cancel };
+                    let cancel = Change::Control { location: Some(location.clone()), control: JobControl::Cancel };
                     already &= self.record(&database.name, cancel).await?;
                 }
                 already
@@ -141,17 +143,17 @@ impl AdminService {
         Ok(pb::DbBackupReply { already, ..Default::default() })
     }
 
-    async fn probe(&self, asked: &pb::DbBackupRequest, place: &BackupLocation) -> Result<(), Refused> {
-        self.port.probe(place, asked.keep.is_some() || asked.keep_seconds.is_some()).await.map_err(unusable)
+    async fn probe(&self, args: &pb::DbBackupRequest, place: &BackupLocation) -> Result<(), Refused> {
+        self.port.probe(place, args.keep.is_some() || args.keep_seconds.is_some()).await.map_err(unusable)
     }
 
     /// The folder for a database's next backup: the one that it has, or else its name, or else a unique one.
     async fn folder_for(&self, model: &Model, database: &Database, root: &BackupLocation) -> BackupLocation {
-        let is_free = |place: &BackupLocation| model.rival_writers(database, place).next().is_none();
+        let is_free = |place: &BackupLocation| model.conflicting_writers(database, place).next().is_none();
         if let Some(job) = database.backups.writer(&root.location)
-            && (job.is_open() || (model.reserves_folder(job) && is_free(&job.wish.place)))
+            && (job.is_open() || (model.reserves_folder(job) && is_free(&job.request.location)))
         {
-            return root.with_folder(&job.wish.place.database);
+            return root.with_folder(&job.request.location.database);
         }
         let (named, identity) = (root.with_folder(&database.name), DatabaseIdentity::of(model, database));
         // The description that a backup replaces may be the only record of a dropped database's last name.
@@ -179,84 +181,87 @@ impl AdminService {
         let point = RestorePoint { epoch, time_ms: None };
         let not_found = match self.choose(&index, Selector { name: &database.name, id: Some(&id) }, point).await {
             Err(refused @ Refused::Backup(BackupError::NoBackup(..))) => refused,
-            chosen => return chosen.map(|choice| (choice.place, choice.backup.name)),
+            chosen => return chosen.map(|choice| (choice.location, choice.backup.name)),
         };
-        for wish in database.backups.jobs.iter().map(|job| &job.wish) {
-            if let JobKind::Restore(restored) = &wish.work
-                && wish.place.location == index.root.location
+        for request in database.backups.jobs.iter().map(|job| &job.request) {
+            if let JobKind::Restore(restored) = &request.kind
+                && request.location.location == index.root.location
             {
-                let all = self.read_series(&index, &wish.place.database, Depth::All).await.map_err(unusable)?;
+                let all = self.read_series(&index, &request.location.database, Depth::All).await.map_err(unusable)?;
                 let source = all.iter().find(|series| series.backups.iter().any(|backup| backup.name == *restored));
                 // Later backups of a database that still exists say nothing about its copy.
                 if let Some(backup) =
                     source.filter(|series| !series.owner.exists).and_then(|series| point.select(series))
                 {
-                    return Ok((index.root.with_folder(&wish.place.database), backup.name.clone()));
+                    return Ok((index.root.with_folder(&request.location.database), backup.name.clone()));
                 }
             }
         }
         Err(not_found)
     }
 
-    async fn start(&self, model: &Model, asked: &pb::DbBackupRequest) -> Result<pb::DbBackupReply, PortError> {
-        require("A backup", Feature::Backups.level(), model.level)?;
-        if asked.with_passwords {
-            require("Saving passwords in a backup", Feature::GridBackups.level(), model.level)?;
+    async fn start(&self, model: &Model, args: &pb::DbBackupRequest) -> Result<pb::DbBackupReply, PortError> {
+        require_level("A backup", Feature::Backups.level(), model.level)?;
+        if args.with_passwords {
+            require_level("Saving passwords in a backup", Feature::GridBackups.level(), model.level)?;
         }
-        let name = &asked.database;
-        let database = model.existing(name)?;
-        let mut place = location_root(asked.location.as_deref().unwrap_or_default(), asked.key_file.as_ref())?;
-        let is_there = |job: &&Job| job.is_open() && job.wish.place.location == place.location;
-        let under_way = database.backups.jobs.iter().find(is_there);
-        if let Some((job, mib)) = under_way.zip(asked.bandwidth) {
-            let (location, order) = (Some(place.location.clone()), JobControl::Limit(per_second(Some(mib))));
-            self.record(name, Change::Steer { location, order }).await?;
+        let name = &args.database;
+        let database = model.existing_database(name)?;
+        let mut place = location_root(args.location.as_deref().unwrap_or_default(), args.key_file.as_ref())?;
+        let is_there = |job: &&Job| job.is_open() && job.request.location.location == place.location;
+        let in_progress = database.backups.jobs.iter().find(is_there);
+        if let Some((job, mib)) = in_progress.zip(args.bandwidth) {
+            let (location, control) = (Some(place.location.clone()), JobControl::Limit(bytes_per_second(Some(mib))));
+            self.record(name, Change::Control { location, control }).await?;
             // Nothing but the location and the limit was named.
-            if asked.action == "full" && job.wish.work != JobKind::Full {
+            if args.action == "full" && job.request.kind != JobKind::Full {
                 return self.jobs(name, None).await;
             }
         }
-        let work = match asked.action.as_str() {
+        let work = match args.action.as_str() {
             "full" => JobKind::Full,
             "incremental" => JobKind::Incremental,
             "continuous" => JobKind::Continuous,
             "verify" => {
                 let backup;
-                (place, backup) = self.backup_to_verify(model, database, place, asked.epoch).await?;
+                (place, backup) = self.backup_to_verify(model, database, place, args.epoch).await?;
                 JobKind::Verify(backup)
             }
             other => return Err(PortError::Failed(format!("unknown dbBackup action {other:?}"))),
         };
         if work.writes() {
             place = self.folder_for(model, database, &place).await;
-            self.probe(asked, &place).await?;
+            self.probe(args, &place).await?;
         }
-        let wish = job_request(asked, place, work);
-        let already = self.record(name, Change::Start(wish.clone())).await?;
+        let request = job_request(args, place, work);
+        let already = self.record(name, Change::Start(request.clone())).await?;
         let mut notes = Vec::new();
-        if wish.work == JobKind::Full && under_way.is_some_and(|job| job.wish.work == JobKind::Continuous) {
+        if request.kind == JobKind::Full && in_progress.is_some_and(|job| job.request.kind == JobKind::Continuous) {
             notes.push("The continuous job takes this full backup, and keeps its own options".to_owned());
-        } else if wish.work == JobKind::Continuous && wish.keep.is_some() && wish.keep_seconds.is_none() {
+        } else if request.kind == JobKind::Continuous && request.keep.is_some() && request.keep_seconds.is_none() {
             notes.push(
                 "A continuous job takes full backups at unpredictable times, so -keep may leave only seconds of \
                  history. Prefer -keepHours"
                     .to_owned(),
             );
         }
-        Ok(pb::DbBackupReply { already, notes, ..self.jobs(name, Some(&wish)).await? })
+        Ok(pb::DbBackupReply { already, notes, ..self.jobs(name, Some(&request)).await? })
     }
 
     pub(super) async fn delete_backups(
         &self,
-        asked: &pb::DbBackupDeleteRequest,
+        args: &pb::DbBackupDeleteRequest,
     ) -> Result<pb::DbBackupReply, PortError> {
-        let (model, selector) = (self.port.read().await?, selector(&asked.database)?);
-        if asked.all == asked.before_ms.is_some() {
+        let (model, selector) = (self.port.read().await?, selector(&args.database)?);
+        if args.all == args.before_ms.is_some() {
             return Err(PortError::Failed("specify either a time or all backups".to_owned()));
         }
-        let index = self.read_index(&model, location_root(&asked.location, asked.key_file.as_ref())?).await?;
+        let index = self.read_index(&model, location_root(&args.location, args.key_file.as_ref())?).await?;
         let mut found = self.find_backups(&index, selector, Depth::All).await?;
-        found.spare_presumed(&index, selector).and_then(|()| found.check_deletable(selector)).map_err(Refused::from)?;
+        found
+            .skip_unverified(&index, selector)
+            .and_then(|()| found.check_deletable(selector))
+            .map_err(Refused::from)?;
         found.notes.extend(found.series.iter().map(|series| match series.owner.identity {
             Some(_) => format!("Database {}, in folder {}", series.owner.label(), series.folder),
             None => format!(
@@ -267,38 +272,40 @@ impl AdminService {
         let (targets, location) = (deletion_targets(&index, selector, &found), &index.root.location);
         // Jobs may have started during the search.
         let model = self.port.read().await?;
-        let is_here = |job: &&Job| job.wish.place.location == *location;
+        let is_here = |job: &&Job| job.request.location.location == *location;
         let databases = model.databases.values().filter(|database| database.target != Target::Destroyed);
         let jobs =
             databases.flat_map(|database| database.backups.jobs.iter().filter(is_here).map(move |job| (database, job)));
-        let jobs = Vec::from_iter(jobs.filter(|(database, job)| match job.wish.work.writes() {
+        let jobs = Vec::from_iter(jobs.filter(|(database, job)| match job.request.kind.writes() {
             true => selector.matches(&Owner::of(&model, database)),
-            false => targets.contains_key(&job.wish.place.database),
+            false => targets.contains_key(&job.request.location.database),
         }));
         // A writer needs only the latest chain.
         if let Some((database, job)) =
-            jobs.iter().find(|(_, job)| job.is_open() && (asked.all || !job.wish.work.writes()))
+            jobs.iter().find(|(_, job)| job.is_open() && (args.all || !job.request.kind.writes()))
         {
-            return Err(
-                Refused::from(BackupError::Running(database.name.clone(), job.wish.work.word().to_owned())).into()
-            );
+            return Err(Refused::from(BackupError::Running(
+                database.name.clone(),
+                job.request.kind.as_str().to_owned(),
+            ))
+            .into());
         }
         let mut stored = Vec::new();
         for (folder, only) in &targets {
             let place = index.root.with_folder(folder);
             stored.extend(
-                self.port.delete(&place, only.as_deref(), asked.before_ms, asked.dry_run).await.map_err(unusable)?,
+                self.port.delete(&place, only.as_deref(), args.before_ms, args.dry_run).await.map_err(unusable)?,
             );
         }
         stored.sort_by_key(|backup| backup.time_ms);
-        if asked.all && !asked.dry_run {
+        if args.all && !args.dry_run {
             // Otherwise the status would still show a good backup there.
-            for (database, _) in jobs.iter().filter(|(_, job)| job.wish.work.writes()) {
+            for (database, _) in jobs.iter().filter(|(_, job)| job.request.kind.writes()) {
                 let location = Some(location.clone());
-                self.record(&database.name, Change::Steer { location, order: JobControl::Cancel }).await?;
+                self.record(&database.name, Change::Control { location, control: JobControl::Cancel }).await?;
             }
         }
-        Ok(pb::DbBackupReply { database: asked.database.clone(), stored, notes: found.notes, ..Default::default() })
+        Ok(pb::DbBackupReply { database: args.database.clone(), stored, notes: found.notes, ..Default::default() })
     }
 
     /// Adds the latest backup to the description of a loss, unless the surviving copies are newer or no row is lost.
@@ -308,15 +315,15 @@ impl AdminService {
     ) -> Result<pb::DbDistributeReply, PortError> {
         let Some(loss) = reply.loss.as_mut().filter(|loss| !loss.no_table_has_rows) else { return Ok(reply) };
         let model = self.port.read().await?;
-        let database = model.existing(&reply.database)?;
+        let database = model.existing_database(&reply.database)?;
         let identity = Some(DatabaseIdentity::of(&model, database));
         // The model's record of a continuous backup is up to a minute old.
         let latest = database.backups.sources().map(|(job, recorded_ms)| async move {
-            match tokio::time::timeout(ADVICE_TIME, self.port.stored(&job.wish.place, Depth::Latest)).await {
+            match tokio::time::timeout(ADVICE_TIMEOUT, self.port.stored(&job.request.location, Depth::Latest)).await {
                 Ok(Ok(runs)) if runs.iter().all(|run| run.identity == identity) => {
-                    Some((&job.wish.place, runs.last()?.backups.last()?.time_ms))
+                    Some((&job.request.location, runs.last()?.backups.last()?.time_ms))
                 }
-                _ => Some((&job.wish.place, recorded_ms)),
+                _ => Some((&job.request.location, recorded_ms)),
             }
         });
         let latest = join_all(Vec::from_iter(latest)).await.into_iter().flatten().max_by_key(|(_, time_ms)| *time_ms);
@@ -341,24 +348,31 @@ impl AdminService {
         Ok(matches!(self.port.propose(command).await??, Reply::Already { .. }))
     }
 
-    /// The jobs of a database, and which of them is for `wish`.
-    pub(super) async fn jobs(&self, name: &str, wish: Option<&BackupRequest>) -> Result<pb::DbBackupReply, PortError> {
+    /// The jobs of a database, and which of them is for `request`.
+    pub(super) async fn jobs(
+        &self,
+        name: &str,
+        request: Option<&BackupRequest>,
+    ) -> Result<pb::DbBackupReply, PortError> {
         let model = self.port.read().await?;
-        let database = model.existing(name)?;
+        let database = model.existing_database(name)?;
         let jobs = &database.backups.jobs;
         Ok(pb::DbBackupReply {
             database: name.to_owned(),
-            run: jobs.iter().find(|job| wish.is_some_and(|wish| job.is_like(wish))).map_or(0, |job| job.run),
+            run: jobs
+                .iter()
+                .find(|job| request.is_some_and(|request| job.is_replaced_by(request)))
+                .map_or(0, |job| job.run),
             jobs: jobs
                 .iter()
-                .map(|job| shown(database, job, self.port.job_progress(job.run).unwrap_or_default()))
+                .map(|job| job_row(database, job, self.port.job_progress(job.run).unwrap_or_default()))
                 .collect(),
             ..Default::default()
         })
     }
 }
 
-fn shown(database: &Database, job: &Job, progress: Progress) -> pb::BackupJob {
+fn job_row(database: &Database, job: &Job, progress: Progress) -> pb::BackupJob {
     let (state, message) = match &job.state {
         State::Running if database.target < Target::Loaded => ("waiting", "the database is not loaded".to_owned()),
         State::Running if !progress.waiting.is_empty() => ("waiting", progress.waiting),
@@ -379,16 +393,16 @@ fn shown(database: &Database, job: &Job, progress: Progress) -> pb::BackupJob {
     };
     pb::BackupJob {
         run: job.run,
-        location: job.wish.place.location.clone(),
-        folder: job.wish.place.database.clone(),
-        work: job.wish.work.word().to_owned(),
+        location: job.request.location.location.clone(),
+        folder: job.request.location.database.clone(),
+        work: job.request.kind.as_str().to_owned(),
         state: state.to_owned(),
         message,
         epoch: progress.epoch,
         rows_done: progress.rows_done,
         rows: progress.rows,
         bytes_done: progress.bytes_done,
-        bandwidth: job.wish.bandwidth >> 20,
+        bandwidth: job.request.bandwidth >> 20,
         last_good: progress.last_good.or_else(|| job.last_good.clone()).map(good),
     }
 }

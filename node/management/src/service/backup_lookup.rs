@@ -33,12 +33,12 @@ pub(super) struct Series {
     /// The oldest first.
     pub(super) backups: Vec<pb::StoredBackup>,
     /// The names of those whose manifests cannot be read, and that are only presumed to be the owner's.
-    presumed: BTreeSet<String>,
+    unverified_owner: BTreeSet<String>,
 }
 
 /// The result of a search.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct SearchResult {
     pub(super) series: Vec<Series>,
     /// The other databases in the folders that were read, each after its folder.
     pub(super) others: Vec<(String, Owner)>,
@@ -54,9 +54,9 @@ pub(super) struct RestorePoint {
 }
 
 /// One backup, whose manifest can be read.
-pub(super) struct Choice {
+pub(super) struct SelectedBackup {
     pub(super) owner: Owner,
-    pub(super) place: BackupLocation,
+    pub(super) location: BackupLocation,
     pub(super) backup: pb::StoredBackup,
     pub(super) origin: Origin,
     pub(super) notes: Vec<String>,
@@ -81,7 +81,7 @@ impl RestorePoint {
     }
 }
 
-impl Found {
+impl SearchResult {
     /// Refuses a deletion that may hit another database than the operator means: one whose ID does not fit the name,
     /// or one that got the name by a rename, together with its predecessor.
     pub(super) fn check_deletable(&self, selector: Selector<'_>) -> Result<(), BackupError> {
@@ -99,13 +99,13 @@ impl Found {
     }
 
     /// Spares the backups that cannot be read and may be another database's. Refuses a deletion of only such backups.
-    pub(super) fn spare_presumed(
+    pub(super) fn skip_unverified(
         &mut self,
         index: &LocationIndex<'_>,
         selector: Selector<'_>,
     ) -> Result<(), BackupError> {
         let mut spared = None;
-        for Series { folder, backups, presumed, .. } in &mut self.series {
+        for Series { folder, backups, unverified_owner: presumed, .. } in &mut self.series {
             if presumed.is_empty() || index.is_known_only_as(folder, selector) {
                 continue;
             }
@@ -174,10 +174,10 @@ impl AdminService {
                     owner: owner.clone(),
                     folder: folder.to_owned(),
                     backups: Vec::new(),
-                    presumed: BTreeSet::new(),
+                    unverified_owner: BTreeSet::new(),
                 });
             if run.identity.is_none() {
-                series.presumed.extend(run.backups.iter().map(|backup| backup.name.clone()));
+                series.unverified_owner.extend(run.backups.iter().map(|backup| backup.name.clone()));
             }
             series.backups.extend(run.backups);
         }
@@ -190,7 +190,7 @@ impl AdminService {
         index: &LocationIndex<'_>,
         selector: Selector<'_>,
         depth: Depth,
-    ) -> Result<Found, Refused> {
+    ) -> Result<SearchResult, Refused> {
         let all = Vec::from_iter(index.folders.keys().cloned());
         // Earlier backups can be in a folder that another database has taken over.
         let may_hold_earlier = |folder: &str| depth == Depth::All && name_in_folder(folder) == selector.name;
@@ -211,8 +211,8 @@ impl AdminService {
         selector: Selector<'_>,
         folders: Vec<String>,
         depth: Depth,
-    ) -> Result<Found, Refused> {
-        let mut found = Found::default();
+    ) -> Result<SearchResult, Refused> {
+        let mut found = SearchResult::default();
         let read = |folder: String| async move { (self.read_series(index, &folder, depth).await, folder) };
         let mut reads = futures::stream::iter(folders).map(read).buffered(FOLDERS_AT_ONCE);
         while let Some((read, folder)) = reads.next().await {
@@ -236,8 +236,8 @@ impl AdminService {
         index: &LocationIndex<'_>,
         selector: Selector<'_>,
         point: RestorePoint,
-    ) -> Result<Choice, Refused> {
-        let Found { series, notes, .. } = self.find_backups(index, selector, point.depth()).await?;
+    ) -> Result<SelectedBackup, Refused> {
+        let SearchResult { series, notes, .. } = self.find_backups(index, selector, point.depth()).await?;
         let mut matches = Vec::from_iter(series.iter().filter_map(|series| Some((series, point.select(series)?))));
         if matches.is_empty() {
             return Err(point.not_found(selector.name).into());
@@ -252,6 +252,6 @@ impl AdminService {
         let (series, backup) = matches[chosen];
         let place = index.root.with_folder(&series.folder);
         let origin = self.port.origin(&place, &backup.name).await.map_err(unusable)?;
-        Ok(Choice { owner: series.owner.clone(), place, backup: backup.clone(), origin, notes })
+        Ok(SelectedBackup { owner: series.owner.clone(), location: place, backup: backup.clone(), origin, notes })
     }
 }

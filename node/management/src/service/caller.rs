@@ -28,15 +28,15 @@ pub struct Caller {
     /// For people: who, and from where.
     pub name: String,
     /// Its access level.
-    pub clearance: AccessLevel,
+    pub access_level: AccessLevel,
     /// How it has shown that, if at all.
-    pub proof: Option<Credential>,
+    pub credential: Option<Credential>,
 }
 
 /// Has a request that is passed on say who gave it.
 pub(super) fn on_behalf_of<Q>(original: &Request<Q>, copy: &mut Request<Q>) {
     if let Some(caller) = original.extensions().get::<Caller>() {
-        let named = json!([caller.name, caller.proof]).to_string();
+        let named = json!([caller.name, caller.credential]).to_string();
         copy.metadata_mut().insert_bin(ON_BEHALF_OF, MetadataValue::from_bytes(named.as_bytes()));
     }
 }

@@ -6,13 +6,13 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status as GrpcStatus};
 use tracing::info;
 
-use super::admin::{AdminService, Answer, forwarded_change, loaded};
+use super::admin::{AdminService, Routed, forwarded_change, loaded};
 use super::examine::examine;
 use super::live::LiveView;
 use super::port::PortError;
 use super::refusal::refusal;
-use super::{inquiry, status, upgrade, verification, versions};
-use crate::commands::validation::require;
+use super::{instance_query, status, upgrade, verification, versions};
+use crate::commands::validation::require_level;
 use crate::commands::{Command, Refused, distribution, durability};
 use crate::model::Model;
 use crate::model::disconnect::DisconnectMode;
@@ -35,7 +35,7 @@ impl pb::Admin for AdminService {
         // Refused before instances are bound to a grid that cannot be.
         crate::commands::validation::check_grid(&name, k).map_err(|refused| refusal(PortError::Refused(refused)))?;
         let made = self.port.create_grid(name, k).await.map_err(refusal)?;
-        let model = self.all_up(made).await;
+        let model = self.wait_until_all_up(made).await;
         let shown =
             status::grid_display(&model, &self.port.live()).map_err(|refused| refusal(PortError::Refused(refused)))?;
         info!(grid = shown.name, uuid = shown.uuid, "grid created");
@@ -66,14 +66,14 @@ impl pb::Admin for AdminService {
         request: Request<pb::GridDisplayRequest>,
     ) -> Result<Response<pb::GridDisplayReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.grid_display(request).await };
-        self.question(request, status::grid_display, there, |reply, stale| reply.stale = Some(stale)).await
+        self.read_or_stale(request, status::grid_display, there, |reply, stale| reply.stale = Some(stale)).await
     }
 
     async fn grid_identity(
         &self,
         _: Request<pb::GridIdentityRequest>,
     ) -> Result<Response<pb::GridIdentityReply>, GrpcStatus> {
-        let model = self.port.at_hand().map_err(refusal)?;
+        let model = self.port.local_model().map_err(refusal)?;
         let grid = model.grid.as_ref().ok_or_else(|| refusal(PortError::Refused(Refused::NoGrid)))?;
         Ok(Response::new(pb::GridIdentityReply { name: grid.name.clone(), uuid: grid.uuid.to_string() }))
     }
@@ -85,7 +85,7 @@ impl pb::Admin for AdminService {
         let last = request.get_ref().last;
         let answer = |model: &Model, live: &LiveView| status::grid_events(model, live, last);
         let there = |mut client: AdminClient<Channel>, request| async move { client.grid_events(request).await };
-        self.question(request, answer, there, |reply, stale| reply.stale = Some(stale)).await
+        self.read_or_stale(request, answer, there, |reply, stale| reply.stale = Some(stale)).await
     }
 
     async fn grid_upgrade(
@@ -100,24 +100,24 @@ impl pb::Admin for AdminService {
         };
         if !request.get_ref().finalize {
             let stale = |reply: &mut pb::GridUpgradeReply, stale| reply.stale = Some(stale);
-            return self.question(request, upgrade::upgrade_status, there, stale).await;
+            return self.read_or_stale(request, upgrade::upgrade_status, there, stale).await;
         }
         let finalize = || async {
             let model = self.port.read().await?;
             if let Some(level) = upgrade::next_level(&model, &self.port.live()).map_err(PortError::Refused)? {
-                self.announce(Command::FinalizeUpgrade { level, at_ms: self.port.now_ms() }).await?;
+                self.propose_and_propagate(Command::FinalizeUpgrade { level, at_ms: self.port.now_ms() }).await?;
                 info!(level, "upgrade finalized");
             }
             if let Some(is_auto) = request.get_ref().auto_placement {
-                require("The option PLACEMENT", Feature::HomePlacement.level(), self.port.read().await?.level)?;
-                self.announce(Command::DefaultPlacement { is_auto, at_ms: self.port.now_ms() }).await?;
+                require_level("The option PLACEMENT", Feature::HomePlacement.level(), self.port.read().await?.level)?;
+                self.propose_and_propagate(Command::DefaultPlacement { is_auto, at_ms: self.port.now_ms() }).await?;
             }
             let model = self.port.read().await?;
             upgrade::upgrade_status(&model, &self.port.live()).map_err(PortError::Refused)
         };
-        match self.ask(&request, finalize, there).await {
-            Ok(Answer::Here(reply)) => Ok(Response::new(reply)),
-            Ok(Answer::There(answer)) => answer,
+        match self.route(&request, finalize, there).await {
+            Ok(Routed::Local(reply)) => Ok(Response::new(reply)),
+            Ok(Routed::Forwarded(answer)) => answer,
             Err(error) => Err(refusal(error)),
         }
     }
@@ -126,8 +126,8 @@ impl pb::Admin for AdminService {
         &self,
         _request: Request<pb::MgmtStatusRequest>,
     ) -> Result<Response<pb::MgmtStatusReply>, GrpcStatus> {
-        let survey = self.steady_survey().await.map_err(refusal)?;
-        Ok(Response::new(examine(&survey, self.port.now_ms())))
+        let poll = self.stable_poll().await.map_err(refusal)?;
+        Ok(Response::new(examine(&poll, self.port.now_ms())))
     }
 
     async fn mgmt_active_switch(
@@ -135,7 +135,7 @@ impl pb::Admin for AdminService {
         request: Request<pb::MgmtChangeRequest>,
     ) -> Result<Response<pb::MgmtChangeReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.mgmt_active_switch(request).await };
-        self.change_managers(request, |wish| self.active_switch(wish), there).await
+        self.change_managers(request, |args| self.active_switch(args), there).await
     }
 
     async fn mgmt_standby_start(
@@ -143,7 +143,7 @@ impl pb::Admin for AdminService {
         request: Request<pb::MgmtChangeRequest>,
     ) -> Result<Response<pb::MgmtChangeReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.mgmt_standby_start(request).await };
-        self.change_managers(request, |wish| self.standby_start(wish), there).await
+        self.change_managers(request, |args| self.standby_start(args), there).await
     }
 
     async fn mgmt_standby_stop(
@@ -151,7 +151,7 @@ impl pb::Admin for AdminService {
         request: Request<pb::MgmtChangeRequest>,
     ) -> Result<Response<pb::MgmtChangeReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.mgmt_standby_stop(request).await };
-        self.change_managers(request, |wish| self.standby_stop(wish), there).await
+        self.change_managers(request, |args| self.standby_stop(args), there).await
     }
 
     async fn mgmt_active_start(
@@ -166,7 +166,7 @@ impl pb::Admin for AdminService {
         request: Request<pb::InstanceStopRequest>,
     ) -> Result<Response<pb::InstanceStopReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.instance_stop(request).await };
-        self.inquire(&request, || self.stop(request.get_ref()), there).await.map_err(forwarded_change)
+        self.on_active(&request, || self.stop(request.get_ref()), there).await.map_err(forwarded_change)
     }
 
     async fn model_change(
@@ -174,24 +174,24 @@ impl pb::Admin for AdminService {
         request: Request<pb::ModelChangeRequest>,
     ) -> Result<Response<pb::TopologyReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.model_change(request).await };
-        self.inquire(&request, || self.change_model(request.get_ref()), there).await.map_err(forwarded_change)
+        self.on_active(&request, || self.change_model(request.get_ref()), there).await.map_err(forwarded_change)
     }
 
     async fn model_show(
         &self,
         request: Request<pb::ModelShowRequest>,
     ) -> Result<Response<pb::ModelShowReply>, GrpcStatus> {
-        let wish = *request.get_ref();
-        let answer = |model: &Model, live: &LiveView| versions::show(model, &wish, live);
+        let args = *request.get_ref();
+        let answer = |model: &Model, live: &LiveView| versions::show(model, &args, live);
         let there = |mut client: AdminClient<Channel>, request| async move { client.model_show(request).await };
-        self.question(request, answer, there, |reply, stale| reply.stale = Some(stale)).await
+        self.read_or_stale(request, answer, there, |reply, stale| reply.stale = Some(stale)).await
     }
 
     async fn failover_log(
         &self,
         request: Request<pb::FailoverLogRequest>,
     ) -> Result<Response<pb::FailoverLogReply>, GrpcStatus> {
-        let model = self.port.at_hand().map_err(refusal)?;
+        let model = self.port.local_model().map_err(refusal)?;
         Ok(Response::new(crate::service::failovers::log(&*self.port, &model, request.get_ref().last).await))
     }
 
@@ -199,7 +199,7 @@ impl pb::Admin for AdminService {
         &self,
         _: Request<pb::ConfigCheckRequest>,
     ) -> Result<Response<pb::ConfigCheckReply>, GrpcStatus> {
-        let model = self.port.at_hand().map_err(refusal)?;
+        let model = self.port.local_model().map_err(refusal)?;
         Ok(Response::new(self.port.check_configurations(&model).await))
     }
 
@@ -208,7 +208,7 @@ impl pb::Admin for AdminService {
         request: Request<pb::DbSwitchRequest>,
     ) -> Result<Response<pb::DbSwitchReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_switch(request).await };
-        self.inquire(&request, || self.switch(request.get_ref()), there).await.map_err(forwarded_change)
+        self.on_active(&request, || self.switch(request.get_ref()), there).await.map_err(forwarded_change)
     }
 
     async fn grid_balance(
@@ -216,7 +216,7 @@ impl pb::Admin for AdminService {
         request: Request<pb::GridBalanceRequest>,
     ) -> Result<Response<pb::TopologyReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.grid_balance(request).await };
-        self.inquire(&request, || self.balance(request.get_ref()), there).await.map_err(forwarded_change)
+        self.on_active(&request, || self.balance(request.get_ref()), there).await.map_err(forwarded_change)
     }
 
     async fn db_create(
@@ -248,7 +248,7 @@ impl pb::Admin for AdminService {
         // Before it is proposed, since an older manager would ignore the option and create the database.
         let allowed = || async {
             if auto_placement {
-                require("The option PLACEMENT", Feature::HomePlacement.level(), self.port.read().await?.level)?;
+                require_level("The option PLACEMENT", Feature::HomePlacement.level(), self.port.read().await?.level)?;
             }
             Ok(())
         };
@@ -330,7 +330,7 @@ impl pb::Admin for AdminService {
     ) -> Result<Response<pb::DbChangeReply>, GrpcStatus> {
         let pb::DbDisconnectRequest { database, mode } = request.get_ref().clone();
         let known = [DisconnectMode::Transactional, DisconnectMode::Immediate, DisconnectMode::Abort];
-        let Some(mode) = known.into_iter().find(|known| known.word() == mode) else {
+        let Some(mode) = known.into_iter().find(|known| known.as_str() == mode) else {
             return Err(refusal(PortError::Refused(Refused::WrongMode(mode))));
         };
         let command = |at_ms| Command::DisconnectDatabase { name: database.clone(), mode, at_ms };
@@ -345,11 +345,11 @@ impl pb::Admin for AdminService {
         let name = request.get_ref().database.clone();
         let here = || async {
             let model = self.port.read().await?;
-            inquiry::disconnect_status(&model, &name, self.port.now_ms())
+            instance_query::disconnect_status(&model, &name, self.port.now_ms())
         };
         let there =
             |mut client: AdminClient<Channel>, request| async move { client.db_disconnect_status(request).await };
-        self.inquire(&request, here, there).await
+        self.on_active(&request, here, there).await
     }
 
     async fn db_connections(
@@ -359,12 +359,12 @@ impl pb::Admin for AdminService {
         let pb::DbConnectionsRequest { database: name, holdings, answer_max } = request.get_ref().clone();
         let here = || async {
             let model = self.port.read().await?;
-            let reply = inquiry::connections(&*self.port, &model, &name).await?;
-            let reply = if holdings { inquiry::with_holdings(&*self.port, &model, reply).await? } else { reply };
-            Ok(inquiry::within(reply, answer_max))
+            let reply = instance_query::connections(&*self.port, &model, &name).await?;
+            let reply = if holdings { instance_query::with_locks(&*self.port, &model, reply).await? } else { reply };
+            Ok(instance_query::truncate(reply, answer_max))
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_connections(request).await };
-        self.inquire(&request, here, there).await
+        self.on_active(&request, here, there).await
     }
 
     async fn db_details(
@@ -372,9 +372,9 @@ impl pb::Admin for AdminService {
         request: Request<pb::DbDetailsRequest>,
     ) -> Result<Response<pb::DbDetailsReply>, GrpcStatus> {
         let name = request.get_ref().database.clone();
-        let here = || async { inquiry::details(&*self.port, &*self.port.read().await?, &name).await };
+        let here = || async { instance_query::details(&*self.port, &*self.port.read().await?, &name).await };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_details(request).await };
-        self.inquire(&request, here, there).await
+        self.on_active(&request, here, there).await
     }
 
     async fn xact_rollback(
@@ -382,10 +382,11 @@ impl pb::Admin for AdminService {
         request: Request<pb::XactRollbackRequest>,
     ) -> Result<Response<pb::XactRollbackReply>, GrpcStatus> {
         let pb::XactRollbackRequest { database, transaction } = request.get_ref().clone();
-        let here =
-            || async { inquiry::roll_back(&*self.port, &*self.port.read().await?, &database, &transaction).await };
+        let here = || async {
+            instance_query::roll_back(&*self.port, &*self.port.read().await?, &database, &transaction).await
+        };
         let there = |mut client: AdminClient<Channel>, request| async move { client.xact_rollback(request).await };
-        self.inquire(&request, here, there).await
+        self.on_active(&request, here, there).await
     }
 
     async fn db_status(
@@ -399,7 +400,7 @@ impl pb::Admin for AdminService {
             Ok(pb::DbStatusReply { databases, stale: None, warnings: status::warnings(model, live) })
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_status(request).await };
-        self.question(request, answer, there, |reply, stale| reply.stale = Some(stale)).await
+        self.read_or_stale(request, answer, there, |reply, stale| reply.stale = Some(stale)).await
     }
 
     async fn db_distribute(
@@ -408,7 +409,7 @@ impl pb::Admin for AdminService {
     ) -> Result<Response<pb::DbDistributeReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_distribute(request).await };
         let here = || async { self.with_backup_advice(self.distribute(request.get_ref()).await?).await };
-        self.inquire(&request, here, there).await.map_err(forwarded_change)
+        self.on_active(&request, here, there).await.map_err(forwarded_change)
     }
 
     async fn db_revive(
@@ -417,7 +418,7 @@ impl pb::Admin for AdminService {
     ) -> Result<Response<pb::DbDistributeReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_revive(request).await };
         let here = || async { self.with_backup_advice(self.revive(request.get_ref()).await?).await };
-        self.inquire(&request, here, there).await.map_err(forwarded_change)
+        self.on_active(&request, here, there).await.map_err(forwarded_change)
     }
 
     async fn db_epochs(
@@ -428,7 +429,7 @@ impl pb::Admin for AdminService {
         let here =
             || async { self.port.epochs(loaded(&*self.port.read().await?, &name)?).await.map_err(PortError::Failed) };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_epochs(request).await };
-        self.inquire(&request, here, there).await.map_err(forwarded_change)
+        self.on_active(&request, here, there).await.map_err(forwarded_change)
     }
 
     async fn db_backup(
@@ -436,7 +437,7 @@ impl pb::Admin for AdminService {
         request: Request<pb::DbBackupRequest>,
     ) -> Result<Response<pb::DbBackupReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_backup(request).await };
-        self.inquire(&request, || self.backup(request.get_ref()), there).await.map_err(forwarded_change)
+        self.on_active(&request, || self.backup(request.get_ref()), there).await.map_err(forwarded_change)
     }
 
     async fn db_restore(
@@ -444,7 +445,7 @@ impl pb::Admin for AdminService {
         request: Request<pb::DbRestoreRequest>,
     ) -> Result<Response<pb::DbBackupReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_restore(request).await };
-        self.inquire(&request, || self.restore(request.get_ref()), there).await.map_err(forwarded_change)
+        self.on_active(&request, || self.restore(request.get_ref()), there).await.map_err(forwarded_change)
     }
 
     async fn db_backup_delete(
@@ -452,7 +453,7 @@ impl pb::Admin for AdminService {
         request: Request<pb::DbBackupDeleteRequest>,
     ) -> Result<Response<pb::DbBackupReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_backup_delete(request).await };
-        self.inquire(&request, || self.delete_backups(request.get_ref()), there).await.map_err(forwarded_change)
+        self.on_active(&request, || self.delete_backups(request.get_ref()), there).await.map_err(forwarded_change)
     }
 
     async fn grid_restore(
@@ -460,7 +461,7 @@ impl pb::Admin for AdminService {
         request: Request<pb::GridRestoreRequest>,
     ) -> Result<Response<pb::GridRestoreReply>, GrpcStatus> {
         let there = |mut client: AdminClient<Channel>, request| async move { client.grid_restore(request).await };
-        self.inquire(&request, || self.restore_grid(request.get_ref()), there).await.map_err(forwarded_change)
+        self.on_active(&request, || self.restore_grid(request.get_ref()), there).await.map_err(forwarded_change)
     }
 
     async fn db_orphans(
@@ -487,7 +488,7 @@ impl pb::Admin for AdminService {
             })
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_orphans(request).await };
-        self.inquire(&request, here, there).await.map_err(forwarded_change)
+        self.on_active(&request, here, there).await.map_err(forwarded_change)
     }
 
     async fn db_advise(
@@ -505,7 +506,7 @@ impl pb::Admin for AdminService {
             Ok(pb::DbAdviseReply { database: name.clone(), as_of_ms: self.port.now_ms(), ..advice })
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_advise(request).await };
-        self.inquire(&request, here, there).await
+        self.on_active(&request, here, there).await
     }
 
     async fn db_verify(
@@ -527,6 +528,6 @@ impl pb::Admin for AdminService {
             Ok(reply)
         };
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_verify(request).await };
-        self.inquire(&request, here, there).await
+        self.on_active(&request, here, there).await
     }
 }

@@ -14,7 +14,7 @@ use super::status::{Outage, lost_sets};
 use crate::model::{Database, DatabaseNumber, Model, SetId};
 
 /// The status is shown without tables if the catalog takes longer to read.
-const STATUS_TIME_MAX: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl LossScope {
     /// `None` if no set can supply the catalog. A set that is evicted may be available.
@@ -44,7 +44,7 @@ impl AdminService {
             let Some(scope) = scope.filter(|scope| !sets.contains(&scope.source)) else { continue };
             lookups.push(async move {
                 let scope = LossScope { bounds_in: Vec::new(), ..scope };
-                let contents = tokio::time::timeout(STATUS_TIME_MAX, self.port.contents(database, &scope)).await;
+                let contents = tokio::time::timeout(STATUS_TIMEOUT, self.port.contents(database, &scope)).await;
                 Some((database.number, Outage { sets, contents: contents.ok()?.ok()? }))
             });
         }

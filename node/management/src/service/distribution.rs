@@ -8,8 +8,8 @@ use std::time::Duration;
 use quorate_proto::admin as pb;
 use tokio::time::Instant;
 
-use super::admin::{AdminService, LOOK_AGAIN};
-use super::inquiry;
+use super::admin::{AdminService, POLL_INTERVAL};
+use super::instance_query;
 use super::map_summary::{plan, slots_of};
 use super::port::PortError;
 use crate::commands::distribution::{Change, DistributionError};
@@ -19,7 +19,7 @@ use crate::model::layout::SETS_MAX;
 use crate::model::{Database, ElementNumber, Instance, InstanceNumber, Model, ReplicaSet};
 
 /// How long `-resync` waits for a distribution that is about to end.
-const RESYNC_MAX: Duration = Duration::from_secs(5);
+const RESYNC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `-balance` keeps sets below this size, so that a lost copy is replaced within minutes.
 const SET_BYTES_MAX: u64 = 32 << 30;
@@ -30,35 +30,38 @@ const BUSY_ENTRIES: u64 = 100;
 const LOAD_SAMPLE: Duration = Duration::from_secs(1);
 
 impl AdminService {
-    pub(super) async fn distribute(&self, wish: &pb::DbDistributeRequest) -> Result<pb::DbDistributeReply, PortError> {
-        let name = &wish.database;
-        let is_question = *wish == pb::DbDistributeRequest { database: name.clone(), ..Default::default() };
-        let _one_at_a_time = if is_question { None } else { Some(self.sparing.lock().await) };
-        if let Some(mib) = wish.bandwidth {
-            self.steer(name, Change::Limit(u64::from(mib) << 20)).await?;
+    pub(super) async fn distribute(
+        &self,
+        request: &pb::DbDistributeRequest,
+    ) -> Result<pb::DbDistributeReply, PortError> {
+        let name = &request.database;
+        let is_query = *request == pb::DbDistributeRequest { database: name.clone(), ..Default::default() };
+        let _one_at_a_time = if is_query { None } else { Some(self.stop_lock.lock().await) };
+        if let Some(mib) = request.bandwidth {
+            self.control_distribution(name, Change::Limit(u64::from(mib) << 20)).await?;
         }
-        let messages = match wish.action.as_str() {
+        let messages = match request.action.as_str() {
             "reset" => {
-                self.steer(name, Change::Mark(PendingChanges::default())).await?;
+                self.control_distribution(name, Change::Mark(PendingChanges::default())).await?;
                 vec!["Distribution settings discarded".to_owned()]
             }
             "resync" => vec![self.resync(name).await?.to_owned()],
             "pause" | "resume" | "cancel" => {
                 let change =
-                    if wish.action == "cancel" { Change::Cancel } else { Change::Pause(wish.action == "pause") };
+                    if request.action == "cancel" { Change::Cancel } else { Change::Pause(request.action == "pause") };
                 let model = self.port.read().await?;
-                let goal = model.existing(name)?.distribution.goal.as_ref();
+                let goal = model.existing_database(name)?.distribution.goal.as_ref();
                 let has_moved = change == Change::Cancel && goal.is_some_and(|goal| !goal.replace.is_empty());
-                self.steer(name, change).await?;
+                self.control_distribution(name, change).await?;
                 Vec::from_iter(has_moved.then(|| "Elements that have moved already stay where they are".to_owned()))
             }
-            "" | "apply" | "dry-run" => return self.mark(wish).await,
+            "" | "apply" | "dry-run" => return self.edit_pending_changes(request).await,
             other => return Err(PortError::Failed(format!("unknown dbDistribute action {other:?}"))),
         };
-        Ok(pb::DbDistributeReply { messages, ..self.shown(&*self.port.read().await?, name)? })
+        Ok(pb::DbDistributeReply { messages, ..self.distribution_reply(&*self.port.read().await?, name)? })
     }
 
-    pub(super) async fn steer(&self, name: &str, change: Change) -> Result<(), PortError> {
+    pub(super) async fn control_distribution(&self, name: &str, change: Change) -> Result<(), PortError> {
         let command = Command::Distribute { name: name.to_owned(), change, at_ms: self.port.now_ms() };
         // An older binary, which may manage beside this one, must not find it in the log.
         Model::clone(&*self.port.read().await?).apply(&command)?;
@@ -66,66 +69,70 @@ impl AdminService {
         Ok(())
     }
 
-    async fn mark(&self, wish: &pb::DbDistributeRequest) -> Result<pb::DbDistributeReply, PortError> {
-        let (name, (before, _)) = (&wish.database, self.as_it_is().await?);
-        let database = before.existing(name)?;
-        if is_under_way(&before, database, wish)? {
-            return Ok(self.shown(&before, name)?);
+    async fn edit_pending_changes(
+        &self,
+        request: &pb::DbDistributeRequest,
+    ) -> Result<pb::DbDistributeReply, PortError> {
+        let (name, (before, _)) = (&request.database, self.current_model().await?);
+        let database = before.existing_database(name)?;
+        if is_in_progress(&before, database, request)? {
+            return Ok(self.distribution_reply(&before, name)?);
         }
-        let mut marks = edit(&before, database, wish)?;
-        if wish.balance {
-            marks.sets = Some(self.balanced(&before, database).await?);
+        let mut pending_changes = edit(&before, database, request)?;
+        if request.balance {
+            pending_changes.sets = Some(self.balanced_set_count(&before, database).await?);
         }
-        let applies = !wish.action.is_empty();
-        if !applies && marks == database.distribution.marks {
-            return Ok(self.shown(&before, name)?);
+        let applies = !request.action.is_empty();
+        if !applies && pending_changes == database.distribution.pending {
+            return Ok(self.distribution_reply(&before, name)?);
         }
-        let change = if applies { Change::Apply(marks.clone()) } else { Change::Mark(marks.clone()) };
+        let change =
+            if applies { Change::Apply(pending_changes.clone()) } else { Change::Mark(pending_changes.clone()) };
         let mut after = before.clone();
         after.apply(&Command::Distribute { name: name.clone(), change: change.clone(), at_ms: 0 })?;
         let plan = plan(&before, &after, name)?;
-        let evicted = if applies { before.evicted_by(database.number, &marks)? } else { Vec::new() };
+        let evicted = if applies { before.evicted_by(database.number, &pending_changes)? } else { Vec::new() };
         if !evicted.is_empty()
-            && (wish.action == "dry-run" || !super::loss::is_confirmed(database, &evicted, &wish.confirmed))
+            && (request.action == "dry-run" || !super::loss::is_confirmed(database, &evicted, &request.confirmed))
         {
             let loss = self.loss_by_eviction(&before, database, &evicted).await;
-            return Ok(pb::DbDistributeReply { plan, loss: Some(loss), ..self.shown(&before, name)? });
+            return Ok(pb::DbDistributeReply { plan, loss: Some(loss), ..self.distribution_reply(&before, name)? });
         }
-        if wish.action == "dry-run" {
-            return Ok(pb::DbDistributeReply { plan, ..self.shown(&before, name)? });
+        if request.action == "dry-run" {
+            return Ok(pb::DbDistributeReply { plan, ..self.distribution_reply(&before, name)? });
         }
-        self.steer(name, change).await?;
-        let messages = if applies { done(&before, wish, &marks) } else { Vec::new() };
-        Ok(pb::DbDistributeReply { messages, plan, ..self.shown(&*self.port.read().await?, name)? })
+        self.control_distribution(name, change).await?;
+        let messages = if applies { describe_applied(&before, request, &pending_changes) } else { Vec::new() };
+        Ok(pb::DbDistributeReply { messages, plan, ..self.distribution_reply(&*self.port.read().await?, name)? })
     }
 
     /// Whoever manages goes on with a distribution, so there is nothing to mend but one that was left paused.
     async fn resync(&self, name: &str) -> Result<&'static str, PortError> {
-        let (model, _) = self.as_it_is().await?;
-        let distribution = &model.existing(name)?.distribution;
+        let (model, _) = self.current_model().await?;
+        let distribution = &model.existing_database(name)?.distribution;
         let Some(goal) = &distribution.goal else { return Ok("No DbDistribute is currently in progress") };
         if !model.instances.values().any(|instance| instance.spec.data && instance.up) {
             return Err(Refused::from(DistributionError::NoDataInstance).into());
         }
         if distribution.paused {
-            self.steer(name, Change::Cancel).await?;
+            self.control_distribution(name, Change::Cancel).await?;
         }
-        let until = Instant::now() + RESYNC_MAX;
+        let until = Instant::now() + RESYNC_TIMEOUT;
         while Instant::now() < until {
-            let now = self.shown(&*self.port.read().await?, name)?;
+            let now = self.distribution_reply(&*self.port.read().await?, name)?;
             if now.goal == 0 {
-                let is_taken_back = now.rolled_back || (now.version != goal.version && !distribution.is_recovering());
-                return Ok(if is_taken_back { "Distribution map Rolled Back" } else { "Distribution map updated" });
+                let is_rolled_back = now.rolled_back || (now.version != goal.version && !distribution.is_recovering());
+                return Ok(if is_rolled_back { "Distribution map Rolled Back" } else { "Distribution map updated" });
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok("Distribute is still in progress. Wait for dbDistribute to complete, then call resync")
     }
 
     /// The number of sets that size and load ask for.
-    async fn balanced(&self, model: &Model, database: &Database) -> Result<u32, PortError> {
+    async fn balanced_set_count(&self, model: &Model, database: &Database) -> Result<u32, PortError> {
         let look = async || {
-            let details = inquiry::details(&*self.port, model, &database.name).await?.elements;
+            let details = instance_query::details(&*self.port, model, &database.name).await?.elements;
             Ok::<_, PortError>(details.into_iter().map(|element| (element.number, element)).collect())
         };
         let first = look().await?;
@@ -133,8 +140,8 @@ impl AdminService {
         Ok(sets_for(model, database, &first, &look().await?))
     }
 
-    pub(super) fn shown(&self, model: &Model, name: &str) -> Result<pb::DbDistributeReply, Refused> {
-        let database = model.existing(name)?;
+    pub(super) fn distribution_reply(&self, model: &Model, name: &str) -> Result<pb::DbDistributeReply, Refused> {
+        let database = model.existing_database(name)?;
         let distribution = &database.distribution;
         let progress = distribution.goal.as_ref().map(|_| self.port.progress(database).unwrap_or_default());
         let state = match &progress {
@@ -151,7 +158,7 @@ impl AdminService {
             database: name.to_owned(),
             version: database.map.version,
             map: entries(model, database),
-            replica_sets: distribution.marks.sets,
+            replica_sets: distribution.pending.sets,
             slots: pending_slots(database),
             goal: distribution.goal.as_ref().map_or(0, |goal| goal.version),
             state,
@@ -161,9 +168,9 @@ impl AdminService {
             seconds_left: progress.seconds_left,
             paused: distribution.paused,
             bandwidth: distribution.bandwidth >> 20,
-            rolled_back: distribution.ending.as_ref().is_some_and(|ending| ending.purpose == Purpose::RollBack),
+            rolled_back: distribution.last_outcome.as_ref().is_some_and(|ending| ending.purpose == Purpose::RollBack),
             recovering: distribution.is_recovering(),
-            notes: distribution.ending.iter().flat_map(|ending| ending.notes.clone()).collect(),
+            notes: distribution.last_outcome.iter().flat_map(|ending| ending.notes.clone()).collect(),
             ..Default::default()
         })
     }
@@ -185,30 +192,30 @@ fn sets_for(model: &Model, database: &Database, first: &Details, second: &Detail
 }
 
 /// The marks after a request.
-fn edit(model: &Model, database: &Database, wish: &pb::DbDistributeRequest) -> Result<PendingChanges, Refused> {
-    let mut marks = database.distribution.marks.clone();
-    for name in &wish.add {
+fn edit(model: &Model, database: &Database, request: &pb::DbDistributeRequest) -> Result<PendingChanges, Refused> {
+    let mut pending_changes = database.distribution.pending.clone();
+    for name in &request.add {
         if name == "all" {
             let free = model.staying().filter(|host| host.spec.data && !model.is_in_map(database.number, host.number));
-            marks.add.extend(free.map(|host| host.number));
+            pending_changes.add.extend(free.map(|host| host.number));
         } else {
-            marks.add.insert(model.named_instance(name)?.number);
+            pending_changes.add.insert(model.named_instance(name)?.number);
         }
     }
-    marks.remove.extend(departures(model, &wish.remove)?);
-    marks.evict.extend(departures(model, &wish.evict)?);
-    for number in &wish.only {
-        marks.only.insert(database.numbered(*number)?.id);
+    pending_changes.remove.extend(departures(model, &request.remove)?);
+    pending_changes.evict.extend(departures(model, &request.evict)?);
+    for number in &request.only {
+        pending_changes.only.insert(database.set_by_number(*number)?.id);
     }
-    marks.sets = wish.replica_sets.or(marks.sets);
-    for it in &wish.slots {
-        marks.slots.insert(it.slot, database.numbered(it.replica_set)?.id);
+    pending_changes.sets = request.replica_sets.or(pending_changes.sets);
+    for it in &request.slots {
+        pending_changes.slots.insert(it.slot, database.set_by_number(it.replica_set)?.id);
     }
-    Ok(marks)
+    Ok(pending_changes)
 }
 
 fn pending_slots(database: &Database) -> Vec<pb::SlotMove> {
-    let slots = database.distribution.marks.slots.iter();
+    let slots = database.distribution.pending.slots.iter();
     slots.map(|(slot, set)| pb::SlotMove { slot: *slot, replica_set: database.number_of(*set).unwrap_or(0) }).collect()
 }
 
@@ -219,18 +226,18 @@ fn departures(model: &Model, named: &[pb::Departure]) -> Result<Departures, Refu
 
 /// Whether a request repeats the one that is being carried out, so that it only follows that. One that repeats an
 /// earlier dismissal is refused.
-fn is_under_way(model: &Model, database: &Database, wish: &pb::DbDistributeRequest) -> Result<bool, Refused> {
-    let Distribution { dismissals, applied, .. } = &database.distribution;
-    let (remove, evict) = (departures(model, &wish.remove)?, departures(model, &wish.evict)?);
-    let words = SetRemoval { remove, evict, only: wish.only.iter().copied().collect() };
-    let applied = applied.as_ref().filter(|_| wish.action == "apply");
-    let Some(repeated) = dismissals.iter().rposition(|earlier| words.repeats(earlier)) else {
-        return Ok(applied.is_some_and(|applied| edit(model, database, wish).as_ref() == Ok(applied)));
+fn is_in_progress(model: &Model, database: &Database, request: &pb::DbDistributeRequest) -> Result<bool, Refused> {
+    let Distribution { removals, applied, .. } = &database.distribution;
+    let (remove, evict) = (departures(model, &request.remove)?, departures(model, &request.evict)?);
+    let words = SetRemoval { remove, evict, only: request.only.iter().copied().collect() };
+    let applied = applied.as_ref().filter(|_| request.action == "apply");
+    let Some(repeated) = removals.iter().rposition(|earlier| words.repeats(earlier)) else {
+        return Ok(applied.is_some_and(|applied| edit(model, database, request).as_ref() == Ok(applied)));
     };
-    let is_that = |marks: &PendingChanges| {
-        (&marks.remove, &marks.evict) == (&dismissals[repeated].remove, &dismissals[repeated].evict)
+    let is_that = |pending_changes: &PendingChanges| {
+        (&pending_changes.remove, &pending_changes.evict) == (&removals[repeated].remove, &removals[repeated].evict)
     };
-    if repeated + 1 == dismissals.len() && applied.is_some_and(is_that) {
+    if repeated + 1 == removals.len() && applied.is_some_and(is_that) {
         return Ok(true);
     }
     Err(DistributionError::Repeated(database.name.clone()).into())
@@ -238,24 +245,24 @@ fn is_under_way(model: &Model, database: &Database, wish: &pb::DbDistributeReque
 
 /// The output lines for the applied changes: those of the request, in its order and with its names, and then those
 /// that were marked before.
-fn done(model: &Model, wish: &pb::DbDistributeRequest, marks: &PendingChanges) -> Vec<String> {
+fn describe_applied(model: &Model, request: &pb::DbDistributeRequest, pending_changes: &PendingChanges) -> Vec<String> {
     let name = |number: &InstanceNumber| model.instances.get(number).map(Instance::full_name).unwrap_or_default();
     let number = |name: &String| model.named_instance(name).ok().map(|instance| instance.number);
-    let mut evicted: Vec<_> = wish.evict.iter().filter_map(|one| number(&one.instance)).collect();
-    evicted.extend(marks.evict.keys().filter(|marked| !evicted.contains(marked)).collect::<Vec<_>>());
-    let given = |added| wish.add.iter().find(|given| number(given) == Some(added)).cloned();
-    let added = marks.add.iter().map(|added| given(*added).unwrap_or_else(|| name(added)));
-    let removed = marks.remove.iter().map(|(old, new)| match new {
+    let mut evicted: Vec<_> = request.evict.iter().filter_map(|one| number(&one.instance)).collect();
+    evicted.extend(pending_changes.evict.keys().filter(|marked| !evicted.contains(marked)).collect::<Vec<_>>());
+    let given = |added| request.add.iter().find(|given| number(given) == Some(added)).cloned();
+    let added = pending_changes.add.iter().map(|added| given(*added).unwrap_or_else(|| name(added)));
+    let removed = pending_changes.remove.iter().map(|(old, new)| match new {
         Some(new) => format!("Element {} replaced with {}", name(old), name(new)),
         None => format!("Element {} removed", name(old)),
     });
     let evicted = evicted.iter().map(|old| format!("Element {} evicted", name(old)));
-    let slots = (!marks.slots.is_empty()).then(|| "Slot moves accepted".to_owned());
+    let slots = (!pending_changes.slots.is_empty()).then(|| "Slot moves accepted".to_owned());
     evicted.chain(removed).chain(added.map(|added| format!("Element {added} is added"))).chain(slots).collect()
 }
 
 fn entries(model: &Model, database: &Database) -> Vec<pb::MapEntry> {
-    let marks = &database.distribution.marks;
+    let pending_changes = &database.distribution.pending;
     let entry = |instance: &Instance, pending: String| pb::MapEntry {
         data_space_group: instance.group,
         host: instance.spec.host.clone(),
@@ -264,11 +271,11 @@ fn entries(model: &Model, database: &Database) -> Vec<pb::MapEntry> {
         ..Default::default()
     };
     let pending = |set: &ReplicaSet, host: InstanceNumber| {
-        let named = [("evict", &marks.evict), ("remove", &marks.remove)];
+        let named = [("evict", &pending_changes.evict), ("remove", &pending_changes.remove)];
         let (verb, new) = named.into_iter().find_map(|(verb, marked)| Some((verb, marked.get(&host)?)))?;
         match new.and_then(|new| model.instances.get(&new)) {
             Some(new) if verb == "remove" => Some(format!("replace with {}", new.full_name())),
-            _ if !marks.only.is_empty() && !marks.only.contains(&set.id) => None,
+            _ if !pending_changes.only.is_empty() && !pending_changes.only.contains(&set.id) => None,
             Some(new) => Some(format!("evict, replace with {}", new.full_name())),
             None => Some(verb.to_owned()),
         }
@@ -283,7 +290,8 @@ fn entries(model: &Model, database: &Database) -> Vec<pb::MapEntry> {
             ..entry(&model.instances[&member.instance], pending(set, member.instance).unwrap_or_default())
         })
     });
-    let added = marks.add.iter().filter_map(|added| Some(entry(model.instances.get(added)?, "add".to_owned())));
+    let added =
+        pending_changes.add.iter().filter_map(|added| Some(entry(model.instances.get(added)?, "add".to_owned())));
     members.chain(added).collect()
 }
 
@@ -293,7 +301,7 @@ mod tests {
     use crate::testing::loaded;
 
     #[test]
-    fn the_grid_chooses_by_size_and_load_and_never_fewer() {
+    fn the_set_count_follows_size_and_load_and_never_decreases() {
         let choice = |sets, bytes, applied: u64| {
             let model = loaded(6, 3, Some(sets));
             let details = |applied| {

@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 
 use quorate_proto::admin as pb;
 
-use super::inquiry::ask_all;
+use super::instance_query::query_all;
 use super::messages::{InstanceRequest, InstanceResponse};
 use super::port::Port;
 use crate::model::Model;
 
 /// The `last` newest; 0: all.
 pub async fn log(port: &dyn Port, model: &Model, last: u32) -> pb::FailoverLogReply {
-    let (answers, silent) = ask_all(port, model, &InstanceRequest::Failovers).await;
-    let seen = answers.into_iter().flat_map(|(_, answer)| match answer {
+    let (responses, silent) = query_all(port, model, &InstanceRequest::Failovers).await;
+    let seen = responses.into_iter().flat_map(|(_, response)| match response {
         InstanceResponse::Failovers(seen) => seen,
         _ => Vec::new(),
     });
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_new_leader_knows_best_and_a_later_one_ends_the_wait() {
+    fn merge_prefers_the_record_of_the_new_leader_and_drops_outdated_open_ones() {
         let seen = |group, term, new: &str, takeover_ms, at_ms| pb::Failover {
             group,
             term,

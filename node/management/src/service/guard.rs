@@ -22,9 +22,9 @@ const NOT_PERMITTED: u32 = 72;
 const AUDITED_BYTES_MAX: usize = 16 << 10;
 
 /// The operators' service behind its guard.
-pub struct Guarded(AdminService);
+pub struct AuthorizedService(AdminService);
 
-impl Guarded {
+impl AuthorizedService {
     /// That of one instance.
     pub fn new(port: Arc<dyn Port>) -> Self {
         Self(AdminService::new(port))
@@ -32,23 +32,27 @@ impl Guarded {
 
     async fn guard<Q: Serialize, T, F: Future<Output = Result<Response<T>, GrpcStatus>>>(
         &self,
-        (command, only_looks): (&str, bool),
+        (command, is_read_only): (&str, bool),
         mut request: Request<Q>,
         serve: impl FnOnce(Request<Q>) -> F,
     ) -> Result<Response<T>, GrpcStatus> {
-        let nobody = || Caller { name: "nobody".to_owned(), clearance: AccessLevel::None, proof: None };
+        let nobody = || Caller { name: "nobody".to_owned(), access_level: AccessLevel::None, credential: None };
         let mut caller = request.extensions().get::<Caller>().cloned().unwrap_or_else(nobody);
         let named = request.metadata().get_bin(ON_BEHALF_OF).and_then(|name| name.to_bytes().ok());
-        let named = named.filter(|_| caller.clearance == AccessLevel::Instance);
-        let holds = |caller: &Caller| caller.proof.as_ref().is_none_or(|proof| self.0.port.takes(proof));
+        let named = named.filter(|_| caller.access_level == AccessLevel::Instance);
+        let holds = |caller: &Caller| {
+            caller.credential.as_ref().is_none_or(|credential| self.0.port.accepts_credential(credential))
+        };
         let (mut still_holds, mut via) = (holds(&caller), None);
-        if let Some((name, proof)) = named.and_then(|named| serde_json::from_slice(&named).ok()) {
-            via = Some(std::mem::replace(&mut caller, Caller { name, clearance: AccessLevel::Operator, proof }).name);
+        if let Some((name, credential)) = named.and_then(|named| serde_json::from_slice(&named).ok()) {
+            via = Some(
+                std::mem::replace(&mut caller, Caller { name, access_level: AccessLevel::Operator, credential }).name,
+            );
             still_holds &= holds(&caller);
         }
-        let is_allowed =
-            still_holds && caller.clearance >= if only_looks { AccessLevel::Viewer } else { AccessLevel::Operator };
-        if is_allowed && only_looks {
+        let is_allowed = still_holds
+            && caller.access_level >= if is_read_only { AccessLevel::Viewer } else { AccessLevel::Operator };
+        if is_allowed && is_read_only {
             request.extensions_mut().insert(caller);
             return serve(request).await;
         }
@@ -80,9 +84,9 @@ impl Guarded {
         // Before it is done: its caller may hang up, and the instance may end.
         audit("asked");
         request.extensions_mut().insert(caller.clone());
-        let answer = serve(request).await;
-        audit(answer.as_ref().map_or_else(GrpcStatus::message, |_| "accepted"));
-        answer
+        let response = serve(request).await;
+        audit(response.as_ref().map_or_else(GrpcStatus::message, |_| "accepted"));
+        response
     }
 }
 
@@ -90,7 +94,7 @@ impl Guarded {
 macro_rules! guarded {
     ($($call:ident($request:ident) -> $reply:ident, $only_looks:expr;)*) => {
         #[tonic::async_trait]
-        impl pb::Admin for Guarded {
+        impl pb::Admin for AuthorizedService {
             $(async fn $call(&self, request: Request<pb::$request>) -> Result<Response<pb::$reply>, GrpcStatus> {
                 let only_looks: fn(&pb::$request) -> bool = $only_looks;
                 let command = (stringify!($call), only_looks(request.get_ref()));

@@ -25,7 +25,7 @@ pub struct LiveView {
     /// Sessions of each database that has any, on all instances that answer.
     pub sessions: BTreeMap<String, u32>,
     /// The newest state that every instance that is up has heard of, and acts on.
-    pub heard_sequence: u64,
+    pub acknowledged_sequence: u64,
     /// The newest feature level that each instance's binary knows, as far as it has said.
     pub levels: BTreeMap<InstanceNumber, FeatureLevel>,
     /// Instances that answer, and say that their disk does not.
@@ -43,7 +43,7 @@ pub struct LiveView {
     /// The warnings of instances that cannot write their bootstrap mark.
     pub mark_warnings: BTreeMap<InstanceNumber, String>,
     /// Copies that lack entries which their witness has not kept.
-    pub outrun: BTreeSet<ElementNumber>,
+    pub behind_witness: BTreeSet<ElementNumber>,
     /// Databases at durability 0, each with an instance whose last attempt at an epoch has failed.
     pub failed_epochs: BTreeSet<(DatabaseNumber, InstanceNumber)>,
     /// When the certificates of instances end, and what else these say of them.
@@ -89,7 +89,7 @@ impl SlotReport {
 impl LiveView {
     /// Whether an instance loses large packets with several others, so that its own host is the likely cause.
     #[must_use]
-    pub fn is_impaired(&self, instance: InstanceNumber) -> bool {
+    pub fn has_lossy_network(&self, instance: InstanceNumber) -> bool {
         self.lossy_links.iter().filter(|(one, other)| [*one, *other].contains(&instance)).count() > 1
     }
 }

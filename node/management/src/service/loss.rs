@@ -9,20 +9,20 @@ use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 
 use super::admin::{AdminService, loaded};
-use super::inquiry;
+use super::instance_query;
 use super::map_summary::{hosts, plan, slots_of};
 use super::messages::{InstanceRequest, InstanceResponse, SurvivingCopy};
 use super::port::{LossScope, PortError};
 use crate::commands::distribution::{Change, DistributionError};
-use crate::commands::validation::require;
+use crate::commands::validation::require_level;
 use crate::commands::{Command, Refused, durability};
 use crate::model::durability::Phase;
 use crate::model::{Database, DistributionMap, ElementNumber, Model, ReplicaSet, SetId, id_of};
 
 /// How long the copies are waited for when a database goes back: so many looks, each after this.
-const LOOKS: u32 = 150;
+const POLLS_MAX: u32 = 150;
 
-const LOOK: std::time::Duration = std::time::Duration::from_millis(100);
+const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
 
 fn group(database: &Database, set: SetId) -> u64 {
     u64::from(database.number) << 32 | u64::from(set)
@@ -33,7 +33,7 @@ pub(super) fn is_confirmed(database: &Database, sets: &[SetId], confirmed: &[u64
 }
 
 /// Elements of a goal in progress may have moved there already.
-fn slots_at_stake(database: &Database, set: SetId) -> u32 {
+fn affected_slots(database: &Database, set: SetId) -> u32 {
     let wanted = database.distribution.goal.as_ref().map_or(&database.map.slots, |goal| &goal.slots);
     database.map.slots.iter().zip(wanted).map(|(is, will)| u32::from(*is == set || *will == set)).sum()
 }
@@ -47,7 +47,7 @@ fn loss(model: &Model, database: &Database, lost: &[SetId]) -> pb::Loss {
         pb::LostSet {
             number,
             group: group(database, set.id),
-            slots: slots_at_stake(database, set.id),
+            slots: affected_slots(database, set.id),
             instances: hosts(model, set),
             since_ms: failures.get(set.members.len() / 2).copied().unwrap_or(0),
             ..Default::default()
@@ -61,7 +61,7 @@ fn loss(model: &Model, database: &Database, lost: &[SetId]) -> pb::Loss {
 impl AdminService {
     pub(super) async fn loss_by_eviction(&self, model: &Model, database: &Database, evicted: &[SetId]) -> pb::Loss {
         let mut loss = loss(model, database, evicted);
-        if let Err(why) = self.count(model, database, evicted, &mut loss).await {
+        if let Err(why) = self.count_lost_rows(model, database, evicted, &mut loss).await {
             loss.tables_message = why;
         }
         if let Err(why) = self.add_contents(model, database, evicted, &mut loss).await {
@@ -87,7 +87,7 @@ impl AdminService {
 
     /// Evicted sets that work are counted. Hashed tables fill all slots alike, so a set that works tells what the
     /// others held. A table with a home is lost whole or not at all.
-    async fn count(
+    async fn count_lost_rows(
         &self,
         model: &Model,
         database: &Database,
@@ -98,7 +98,7 @@ impl AdminService {
             database.sets.iter().filter(|set| model.is_available(set)).map(|set| set.id).collect();
         let holder = working.iter().find(|set| slots_of(database, **set) > 0).ok_or("no replica set is available")?;
         // The recorded map is behind while a distribution is in progress, or being rolled back.
-        let owners = self.port.owners(database, *holder).await?;
+        let owners = self.port.slot_owners(database, *holder).await?;
         let owned = |set: SetId| owners.iter().map(|owner| u32::from(*owner == set)).sum::<u32>();
         for (set, lost) in database.sets.iter().filter(|set| evicted.contains(&set.id)).zip(&mut loss.replica_sets) {
             // After a loss the stored map may not name its successor yet.
@@ -115,7 +115,7 @@ impl AdminService {
                 samples.min_by_key(|set| !evicted.contains(set)).ok_or("no replica set with rows is available")?;
             *weights.entry(*sample).or_default() += f64::from(unseen) / f64::from(owned(*sample));
         }
-        let counted = try_join_all(weights.keys().map(|set| self.port.census(database, *set))).await?;
+        let counted = try_join_all(weights.keys().map(|set| self.port.count_rows(database, *set))).await?;
         let mut tables: BTreeMap<String, pb::TableRows> = BTreeMap::new();
         let is_kept = |owner: &SetId| !evicted.contains(owner) && database.sets.iter().any(|set| set.id == *owner);
         for (of_set, (set, weight)) in counted.into_iter().zip(&weights) {
@@ -142,27 +142,27 @@ impl AdminService {
         Ok(())
     }
 
-    pub(super) async fn revive(&self, wish: &pb::DbReviveRequest) -> Result<pb::DbDistributeReply, PortError> {
-        let _one_at_a_time = self.sparing.lock().await;
-        let (name, (model, _)) = (&wish.database, self.as_it_is().await?);
-        require("dbRevive", Feature::ReplicaSetLoss.level(), model.level)?;
+    pub(super) async fn revive(&self, request: &pb::DbReviveRequest) -> Result<pb::DbDistributeReply, PortError> {
+        let _one_at_a_time = self.stop_lock.lock().await;
+        let (name, (model, _)) = (&request.database, self.current_model().await?);
+        require_level("dbRevive", Feature::ReplicaSetLoss.level(), model.level)?;
         let database = loaded(&model, name)?;
-        if model.can_go_back_to_epoch(database) {
-            return self.go_back(&model, database, &wish.confirmed).await;
+        if model.can_roll_back_to_epoch(database) {
+            return self.epoch_rollback(&model, database, &request.confirmed).await;
         }
-        let named = wish.only.iter().map(|number| database.numbered(*number).map(|set| set.id));
+        let named = request.only.iter().map(|number| database.set_by_number(*number).map(|set| set.id));
         let named = named.collect::<Result<Vec<_>, _>>().map_err(Refused::from)?;
         let chosen = database.sets.iter().filter(|set| named.is_empty() || named.contains(&set.id));
         let sets: Vec<&ReplicaSet> = chosen.filter(|set| model.has_lost_majority(set)).collect();
         match (&sets[..], database.distribution.is_recovering()) {
             // Its repetition follows the recovery that it began.
-            ([], true) => return Ok(self.shown(&model, name)?),
+            ([], true) => return Ok(self.distribution_reply(&model, name)?),
             ([], false) => return Err(Refused::from(DistributionError::NothingLost(name.clone())).into()),
             _ => {}
         }
         let lost: Vec<SetId> = sets.iter().map(|set| set.id).collect();
-        let remains = self.remains(&model, database, &lost).await;
-        let survivors = sets.iter().map(|set| survivor(&model, database, set, &remains, wish.force));
+        let surviving = self.surviving_copies(&model, database, &lost).await;
+        let survivors = sets.iter().map(|set| survivor(&model, database, set, &surviving, request.force));
         let survivors = survivors.collect::<Result<Vec<_>, _>>().map_err(Refused::from)?;
         let change = Change::Revive(survivors.iter().map(|copy| (copy.element, copy.until_ms)).collect());
         let mut after = model.clone();
@@ -171,25 +171,25 @@ impl AdminService {
         for (set, copy) in loss.replica_sets.iter_mut().zip(&survivors) {
             set.survivor = model.instances[&model.elements[&copy.element].instance].full_name();
             set.complete_ms = copy.undecided_ms.unwrap_or(copy.until_ms);
-            set.gaps = gaps(database, model.elements[&copy.element].set, copy, &remains);
+            set.gaps = gaps(database, model.elements[&copy.element].set, copy, &surviving);
         }
-        if !is_confirmed(database, &lost, &wish.confirmed) {
+        if !is_confirmed(database, &lost, &request.confirmed) {
             if self.add_contents(&model, database, &lost, &mut loss).await.is_err() {
                 // No bound can be read, so all sequences that the copies know are at risk.
                 let names = BTreeSet::from_iter(survivors.iter().flat_map(|copy| &copy.sequences));
                 loss.unbounded_sequences = names.into_iter().cloned().collect();
             }
-            return Ok(pb::DbDistributeReply { plan, loss: Some(loss), ..self.shown(&model, name)? });
+            return Ok(pb::DbDistributeReply { plan, loss: Some(loss), ..self.distribution_reply(&model, name)? });
         }
-        self.steer(name, change).await?;
+        self.control_distribution(name, change).await?;
         let said = |set: &pb::LostSet| format!("Replica set {} revived from {}", set.number, set.survivor);
         let messages = loss.replica_sets.iter().map(said).collect();
-        Ok(pb::DbDistributeReply { messages, plan, ..self.shown(&*self.port.read().await?, name)? })
+        Ok(pb::DbDistributeReply { messages, plan, ..self.distribution_reply(&*self.port.read().await?, name)? })
     }
 
     /// After a power cut at durability 0 no set is revived alone. Answers once the sets are bootstrapped again, if that
     /// does not take long.
-    async fn go_back(
+    async fn epoch_rollback(
         &self,
         model: &Model,
         database: &Database,
@@ -209,23 +209,23 @@ impl AdminService {
         let lost = Vec::from_iter(database.sets.iter().filter(is_lost).map(|set| set.id));
         if !is_confirmed(database, &lost, confirmed) {
             let loss = pb::Loss { goes_back: true, ..loss(model, database, &lost) };
-            return Ok(pb::DbDistributeReply { loss: Some(loss), ..self.shown(model, name)? });
+            return Ok(pb::DbDistributeReply { loss: Some(loss), ..self.distribution_reply(model, name)? });
         }
-        let change = durability::Change::Insist;
+        let change = durability::Change::ForceRollback;
         self.port.propose(Command::Durability { name: name.clone(), change, at_ms: self.port.now_ms() }).await??;
-        for _ in 0..LOOKS {
+        for _ in 0..POLLS_MAX {
             let model = self.port.read().await?;
-            let durability = &model.existing(name)?.durability;
-            if durability.phase != Phase::GoingBack {
+            let durability = &model.existing_database(name)?.durability;
+            if durability.phase != Phase::RollingBack {
                 let epoch =
-                    durability.went_back.as_ref().map(|epoch| format!("are rolled back to epoch {}", epoch.number));
+                    durability.last_rollback.as_ref().map(|epoch| format!("are rolled back to epoch {}", epoch.number));
                 let done = epoch.unwrap_or("are revived as they are: they have no epoch in common".to_owned());
                 return Ok(pb::DbDistributeReply {
                     messages: vec![format!("All replica sets {done}")],
-                    ..self.shown(&model, name)?
+                    ..self.distribution_reply(&model, name)?
                 });
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Err(PortError::Unknown(
             "not all copies have reported their state yet; the recovery continues automatically".to_owned(),
@@ -233,17 +233,17 @@ impl AdminService {
     }
 
     /// The state of all loaded and reachable copies of a database.
-    async fn remains(
+    async fn surviving_copies(
         &self,
         model: &Model,
         database: &Database,
         lost: &[SetId],
     ) -> BTreeMap<ElementNumber, SurvivingCopy> {
         let hosts = model.instances.values().filter(|host| model.is_in_map(database.number, host.number));
-        let question = InstanceRequest::Remains { database: database.number, lost: lost.to_vec() };
-        let answers = join_all(hosts.map(|host| inquiry::ask(&*self.port, host, question.clone()))).await;
-        let told = answers.into_iter().filter_map(|answer| match answer {
-            Ok(InstanceResponse::Remains(remains)) => Some(remains),
+        let request = InstanceRequest::SurvivingCopies { database: database.number, lost: lost.to_vec() };
+        let responses = join_all(hosts.map(|host| instance_query::query(&*self.port, host, request.clone()))).await;
+        let told = responses.into_iter().filter_map(|response| match response {
+            Ok(InstanceResponse::SurvivingCopies(surviving)) => Some(surviving),
             _ => None,
         });
         told.flatten().map(|copy| (copy.element, copy)).collect()
@@ -255,7 +255,7 @@ fn survivor(
     model: &Model,
     database: &Database,
     set: &ReplicaSet,
-    remains: &BTreeMap<ElementNumber, SurvivingCopy>,
+    surviving: &BTreeMap<ElementNumber, SurvivingCopy>,
     force: bool,
 ) -> Result<SurvivingCopy, DistributionError> {
     let refuse = |why: String| {
@@ -264,16 +264,16 @@ fn survivor(
     let name = |copy: ElementNumber| model.instances[&model.elements[&copy].instance].full_name();
     // One that runs may be the best, and is not passed over because it is slow.
     let runs = |copy: &&crate::model::Element| model.instances[&copy.instance].up && !copy.status.is_failed();
-    if let Some(slow) = model.copies(set).filter(runs).find(|copy| !remains.contains_key(&copy.number)) {
+    if let Some(slow) = model.copies(set).filter(runs).find(|copy| !surviving.contains_key(&copy.number)) {
         return Err(refuse(format!(
             "the copy on {} has not reported its state; repeat the command",
             name(slow.number)
         )));
     }
-    let copies = model.copies(set).filter_map(|copy| remains.get(&copy.number)).filter(|copy| copy.last.1 > 0);
+    let copies = model.copies(set).filter_map(|copy| surviving.get(&copy.number)).filter(|copy| copy.last.1 > 0);
     let best = copies.max_by_key(|copy| copy.last).ok_or_else(|| refuse("no copy with data is loaded".into()))?;
     let others =
-        remains.values().filter(|other| model.elements.get(&other.element).is_some_and(|other| other.set != set.id));
+        surviving.values().filter(|other| model.elements.get(&other.element).is_some_and(|other| other.set != set.id));
     let forgotten = others.map(|other| other.forgotten_ms).max();
     if !force && best.undecided_ms.is_some() && best.undecided_ms <= forgotten {
         return Err(refuse(format!(
@@ -322,8 +322,8 @@ mod tests {
         (3..=5).for_each(|instance| instance_down(&mut model, instance));
         let database = &model.databases[&1];
         let choose = |copies: &[SurvivingCopy], force| {
-            let remains = copies.iter().map(|copy| (copy.element, copy.clone())).collect();
-            survivor(&model, database, &database.sets[0], &remains, force)
+            let surviving = copies.iter().map(|copy| (copy.element, copy.clone())).collect();
+            survivor(&model, database, &database.sets[0], &surviving, force)
                 .map(|copy| copy.element)
                 .map_err(|why| why.to_string())
         };

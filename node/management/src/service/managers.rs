@@ -11,32 +11,32 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status as GrpcStatus};
 
-use super::admin::{ACTIVE_TIMEOUT, AdminService, LOOK_AGAIN, forwarded_change};
+use super::admin::{ACTIVE_TIMEOUT, AdminService, POLL_INTERVAL, forwarded_change};
+use super::peer_poll::{PeerPoll, PolledInstance};
 use super::port::PortError;
-use super::survey::{Survey, SurveyedInstance};
 use crate::commands::managers::ManagerError;
-use crate::commands::validation::require;
+use crate::commands::validation::require_level;
 use crate::commands::{Command, Refused, Reply};
 use crate::model::managers::{Stage, manager_count_warning};
 use crate::model::{Instance, Model};
 
 /// How long a command waits for a membership to be taken or left, before it says that this goes on.
-const SEATING_MAX: Duration = Duration::from_secs(10);
+const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Outcome = Result<pb::MgmtChangeReply, PortError>;
 
 impl From<ManagerError> for PortError {
-    fn from(objection: ManagerError) -> Self {
-        Self::Refused(objection.into())
+    fn from(error: ManagerError) -> Self {
+        Self::Refused(error.into())
     }
 }
 
 /// The instance that a request is about.
-fn subject<'a>(model: &'a Model, wish: &pb::MgmtChangeRequest) -> Result<&'a Instance, Refused> {
+fn target_instance<'a>(model: &'a Model, request: &pb::MgmtChangeRequest) -> Result<&'a Instance, Refused> {
     model.grid.as_ref().ok_or(Refused::NoGrid)?;
-    match &wish.instance {
+    match &request.instance {
         Some(name) => model.named_instance(name),
-        None => model.instances.get(&wish.asked).ok_or(Refused::NoInstanceNumber(wish.asked)),
+        None => model.instances.get(&request.asked).ok_or(Refused::NoInstanceNumber(request.asked)),
     }
 }
 
@@ -55,72 +55,74 @@ impl AdminService {
         if request.get_ref().asked == 0 {
             request.get_mut().asked = self.port.instance();
         }
-        self.inquire(&request, || here(request.get_ref().clone()), there).await.map_err(forwarded_change)
+        self.on_active(&request, || here(request.get_ref().clone()), there).await.map_err(forwarded_change)
     }
 
     /// A survey that does not show the middle of an ordinary failover.
-    pub(super) async fn steady_survey(&self) -> Result<Survey, PortError> {
+    pub(super) async fn stable_poll(&self) -> Result<PeerPoll, PortError> {
         let until = Instant::now() + ACTIVE_TIMEOUT;
         loop {
-            let survey = self.port.survey().await?;
-            if survey.active().is_some() || survey.evidence_of_majority().is_none() || Instant::now() >= until {
-                return Ok(survey);
+            let poll = self.port.poll_peers().await?;
+            if poll.active().is_some() || poll.evidence_of_majority().is_none() || Instant::now() >= until {
+                return Ok(poll);
             }
-            tokio::time::sleep(4 * LOOK_AGAIN).await;
+            tokio::time::sleep(4 * POLL_INTERVAL).await;
         }
     }
 
-    pub(super) async fn active_switch(&self, wish: pb::MgmtChangeRequest) -> Outcome {
+    pub(super) async fn active_switch(&self, request: pb::MgmtChangeRequest) -> Outcome {
         let model = self.port.read().await?;
-        let next = subject(&model, &wish)?;
-        let seat = model.seats().remove(&next.number).filter(|seat| seat.stage == Stage::Voting);
-        let seat = seat.ok_or_else(|| ManagerError::NoStandby(next.full_name()))?;
+        let next = target_instance(&model, &request)?;
+        let membership =
+            model.memberships().remove(&next.number).filter(|membership| membership.stage == Stage::Voting);
+        let membership = membership.ok_or_else(|| ManagerError::NoStandby(next.full_name()))?;
         let already = next.number == self.port.instance();
         if !already {
             self.await_up(next).await?;
-            self.port.hand_over(seat.member).await?;
+            self.port.transfer_leadership(membership.member).await?;
         }
         Ok(pb::MgmtChangeReply { instance: next.full_name(), already, done: true, warnings: Vec::new() })
     }
 
-    pub(super) async fn standby_start(&self, wish: pb::MgmtChangeRequest) -> Outcome {
+    pub(super) async fn standby_start(&self, request: pb::MgmtChangeRequest) -> Outcome {
         let model = self.port.read().await?;
-        let standby = subject(&model, &wish)?;
+        let standby = target_instance(&model, &request)?;
         self.await_up(standby).await?;
         let command = Command::AddManager { instance: standby.number, at_ms: self.port.now_ms() };
-        self.reseat(standby, command, Some(Stage::Voting)).await
+        self.change_membership(standby, command, Some(Stage::Voting)).await
     }
 
-    pub(super) async fn standby_stop(&self, wish: pb::MgmtChangeRequest) -> Outcome {
+    pub(super) async fn standby_stop(&self, request: pb::MgmtChangeRequest) -> Outcome {
         let model = self.port.read().await?;
-        let mut standby = subject(&model, &wish)?;
+        let mut standby = target_instance(&model, &request)?;
         if standby.number == self.port.instance() {
             let others: Vec<&Instance> = model.management().filter(|other| other.number != standby.number).collect();
             match others[..] {
-                [only] if wish.instance.is_none() => standby = only,
+                [only] if request.instance.is_none() => standby = only,
                 _ => return Err(ManagerError::Active(standby.full_name()).into()),
             }
         }
         // The model looks at who is recorded as up, which one that has just died still is.
-        let survey = self.port.survey().await?;
-        let staying = || survey.managers().filter(|other| other.number != standby.number);
-        if staying().filter(|other| other.is_silent()).count() * 2 >= staying().count() {
+        let poll = self.port.poll_peers().await?;
+        let staying = || poll.managers().filter(|other| other.number != standby.number);
+        if staying().filter(|other| other.is_unreachable()).count() * 2 >= staying().count() {
             return Err(ManagerError::Needed(standby.full_name()).into());
         }
         let command = Command::RemoveManager { instance: standby.number, at_ms: self.port.now_ms() };
-        self.reseat(standby, command, None).await
+        self.change_membership(standby, command, None).await
     }
 
     /// Records a change of a membership, and waits until it has reached `goal`.
-    async fn reseat(&self, instance: &Instance, command: Command, goal: Option<Stage>) -> Outcome {
+    async fn change_membership(&self, instance: &Instance, command: Command, goal: Option<Stage>) -> Outcome {
         let model = &*self.port.read().await?;
-        let is_reached = |model: &Model| model.seats().get(&instance.number).map(|seat| seat.stage) == goal;
+        let is_reached =
+            |model: &Model| model.memberships().get(&instance.number).map(|membership| membership.stage) == goal;
         // Tried on a copy: an older binary would end at the command in its log, even at one that is refused.
         let needed = !matches!(model.clone().apply(&command)?, Reply::Already { .. });
         if needed {
             self.port.propose(command).await??;
         }
-        let done = self.await_model(SEATING_MAX, is_reached).await;
+        let done = self.await_model(MEMBERSHIP_TIMEOUT, is_reached).await;
         let others = model.management().filter(|other| other.number != instance.number).count();
         let warnings =
             manager_count_warning(others + usize::from(goal.is_some())).map(str::to_owned).into_iter().collect();
@@ -145,31 +147,31 @@ impl AdminService {
             if Instant::now() >= until {
                 return false;
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         true
     }
 
     pub(super) async fn active_start(&self, force: bool) -> Outcome {
-        let survey = self.steady_survey().await?;
+        let poll = self.stable_poll().await?;
         let own = self.port.instance();
-        let founder =
-            survey.instances.iter().find(|instance| instance.number == own).ok_or(Refused::NoInstanceNumber(own))?;
-        let reply = pb::MgmtChangeReply { instance: founder.name.clone(), done: true, ..Default::default() };
-        if survey.active() == Some(founder) {
+        let candidate =
+            poll.instances.iter().find(|instance| instance.number == own).ok_or(Refused::NoInstanceNumber(own))?;
+        let reply = pb::MgmtChangeReply { instance: candidate.name.clone(), done: true, ..Default::default() };
+        if poll.active() == Some(candidate) {
             return Ok(pb::MgmtChangeReply { already: true, ..reply });
         }
-        if let Some(sign) = survey.evidence_of_majority() {
+        if let Some(sign) = poll.evidence_of_majority() {
             return Err(ManagerError::NotLost(sign).into());
         }
-        require("mgmtActiveStart", Feature::ManagementGenerations.level(), survey.level)?;
+        require_level("mgmtActiveStart", Feature::ManagementGenerations.level(), poll.level)?;
         if !force {
-            return Err(ManagerError::Unforced(survey.stakes()).into());
+            return Err(ManagerError::Unforced(poll.describe_possible_loss()).into());
         }
-        let positions =
-            survey.instances.iter().filter_map(SurveyedInstance::standing).map(|standing| standing.position);
-        self.port.begin_era(positions.fold(survey.position, Ord::max)).await?;
-        let warnings = [survey.stakes()].into_iter().chain(manager_count_warning(1).map(str::to_owned)).collect();
+        let positions = poll.instances.iter().filter_map(PolledInstance::state).map(|state| state.position);
+        self.port.begin_generation(positions.fold(poll.position, Ord::max)).await?;
+        let warnings =
+            [poll.describe_possible_loss()].into_iter().chain(manager_count_warning(1).map(str::to_owned)).collect();
         Ok(pb::MgmtChangeReply { warnings, ..reply })
     }
 }

@@ -5,7 +5,7 @@ use crate::model::{Database, Model, ReplicaSet, SetId};
 
 /// Describes the effect of a change on the replica sets.
 pub(super) fn plan(before: &Model, after: &Model, name: &str) -> Result<Vec<String>, Refused> {
-    let (old, new) = (before.existing(name)?, after.existing(name)?);
+    let (old, new) = (before.existing_database(name)?, after.existing_database(name)?);
     let Some(goal) = new.distribution.goal.as_ref().filter(|goal| Some(*goal) != old.distribution.goal.as_ref()) else {
         return Ok(Vec::new());
     };

@@ -22,12 +22,14 @@ pub enum InstanceRequest {
         database: DatabaseNumber,
     },
     /// The locks of transactions in the sets of a database that its elements lead.
-    Holdings {
+    #[serde(rename = "holdings")]
+    Locks {
         /// Number of the database.
         database: DatabaseNumber,
     },
     /// The state of its copies of a database, for a revival.
-    Remains {
+    #[serde(rename = "remains")]
+    SurvivingCopies {
         /// Number of the database.
         database: DatabaseNumber,
         /// The sets whose logs are gone through.
@@ -64,9 +66,11 @@ pub enum InstanceResponse {
     /// Its elements.
     Elements(Vec<pb::ElementDetails>),
     /// The locks of transactions where its elements lead.
-    Holdings(Vec<TransactionLocks>),
+    #[serde(rename = "holdings")]
+    Locks(Vec<TransactionLocks>),
     /// Its copies.
-    Remains(Vec<SurvivingCopy>),
+    #[serde(rename = "remains")]
+    SurvivingCopies(Vec<SurvivingCopy>),
     /// The changes of leader that it has seen.
     Failovers(Vec<pb::Failover>),
     /// Its keys as TOML, or why they cannot be read.

@@ -11,7 +11,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::live::LiveView;
 use super::messages::{InstanceRequest, InstanceResponse};
-use super::survey::Survey;
+use super::peer_poll::PeerPoll;
 use crate::commands::{Command, Refused, Reply};
 use crate::model::backup::{BackupLocation, Origin, Progress};
 use crate::model::backup_identity::DatabaseIdentity;
@@ -97,7 +97,7 @@ pub trait Port: BackupPort + 'static {
     fn last_known(&self) -> Option<Arc<Model>>;
 
     /// The same, or else the one that came with this instance's orders, which has no events.
-    fn at_hand(&self) -> Result<Arc<Model>, PortError>;
+    fn local_model(&self) -> Result<Arc<Model>, PortError>;
 
     /// Judges the configurations of all instances, each by itself and together.
     async fn check_configurations(&self, model: &Model) -> pb::ConfigCheckReply;
@@ -116,20 +116,20 @@ pub trait Port: BackupPort + 'static {
     fn instance(&self) -> InstanceNumber;
 
     /// Asks all instances about management, and takes over the newest state that any has.
-    async fn survey(&self) -> Result<Survey, PortError>;
+    async fn poll_peers(&self) -> Result<PeerPoll, PortError>;
 
     /// Hands the active role to this member of the management group, and waits until it has it.
-    async fn hand_over(&self, member: u64) -> Result<(), PortError>;
+    async fn transfer_leadership(&self, member: u64) -> Result<(), PortError>;
 
     /// Begins the era after that of `newest`, from a state that is no older, and waits until this instance is active in
     /// it.
-    async fn begin_era(&self, newest: Position) -> Result<(), PortError>;
+    async fn begin_generation(&self, newest: Position) -> Result<(), PortError>;
 
     /// Asks an instance for what only it knows.
-    async fn ask_instance(
+    async fn query_instance(
         &self,
         instance: InstanceNumber,
-        question: InstanceRequest,
+        request: InstanceRequest,
     ) -> Result<InstanceResponse, String>;
 
     /// Sessions of a database on all instances that are up, once each of them has said how many it has.
@@ -149,10 +149,10 @@ pub trait Port: BackupPort + 'static {
     async fn orphans(&self, database: &Database, delete: bool) -> Result<Vec<pb::Orphans>, String>;
 
     /// The set of each slot by the stored map, which is read in a set that works.
-    async fn owners(&self, database: &Database, set: SetId) -> Result<Vec<SetId>, String>;
+    async fn slot_owners(&self, database: &Database, set: SetId) -> Result<Vec<SetId>, String>;
 
     /// How many rows of each table that is spread over the sets are owned by one that works, within a few seconds.
-    async fn census(&self, database: &Database, set: SetId) -> Result<Vec<pb::TableRows>, String>;
+    async fn count_rows(&self, database: &Database, set: SetId) -> Result<Vec<pb::TableRows>, String>;
 
     /// The tables and sequences that depend on the replica sets which `scope` does not keep.
     async fn contents(&self, database: &Database, scope: &LossScope) -> Result<SetContents, String>;
@@ -163,8 +163,8 @@ pub trait Port: BackupPort + 'static {
     /// Connects to the service of another instance, `HOST:PORT`.
     async fn connect(&self, endpoint: Endpoint, address: &str) -> Result<Channel, tonic::transport::Error>;
 
-    /// [`Model::takes`], by the newest model at hand.
-    fn takes(&self, proof: &crate::model::keys::Credential) -> bool;
+    /// [`Model::accepts_credential`], by the newest model at hand.
+    fn accepts_credential(&self, credential: &crate::model::keys::Credential) -> bool;
 
     /// Adds a line to the audit log.
     fn audit(&self, entry: &str);

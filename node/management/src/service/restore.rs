@@ -7,12 +7,12 @@ use quorate_levels::Feature;
 use quorate_proto::admin as pb;
 
 use super::admin::AdminService;
-use super::backup::{location_root, per_second, selector};
-use super::backup_lookup::{Choice, FOLDERS_AT_ONCE, RestorePoint, Series, unusable};
+use super::backup::{bytes_per_second, location_root, selector};
+use super::backup_lookup::{FOLDERS_AT_ONCE, RestorePoint, SelectedBackup, Series, unusable};
 use super::port::{Depth, PortError};
 use crate::commands::backup::Change;
 use crate::commands::grid_restore::{GridRestore, Source};
-use crate::commands::validation::require;
+use crate::commands::validation::require_level;
 use crate::commands::{Command, Refused, databases};
 use crate::model::backup::{BackupRequest, JobKind};
 use crate::model::backup_identity::name_in_folder;
@@ -55,16 +55,18 @@ fn missing_roles(model: &Model, description: &GridDescriptor) -> Option<String> 
 
 /// Whether a database was created by a restore from the same folder as `source`.
 fn is_restored_from(database: &Database, source: &Source) -> bool {
-    let is_restore = |wish: &BackupRequest| matches!(wish.work, JobKind::Restore(_)) && wish.place == source.wish.place;
-    database.backups.jobs.iter().any(|job| is_restore(&job.wish))
+    let is_restore = |request: &BackupRequest| {
+        matches!(request.kind, JobKind::Restore(_)) && request.location == source.request.location
+    };
+    database.backups.jobs.iter().any(|job| is_restore(&job.request))
 }
 
 /// Tells the operator if a name may not have selected the database that they expect.
-fn identity_note(model: &Model, selector: Selector<'_>, choice: &Choice) -> Option<String> {
-    let (name, label, first_name) = (selector.name, choice.owner.label(), name_in_folder(&choice.place.database));
+fn identity_note(model: &Model, selector: Selector<'_>, choice: &SelectedBackup) -> Option<String> {
+    let (name, label, first_name) = (selector.name, choice.owner.label(), name_in_folder(&choice.location.database));
     if selector.id.is_some() {
         (choice.owner.name != name).then(|| format!("This backup is of {label}, whose last known name is not {name}"))
-    } else if !choice.owner.exists && model.existing(name).is_ok() {
+    } else if !choice.owner.exists && model.existing_database(name).is_ok() {
         Some(format!("This backup is of {label}, which is not the database that is now named {name} in this grid"))
     } else {
         (first_name != name).then(|| format!("This backup is of {label}, which was named {first_name} before"))
@@ -100,31 +102,34 @@ fn folders_to_restore(index: &LocationIndex<'_>, skip: &[String]) -> Vec<String>
 }
 
 impl AdminService {
-    pub(super) async fn restore(&self, asked: &pb::DbRestoreRequest) -> Result<pb::DbBackupReply, PortError> {
-        let (model, root) = (self.port.read().await?, location_root(&asked.location, asked.key_file.as_ref())?);
-        if asked.list {
-            return Ok(self.list_backups(&self.read_index(&model, root).await?, &asked.database).await?);
+    pub(super) async fn restore(&self, args: &pb::DbRestoreRequest) -> Result<pb::DbBackupReply, PortError> {
+        let (model, root) = (self.port.read().await?, location_root(&args.location, args.key_file.as_ref())?);
+        if args.list {
+            return Ok(self.list_backups(&self.read_index(&model, root).await?, &args.database).await?);
         }
-        let selector = selector(&asked.database)?;
-        require("A restore", Feature::Backups.level(), model.level)?;
+        let selector = selector(&args.database)?;
+        require_level("A restore", Feature::Backups.level(), model.level)?;
         let index = self.read_index(&model, root).await?;
-        let point = RestorePoint { epoch: asked.epoch, time_ms: asked.time_ms };
+        let point = RestorePoint { epoch: args.epoch, time_ms: args.time_ms };
         let choice = self.choose(&index, selector, point).await?;
-        let name = asked.new_name.as_deref().unwrap_or(selector.name);
+        let name = args.new_name.as_deref().unwrap_or(selector.name);
         let begun = model.database(name).and_then(|database| database.backups.incomplete());
         // A repetition continues with the backup that was the latest then.
-        let work =
-            match begun.filter(|job| point.depth() == Depth::Latest && job.wish.place.is_same_folder(&choice.place)) {
-                Some(job) => job.wish.work.clone(),
-                None => JobKind::Restore(choice.backup.name.clone()),
-            };
-        let wish =
-            BackupRequest { bandwidth: per_second(asked.bandwidth), ..BackupRequest::new(choice.place.clone(), work) };
-        let (mut change, mut notes) = (Change::Start(wish.clone()), choice.notes.clone());
+        let work = match begun
+            .filter(|job| point.depth() == Depth::Latest && job.request.location.is_same_folder(&choice.location))
+        {
+            Some(job) => job.request.kind.clone(),
+            None => JobKind::Restore(choice.backup.name.clone()),
+        };
+        let request = BackupRequest {
+            bandwidth: bytes_per_second(args.bandwidth),
+            ..BackupRequest::new(choice.location.clone(), work)
+        };
+        let (mut change, mut notes) = (Change::Start(request.clone()), choice.notes.clone());
         if begun.is_none() {
             notes.extend(identity_note(&model, selector, &choice));
             // The rows matter more than the description.
-            if let Some(Err(why)) = index.folders.get(&wish.place.database) {
+            if let Some(Err(why)) = index.folders.get(&request.location.database) {
                 notes.push(format!("The roles and settings in the backup could not be read: {why}"));
             }
             let described = choice.owner.identity.and_then(|identity| index.described(identity.grid, identity.number));
@@ -137,9 +142,9 @@ impl AdminService {
                 && described.as_ref().is_some_and(|(_, settings)| settings.options.has_auto_placement);
             let isolation = described.and_then(|(_, settings)| settings.isolation);
             change = Change::Create {
-                wish: wish.clone(),
+                request: request.clone(),
                 lineage: choice.origin.lineage,
-                replica_sets: asked.replica_sets.or(Some(choice.origin.replica_sets)),
+                replica_sets: args.replica_sets.or(Some(choice.origin.replica_sets)),
                 locale: choice.origin.locale,
                 has_postgresql_locks,
                 has_ordered_sequences,
@@ -150,7 +155,7 @@ impl AdminService {
             check_placement(&*self.port.read().await?, &command)?;
         }
         let already = self.record(name, change).await?;
-        Ok(pb::DbBackupReply { already, notes, ..self.jobs(name, Some(&wish)).await? })
+        Ok(pb::DbBackupReply { already, notes, ..self.jobs(name, Some(&request)).await? })
     }
 
     /// The backups of the selected databases, or of all if `database` is empty.
@@ -180,32 +185,32 @@ impl AdminService {
 
     async fn plan_grid_restore(
         &self,
-        asked: &pb::GridRestoreRequest,
+        args: &pb::GridRestoreRequest,
         index: &LocationIndex<'_>,
         depth: Depth,
     ) -> Result<Plan, Refused> {
-        let names = futures::stream::iter(folders_to_restore(index, &asked.skip));
-        let reads = names.map(|name| self.read_folder(asked, index, name, depth));
+        let names = futures::stream::iter(folders_to_restore(index, &args.skip));
+        let reads = names.map(|name| self.read_folder(args, index, name, depth));
         let folders: Vec<Folder> = reads.buffered(FOLDERS_AT_ONCE).try_collect().await?;
         let mut plan = Plan::new(index.model, &folders, Secret(uuid::Uuid::new_v4().to_string()));
-        plan.missing.retain(|name| !asked.skip.contains(name));
+        plan.missing.retain(|name| !args.skip.contains(name));
         Ok(plan)
     }
 
-    pub(super) async fn restore_grid(&self, asked: &pb::GridRestoreRequest) -> Result<pb::GridRestoreReply, PortError> {
+    pub(super) async fn restore_grid(&self, args: &pb::GridRestoreRequest) -> Result<pb::GridRestoreReply, PortError> {
         let model = self.port.read().await?;
-        require("gridRestore", Feature::GridBackups.level(), model.level)?;
-        let index = self.read_index(&model, location_root(&asked.location, asked.key_file.as_ref())?).await?;
-        let depth = RestorePoint { epoch: None, time_ms: asked.time_ms }.depth();
-        let mut plan = self.plan_grid_restore(asked, &index, depth).await?;
+        require_level("gridRestore", Feature::GridBackups.level(), model.level)?;
+        let index = self.read_index(&model, location_root(&args.location, args.key_file.as_ref())?).await?;
+        let depth = RestorePoint { epoch: None, time_ms: args.time_ms }.depth();
+        let mut plan = self.plan_grid_restore(args, &index, depth).await?;
         // Another database may have taken over the folder of a missing or renamed one.
         let may_have_moved = index.folders.keys().any(|folder| index.may_be_abandoned(folder));
         if depth == Depth::Latest && (!plan.missing.is_empty() || may_have_moved) {
-            plan = self.plan_grid_restore(asked, &index, Depth::All).await?;
+            plan = self.plan_grid_restore(args, &index, Depth::All).await?;
         }
         let Plan { restore, missing, notes } = plan;
         if restore.databases.is_empty() {
-            let when = if asked.time_ms.is_some() { " from before that time" } else { "" };
+            let when = if args.time_ms.is_some() { " from before that time" } else { "" };
             return Err(unusable(format!("there are no backups{when} at that location")).into());
         }
         let databases = restore.databases.iter().map(|(settings, source)| pb::RestoredDatabase {
@@ -223,7 +228,7 @@ impl AdminService {
             missing,
             notes,
         };
-        if !asked.dry_run {
+        if !args.dry_run {
             reply.already = self.start_grid_restore(&*self.port.read().await?, restore).await?;
         }
         Ok(reply)
@@ -232,7 +237,7 @@ impl AdminService {
     /// An unreadable folder fails the command, because it may hold the latest roles and revocations.
     async fn read_folder(
         &self,
-        asked: &pb::GridRestoreRequest,
+        args: &pb::GridRestoreRequest,
         index: &LocationIndex<'_>,
         folder: String,
         depth: Depth,
@@ -240,17 +245,17 @@ impl AdminService {
         let (place, name) = (index.root.with_folder(&folder), index.name_of_folder(&folder));
         let failed =
             |why| unusable(format!("could not read the backups of {name} (-skip {name} leaves them out): {why}"));
-        let (point, mut sources) = (RestorePoint { epoch: None, time_ms: asked.time_ms }, Vec::new());
+        let (point, mut sources) = (RestorePoint { epoch: None, time_ms: args.time_ms }, Vec::new());
         for series in self.read_series(index, &folder, depth).await.map_err(failed)? {
-            let Some(backup) = point.select(&series).filter(|_| !asked.skip.contains(&series.owner.name)) else {
+            let Some(backup) = point.select(&series).filter(|_| !args.skip.contains(&series.owner.name)) else {
                 continue;
             };
             let origin = self.port.origin(&place, &backup.name).await.map_err(failed)?;
-            let wish = BackupRequest {
-                bandwidth: per_second(asked.bandwidth),
+            let request = BackupRequest {
+                bandwidth: bytes_per_second(args.bandwidth),
                 ..BackupRequest::new(place.clone(), JobKind::Restore(backup.name.clone()))
             };
-            sources.push((series.owner.clone(), Source { wish, time_ms: backup.time_ms, origin }));
+            sources.push((series.owner.clone(), Source { request, time_ms: backup.time_ms, origin }));
         }
         Ok(Folder { sources, description: index.folders[&folder].clone().map_err(failed)? })
     }
@@ -263,7 +268,7 @@ impl AdminService {
         if let Some(begun) = begun.collect::<Option<Vec<_>>>() {
             for database in begun {
                 if let Some(job) = database.backups.incomplete() {
-                    self.record(&database.name, Change::Start(job.wish.clone())).await?;
+                    self.record(&database.name, Change::Start(job.request.clone())).await?;
                 }
             }
             return Ok(true);
@@ -271,6 +276,6 @@ impl AdminService {
         let change = databases::Change::RestoreGrid(Box::new(restore));
         let command = Command::Databases { change, at_ms: self.port.now_ms() };
         check_placement(model, &command)?;
-        self.announce(command).await.map(|()| false)
+        self.propose_and_propagate(command).await.map(|()| false)
     }
 }

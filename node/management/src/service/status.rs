@@ -3,8 +3,8 @@
 //! The model lags by one Raft round. An element on an unreachable instance is shown as `down` at once. The live view
 //! only ever makes a status worse. The client does the rendering.
 
+mod health;
 mod outage;
-mod verdict;
 mod view;
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use crate::model::{Database, DatabaseNumber, Event, Instance, Millis, Model};
 #[must_use]
 pub fn warnings(model: &Model, live: &LiveView) -> Vec<String> {
     const DAY: Millis = 86_400_000;
-    const NOTICE: Millis = 30 * DAY;
+    const EXPIRY_WARNING_PERIOD: Millis = 30 * DAY;
     let mut warnings = Vec::new();
     for (instance, (ends, notes)) in &live.certificates {
         let Some(name) = model.instances.get(instance).map(|instance| instance.full_name()) else { continue };
@@ -29,11 +29,13 @@ pub fn warnings(model: &Model, live: &LiveView) -> Vec<String> {
         let when = if left < 0 { "has expired".to_owned() } else { format!("expires within {} days", left / DAY + 1) };
         let advice = "The grid keeps working, but clients that verify certificates reject an expired one: create a new \
              one with quorate cert instance";
-        warnings.extend((left < NOTICE).then(|| format!("The certificate of {name} {when}. {advice}")));
+        warnings.extend((left < EXPIRY_WARNING_PERIOD).then(|| format!("The certificate of {name} {when}. {advice}")));
         warnings.extend(notes.iter().map(|note| format!("{name} {note}")));
     }
     let name = |instance| model.instances.get(instance).map(Instance::full_name).unwrap_or_default();
-    for (one, other) in live.lossy_links.iter().filter(|link| !live.is_impaired(link.0) && !live.is_impaired(link.1)) {
+    for (one, other) in
+        live.lossy_links.iter().filter(|link| !live.has_lossy_network(link.0) && !live.has_lossy_network(link.1))
+    {
         warnings.push(format!(
             "Large packets are lost between {} and {}. Check the MTU and the firewalls on that path",
             name(one),
@@ -46,7 +48,7 @@ pub fn warnings(model: &Model, live: &LiveView) -> Vec<String> {
             name(instance)
         ));
     }
-    for instance in live.poor_links.iter().filter(|instance| !live.is_impaired(**instance)) {
+    for instance in live.poor_links.iter().filter(|instance| !live.has_lossy_network(**instance)) {
         warnings.push(format!(
             "The connections of {} to several instances are slow or keep stalling. Check its network and CPU load",
             name(instance)
@@ -128,7 +130,7 @@ pub fn grid_display(model: &Model, live: &LiveView) -> Result<pb::GridDisplayRep
     let grid = model.grid.as_ref().ok_or(Refused::NoGrid)?;
     let mut databases: Vec<String> = model.databases.values().map(|database| database.name.clone()).collect();
     databases.sort_unstable();
-    let (verdict, next_steps) = verdict::of_grid(model, live);
+    let (verdict, next_steps) = health::grid_summary(model, live);
     Ok(pb::GridDisplayReply {
         name: grid.name.clone(),
         uuid: grid.uuid.to_string(),
@@ -196,11 +198,11 @@ impl<'a> DatabaseView<'a> {
     fn status(&self, outage: Option<&Outage>) -> pb::DatabaseStatus {
         // Other sets may have failed or returned since the catalog was read.
         let contents = outage.filter(|outage| outage.sets == self.lost_sets()).map(|outage| &outage.contents);
-        let seen: Vec<ObservedElement<'a>> =
-            self.model.elements_of(self.database.number).map(|element| self.see(element)).collect();
-        let sets = self.sets(&seen);
-        let counters = self.counters(&seen);
-        let verdict = self.verdict(&seen, &sets);
+        let observed: Vec<ObservedElement<'a>> =
+            self.model.elements_of(self.database.number).map(|element| self.observe(element)).collect();
+        let sets = self.sets(&observed);
+        let counters = self.counters(&observed);
+        let verdict = self.health_summary(&observed, &sets);
         let slots = self.live.slots.get(&self.database.number).map_or(&[][..], Vec::as_slice);
         let shown = |slot: &SlotReport| pb::ReplicationSlot {
             name: slot.name.clone(),
@@ -213,13 +215,13 @@ impl<'a> DatabaseView<'a> {
             name: self.database.name.clone(),
             as_of_ms: self.live.now_ms,
             sequence: self.model.sequence,
-            create: self.create_word(&seen).to_owned(),
-            load: self.load_word(&seen, &sets).to_owned(),
-            open: self.open_word(&seen).to_owned(),
-            wanted: self.database.target.word().to_owned(),
+            create: self.create_state(&observed).to_owned(),
+            load: self.load_state(&observed, &sets).to_owned(),
+            open: self.open_state(&observed).to_owned(),
+            wanted: self.database.target.as_str().to_owned(),
             counters: Some(counters),
-            settled: self.settled(&seen),
-            heard_sequence: self.live.heard_sequence,
+            settled: self.is_settled(&observed),
+            heard_sequence: self.live.acknowledged_sequence,
             health: verdict.health.to_owned(),
             verdict: verdict.text,
             next_steps: verdict.next_steps.into_iter().chain(self.restore_advice(contents)).collect(),
@@ -230,12 +232,12 @@ impl<'a> DatabaseView<'a> {
                 .flat_map(|contents| self.table_warnings(contents))
                 .chain(self.database.backups.warnings(self.live.now_ms))
                 .chain(self.model.backup_warnings(self.database))
-                .chain(self.without_epochs())
+                .chain(self.epoch_warning())
                 .chain(slots.iter().filter_map(SlotReport::warning))
                 .chain(self.database.distribution.history.warning(&self.database.name))
                 .collect(),
             durability: self.durability(),
-            elements: seen.iter().map(|seen| self.row(seen)).collect(),
+            elements: observed.iter().map(|observed| self.row(observed)).collect(),
             replica_sets: sets,
         }
     }

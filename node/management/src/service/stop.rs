@@ -6,46 +6,51 @@
 use quorate_proto::admin as pb;
 
 use super::admin::AdminService;
-use super::inquiry::ask;
+use super::instance_query::query;
 use super::messages::InstanceRequest;
+use super::peer_poll::{ManagementState, PollResponse};
 use super::port::PortError;
 use super::status::instance_row;
-use super::survey::{ManagementState, SurveyResponse};
 use crate::commands::Refused;
 use crate::model::{InstanceNumber, Model};
 
 impl AdminService {
-    pub(super) async fn stop(&self, wish: &pb::InstanceStopRequest) -> Result<pb::InstanceStopReply, PortError> {
-        let _one_at_a_time = self.sparing.lock().await;
+    pub(super) async fn stop(&self, request: &pb::InstanceStopRequest) -> Result<pb::InstanceStopReply, PortError> {
+        let _one_at_a_time = self.stop_lock.lock().await;
         self.port.read().await?;
-        let survey = self.port.survey().await?;
+        let poll = self.port.poll_peers().await?;
         let model = self.port.read().await?;
-        let instance = model.named_instance(&wish.instance)?;
+        let instance = model.named_instance(&request.instance)?;
         let heard = |number| {
-            survey
-                .instances
+            poll.instances
                 .iter()
                 .find(|known| known.number == number)
-                .map_or(&SurveyResponse::Silent, |known| &known.heard)
+                .map_or(&PollResponse::Unreachable, |known| &known.response)
         };
         let stays = |number| {
             !matches!(
                 heard(number),
-                SurveyResponse::Silent | SurveyResponse::Standing(ManagementState { stopping: true, .. })
+                PollResponse::Unreachable | PollResponse::State(ManagementState { stopping: true, .. })
             )
         };
         let name = instance.full_name();
-        if let Some(group) = dependent(&model, instance.number, stays).filter(|_| !wish.force) {
+        if let Some(group) = group_losing_majority(&model, instance.number, stays).filter(|_| !request.force) {
             return Err(Refused::Indispensable { instance: name, group }.into());
         }
         let mut row = instance_row(&model, instance, &self.port.live());
         match heard(instance.number) {
-            SurveyResponse::Silent => row.up = false,
-            SurveyResponse::Standing(_) if row.up => {
-                let told = ask(&*self.port, instance, InstanceRequest::Stop { drain: wish.drain }).await;
+            PollResponse::Unreachable => row.up = false,
+            PollResponse::State(_) if row.up => {
+                let told = query(&*self.port, instance, InstanceRequest::Stop { drain: request.drain }).await;
                 // It may be gone before its answer has left.
                 if let Err(why) = told
-                    && self.port.survey().await?.instances.iter().any(|known| known.name == name && !known.is_silent())
+                    && self
+                        .port
+                        .poll_peers()
+                        .await?
+                        .instances
+                        .iter()
+                        .any(|known| known.name == name && !known.is_unreachable())
                 {
                     return Err(PortError::Unknown(why));
                 }
@@ -65,7 +70,11 @@ impl AdminService {
 }
 
 /// A group that has a majority with this instance and none without.
-fn dependent(model: &Model, instance: InstanceNumber, stays: impl Fn(InstanceNumber) -> bool) -> Option<String> {
+fn group_losing_majority(
+    model: &Model,
+    instance: InstanceNumber,
+    stays: impl Fn(InstanceNumber) -> bool,
+) -> Option<String> {
     let depends = |all: usize, mut working: Vec<InstanceNumber>| {
         working.retain(|number| stays(*number));
         working.contains(&instance) && working.len() == all / 2 + 1
@@ -79,8 +88,8 @@ fn dependent(model: &Model, instance: InstanceNumber, stays: impl Fn(InstanceNum
             }
         }
     }
-    let seats = model.seats();
-    depends(seats.len(), seats.into_keys().collect()).then(|| "management".to_owned())
+    let memberships = model.memberships();
+    depends(memberships.len(), memberships.into_keys().collect()).then(|| "management".to_owned())
 }
 
 #[cfg(test)]
@@ -90,12 +99,12 @@ mod tests {
     use crate::testing;
 
     #[test]
-    fn a_copy_that_still_catches_up_makes_no_majority() {
+    fn a_copy_that_is_catching_up_does_not_count_towards_a_majority() {
         let mut model = testing::a1_open();
-        assert_eq!(dependent(&model, 1, |_| true), None);
+        assert_eq!(group_losing_majority(&model, 1, |_| true), None);
         testing::report(&mut model, 2, &[(5, Status::Loading, "")]);
-        assert_eq!(dependent(&model, 1, |_| true).as_deref(), Some("replica set 2 of database demo"));
-        assert_eq!(dependent(&model, 2, |_| true), None);
-        assert_eq!(dependent(&testing::grid(3, 3), 1, |other| other != 3).as_deref(), Some("management"));
+        assert_eq!(group_losing_majority(&model, 1, |_| true).as_deref(), Some("replica set 2 of database demo"));
+        assert_eq!(group_losing_majority(&model, 2, |_| true), None);
+        assert_eq!(group_losing_majority(&testing::grid(3, 3), 1, |other| other != 3).as_deref(), Some("management"));
     }
 }

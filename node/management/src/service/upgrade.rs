@@ -86,10 +86,10 @@ mod tests {
     use crate::commands::{Command, Reply};
     use crate::model::encoding::DecodeError;
     use crate::service::live::Unreachable;
-    use crate::testing::{self, THEN};
+    use crate::testing::{self, FIXED_TIME};
 
     fn live(levels: &[(u32, u32)]) -> LiveView {
-        LiveView { now_ms: THEN, levels: levels.iter().copied().collect(), ..LiveView::default() }
+        LiveView { now_ms: FIXED_TIME, levels: levels.iter().copied().collect(), ..LiveView::default() }
     }
 
     #[test]
@@ -101,13 +101,13 @@ mod tests {
         assert!(refused.ends_with(two), "{refused}");
         // One that is down permanently must not be in the way.
         let mut without_third = live(&[(1, 3), (2, 2), (3, 1)]);
-        without_third.unreachable.insert(3, Unreachable { reason: String::new(), since_ms: THEN });
+        without_third.unreachable.insert(3, Unreachable { reason: String::new(), since_ms: FIXED_TIME });
         assert_eq!(next_level(&model, &without_third), Ok(Some(2)), "the highest that all know");
         let status = upgrade_status(&model, &without_third).expect("there is a grid");
         assert_eq!((status.level, status.next_level, status.instances[2].up), (1, 2, false));
-        testing::accept(&mut model, Command::FinalizeUpgrade { level: 2, at_ms: THEN });
+        testing::accept(&mut model, Command::FinalizeUpgrade { level: 2, at_ms: FIXED_TIME });
         assert_eq!(model.level, 2);
-        let again = testing::accept(&mut model, Command::FinalizeUpgrade { level: 2, at_ms: THEN });
+        let again = testing::accept(&mut model, Command::FinalizeUpgrade { level: 2, at_ms: FIXED_TIME });
         assert!(matches!(again, Reply::Already { .. }), "{again:?}");
         assert_eq!(next_level(&model, &live(&[(1, 2), (2, 2), (3, 2)])), Ok(None));
     }
@@ -124,14 +124,14 @@ mod tests {
                 incarnation: 2,
                 start: Some(7),
                 elements: vec![],
-                is_short_of_room: false,
+                is_low_on_disk: false,
             };
-            model.news(&report, THEN).remove(0)
+            model.commands_for_report(&report, FIXED_TIME).remove(0)
         };
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("JSON is UTF-8");
         assert_eq!(
             text(started(1).encode()),
-            format!(r#"{{"format":1,"body":{{"instance_up":{{"instance":2,"incarnation":2,"at_ms":{THEN}}}}}}}"#)
+            format!(r#"{{"format":1,"body":{{"instance_up":{{"instance":2,"incarnation":2,"at_ms":{FIXED_TIME}}}}}}}"#)
         );
         assert!(
             text(started(2).encode())
@@ -142,10 +142,10 @@ mod tests {
             state.starts_with(r#"{"format":1,"#) && !state.contains("level") && !state.contains("start\""),
             "{state}"
         );
-        testing::accept(&mut model, Command::FinalizeUpgrade { level: 2, at_ms: THEN });
+        testing::accept(&mut model, Command::FinalizeUpgrade { level: 2, at_ms: FIXED_TIME });
         assert!(text(model.encode()).starts_with(r#"{"format":2,"#));
         assert_eq!(Model::decode(&model.encode()).expect("own bytes"), model);
-        let finalize = Command::FinalizeUpgrade { level: NEWEST_LEVEL + 1, at_ms: THEN }.encode();
+        let finalize = Command::FinalizeUpgrade { level: NEWEST_LEVEL + 1, at_ms: FIXED_TIME }.encode();
         assert!(matches!(Command::decode(&finalize), Err(DecodeError::Version { .. })), "a later version's");
     }
 
@@ -156,7 +156,7 @@ mod tests {
         let mixed = next_level(&model, &live(&[(1, 3), (2, 3), (3, 2)]));
         assert!(matches!(mixed, Err(Refused::NotUpgraded { level: 3, .. })), "{mixed:?}");
         assert_eq!(next_level(&model, &live(&[(1, 3), (2, 3), (3, 3)])), Ok(Some(3)));
-        let finalize = Command::FinalizeUpgrade { level: 3, at_ms: THEN };
+        let finalize = Command::FinalizeUpgrade { level: 3, at_ms: FIXED_TIME };
         testing::accept(&mut model, Command::decode(&finalize.encode()).expect("level 3 is known"));
         assert!(model.encode().starts_with(br#"{"format":3,"#));
         assert_eq!(Model::decode(&model.encode()).expect("own bytes"), model);
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn a_start_on_a_copy_of_the_directory_is_refused() {
         let mut model = testing::grid(3, 3);
-        let up = |incarnation, start| Command::InstanceUp { instance: 2, incarnation, start, at_ms: THEN };
+        let up = |incarnation, start| Command::InstanceUp { instance: 2, incarnation, start, at_ms: FIXED_TIME };
         model.level = 2;
         testing::accept(&mut model, up(1, Some(5)));
         assert_eq!(model.instances[&2].start, Some(5), "an instance that ran before the upgrade was finalised");

@@ -8,14 +8,18 @@ use crate::model::topology::DesiredTopology;
 use crate::model::{InstanceSpec, Model};
 
 /// One version, and which there are.
-pub(super) fn show(model: &Model, wish: &pb::ModelShowRequest, live: &LiveView) -> Result<pb::ModelShowReply, Refused> {
+pub(super) fn show(
+    model: &Model,
+    request: &pb::ModelShowRequest,
+    live: &LiveView,
+) -> Result<pb::ModelShowReply, Refused> {
     let grid = model.grid.as_ref().ok_or(Refused::NoGrid)?;
     let (current, kept) = (model.current_version(), &model.topology.versions);
-    let version = wish.version.unwrap_or(current + u64::from(!wish.current));
-    let blueprint = match kept.iter().find(|kept| kept.number == version) {
-        Some(kept) => kept.blueprint.clone(),
-        None if version == current => model.blueprint(&DesiredTopology::default()),
-        None if version == current + 1 => model.blueprint(&model.topology.draft),
+    let version = request.version.unwrap_or(current + u64::from(!request.current));
+    let declared = match kept.iter().find(|kept| kept.number == version) {
+        Some(kept) => kept.topology.clone(),
+        None if version == current => model.declared_topology(&DesiredTopology::default()),
+        None if version == current + 1 => model.declared_topology(&model.topology.draft),
         None => {
             let oldest = kept.front().map_or(current, |oldest| oldest.number);
             return Err(Refused::NoVersion { version, oldest, latest: current + 1 });
@@ -29,7 +33,7 @@ pub(super) fn show(model: &Model, wish: &pb::ModelShowRequest, live: &LiveView) 
     let numbers = kept.iter().map(|kept| kept.number).chain([current, current + 1]);
     Ok(pb::ModelShowReply {
         version,
-        model: serde_json::to_string(&blueprint).expect("its keys are text"),
+        model: serde_json::to_string(&declared).expect("its keys are text"),
         versions: numbers
             .map(|number| pb::ModelVersion { number, state: state(number).to_owned(), since_ms: since(number) })
             .collect(),
@@ -43,8 +47,11 @@ pub(super) fn steps(before: &Model, draft: &DesiredTopology) -> Vec<pb::ApplySte
     if *draft == DesiredTopology::default() {
         return Vec::new();
     }
-    let (n, was, is) =
-        (before.current_version() + 1, before.blueprint(&DesiredTopology::default()), before.blueprint(draft));
+    let (n, was, is) = (
+        before.current_version() + 1,
+        before.declared_topology(&DesiredTopology::default()),
+        before.declared_topology(draft),
+    );
     let leaves = !draft.leaving.is_empty();
     let loses_manager = before.management().any(|manager| draft.leaving.contains(&manager.number));
     let loses_host = was.hosts.keys().any(|host| !is.hosts.contains_key(host));

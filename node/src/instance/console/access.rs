@@ -85,7 +85,7 @@ impl Console {
             return Err(Refusal::NeedsTls);
         }
         match credentials(&request.headers) {
-            Some((role, password)) if self.observed.gateway.is_viewer(&role, &password, from).await => Ok(()),
+            Some((role, password)) if self.monitor.gateway.is_viewer(&role, &password, from).await => Ok(()),
             _ => Err(Refusal::NeedsLogin),
         }
     }
@@ -98,7 +98,7 @@ impl Console {
     }
 
     fn login(&self) -> ConsoleLogin {
-        let by_grid = || match self.port.at_hand() {
+        let by_grid = || match self.port.local_model() {
             Ok(model) if model.roles.local_console_login => ConsoleLogin::Always,
             // Without a model the console shows nothing.
             _ => ConsoleLogin::Forwarded,
@@ -109,7 +109,7 @@ impl Console {
     /// The warning for a grid that was secured before the console asked for passwords on localhost.
     pub(super) fn login_warning(&self) -> Option<String> {
         let is_open = self.config.console_login.is_none() && self.login() != ConsoleLogin::Always;
-        let is_secured = self.port.at_hand().is_ok_and(|model| model.roles.seed.is_some());
+        let is_secured = self.port.local_model().is_ok_and(|model| model.roles.seed.is_some());
         (is_open && is_secured && !self.is_public()).then(|| {
             "The console needs no password on localhost, so a reverse proxy there may publish it. Set console_login \
              to \"always\" in the configuration, or to \"forwarded\" to keep local access"
@@ -119,7 +119,7 @@ impl Console {
 
     /// Logs that warning, once the instance knows its grid.
     pub(in crate::instance) async fn log_login_warning(&self) {
-        while self.port.at_hand().is_err() {
+        while self.port.local_model().is_err() {
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
         }
         if let Some(warning) = self.login_warning() {

@@ -10,11 +10,11 @@ use quorate_management::Millis;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::instance::metrics::{of_process, processor_seconds};
+use crate::instance::metrics::{cpu_seconds, process_status_bytes};
 use crate::management::group::now_ms;
 
-const EVERY: Duration = Duration::from_secs(5);
-const KEPT: usize = 720;
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+const SAMPLES_MAX: usize = 720;
 
 /// The load of a few seconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -27,42 +27,47 @@ pub(super) struct Sample {
     /// `None` without requests.
     p99_ms: Option<f32>,
     /// 1 is one processor.
-    processor: f32,
+    #[serde(rename = "processor")]
+    cpu: f32,
     /// Resident bytes.
     memory: u64,
     sessions: usize,
 }
 
 /// The counters at one moment.
-struct Counted {
+struct Counters {
     at: Instant,
-    by_time: Vec<u64>,
+    latency_buckets: Vec<u64>,
     errors: u64,
-    processor: f64,
+    cpu_seconds: f64,
 }
 
-impl Counted {
-    fn now(gateway: &Gateway) -> Counted {
-        let (metrics, processor) = (gateway.metrics(), processor_seconds().unwrap_or(0.0));
-        Counted {
+impl Counters {
+    fn now(gateway: &Gateway) -> Counters {
+        let (metrics, processor) = (gateway.metrics(), cpu_seconds().unwrap_or(0.0));
+        Counters {
             at: Instant::now(),
-            by_time: metrics.requests().0,
+            latency_buckets: metrics.requests().0,
             errors: metrics.errors().values().sum(),
-            processor,
+            cpu_seconds: processor,
         }
     }
 
-    fn since(&self, before: &Counted, gateway: &Gateway) -> Sample {
+    fn since(&self, before: &Counters, gateway: &Gateway) -> Sample {
         let seconds = (self.at - before.at).as_secs_f64().max(0.001);
-        let by_time: Vec<u64> =
-            self.by_time.iter().zip(&before.by_time).map(|(now, before)| now.saturating_sub(*before)).collect();
+        let by_time: Vec<u64> = self
+            .latency_buckets
+            .iter()
+            .zip(&before.latency_buckets)
+            .map(|(now, before)| now.saturating_sub(*before))
+            .collect();
         Sample {
             at_ms: now_ms(),
             requests: (by_time.iter().sum::<u64>() as f64 / seconds) as f32,
             errors: (self.errors.saturating_sub(before.errors) as f64 / seconds) as f32,
             p99_ms: p99_ms(&by_time),
-            processor: ((self.processor - before.processor) / seconds) as f32,
-            memory: of_process("VmRSS:").unwrap_or(0),
+            cpu: ((self.cpu_seconds - before.cpu_seconds) / seconds) as f32,
+            memory: process_status_bytes("VmRSS:").unwrap_or(0),
             sessions: gateway.connection_count(),
         }
     }
@@ -83,23 +88,23 @@ fn p99_ms(by_time: &[u64]) -> Option<f32> {
 
 pub(super) struct History {
     /// The counters at the last two samples, the older first.
-    counted: Mutex<[Counted; 2]>,
+    counters: Mutex<[Counters; 2]>,
     samples: Mutex<VecDeque<Sample>>,
 }
 
 impl History {
     pub(super) fn new(gateway: &Gateway) -> History {
-        History { counted: Mutex::new([Counted::now(gateway), Counted::now(gateway)]), samples: Mutex::default() }
+        History { counters: Mutex::new([Counters::now(gateway), Counters::now(gateway)]), samples: Mutex::default() }
     }
 
     /// Never ends.
-    pub(super) async fn keep(&self, gateway: &Gateway) {
+    pub(super) async fn run(&self, gateway: &Gateway) {
         loop {
-            quorate_raft::beat(EVERY).await;
-            let (mut counted, mut samples) = (self.counted.lock(), self.samples.lock());
+            quorate_raft::aligned_tick(SAMPLE_INTERVAL).await;
+            let (mut counted, mut samples) = (self.counters.lock(), self.samples.lock());
             counted.swap(0, 1);
-            counted[1] = Counted::now(gateway);
-            if samples.len() == KEPT {
+            counted[1] = Counters::now(gateway);
+            if samples.len() == SAMPLES_MAX {
                 samples.pop_front();
             }
             samples.push_back(counted[1].since(&counted[0], gateway));
@@ -108,7 +113,7 @@ impl History {
 
     /// Of the last five to ten seconds.
     pub(super) fn now(&self, gateway: &Gateway) -> Sample {
-        Counted::now(gateway).since(&self.counted.lock()[0], gateway)
+        Counters::now(gateway).since(&self.counters.lock()[0], gateway)
     }
 
     /// The oldest first.
@@ -122,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_slowest_hundredth_is_found_between_its_bounds() {
+    fn p99_is_interpolated_between_bucket_bounds() {
         assert_eq!(p99_ms(&[0; 13]), None);
         assert_eq!(p99_ms(&[98, 0, 0, 2]), Some(0.75));
         assert_eq!(p99_ms(&[0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1]), Some(10_000.0));

@@ -8,7 +8,7 @@ use std::path::{Component, Path, PathBuf};
 
 /// An amount of memory, and where it was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Available {
+pub(super) struct AvailableMemory {
     pub bytes: u64,
     /// The file that sets the limit; `None` for the machine's memory.
     pub cgroup_file: Option<PathBuf>,
@@ -23,7 +23,7 @@ enum Version {
     V2,
 }
 
-impl Available {
+impl AvailableMemory {
     /// `None` on systems without Linux's `/proc`.
     pub fn read(file: ReadFile<'_>) -> Option<Self> {
         let kib = file(Path::new("/proc/meminfo")).and_then(|text| field(&text, "MemTotal:"))?;
@@ -35,7 +35,7 @@ impl Available {
     }
 }
 
-impl fmt::Display for Available {
+impl fmt::Display for AvailableMemory {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.cgroup_file {
             Some(file) => write!(formatter, "the cgroup limit of {} MiB in {}", self.bytes >> 20, file.display()),
@@ -74,7 +74,7 @@ impl Mount {
     }
 
     /// The limits of the process's group and of its ancestors. `groups` is the text of `/proc/self/cgroup`.
-    fn limits(&self, groups: &str, file: ReadFile<'_>) -> Vec<Available> {
+    fn limits(&self, groups: &str, file: ReadFile<'_>) -> Vec<AvailableMemory> {
         let Some(own) = self.own_group(groups) else { return Vec::new() };
         let names: &[&str] = match self.version {
             Version::V1 => &["memory.limit_in_bytes", "memory.stat"],
@@ -85,7 +85,7 @@ impl Mount {
             let text = file(&path)?;
             // The statistics also cover ancestors that a container cannot see.
             let bytes = text.trim().parse().ok().or_else(|| field(&text, "hierarchical_memory_limit"))?;
-            Some(Available { bytes, cgroup_file: Some(path) })
+            Some(AvailableMemory { bytes, cgroup_file: Some(path) })
         };
         let paths = own.ancestors().flat_map(|group| names.iter().map(move |name| self.point.join(group).join(name)));
         paths.filter_map(limit).collect()
@@ -126,12 +126,12 @@ mod tests {
         let file = |path: &Path| {
             proc.iter().chain(limits).find(|(name, _)| Path::new(name) == path).map(|(_, text)| (*text).to_owned())
         };
-        Available::read(&file).unwrap().to_string()
+        AvailableMemory::read(&file).unwrap().to_string()
     }
 
     #[test]
     fn without_a_lower_limit_the_machine_counts() {
-        assert_eq!(Available::read(&|_| None), None);
+        assert_eq!(AvailableMemory::read(&|_| None), None);
         assert_eq!(available("", "", &[]), MACHINE);
         assert_eq!(available("x - cgroup2\n - \n", ":\n0::", &[]), MACHINE);
         for unlimited in ["max\n", "", "-1", "68719476736\n"] {

@@ -9,10 +9,10 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use quorate_levels::Feature;
 
-use super::{Applier, Effect, Fatal, Publish, next_key};
-use crate::command::Applied;
+use super::{Applier, Effect, FatalError, Publish, next_key};
+use crate::command::ApplyResult;
 use crate::protocol::{Span, TxnId, is_system_key};
-use crate::store::backlog::Leftover;
+use crate::store::backlog::BacklogEntry;
 use crate::store::kv::{Family, KeyRange};
 use crate::store::record::{self, LoggedWrite, StagedRecord, VersionHead};
 
@@ -36,21 +36,26 @@ struct Version<'a> {
 }
 
 impl Applier<'_> {
-    pub(super) fn stage(&mut self, txn: TxnId, batch: u32, writes: Vec<LoggedWrite>) -> Result<Applied, Fatal> {
-        if let Some(settled) = self.settled(txn)? {
-            return Ok(settled);
+    pub(super) fn stage(
+        &mut self,
+        txn: TxnId,
+        batch: u32,
+        writes: Vec<LoggedWrite>,
+    ) -> Result<ApplyResult, FatalError> {
+        if let Some(recorded) = self.recorded_result(txn)? {
+            return Ok(recorded);
         }
         let batches = self.replicated.staged.get(&txn).map_or(0, |staged| staged.batches);
         if batch < batches {
-            return Ok(Applied::Done);
+            return Ok(ApplyResult::Done);
         }
         if batch > batches || writes.is_empty() {
-            return Ok(Applied::Ignored);
+            return Ok(ApplyResult::Ignored);
         }
         let first = writes.iter().map(|write| &write.key).min().expect("there is at least one write").clone();
         let last = writes.iter().map(|write| &write.key).max().expect("there is at least one write").clone();
         let (first, last) = (Bytes::copy_from_slice(&first), Bytes::copy_from_slice(&last));
-        self.make_way_for(&writes)?;
+        self.install_before_staging(&writes)?;
         for LoggedWrite { key, value } in &writes {
             let entry = |out: &mut Vec<u8>| record::put_staged(out, txn, value.as_deref());
             self.batch.put_with(Family::Staged, |out| out.extend_from_slice(key), entry);
@@ -66,7 +71,7 @@ impl Applier<'_> {
         self.batch.put_staged_record(txn, &staged);
         self.replicated.staged.insert(txn, staged);
         self.effects.push(Effect::Staged);
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
     /// Makes all writes of a committed transaction visible: its last `writes`, whose keys it gives, and those that it has staged, whose span.
@@ -75,12 +80,12 @@ impl Applier<'_> {
         writes: Vec<LoggedWrite>,
         head: VersionHead,
         publish: Publish<'_>,
-    ) -> Result<(Vec<Bytes>, Option<Span>), Fatal> {
-        let Some(mut left) = self.take_staged(head.txn, publish)? else {
+    ) -> Result<(Vec<Bytes>, Option<Span>), FatalError> {
+        let Some(mut backlog_entry) = self.take_staged(head.txn, publish)? else {
             return Ok((self.install_all(writes, head)?, None));
         };
-        left.committed = Some([head.prepare, head.commit, head.outcome]);
-        let span = Span::range(left.start.clone(), left.end.clone());
+        backlog_entry.committed = Some([head.prepare, head.commit, head.outcome]);
+        let span = Span::range(backlog_entry.start.clone(), backlog_entry.end.clone());
         let keys = self.install_all(writes, head)?;
         for key in keys.iter().filter(|key| span.contains(key)) {
             // Written again since it was staged.
@@ -88,42 +93,42 @@ impl Applier<'_> {
                 self.batch.delete(Family::Staged, key);
             }
         }
-        self.leave(head.txn, left)?;
+        self.move_to_backlog(head.txn, backlog_entry)?;
         Ok((keys, Some(span)))
     }
 
     /// Drops all staged writes of a transaction.
-    pub(super) fn drop_staged(&mut self, txn: TxnId, publish: Publish<'_>) -> Result<(), Fatal> {
-        let Some(left) = self.take_staged(txn, publish)? else { return Ok(()) };
-        if self.has_others_within(txn, &left.start, &left.end) {
-            return self.leave(txn, left);
+    pub(super) fn drop_staged(&mut self, txn: TxnId, publish: Publish<'_>) -> Result<(), FatalError> {
+        let Some(backlog_entry) = self.take_staged(txn, publish)? else { return Ok(()) };
+        if self.overlaps_other_staged(txn, &backlog_entry.start, &backlog_entry.end) {
+            return self.move_to_backlog(txn, backlog_entry);
         }
-        self.batch.delete_range(Family::Staged, left.start, left.end);
+        self.batch.delete_range(Family::Staged, backlog_entry.start, backlog_entry.end);
         self.forget_staged(txn);
         Ok(())
     }
 
     /// What a transaction that ends has staged, if anything: all of it is in the store then, and the backlog has room for it.
-    fn take_staged(&mut self, txn: TxnId, publish: Publish<'_>) -> Result<Option<Leftover>, Fatal> {
+    fn take_staged(&mut self, txn: TxnId, publish: Publish<'_>) -> Result<Option<BacklogEntry>, FatalError> {
         let Some(StagedRecord { first, last, .. }) = self.replicated.staged.get(&txn).cloned() else {
             return Ok(None);
         };
-        self.shorten_backlog(BACKLOG_MAX - 1, publish)?;
-        self.cut(publish)?;
-        Ok(Some(Leftover { start: first, end: next_key(&last), committed: None }))
+        self.drain_backlog_to(BACKLOG_MAX - 1, publish)?;
+        self.write_batch(publish)?;
+        Ok(Some(BacklogEntry { start: first, end: next_key(&last), committed: None }))
     }
 
     /// Leaves a transaction's staged writes to the backlog; where there is none, works them off.
-    fn leave(&mut self, txn: TxnId, mut left: Leftover) -> Result<(), Fatal> {
+    fn move_to_backlog(&mut self, txn: TxnId, mut backlog_entry: BacklogEntry) -> Result<(), FatalError> {
         if self.replicated.level >= Feature::DeferredInstall.level() {
-            self.batch.put_leftover(txn, Some(&left));
-            self.replicated.backlog.insert(txn, left);
+            self.batch.put_backlog_entry(txn, Some(&backlog_entry));
+            self.replicated.backlog.insert(txn, backlog_entry);
         } else {
-            while left.start < left.end {
+            while backlog_entry.start < backlog_entry.end {
                 // Without a position: the command is not done, and a replay finds the rest of its staged writes.
                 self.store.write(std::mem::take(&mut self.batch))?;
                 self.rows.clear();
-                self.work_off(txn, &mut left, CHUNK_WRITES)?;
+                self.process_chunk(txn, &mut backlog_entry, CHUNK_WRITES)?;
             }
         }
         self.forget_staged(txn);
@@ -137,46 +142,51 @@ impl Applier<'_> {
     }
 
     /// Works off a chunk of what a transaction has in the backlog, if it has anything.
-    pub(super) fn install_chunk(&mut self, txn: TxnId, writes: usize, publish: Publish<'_>) -> Result<Applied, Fatal> {
-        let Some(mut left) = self.replicated.backlog.get(&txn).cloned() else { return Ok(Applied::Done) };
-        self.cut(publish)?;
-        self.work_off(txn, &mut left, writes)?;
-        let left = (left.start < left.end).then_some(left);
-        self.batch.put_leftover(txn, left.as_ref());
-        match left {
-            Some(left) => self.replicated.backlog.insert(txn, left),
+    pub(super) fn install_chunk(
+        &mut self,
+        txn: TxnId,
+        writes: usize,
+        publish: Publish<'_>,
+    ) -> Result<ApplyResult, FatalError> {
+        let Some(mut backlog_entry) = self.replicated.backlog.get(&txn).cloned() else { return Ok(ApplyResult::Done) };
+        self.write_batch(publish)?;
+        self.process_chunk(txn, &mut backlog_entry, writes)?;
+        let backlog_entry = (backlog_entry.start < backlog_entry.end).then_some(backlog_entry);
+        self.batch.put_backlog_entry(txn, backlog_entry.as_ref());
+        match backlog_entry {
+            Some(backlog_entry) => self.replicated.backlog.insert(txn, backlog_entry),
             None => self.replicated.backlog.remove(&txn),
         };
-        Ok(Applied::Done)
+        Ok(ApplyResult::Done)
     }
 
     /// Works until no more than so many transactions are in the backlog, however long it takes. The last of it is left in the batch.
-    pub(super) fn shorten_backlog(&mut self, most: usize, publish: Publish<'_>) -> Result<(), Fatal> {
-        while let Some(txn) = self.replicated.backlog.keys().nth_back(most) {
+    pub(super) fn drain_backlog_to(&mut self, limit: usize, publish: Publish<'_>) -> Result<(), FatalError> {
+        while let Some(txn) = self.replicated.backlog.keys().nth_back(limit) {
             self.install_chunk(*txn, CHUNK_WRITES, publish)?;
         }
         Ok(())
     }
 
     /// To be called before anything is written to a key.
-    pub(super) fn install_uninstalled(&mut self, key: &Bytes) -> Result<(), Fatal> {
+    pub(super) fn install_from_backlog(&mut self, key: &Bytes) -> Result<(), FatalError> {
         // The store does not show what this batch has done.
-        if self.replicated.backlog.is_empty() || self.rows.contains_key(key) || self.breaks.backlog {
+        if self.replicated.backlog.is_empty() || self.rows.contains_key(key) || self.faults.ignore_backlog {
             return Ok(());
         }
-        let Some(version) = self.store.uninstalled(&self.replicated.backlog, key)? else { return Ok(()) };
+        let Some(version) = self.store.backlog_version(&self.replicated.backlog, key)? else { return Ok(()) };
         let (head, value) = VersionHead::split(&version).expect("it was encoded just now");
         self.batch.delete(Family::Staged, key);
         self.install(key, (!head.deleted).then_some(value), head)
     }
 
     /// Installs what the backlog has of keys that are about to be staged anew.
-    fn make_way_for(&mut self, writes: &[LoggedWrite]) -> Result<(), Fatal> {
-        if self.replicated.backlog.is_empty() || self.breaks.backlog {
+    fn install_before_staging(&mut self, writes: &[LoggedWrite]) -> Result<(), FatalError> {
+        if self.replicated.backlog.is_empty() || self.faults.ignore_backlog {
             return Ok(());
         }
         let keys: Vec<&[u8]> = writes.iter().map(|write| &write.key[..]).collect();
-        let uninstalled = self.store.uninstalled_among(&self.replicated.backlog, &keys)?;
+        let uninstalled = self.store.backlog_versions(&self.replicated.backlog, &keys)?;
         // The store does not show what this batch has done.
         let due = uninstalled.iter().filter(|(at, _)| !self.rows.contains_key(keys[*at])).map(|(at, version)| {
             let (head, value) = VersionHead::split(version).expect("it was encoded just now");
@@ -186,12 +196,12 @@ impl Applier<'_> {
     }
 
     /// Installs many ascending writes with one pass over the store. `false` if they have to be installed one by one.
-    pub(super) fn install_sorted(&mut self, writes: &[LoggedWrite], head: VersionHead) -> Result<bool, Fatal> {
+    pub(super) fn install_sorted(&mut self, writes: &[LoggedWrite], head: VersionHead) -> Result<bool, FatalError> {
         if writes.len() < SORTED_WRITES_MIN || !writes.is_sorted_by(|a, b| a.key < b.key) {
             return Ok(false);
         }
         let (start, end) = (&writes[0].key, next_key(&writes[writes.len() - 1].key));
-        if self.replicated.backlog.values().any(|left| left.overlaps(start, &end))
+        if self.replicated.backlog.values().any(|backlog_entry| backlog_entry.overlaps(start, &end))
             || (!self.rows.is_empty() && writes.iter().any(|write| self.rows.contains_key(&write.key)))
         {
             return Ok(false);
@@ -209,7 +219,7 @@ impl Applier<'_> {
     }
 
     /// [`Applier::install`] for keys that this batch has not written.
-    fn install_many(&mut self, versions: &[Version<'_>]) -> Result<(), Fatal> {
+    fn install_many(&mut self, versions: &[Version<'_>]) -> Result<(), FatalError> {
         let keys: Vec<&[u8]> = versions.iter().map(|version| &version.key[..]).collect();
         let (store, mut are_new, mut failed) = (self.store, vec![true; keys.len()], None);
         store.kv().get_many(
@@ -227,18 +237,18 @@ impl Applier<'_> {
         failed.map_or(Ok(()), Err)
     }
 
-    /// Installs or drops what a transaction has among the first `most` staged writes of what is left of it, and moves the start of that.
-    fn work_off(&mut self, txn: TxnId, left: &mut Leftover, most: usize) -> Result<(), Fatal> {
-        let (mut next, mut met, mut bytes) = (left.end.clone(), 0, 0);
+    /// Installs or drops what a transaction has among the first `limit` staged writes of what is left of it, and moves the start of that.
+    fn process_chunk(&mut self, txn: TxnId, backlog_entry: &mut BacklogEntry, limit: usize) -> Result<(), FatalError> {
+        let (mut next, mut visited, mut bytes) = (backlog_entry.end.clone(), 0, 0);
         // The keys and values of its own writes in one buffer, and where each lies.
         let (mut buffer, mut places) = (Vec::new(), Vec::new());
-        let range = KeyRange { start: Some(&left.start), end: Some(&left.end), reverse: false };
+        let range = KeyRange { start: Some(&backlog_entry.start), end: Some(&backlog_entry.end), reverse: false };
         self.store.kv().scan(Family::Staged, range, &mut |key, entry| {
-            if bytes >= CHUNK_BYTES || met >= most {
+            if bytes >= CHUNK_BYTES || visited >= limit {
                 next = Bytes::copy_from_slice(key);
                 return Ok(ControlFlow::Break(()));
             }
-            (met, bytes) = (met + 1, bytes + key.len() + entry.len());
+            (visited, bytes) = (visited + 1, bytes + key.len() + entry.len());
             let (owner, value) = record::decode_staged(entry).map_err(|_| self.store.malformed(Family::Staged))?;
             if owner == txn {
                 let mut put = |bytes: &[u8]| {
@@ -251,34 +261,34 @@ impl Applier<'_> {
         })?;
         let buffer = Bytes::from(buffer);
         // Deletions of single keys would be walked, all in one apply, by the next transaction whose keys lie on both sides of them.
-        if places.len() < met {
+        if places.len() < visited {
             places.iter().for_each(|(key, _)| self.batch.delete(Family::Staged, &buffer[key.clone()]));
         } else {
-            self.batch.delete_range(Family::Staged, &left.start, &next);
+            self.batch.delete_range(Family::Staged, &backlog_entry.start, &next);
         }
         let versions = places.into_iter().filter_map(|(key, value)| {
-            let head = left.head(txn, value.is_none())?;
+            let head = backlog_entry.head(txn, value.is_none())?;
             Some(Version { key: buffer.slice(key), value: value.map(|value| &buffer[value]), head })
         });
         // Readers know the thresholds: the batch was cut after they last rose.
-        if left.has_no_past(self.replicated.ledger.readable_from(self.replicated.garbage)) {
+        if backlog_entry.needs_no_history(self.replicated.ledger.readable_from(self.replicated.gc_threshold)) {
             versions.for_each(|Version { key, value, head }| self.put_version(&key, value, head));
         } else {
             self.install_many(&versions.collect::<Vec<_>>())?;
         }
-        left.start = next;
-        self.effects.push(Effect::Installed(met));
-        if left.committed.is_some() {
+        backlog_entry.start = next;
+        self.effects.push(Effect::Installed(visited));
+        if backlog_entry.committed.is_some() {
             crate::failpoint::hit("element.while_installing");
         }
         Ok(())
     }
 
     /// Whether staged writes of other transactions may lie in `[start, end)`.
-    fn has_others_within(&self, txn: TxnId, start: &[u8], end: &[u8]) -> bool {
+    fn overlaps_other_staged(&self, txn: TxnId, start: &[u8], end: &[u8]) -> bool {
         let mut open = self.replicated.staged.iter().filter(|(other, _)| **other != txn);
         let mut ended = self.replicated.backlog.iter().filter(|(other, _)| **other != txn);
         open.any(|(_, staged)| staged.first < end && start <= staged.last)
-            || ended.any(|(_, left)| left.overlaps(start, end))
+            || ended.any(|(_, backlog_entry)| backlog_entry.overlaps(start, end))
     }
 }

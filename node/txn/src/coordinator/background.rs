@@ -14,70 +14,77 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::error::TxnError;
-use super::ids::Unfinished;
-use super::link::{Job, News, SetLink};
-use super::shared::{Backoff, Shared, unexpected};
+use super::ids::TxnIdGuard;
+use super::link::{DeliveryJob, Notification, SetLink};
+use super::shared::{Backoff, CoordinatorState, unexpected};
 use crate::clock::Timestamp;
 use crate::protocol::{Failure, Operation, Outcome, Reply, SetId, TxnId, TxnStatus, any_ended};
 
 /// A transaction that may be prepared or committed, and whose session is gone or has given up.
 #[derive(Debug)]
 pub(crate) struct InDoubt {
-    pub(crate) txn: Arc<Unfinished>,
+    pub(crate) txn: Arc<TxnIdGuard>,
     pub(crate) participants: Vec<SetId>,
 }
 
 /// Delivers the news of one set, many at a time, each until it has arrived.
-pub(crate) async fn tell(shared: Arc<Shared>, link: Arc<SetLink>, mut queue: mpsc::UnboundedReceiver<Job>) {
-    let mut on_the_way = FuturesUnordered::new();
-    let most = shared.config.outcomes_in_flight;
+pub(crate) async fn run_delivery_queue(
+    shared: Arc<CoordinatorState>,
+    link: Arc<SetLink>,
+    mut queue: mpsc::UnboundedReceiver<DeliveryJob>,
+) {
+    let mut in_flight = FuturesUnordered::new();
+    let limit = shared.config.outcomes_in_flight;
     loop {
         tokio::select! {
             biased;
-            Some(()) = on_the_way.next(), if !on_the_way.is_empty() => {}
-            Some(job) = queue.recv(), if on_the_way.len() < most => on_the_way.push(deliver(&shared, &link, job)),
+            Some(()) = in_flight.next(), if !in_flight.is_empty() => {}
+            Some(job) = queue.recv(), if in_flight.len() < limit => in_flight.push(deliver(&shared, &link, job)),
             else => return,
         }
     }
 }
 
-async fn deliver(shared: &Shared, link: &SetLink, job: Job) {
+async fn deliver(shared: &CoordinatorState, link: &SetLink, job: DeliveryJob) {
     let txn = job.txn.txn();
-    let operation = match job.news {
-        News::Outcome(outcome) => Operation::Resolve { txn, outcome },
-        News::Unlock => Operation::Unlock { txn },
+    let operation = match job.notification {
+        Notification::Outcome(outcome) => Operation::Resolve { txn, outcome },
+        Notification::Unlock => Operation::Unlock { txn },
     };
     let mut backoff = Backoff::new();
-    let mut looking = None;
+    let mut probe_guard = None;
     loop {
         let known = link.term();
-        let result = shared.call(link, operation.clone()).await.map(|response| match (response.result, job.news) {
-            // A deposed leader knows nothing of what was locked or staged at its successor.
-            (Ok(_), News::Unlock) if response.term < known => Err(Failure::NotLeader { hint: None }),
-            (result, _) => result,
-        });
+        let result =
+            shared.call(link, operation.clone()).await.map(|response| match (response.result, job.notification) {
+                // A deposed leader knows nothing of what was locked or staged at its successor.
+                (Ok(_), Notification::Unlock) if response.term < known => Err(Failure::NotLeader { hint: None }),
+                (result, _) => result,
+            });
         if !matches!(&result, Ok(Err(Failure::NotLeader { .. })) | Err(_)) {
-            looking = None;
+            probe_guard = None;
         }
-        match (result, job.news) {
-            (Ok(Ok(Reply::Resolved(recorded))), News::Outcome(told)) => {
+        match (result, job.notification) {
+            (Ok(Ok(Reply::Resolved(recorded))), Notification::Outcome(told)) => {
                 if recorded != told {
-                    shared.violated(&format!("{txn:?} is {told:?}, replica set {} has {recorded:?}", link.set));
+                    shared.report_violation(&format!("{txn:?} is {told:?}, replica set {} has {recorded:?}", link.set));
                 }
                 return;
             }
-            (Ok(Ok(Reply::Done)), News::Unlock) => return,
+            (Ok(Ok(Reply::Done)), Notification::Unlock) => return,
             // Below its own watermark or fenced: there is nothing left to tell.
             (Ok(Err(Failure::Refused(_))), _) => return,
             (Ok(Ok(other)), _) => {
                 tracing::error!(set = link.set, ?txn, ?other, "unexpected answer to an outcome");
             }
-            (Err(_), _) if shared.has_ended(link.set) => return,
+            (Err(_), _) if shared.has_set_ended(link.set) => return,
             // While a set is down much gathers for it: one message looks whether it is back, and the others go when that has arrived.
-            (Ok(Err(Failure::NotLeader { .. })) | Err(_), _) if looking.is_none() => match link.looking.try_lock() {
-                Ok(alone) => looking = Some(alone),
-                Err(_) => drop(link.looking.lock().await),
-            },
+            (Ok(Err(Failure::NotLeader { .. })) | Err(_), _) if probe_guard.is_none() => {
+                match link.leader_probe.try_lock() {
+                    Ok(alone) => probe_guard = Some(alone),
+                    Err(_) => drop(link.leader_probe.lock().await),
+                }
+            }
             (Ok(Err(_)) | Err(_), _) => {}
         }
         backoff.pause().await;
@@ -85,55 +92,58 @@ async fn deliver(shared: &Shared, link: &SetLink, job: Job) {
 }
 
 /// Resolves what sessions left in doubt, and sends signs of life.
-pub(crate) async fn keep(shared: Arc<Shared>, mut in_doubt: mpsc::UnboundedReceiver<InDoubt>) {
+pub(crate) async fn run_heartbeats_and_recovery(
+    shared: Arc<CoordinatorState>,
+    mut in_doubt: mpsc::UnboundedReceiver<InDoubt>,
+) {
     let mut work: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
-    let mut beat = tokio::time::interval(shared.config.heartbeat);
-    beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut all_at, mut rests) = (Instant::now(), false);
+    let mut ticker = tokio::time::interval(shared.config.heartbeat);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut all_at, mut is_idle) = (Instant::now(), false);
     loop {
         tokio::select! {
             biased;
             Some(()) = work.next(), if !work.is_empty() => {}
             Some(found) = in_doubt.recv() => work.push(Box::pin(resolve(Arc::clone(&shared), found))),
-            now = beat.tick() => {
+            now = ticker.tick() => {
                 let all = now >= all_at;
                 if all {
                     all_at = (shared.config.next_idle_heartbeat)(now, shared.config.heartbeat_idle);
                 }
-                let ended = shared.sets.successions();
+                let ended = shared.router.set_replacements();
                 for link in shared.links().into_iter().filter(|link| !any_ended(&ended, &[link.set])) {
-                    if (all || link.held()) && !link.beating.swap(true, std::sync::atomic::Ordering::AcqRel) {
-                        work.push(Box::pin(sign_of_life(Arc::clone(&shared), link)));
+                    if (all || link.has_lock_holders()) && !link.heartbeat_in_flight.swap(true, std::sync::atomic::Ordering::AcqRel) {
+                        work.push(Box::pin(send_heartbeat(Arc::clone(&shared), link)));
                     }
                 }
-                rests = !shared.links().iter().any(|link| link.held());
-                if rests {
-                    beat.reset_at(all_at);
+                is_idle = !shared.links().iter().any(|link| link.has_lock_holders());
+                if is_idle {
+                    ticker.reset_at(all_at);
                 }
             }
-            () = shared.first_hold.notified(), if rests => {
-                rests = false;
-                beat.reset();
+            () = shared.first_lock_holder.notified(), if is_idle => {
+                is_idle = false;
+                ticker.reset();
             }
         }
     }
 }
 
-async fn sign_of_life(shared: Arc<Shared>, link: Arc<SetLink>) {
+async fn send_heartbeat(shared: Arc<CoordinatorState>, link: Arc<SetLink>) {
     // A lost one is followed by the next.
     let _ = tokio::time::timeout(Duration::from_secs(1), shared.call(&link, Operation::Heartbeat)).await;
-    link.beating.store(false, std::sync::atomic::Ordering::Release);
+    link.heartbeat_in_flight.store(false, std::sync::atomic::Ordering::Release);
 }
 
-async fn resolve(shared: Arc<Shared>, found: InDoubt) {
+async fn resolve(shared: Arc<CoordinatorState>, found: InDoubt) {
     let links: Vec<_> = found.participants.iter().map(|set| shared.link(*set)).collect();
     let txn = found.txn.txn();
-    let settled = settle(&shared, txn, &links, vec![None; links.len()], None).await;
+    let settled = query_outcome(&shared, txn, &links, vec![None; links.len()], None).await;
     match settled {
         Ok(Some(outcome)) => {
             tracing::info!(?txn, ?outcome, "resolved a transaction in doubt");
             for link in &links {
-                link.tell(News::Outcome(outcome), &found.txn);
+                link.notify(Notification::Outcome(outcome), &found.txn);
             }
         }
         // All participants had it and have forgotten it; or one has ended, and the others must not forget it before they have settled it.
@@ -153,8 +163,8 @@ async fn resolve(shared: Arc<Shared>, found: InDoubt) {
 /// nothing of it (`docs/internals/commit-protocol.md`, "In-doubt transactions"). `prepared` says what is known already.
 /// `Ok(None)`: it was
 /// forgotten, a participant has ended, or the time given is over.
-pub(crate) async fn settle(
-    shared: &Shared,
+pub(crate) async fn query_outcome(
+    shared: &CoordinatorState,
     txn: TxnId,
     links: &[Arc<SetLink>],
     prepared: Vec<Option<Timestamp>>,
@@ -164,8 +174,8 @@ pub(crate) async fn settle(
     let ask = async {
         let mut highest = prepared.iter().flatten().max().copied();
         let missing = links.iter().zip(&prepared).filter(|(_, at)| at.is_none()).map(|(link, _)| link);
-        let mut answers: FuturesUnordered<_> = missing.map(|link| inquire(shared, link, txn, true)).collect();
-        while let Some(status) = answers.next().await {
+        let mut responses: FuturesUnordered<_> = missing.map(|link| inquire(shared, link, txn, true)).collect();
+        while let Some(status) = responses.next().await {
             if let Err(TxnError::Unavailable { .. }) = status {
                 return Ok(None);
             }
@@ -186,13 +196,18 @@ pub(crate) async fn settle(
 }
 
 /// Asks one set about a transaction until it answers, or has ended.
-pub(crate) async fn inquire(shared: &Shared, link: &SetLink, txn: TxnId, refuse: bool) -> Result<TxnStatus, TxnError> {
+pub(crate) async fn inquire(
+    shared: &CoordinatorState,
+    link: &SetLink,
+    txn: TxnId,
+    refuse: bool,
+) -> Result<TxnStatus, TxnError> {
     let mut backoff = Backoff::new();
     loop {
-        match shared.ask(link, Some(txn), Operation::Inquire { txn, refuse }).await {
+        match shared.request_with_retry(link, Some(txn), Operation::Inquire { txn, refuse }).await {
             Ok(Reply::Status(status)) => return Ok(status),
             Ok(other) => return Err(unexpected("Status", &other)),
-            Err(TxnError::Unavailable { .. }) if !shared.has_ended(link.set) => backoff.pause().await,
+            Err(TxnError::Unavailable { .. }) if !shared.has_set_ended(link.set) => backoff.pause().await,
             Err(error) => return Err(error),
         }
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::failpoint::breaks;
+use crate::failpoint::is_rule_disabled;
 
 /// Bounds of a coordinator.
 #[derive(Clone, Debug)]
@@ -13,7 +13,7 @@ pub struct Config {
     /// commit is asked after before its outcome is called unknown (40003).
     pub replica_set_timeout: Duration,
     /// How long one message may take beyond what its receiver was allowed to wait; then its answer counts as lost.
-    pub answer_timeout: Duration,
+    pub response_timeout: Duration,
     /// How long a locked key or an unresolved intent is waited for (40001).
     pub lock_timeout: Duration,
     /// When a transaction that waits for a lock first looks whether it is in a deadlock.
@@ -21,7 +21,7 @@ pub struct Config {
     /// How long a read waits for this instance's own element to catch up before it goes to the leader.
     pub follower_lag: Duration,
     /// How long a set may take to freeze for a cut before the others are thawed again.
-    pub freeze_patience: Duration,
+    pub freeze_timeout: Duration,
     /// Between two signs of life to a set where locks are held. Leaders drop the locks of a silent gateway.
     pub heartbeat: Duration,
     /// Between two signs of life to every other set; they carry the watermark and the oldest snapshot.
@@ -44,61 +44,61 @@ pub struct Config {
     /// Called when work behind the sessions has panicked: outcomes would not be told any more, so the process must end.
     pub on_panic: fn(&str),
     #[doc(hidden)]
-    pub breaks: Breaks,
+    pub faults: InjectedFaults,
 }
 
 /// Rules left out, to prove that tests notice. All false in every real coordinator.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
-pub struct Breaks {
+pub struct InjectedFaults {
     /// Answer from several sets, or without proof, without validation (rules 7 and 11).
-    pub validation: bool,
+    pub skip_validation: bool,
     /// Report an unknown outcome as failed (rule 6).
-    pub unknown: bool,
+    pub unknown_as_failed: bool,
     /// Acknowledge a commit when one participant of several has refused.
     pub early_ack: bool,
     /// Take the snapshot up past uncertain versions without looking at what was read before (rule 3).
-    pub raise: bool,
+    pub advance_unvalidated: bool,
     /// Take the highest of the sets' timestamps for a cut without freezing them (rule 17).
-    pub cut: bool,
+    pub skip_freeze: bool,
     /// A partial cut freezes only the sets that it reads (rule 17).
-    pub partial_cut: bool,
+    pub skip_participant_freeze: bool,
     /// Call a transaction finished although its outcome is not told everywhere (rule 10).
-    pub forget: bool,
+    pub early_watermark: bool,
     /// Repeat a commit that lost with its writes alone, without reading again.
-    pub read_again: bool,
+    pub retry_without_reading: bool,
     /// Call an epoch complete that only its first set has marked (rule 20).
-    pub mark: bool,
+    pub mark_first_set_only: bool,
     /// Give out what a view has read in several sets without validation (rule 22).
-    pub view: bool,
+    pub skip_view_validation: bool,
     /// Lock a row that is newer than the view which it must be seen in (rule 22).
-    pub newer: bool,
+    pub lock_newer_rows: bool,
     /// Trust in locks: do not validate what was read under them (rule 22).
-    pub locked: bool,
+    pub skip_locked_validation: bool,
     /// Never find a deadlock (rule 13).
-    pub deadlocks: bool,
+    pub ignore_deadlocks: bool,
     /// Forget that a key was read once it is staged, without validating it then (rule 26).
-    pub staged_reads: bool,
+    pub skip_staged_validation: bool,
     /// Keep the results of a batch's other sets when one set moves the snapshot (rule 3).
-    pub batch: bool,
+    pub keep_stale_batch: bool,
     /// Keep the locks of a parallel round while waiting for a lock in an earlier set (rule 13).
-    pub lock_order: bool,
+    pub ignore_lock_order: bool,
     /// Look for changes of scanned rows only from the transaction's snapshot on, although the view is older (rule 30).
-    pub scanned: bool,
+    pub ignore_view_snapshot: bool,
     /// Commit although an explicit lock was lost, if its row is unchanged (rule 33).
-    pub explicit_locks: bool,
+    pub ignore_explicit_locks: bool,
 }
 
 impl Default for Config {
     fn default() -> Self {
         Config {
             replica_set_timeout: Duration::from_secs(5),
-            answer_timeout: Duration::from_secs(3),
+            response_timeout: Duration::from_secs(3),
             lock_timeout: Duration::from_secs(30),
             deadlock_timeout: Duration::from_millis(100),
             follower_lag: Duration::from_millis(10),
-            freeze_patience: Duration::from_millis(250),
+            freeze_timeout: Duration::from_millis(250),
             heartbeat: Duration::from_millis(150),
             heartbeat_idle: Duration::from_secs(1),
             next_idle_heartbeat: |now, interval| now + interval,
@@ -109,13 +109,13 @@ impl Default for Config {
             batch_timeout: Duration::from_millis(300),
             background: None,
             on_panic: |what| tracing::error!("{what}"),
-            breaks: Breaks {
-                early_ack: breaks("rule.all_prepare"),
-                read_again: breaks("rule.read_again"),
-                view: breaks("rule.view"),
-                newer: breaks("rule.newer"),
-                explicit_locks: breaks("rule.explicit_locks"),
-                ..Breaks::default()
+            faults: InjectedFaults {
+                early_ack: is_rule_disabled("rule.all_prepare"),
+                retry_without_reading: is_rule_disabled("rule.read_again"),
+                skip_view_validation: is_rule_disabled("rule.view"),
+                lock_newer_rows: is_rule_disabled("rule.newer"),
+                ignore_explicit_locks: is_rule_disabled("rule.explicit_locks"),
+                ..InjectedFaults::default()
             },
         }
     }

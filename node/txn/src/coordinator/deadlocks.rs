@@ -9,35 +9,35 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use super::error::{RetryCause, TxnError};
-use super::shared::Shared;
-use crate::protocol::{Operation, Reply, TxnId, Waiting};
+use super::shared::CoordinatorState;
+use crate::protocol::{Operation, Reply, TxnId, WaitEdge};
 
 /// The pauses between two looks double up to this, unless `deadlock_timeout` is longer.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// How long one look waits for a set.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl Shared {
-    pub(crate) async fn waits(&self) -> Vec<Waiting> {
-        let links = self.links().into_iter().filter(|link| !self.has_ended(link.set));
-        let answers = links.map(|link| async move {
+impl CoordinatorState {
+    pub(crate) async fn wait_graph(&self) -> Vec<WaitEdge> {
+        let links = self.links().into_iter().filter(|link| !self.has_set_ended(link.set));
+        let responses = links.map(|link| async move {
             let response =
-                tokio::time::timeout(ANSWER_PATIENCE, self.call(&link, Operation::Waits)).await.ok()?.ok()?;
-            if let Ok(Reply::Waits(waits)) = response.result { Some(waits) } else { None }
+                tokio::time::timeout(RESPONSE_TIMEOUT, self.call(&link, Operation::WaitGraph)).await.ok()?.ok()?;
+            if let Ok(Reply::WaitGraph(waits)) = response.result { Some(waits) } else { None }
         });
-        join_all(answers).await.into_iter().flatten().flatten().collect()
+        join_all(responses).await.into_iter().flatten().flatten().collect()
     }
 
-    /// Completes when a transaction that waits has to give up: in a deadlock, or with `leaves_doubt` behind one whose outcome does not come.
-    pub(crate) async fn watch_waiting(&self, txn: TxnId, leaves_doubt: bool) -> TxnError {
+    /// Completes when a transaction that waits has to give up: in a deadlock, or with `aborts_on_doubt` behind one whose outcome does not come.
+    pub(crate) async fn detect_deadlock(&self, txn: TxnId, aborts_on_doubt: bool) -> TxnError {
         let mut pause = self.config.deadlock_timeout;
         loop {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX).max(self.config.deadlock_timeout).max(Duration::from_millis(1));
-            let waits = Box::pin(self.waits()).await;
-            let circle = closing(&waits, txn).filter(|_| !self.config.breaks.deadlocks);
-            let doubt = || waits.iter().find(|wait| leaves_doubt && wait.txn == txn && wait.in_doubt);
-            let found = circle.map(|wait| (RetryCause::Deadlock, wait)).or_else(|| Some((RetryCause::Lock, doubt()?)));
+            let waits = Box::pin(self.wait_graph()).await;
+            let cycle = find_cycle_edge(&waits, txn).filter(|_| !self.config.faults.ignore_deadlocks);
+            let doubt = || waits.iter().find(|wait| aborts_on_doubt && wait.txn == txn && wait.in_doubt);
+            let found = cycle.map(|wait| (RetryCause::Deadlock, wait)).or_else(|| Some((RetryCause::Lock, doubt()?)));
             if let Some((cause, wait)) = found {
                 return TxnError::Retry { cause, key: wait.key.clone(), with: Some(wait.holder) };
             }
@@ -46,7 +46,7 @@ impl Shared {
 }
 
 /// The wait of `txn` that leads back to it through older transactions only.
-fn closing(waits: &[Waiting], txn: TxnId) -> Option<&Waiting> {
+fn find_cycle_edge(waits: &[WaitEdge], txn: TxnId) -> Option<&WaitEdge> {
     let rank = waits.iter().filter(|wait| wait.txn == txn).map(|wait| (wait.age, txn)).max()?;
     let mut waiters: BTreeMap<TxnId, Vec<TxnId>> = BTreeMap::new();
     for wait in waits.iter().filter(|wait| (wait.age, wait.txn) < rank) {
@@ -66,13 +66,13 @@ mod tests {
     /// Ages are the ids.
     fn victims(edges: &[(u64, u64)]) -> Vec<u64> {
         let wait =
-            |&(txn, holder)| Waiting { txn: TxnId(txn), age: txn, holder: TxnId(holder), key: None, in_doubt: false };
-        let waits: Vec<Waiting> = edges.iter().map(wait).collect();
-        (0..10).filter(|txn| closing(&waits, TxnId(*txn)).is_some()).collect()
+            |&(txn, holder)| WaitEdge { txn: TxnId(txn), age: txn, holder: TxnId(holder), key: None, in_doubt: false };
+        let waits: Vec<WaitEdge> = edges.iter().map(wait).collect();
+        (0..10).filter(|txn| find_cycle_edge(&waits, TxnId(*txn)).is_some()).collect()
     }
 
     #[test]
-    fn only_the_youngest_of_a_circle_gives_up() {
+    fn only_the_youngest_in_a_cycle_is_the_victim() {
         assert_eq!(victims(&[(3, 2), (2, 1)]), [0; 0]);
         assert_eq!(victims(&[(1, 5), (5, 3), (3, 1), (9, 5)]), [5]);
         assert_eq!(victims(&[(1, 2), (2, 1), (1, 4), (4, 1)]), [2, 4]);

@@ -13,17 +13,17 @@ use super::shared::unexpected;
 use super::{Coordinator, Transaction, TxnError};
 use crate::clock::Timestamp;
 use crate::protocol::{
-    ChangePage, Epoch, EpochOperation, EpochReply, Hold, Operation, Reply, Selection, SetId, Standing,
+    ChangePage, Epoch, EpochOperation, EpochReply, EpochSelector, EpochStatus, Hold, Operation, Reply, SetId,
 };
 
 /// Numbers that are tried for one cut.
 const NUMBERS_MAX: usize = 3;
 
 impl Coordinator {
-    async fn ask_of_epochs(&self, set: SetId, operation: EpochOperation) -> Result<EpochReply, TxnError> {
+    async fn epoch_request(&self, set: SetId, operation: EpochOperation) -> Result<EpochReply, TxnError> {
         match self
             .shared
-            .ask(&self.shared.link(set), None, Operation::Epochs(Box::new(operation)))
+            .request_with_retry(&self.shared.link(set), None, Operation::Epochs(Box::new(operation)))
             .await
             .map_err(TxnError::at_epoch)?
         {
@@ -33,19 +33,23 @@ impl Coordinator {
     }
 
     /// Asks all sets at once. Whether all have accepted, and how they stand.
-    async fn ask_all(&self, sets: &[SetId], operation: &EpochOperation) -> Result<(bool, Vec<Standing>), TxnError> {
-        let answers =
-            try_join_all(sets.iter().map(async |set| match self.ask_of_epochs(*set, operation.clone()).await? {
-                EpochReply::Standing { accepted, standing } => Ok((accepted, standing)),
-                other => Err(unexpected("Standing", &Reply::Epochs(Box::new(other)))),
+    async fn epoch_request_all(
+        &self,
+        sets: &[SetId],
+        operation: &EpochOperation,
+    ) -> Result<(bool, Vec<EpochStatus>), TxnError> {
+        let responses =
+            try_join_all(sets.iter().map(async |set| match self.epoch_request(*set, operation.clone()).await? {
+                EpochReply::EpochStatus { accepted, status } => Ok((accepted, status)),
+                other => Err(unexpected("EpochStatus", &Reply::Epochs(Box::new(other)))),
             }));
-        let (accepted, standings): (Vec<bool>, _) = answers.await?.into_iter().unzip();
-        Ok((!accepted.contains(&false), standings))
+        let (accepted, statuses): (Vec<bool>, _) = responses.await?.into_iter().unzip();
+        Ok((!accepted.contains(&false), statuses))
     }
 
     /// What these sets know of epochs, in their order; perhaps outdated.
-    pub async fn standings(&self, sets: &[SetId]) -> Result<Vec<Standing>, TxnError> {
-        Ok(self.ask_all(sets, &EpochOperation::Look).await?.1)
+    pub async fn epoch_statuses(&self, sets: &[SetId]) -> Result<Vec<EpochStatus>, TxnError> {
+        Ok(self.epoch_request_all(sets, &EpochOperation::Status).await?.1)
     }
 
     /// Makes an epoch of the cut that `reader` has taken, in `sets`: all that were read then. `marked` is the highest number that is
@@ -56,27 +60,27 @@ impl Coordinator {
         sets: &[SetId],
         mut marked: u64,
     ) -> Result<Option<Epoch>, TxnError> {
-        let at = reader.cut_at().ok_or_else(|| TxnError::Fatal("an epoch is made of a cut".into()))?;
+        let at = reader.global_snapshot_at().ok_or_else(|| TxnError::Fatal("an epoch is made of a cut".into()))?;
         let time_ms = self.shared.clock.time().physical_ms();
         for _ in 0..NUMBERS_MAX {
             let epoch = Epoch { number: marked + 1, at, time_ms, sets: sets.to_vec() };
-            let marking = if self.shared.config.breaks.mark { &sets[..1] } else { sets };
-            let (accepted, standings) = self.ask_all(marking, &EpochOperation::Mark(epoch.clone())).await?;
+            let marking = if self.shared.config.faults.mark_first_set_only { &sets[..1] } else { sets };
+            let (accepted, statuses) = self.epoch_request_all(marking, &EpochOperation::Mark(epoch.clone())).await?;
             if accepted {
-                self.ask_all(sets, &EpochOperation::Complete(epoch.clone())).await?;
+                self.epoch_request_all(sets, &EpochOperation::Complete(epoch.clone())).await?;
                 return Ok(Some(epoch));
             }
-            if standings.iter().any(|standing| standing.pinned.last().is_some_and(|last| *last >= at)) {
+            if statuses.iter().any(|status| status.pinned.last().is_some_and(|last| *last >= at)) {
                 break;
             }
-            marked = standings.iter().map(|standing| standing.marked).fold(marked + 1, u64::max);
+            marked = statuses.iter().map(|status| status.last_marked).fold(marked + 1, u64::max);
         }
         Ok(None)
     }
 
     /// Complete epochs that a set can be read at, the newest first. It knows all that were given out while it was one of their sets.
-    pub async fn find_epochs(&self, set: SetId, selection: Selection) -> Result<Vec<Epoch>, TxnError> {
-        match self.ask_of_epochs(set, EpochOperation::Find(selection)).await? {
+    pub async fn find_epochs(&self, set: SetId, selector: EpochSelector) -> Result<Vec<Epoch>, TxnError> {
+        match self.epoch_request(set, EpochOperation::Find(selector)).await? {
             EpochReply::Found(epochs) => Ok(epochs),
             other => Err(unexpected("Found", &Reply::Epochs(Box::new(other)))),
         }
@@ -92,7 +96,10 @@ impl Coordinator {
         (time, followed): (Duration, bool),
     ) -> Result<bool, TxnError> {
         let until = epochs.iter().copied().fold(self.shared.clock.now(), Timestamp::max).plus(time);
-        Ok(self.ask_all(sets, &EpochOperation::Hold(name, Hold { epochs, until, followed })).await?.0)
+        Ok(self
+            .epoch_request_all(sets, &EpochOperation::Hold(name, Hold { epochs, until, tracks_changes: followed }))
+            .await?
+            .0)
     }
 
     /// A piece of what differs in a set between the epochs `since` and `at`, from the beginning of a range; without `since` all its rows.
@@ -103,14 +110,14 @@ impl Coordinator {
         at: Timestamp,
         (start, end): (Bytes, Bytes),
     ) -> Result<ChangePage, TxnError> {
-        match self.ask_of_epochs(set, EpochOperation::Changes { since, at, start, end }).await? {
+        match self.epoch_request(set, EpochOperation::Changes { since, at, start, end }).await? {
             EpochReply::Changes(page) => Ok(page),
             other => Err(unexpected("Changes", &Reply::Epochs(Box::new(other)))),
         }
     }
 
     /// What this gateway commits from now on gets timestamps above this one.
-    pub fn come_after(&self, at: Timestamp) {
+    pub fn advance_clock(&self, at: Timestamp) {
         self.shared.clock.merge(at);
     }
 }

@@ -9,29 +9,32 @@ use futures::future::try_join_all;
 
 use super::error::TxnError;
 use super::link::SetLink;
-use super::shared::Shared;
+use super::shared::CoordinatorState;
 use crate::protocol::{Failure, Operation, Reply, TxnId};
 
 /// An operation, and the set that it goes to.
 pub(crate) type Call<'a> = (&'a SetLink, Operation);
 
-impl Shared {
-    /// [`Shared::ask`] for all calls in parallel. The replies have the order of the calls. `batches` must be false
+impl CoordinatorState {
+    /// [`CoordinatorState::request_with_retry`] for all calls in parallel. The replies have the order of the calls. `batches` must be false
     /// below feature level 3.
-    pub(crate) async fn ask_all(
+    pub(crate) async fn request_all(
         &self,
         txn: Option<TxnId>,
         calls: &[Call<'_>],
         batches: bool,
     ) -> Result<Vec<Reply>, TxnError> {
         if !batches || calls.len() < self.config.batch_sets_min {
-            return try_join_all(calls.iter().map(|(link, operation)| self.ask(link, txn, operation.clone()))).await;
+            return try_join_all(
+                calls.iter().map(|(link, operation)| self.request_with_retry(link, txn, operation.clone())),
+            )
+            .await;
         }
         let mut routes: Vec<(Option<u32>, usize)> =
-            calls.iter().map(|(link, _)| self.sets.leader_instance(link.set)).zip(0..).collect();
+            calls.iter().map(|(link, _)| self.router.leader_instance(link.set)).zip(0..).collect();
         routes.sort_unstable();
         let groups = routes.chunk_by(|a, b| a.0.is_some() && a.0 == b.0).map(|group| {
-            self.ask_instance(txn, group[0].0, group.iter().map(|(_, position)| &calls[*position]).collect())
+            self.request_at_instance(txn, group[0].0, group.iter().map(|(_, position)| &calls[*position]).collect())
         });
         let replies = try_join_all(groups).await?.into_iter().flatten();
         let mut replies: Vec<(usize, Reply)> = routes.iter().map(|(_, position)| *position).zip(replies).collect();
@@ -39,7 +42,7 @@ impl Shared {
         Ok(replies.into_iter().map(|(_, reply)| reply).collect())
     }
 
-    async fn ask_instance(
+    async fn request_at_instance(
         &self,
         txn: Option<TxnId>,
         instance: Option<u32>,
@@ -50,15 +53,15 @@ impl Shared {
             let (sender, clock) = (self.sender(), self.clock.now());
             let requests = calls
                 .iter()
-                .map(|(link, operation)| (link.set, self.request(link, sender, clock, operation.clone())))
+                .map(|(link, operation)| (link.set, self.build_request(link, sender, clock, operation.clone())))
                 .collect();
-            let responses = tokio::time::timeout(self.config.batch_timeout, self.sets.call_batch(instance, requests));
+            let responses = tokio::time::timeout(self.config.batch_timeout, self.router.call_batch(instance, requests));
             for (((link, _), reply), response) in
                 calls.iter().zip(&mut replies).zip(responses.await.unwrap_or_default())
             {
                 let Some(response) = response else { continue };
                 link.down.store(false, Ordering::Relaxed);
-                self.note_response(link, &response);
+                self.record_response(link, &response);
                 match response.result {
                     Ok(received) => *reply = Some(received),
                     Err(Failure::Refused(refusal)) => return Err(TxnError::refused(refusal, txn)),
@@ -68,7 +71,7 @@ impl Shared {
         }
         let unanswered = calls.iter().zip(&mut replies).filter(|(_, reply)| reply.is_none());
         let resent = unanswered.map(|((link, operation), reply)| async move {
-            *reply = Some(self.ask(link, txn, operation.clone()).await?);
+            *reply = Some(self.request_with_retry(link, txn, operation.clone()).await?);
             Ok::<(), TxnError>(())
         });
         try_join_all(resent.collect::<Vec<_>>()).await?;

@@ -13,11 +13,11 @@ use tokio::sync::Notify;
 use crate::protocol::{GatewayId, TxnId};
 
 #[derive(Debug)]
-pub(crate) struct Ids {
+pub(crate) struct TxnIdAllocator {
     gateway: GatewayId,
     inner: Mutex<Inner>,
     /// The watermark, readable without the lock.
-    low: AtomicU64,
+    watermark: AtomicU64,
     /// Set when the coordinator stops: nobody takes care of what is open any more, so the watermark stays.
     frozen: AtomicBool,
     /// Woken whenever nothing is open.
@@ -33,36 +33,36 @@ struct Inner {
 /// A transaction that is not finished. The transaction itself and every background job about it hold one; the id counts as
 /// finished when the last of them is dropped.
 #[derive(Debug)]
-pub(crate) struct Unfinished {
-    ids: Arc<Ids>,
+pub(crate) struct TxnIdGuard {
+    ids: Arc<TxnIdAllocator>,
     txn: TxnId,
 }
 
-impl Unfinished {
+impl TxnIdGuard {
     pub(crate) fn txn(&self) -> TxnId {
         self.txn
     }
 
     /// The same id, without holding the watermark back.
-    pub(crate) fn detached(&self) -> Arc<Unfinished> {
-        let ids = Ids::new(self.txn.gateway(), 0);
+    pub(crate) fn detached(&self) -> Arc<TxnIdGuard> {
+        let ids = TxnIdAllocator::new(self.txn.gateway(), 0);
         ids.freeze();
-        Arc::new(Unfinished { ids, txn: self.txn })
+        Arc::new(TxnIdGuard { ids, txn: self.txn })
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for TxnIdGuard {
     fn drop(&mut self) {
         self.ids.finish(self.txn);
     }
 }
 
-impl Ids {
+impl TxnIdAllocator {
     pub(crate) fn new(gateway: GatewayId, first: u64) -> Arc<Self> {
-        Arc::new(Ids {
+        Arc::new(TxnIdAllocator {
             gateway,
             inner: Mutex::new(Inner { next: first, open: BTreeSet::new() }),
-            low: AtomicU64::new(TxnId::new(gateway, first).0),
+            watermark: AtomicU64::new(TxnId::new(gateway, first).0),
             frozen: AtomicBool::new(false),
             idle: Notify::new(),
         })
@@ -73,13 +73,13 @@ impl Ids {
     }
 
     /// A new id; it holds the watermark back until it is finished.
-    pub(crate) fn begin(self: &Arc<Self>) -> Arc<Unfinished> {
+    pub(crate) fn begin(self: &Arc<Self>) -> Arc<TxnIdGuard> {
         let mut inner = self.inner.lock();
         let counter = inner.next;
         inner.next += 1;
         inner.open.insert(counter);
         drop(inner);
-        Arc::new(Unfinished { ids: Arc::clone(self), txn: TxnId::new(self.gateway, counter) })
+        Arc::new(TxnIdGuard { ids: Arc::clone(self), txn: TxnId::new(self.gateway, counter) })
     }
 
     fn finish(&self, txn: TxnId) {
@@ -90,7 +90,7 @@ impl Ids {
         let known = inner.open.remove(&txn.counter());
         assert!(known, "{txn:?} finished twice");
         let low = inner.open.first().copied().unwrap_or(inner.next);
-        self.low.store(TxnId::new(self.gateway, low).0, Ordering::Release);
+        self.watermark.store(TxnId::new(self.gateway, low).0, Ordering::Release);
         if inner.open.is_empty() {
             self.idle.notify_waiters();
         }
@@ -98,11 +98,11 @@ impl Ids {
 
     /// All ids below this one are finished.
     pub(crate) fn watermark(&self) -> TxnId {
-        TxnId(self.low.load(Ordering::Acquire))
+        TxnId(self.watermark.load(Ordering::Acquire))
     }
 
     /// Ids that are not finished.
-    pub(crate) fn open(&self) -> usize {
+    pub(crate) fn open_count(&self) -> usize {
         self.inner.lock().open.len()
     }
 
@@ -112,7 +112,7 @@ impl Ids {
             let idle = self.idle.notified();
             tokio::pin!(idle);
             idle.as_mut().enable();
-            if self.open() == 0 {
+            if self.open_count() == 0 {
                 return;
             }
             idle.await;
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn the_watermark_stays_below_the_oldest_unfinished_id() {
         let gateway = GatewayId::new(5, 3);
-        let ids = Ids::new(gateway, 7);
+        let ids = TxnIdAllocator::new(gateway, 7);
         assert_eq!(ids.watermark(), TxnId::new(gateway, 7));
         let (a, b, c) = (ids.begin(), ids.begin(), ids.begin());
         let job = Arc::clone(&a);

@@ -15,18 +15,18 @@
 
 mod background;
 mod config;
-mod cut;
 mod deadlocks;
 mod epochs;
 mod error;
 mod fan_out;
+mod global_snapshot;
 mod ids;
-mod lane;
 mod link;
-mod open;
+mod open_snapshots;
 mod ranges;
 mod read_set;
 mod shared;
+mod snapshot_batcher;
 mod spans;
 pub mod totals;
 mod transaction;
@@ -38,25 +38,25 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-pub use config::{Breaks, Config};
+pub use config::{Config, InjectedFaults};
 pub use error::{RetryCause, TxnError};
 pub use ranges::{MergedRange, RangeMerge};
 pub use transaction::{
-    HELD_ROWS_MAX, IfHeld, KeyCheck, LockLimit, Locked, LockedSets, Locking, MarkerOf, Omissions, Options, Page,
-    PartialRead, ReadAhead, ReadAheadExtent, ReadCounters, ScanProgram, ScanRange, SetReads, SetResults, Transaction,
-    View,
+    HELD_ROWS_MAX, IfHeld, KeyCheck, LockParams, LockResult, LockWaitLimit, LockedSets, MarkerOf, Omissions, Options,
+    Page, PartialRead, ReadAhead, ReadAheadExtent, ReadCounters, ReadView, ScanPushdown, ScanRange, SetReads,
+    SetResults, Transaction,
 };
 
 use crate::clock::{Clock, Timestamp};
-use crate::protocol::{Epoch, GatewayId, Operation, Reply, SetId, Succession, TxnId, TxnStatus, Waiting};
-use crate::traits::Sets;
-use ids::Ids;
-use shared::{Shared, unexpected};
+use crate::protocol::{Epoch, GatewayId, Operation, Reply, SetId, SetReplacement, TxnId, TxnStatus, WaitEdge};
+use crate::traits::SetRouter;
+use ids::TxnIdAllocator;
+use shared::{CoordinatorState, unexpected};
 
 /// Begins transactions of one database at one gateway process, and takes care of their outcomes. Dropping it ends its
 /// background tasks at once; [`Coordinator::shutdown`] lets them finish first.
 pub struct Coordinator {
-    shared: Arc<Shared>,
+    shared: Arc<CoordinatorState>,
 }
 
 impl Coordinator {
@@ -65,16 +65,16 @@ impl Coordinator {
     pub fn new(
         gateway: GatewayId,
         first_counter: u64,
-        sets: Arc<dyn Sets>,
+        sets: Arc<dyn SetRouter>,
         clock: Arc<Clock>,
         config: Config,
     ) -> Coordinator {
         let (in_doubt, found) = mpsc::unbounded_channel();
-        let (cuts, wanted) = mpsc::unbounded_channel();
-        let ids = Ids::new(gateway, first_counter);
-        let shared = Arc::new(Shared::new(sets, clock, config, ids, in_doubt, cuts));
-        shared.spawn(cut::serve(Arc::clone(&shared), wanted));
-        shared.spawn(background::keep(Arc::clone(&shared), found));
+        let (snapshot_requests, wanted) = mpsc::unbounded_channel();
+        let ids = TxnIdAllocator::new(gateway, first_counter);
+        let shared = Arc::new(CoordinatorState::new(sets, clock, config, ids, in_doubt, snapshot_requests));
+        shared.spawn(global_snapshot::serve(Arc::clone(&shared), wanted));
+        shared.spawn(background::run_heartbeats_and_recovery(Arc::clone(&shared), found));
         Coordinator { shared }
     }
 
@@ -90,7 +90,7 @@ impl Coordinator {
 
     /// Names the sets of the database: all of them hear regularly of this gateway's watermark and oldest snapshot, also those that
     /// no transaction has used yet. Must be called within a tokio runtime.
-    pub fn watch(&self, sets: &[SetId]) {
+    pub fn register_sets(&self, sets: &[SetId]) {
         for set in sets {
             self.shared.link(*set);
         }
@@ -103,47 +103,55 @@ impl Coordinator {
     }
 
     /// The sets that have ended, as far as this gateway knows.
-    pub fn successions(&self) -> Vec<Succession> {
-        self.shared.sets.successions()
+    pub fn set_replacements(&self) -> Vec<SetReplacement> {
+        self.shared.router.set_replacements()
     }
 
     /// The lowest prepare timestamp in a set that has no outcome yet, and the highest timestamp in its log. A set that knows of fewer successions
     /// than this gateway is [`TxnError::Unavailable`].
-    pub async fn undecided(&self, set: SetId) -> Result<(Option<Timestamp>, Timestamp), TxnError> {
-        let view = self.successions().len();
-        match self.shared.ask(&self.shared.link(set), None, Operation::Undecided { view }).await? {
-            Reply::Undecided { oldest, logged } => Ok((oldest, logged)),
-            other => Err(unexpected("Undecided", &other)),
+    pub async fn oldest_prepared(&self, set: SetId) -> Result<(Option<Timestamp>, Timestamp), TxnError> {
+        let replacement_count = self.set_replacements().len();
+        match self
+            .shared
+            .request_with_retry(&self.shared.link(set), None, Operation::OldestPrepared { replacement_count })
+            .await?
+        {
+            Reply::OldestPrepared { oldest, max_timestamp: logged } => Ok((oldest, logged)),
+            other => Err(unexpected("OldestPrepared", &other)),
         }
     }
 
     /// Lets `sets`, which are all of the database, forget commits that every one of them has known for `retention` (rule 19). While one does not
     /// answer, nothing is released.
     pub async fn release_outcomes(&self, sets: &[SetId], retention: Duration) -> Result<(), TxnError> {
-        let ended = self.successions().len();
-        let all = futures::future::try_join_all(sets.iter().map(|set| self.undecided(*set))).await?;
-        if self.successions().len() != ended {
+        let ended = self.set_replacements().len();
+        let all = futures::future::try_join_all(sets.iter().map(|set| self.oldest_prepared(*set))).await?;
+        if self.set_replacements().len() != ended {
             // A set that has ended meanwhile may have answered, and its successor may know less.
             return Ok(());
         }
         let known = all.into_iter().map(|(oldest, logged)| oldest.map_or(logged, Timestamp::prev)).min();
         let up_to = known.unwrap_or(Timestamp::ZERO).minus(retention);
         for set in sets {
-            self.shared.ask(&self.shared.link(*set), None, Operation::Release { up_to }).await?;
+            self.shared.request_with_retry(&self.shared.link(*set), None, Operation::ReleaseOutcomes { up_to }).await?;
         }
         Ok(())
     }
 
     /// Who waits for whom, in all sets that answer at once.
-    pub async fn waits(&self) -> Vec<Waiting> {
-        self.shared.waits().await
+    pub async fn wait_graph(&self) -> Vec<WaitEdge> {
+        self.shared.wait_graph().await
     }
 
     /// For how long the leader of a set has not heard from the gateway of an instance; those that live send a sign every second.
-    pub async fn silence(&self, set: SetId, instance: u32) -> Result<Duration, TxnError> {
-        match self.shared.ask(&self.shared.link(set), None, Operation::Silence { instance }).await? {
-            Reply::Silence(silence) => Ok(silence),
-            other => Err(unexpected("Silence", &other)),
+    pub async fn gateway_silence(&self, set: SetId, instance: u32) -> Result<Duration, TxnError> {
+        match self
+            .shared
+            .request_with_retry(&self.shared.link(set), None, Operation::GatewaySilence { instance })
+            .await?
+        {
+            Reply::GatewaySilence(silence) => Ok(silence),
+            other => Err(unexpected("GatewaySilence", &other)),
         }
     }
 
@@ -154,7 +162,7 @@ impl Coordinator {
 
     /// Transactions that have begun to write or lock and are not finished, those included whose outcome is still being told.
     pub fn unfinished(&self) -> usize {
-        self.shared.ids.open()
+        self.shared.ids.open_count()
     }
 
     /// How often something happened that the protocol excludes. Anything but zero is a bug.

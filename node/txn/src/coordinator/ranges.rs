@@ -43,7 +43,7 @@ pub struct RangeMerge {
     rows_wanted: u32,
     bytes: usize,
     /// For each set of the last batch, the ranges that it was asked for.
-    asked: Vec<(SetId, Vec<usize>)>,
+    requested: Vec<(SetId, Vec<usize>)>,
 }
 
 #[derive(Debug)]
@@ -72,7 +72,7 @@ impl RangeMerge {
             reverse,
             rows_wanted,
             bytes: 0,
-            asked: Vec::new(),
+            requested: Vec::new(),
         }
     }
 
@@ -83,23 +83,23 @@ impl RangeMerge {
             has_room && !range.result.complete && range.result.rows.len() < self.rows_wanted as usize
         };
         let mut batch: Vec<SetReads> = Vec::new();
-        self.asked.clear();
+        self.requested.clear();
         for (number, range) in self.ranges.iter().enumerate().filter(is_wanted).take(BATCH_RANGES) {
             for &set in &range.sets {
                 let at = batch.iter().position(|reads| reads.set == set).unwrap_or_else(|| {
                     batch.push(SetReads { set, ..SetReads::default() });
-                    self.asked.push((set, Vec::new()));
+                    self.requested.push((set, Vec::new()));
                     batch.len() - 1
                 });
-                self.asked[at].1.push(number);
+                self.requested[at].1.push(number);
                 batch[at].ranges.push(ScanRange {
                     start: range.unread.start.clone(),
                     end: range.unread.end.clone(),
                     reverse: self.reverse,
                     rows_max: range.page_rows,
                     bytes_max: PAGE_BYTES,
-                    program: None,
-                    condition: None,
+                    pushdown: None,
+                    predicate: None,
                 });
             }
         }
@@ -107,19 +107,19 @@ impl RangeMerge {
     }
 
     /// The set that the result at this position of the last batch comes from, and the ranges of its pages.
-    pub fn asked(&self, position: usize) -> (SetId, &[usize]) {
-        let (set, numbers) = &self.asked[position];
+    pub fn requested(&self, position: usize) -> (SetId, &[usize]) {
+        let (set, numbers) = &self.requested[position];
         (*set, numbers)
     }
 
     /// Takes the results of the last batch, in its order.
     pub fn add(&mut self, results: Vec<SetResults>) {
-        for ((_, numbers), results) in self.asked.iter().zip(results) {
+        for ((_, numbers), results) in self.requested.iter().zip(results) {
             for (number, page) in numbers.iter().zip(results.pages) {
                 self.ranges[*number].pages.push(page);
             }
         }
-        for number in self.asked.iter().flat_map(|(_, numbers)| numbers) {
+        for number in self.requested.iter().flat_map(|(_, numbers)| numbers) {
             self.bytes += self.ranges[*number].merge_pages(self.reverse);
         }
     }
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_begin_with_their_first_rows_whatever_is_hidden_or_left_out_of_a_response() {
+    fn merge_returns_first_rows_despite_hidden_rows_and_short_responses() {
         let large = Bytes::from(vec![0; RESULT_BYTES / 8]);
         for seed in 0..500 {
             let rng = Rng::new(seed);

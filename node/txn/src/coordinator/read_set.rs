@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::spans::{SPANS_SEARCHED_MAX, SPANS_SMALL, SpanSet};
-use crate::protocol::{LockClaims, LockMode, LockRelease, Search, Span, Tenure, is_system_key};
+use crate::protocol::{LockMode, LockRelease, LockSessionId, PredicateRead, RequiredLocks, Span, is_system_key};
 
 /// A longer log is made permanent.
 const LOG_MAX: usize = 32_768;
@@ -30,7 +30,7 @@ enum Entry {
     /// A request that may have locked a key.
     Requested(Bytes, LockMode),
     /// The first explicit lock.
-    ExplicitTenure,
+    ExplicitLockSession,
 }
 
 impl Entry {
@@ -61,13 +61,13 @@ pub(crate) struct ReadSet {
     unclaimed_bytes: usize,
     guards: BTreeSet<Bytes>,
     /// The tenure of the guards and the unclaimed key shares.
-    pub(crate) tenure: Option<Tenure>,
+    pub(crate) lock_session: Option<LockSessionId>,
     /// The tenure in which the oldest explicit lock was granted that the transaction has not released.
-    explicit_tenure: Option<Tenure>,
+    explicit_lock_session: Option<LockSessionId>,
 }
 
 impl ReadSet {
-    pub(crate) fn within(savepoint: Option<u64>) -> ReadSet {
+    pub(crate) fn with_savepoint(savepoint: Option<u64>) -> ReadSet {
         ReadSet { savepoint, ..ReadSet::default() }
     }
 
@@ -95,27 +95,27 @@ impl ReadSet {
         self.permanent.is_small() && self.log.len() <= SPANS_SMALL
     }
 
-    pub(crate) fn point(&mut self, key: Bytes) {
+    pub(crate) fn add_key(&mut self, key: Bytes) {
         self.add(is_system_key(&key), Entry::Read(Span::key(key)));
     }
 
     /// Keys of `[start, end)`; nothing if the range is empty.
-    pub(crate) fn range(&mut self, start: Bytes, end: Bytes) {
+    pub(crate) fn add_range(&mut self, start: Bytes, end: Bytes) {
         if start < end {
             self.add(is_system_key(&start), Entry::Read(Span::range(start, end)));
         }
     }
 
-    pub(crate) fn locked(&mut self, key: Bytes) {
+    pub(crate) fn add_locked_key(&mut self, key: Bytes) {
         self.add(is_system_key(&key), Entry::Locked(key));
     }
 
-    pub(crate) fn search(&mut self, search: Search) {
-        self.permanent.search(search);
+    pub(crate) fn add_predicate_read(&mut self, predicate_read: PredicateRead) {
+        self.permanent.add_predicate_read(predicate_read);
     }
 
-    pub(crate) fn searches(&self) -> &[Search] {
-        self.permanent.searches()
+    pub(crate) fn predicate_reads(&self) -> &[PredicateRead] {
+        self.permanent.predicate_reads()
     }
 
     /// See [`SpanSet::take_points`]. Writes that a savepoint rolls back are not staged, so the log is left alone.
@@ -129,16 +129,16 @@ impl ReadSet {
     }
 
     /// The spans that have no condition.
-    pub(crate) fn plain(&mut self) -> Vec<Span> {
-        let mut spans = self.permanent.plain();
+    pub(crate) fn plain_spans(&mut self) -> Vec<Span> {
+        let mut spans = self.permanent.plain_spans();
         spans.extend(self.log.iter().filter_map(Entry::span));
         spans
     }
 
-    /// See [`SpanSet::tidied`].
-    pub(crate) fn tidied(&mut self) -> Vec<Span> {
-        self.settle();
-        self.permanent.tidied()
+    /// See [`SpanSet::finalize`].
+    pub(crate) fn finalize(&mut self) -> Vec<Span> {
+        self.make_permanent();
+        self.permanent.finalize()
     }
 
     /// Whether the commit can claim these keys too.
@@ -147,7 +147,7 @@ impl ReadSet {
         self.key_share_bytes + new.map(Bytes::len).sum::<usize>() <= KEY_SHARE_BYTES_MAX
     }
 
-    pub(crate) fn key_share(&mut self, key: &Bytes) {
+    pub(crate) fn add_key_share(&mut self, key: &Bytes) {
         if !self.can_claim_key_shares(std::slice::from_ref(key)) {
             self.unclaimed_bytes += if self.unclaimed.insert(key.clone()) { key.len() } else { 0 };
         } else if self.key_shares.insert(key.clone()) {
@@ -158,7 +158,7 @@ impl ReadSet {
 
     /// Whether the commit relies on locks that no validation can replace.
     pub(crate) fn needs_locks(&self) -> bool {
-        !self.guards.is_empty() || self.has_unclaimed_key_shares() || self.explicit_tenure.is_some()
+        !self.guards.is_empty() || self.has_unclaimed_key_shares() || self.explicit_lock_session.is_some()
     }
 
     /// Whether some key share rests on the tenure alone.
@@ -171,34 +171,35 @@ impl ReadSet {
         self.unclaimed_bytes >= UNCLAIMED_BYTES_MAX
     }
 
-    pub(crate) fn guard(&mut self, key: &Bytes) {
+    pub(crate) fn add_guard(&mut self, key: &Bytes) {
         if self.guards.insert(key.clone()) {
             self.add(false, Entry::Guard(key.clone()));
         }
     }
 
     /// Makes the commit rely on the tenure of an explicit lock. An older tenure stays, since its loss must be noticed.
-    pub(crate) fn locked_explicitly(&mut self, tenure: Tenure) {
-        if self.explicit_tenure.is_none() {
-            self.explicit_tenure = Some(tenure);
-            self.add(false, Entry::ExplicitTenure);
+    pub(crate) fn add_explicit_lock(&mut self, lock_session: LockSessionId) {
+        if self.explicit_lock_session.is_none() {
+            self.explicit_lock_session = Some(lock_session);
+            self.add(false, Entry::ExplicitLockSession);
         }
     }
 
-    pub(crate) fn explicit_tenure(&self) -> Option<Tenure> {
-        self.explicit_tenure
+    pub(crate) fn explicit_lock_session(&self) -> Option<LockSessionId> {
+        self.explicit_lock_session
     }
 
     /// Whether there are key shares or guards.
-    pub(crate) fn has_claims(&self) -> bool {
+    pub(crate) fn has_key_shares_or_guards(&self) -> bool {
         !self.key_shares.is_empty() || !self.guards.is_empty() || self.has_unclaimed_key_shares()
     }
 
-    pub(crate) fn claims(&self) -> LockClaims {
-        let tenures = [self.tenure.filter(|_| self.has_claims()), self.explicit_tenure];
+    pub(crate) fn required_locks(&self) -> RequiredLocks {
+        let lock_sessions = [self.lock_session.filter(|_| self.has_key_shares_or_guards()), self.explicit_lock_session];
         // If they differ, the older one has ended and the commit must fail.
-        let tenure = tenures.into_iter().flatten().min_by_key(|tenure| (tenure.term, tenure.number));
-        LockClaims { tenure, key_shares: self.key_shares.iter().cloned().collect() }
+        let lock_session =
+            lock_sessions.into_iter().flatten().min_by_key(|lock_session| (lock_session.term, lock_session.number));
+        RequiredLocks { lock_session, key_shares: self.key_shares.iter().cloned().collect() }
     }
 
     /// To be called before a request for locks is sent, so that a savepoint releases them even if it fails.
@@ -221,9 +222,9 @@ impl ReadSet {
     }
 
     fn add(&mut self, is_permanent: bool, entry: Entry) {
-        let Some(savepoint) = self.savepoint.filter(|_| !is_permanent) else { return self.keep(entry) };
+        let Some(savepoint) = self.savepoint.filter(|_| !is_permanent) else { return self.add_permanent(entry) };
         if self.log.len() == LOG_MAX {
-            self.settle();
+            self.make_permanent();
         }
         if self.starts.last().is_none_or(|(last, _)| *last != savepoint) {
             self.starts.push((savepoint, self.log.len()));
@@ -231,20 +232,20 @@ impl ReadSet {
         self.log.push(entry);
     }
 
-    fn keep(&mut self, entry: Entry) {
+    fn add_permanent(&mut self, entry: Entry) {
         match entry {
-            Entry::Read(Span { start, end: Some(end) }) => self.permanent.range(start, end),
-            Entry::Read(Span { start, end: None }) => self.permanent.point(start),
-            Entry::Locked(key) => self.permanent.locked(key),
-            Entry::KeyShare(_) | Entry::Guard(_) | Entry::Requested(..) | Entry::ExplicitTenure => {}
+            Entry::Read(Span { start, end: Some(end) }) => self.permanent.add_range(start, end),
+            Entry::Read(Span { start, end: None }) => self.permanent.add_key(start),
+            Entry::Locked(key) => self.permanent.add_locked_key(key),
+            Entry::KeyShare(_) | Entry::Guard(_) | Entry::Requested(..) | Entry::ExplicitLockSession => {}
         }
     }
 
     /// Makes the log permanent.
-    fn settle(&mut self) {
+    fn make_permanent(&mut self) {
         self.starts.clear();
         let mut log = std::mem::take(&mut self.log);
-        log.drain(..).for_each(|entry| self.keep(entry));
+        log.drain(..).for_each(|entry| self.add_permanent(entry));
         self.log = log;
     }
 
@@ -252,7 +253,7 @@ impl ReadSet {
     pub(crate) fn set_savepoint(&mut self, savepoint: Option<u64>) {
         self.log_pending_request();
         self.savepoint = savepoint;
-        let Some(savepoint) = savepoint else { return self.settle() };
+        let Some(savepoint) = savepoint else { return self.make_permanent() };
         let first = self.starts.partition_point(|(known, _)| *known < savepoint);
         self.starts.truncate(first + 1);
         self.starts.iter_mut().skip(first).for_each(|(known, _)| *known = savepoint);
@@ -278,7 +279,7 @@ impl ReadSet {
         for entry in self.take_newest() {
             match entry {
                 Entry::Read(_) => {}
-                Entry::ExplicitTenure => self.explicit_tenure = None,
+                Entry::ExplicitLockSession => self.explicit_lock_session = None,
                 Entry::KeyShare(key) => {
                     self.key_shares.remove(&key);
                     self.key_share_bytes -= key.len();
@@ -305,7 +306,7 @@ impl ReadSet {
             release.keys = keys.into_iter().collect();
             self.permanent.retain_outside(&mut release.keys);
         }
-        self.tenure = self.tenure.filter(|_| self.has_claims());
+        self.lock_session = self.lock_session.filter(|_| self.has_key_shares_or_guards());
         let kinds = [
             (&release.keys, LockMode::Exclusive),
             (&release.key_shares, LockMode::KeyShare),
@@ -328,15 +329,15 @@ mod tests {
     #[test]
     fn a_savepoint_releases_only_the_locks_that_were_first_taken_after_it() {
         let mut set = ReadSet::default();
-        set.locked(b("permanent"));
+        set.add_locked_key(b("permanent"));
         set.set_savepoint(Some(1));
-        set.locked(b("outer"));
-        set.key_share(&b("parent"));
+        set.add_locked_key(b("outer"));
+        set.add_key_share(&b("parent"));
         set.set_savepoint(Some(2));
-        set.point(b("read"));
+        set.add_key(b("read"));
         set.set_savepoint(Some(3));
-        ["permanent", "outer", "inner"].into_iter().for_each(|key| set.locked(b(key)));
-        ["parent", "other"].into_iter().for_each(|key| set.key_share(&b(key)));
+        ["permanent", "outer", "inner"].into_iter().for_each(|key| set.add_locked_key(b(key)));
+        ["parent", "other"].into_iter().for_each(|key| set.add_key_share(&b(key)));
         set.record_request(&[b("unanswered"), b("outer")], LockMode::Removal);
         set.set_savepoint(Some(2));
         set.forget_reads();
@@ -345,7 +346,7 @@ mod tests {
         assert_eq!((release.keys, release.key_shares), (vec![b("inner"), b("unanswered")], vec![b("other")]));
         set.record_response();
         assert_eq!(set.forget_locks(), LockRelease::default());
-        assert_eq!(set.claims().key_shares, [b("parent")]);
-        assert_eq!(set.tidied(), [Span::key(b("outer")), Span::key(b("permanent"))]);
+        assert_eq!(set.required_locks().key_shares, [b("parent")]);
+        assert_eq!(set.finalize(), [Span::key(b("outer")), Span::key(b("permanent"))]);
     }
 }

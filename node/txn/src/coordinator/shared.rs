@@ -14,34 +14,34 @@ use tokio::time::Instant;
 
 use super::background;
 use super::config::Config;
-use super::cut;
 use super::error::TxnError;
-use super::ids::Ids;
-use super::lane::{Given, Want};
+use super::global_snapshot;
+use super::ids::TxnIdAllocator;
 use super::link::SetLink;
-use super::open::OpenSnapshots;
+use super::open_snapshots::OpenSnapshots;
+use super::snapshot_batcher::{SnapshotRequest, SnapshotResponse};
 use crate::clock::{Clock, Timestamp};
 use crate::protocol::{
     Failure, GatewayStatus, Operation, Refusal, Reply, Request, Response, Sender, SetId, Term, TxnId, any_ended,
 };
-use crate::traits::{CallError, Sets};
+use crate::traits::{CallError, SetRouter};
 
-pub(crate) struct Shared {
-    pub(crate) sets: Arc<dyn Sets>,
+pub(crate) struct CoordinatorState {
+    pub(crate) router: Arc<dyn SetRouter>,
     pub(crate) clock: Arc<Clock>,
     pub(crate) config: Config,
-    pub(crate) ids: Arc<Ids>,
-    pub(crate) open: OpenSnapshots,
+    pub(crate) ids: Arc<TxnIdAllocator>,
+    pub(crate) open_snapshots: OpenSnapshots,
     links: RwLock<BTreeMap<SetId, Arc<SetLink>>>,
     /// A set has come to need frequent signs of life.
-    pub(crate) first_hold: Arc<Notify>,
+    pub(crate) first_lock_holder: Arc<Notify>,
     tasks: Mutex<JoinSet<()>>,
     /// Commits whose outcome has to be found out in the background.
     pub(crate) in_doubt: mpsc::UnboundedSender<background::InDoubt>,
     /// Sessions that want a cut.
-    pub(crate) cuts: mpsc::UnboundedSender<cut::Wanted>,
+    pub(crate) global_snapshot_requests: mpsc::UnboundedSender<global_snapshot::GlobalSnapshotRequest>,
     /// The highest timestamp of a commit that was acknowledged here, or of a prepare that ended over a duplicate.
-    pub(crate) acknowledged: AtomicU64,
+    pub(crate) last_acknowledged: AtomicU64,
     violations: AtomicU64,
 }
 
@@ -61,7 +61,7 @@ impl Backoff {
 
 /// What became of a message that commits or prepares.
 #[derive(Debug)]
-pub(crate) enum Delivered {
+pub(crate) enum DeliveryResult {
     /// Done, at this timestamp.
     At(Timestamp),
     /// Staged.
@@ -69,38 +69,38 @@ pub(crate) enum Delivered {
     /// Refused for good.
     Refused(Refusal),
     /// Never executed, by no copy of it: the set cannot be reached.
-    Never,
+    NotExecuted,
     /// It may have been executed.
     Unknown,
 }
 
-impl Shared {
+impl CoordinatorState {
     pub(crate) fn new(
-        sets: Arc<dyn Sets>,
+        sets: Arc<dyn SetRouter>,
         clock: Arc<Clock>,
         config: Config,
-        ids: Arc<Ids>,
+        ids: Arc<TxnIdAllocator>,
         in_doubt: mpsc::UnboundedSender<background::InDoubt>,
-        cuts: mpsc::UnboundedSender<cut::Wanted>,
+        snapshot_requests: mpsc::UnboundedSender<global_snapshot::GlobalSnapshotRequest>,
     ) -> Self {
-        Shared {
-            sets,
+        CoordinatorState {
+            router: sets,
             clock,
             config,
             ids,
-            open: OpenSnapshots::default(),
+            open_snapshots: OpenSnapshots::default(),
             links: RwLock::new(BTreeMap::new()),
-            first_hold: Arc::default(),
+            first_lock_holder: Arc::default(),
             tasks: Mutex::new(JoinSet::new()),
             in_doubt,
-            cuts,
-            acknowledged: AtomicU64::new(0),
+            global_snapshot_requests: snapshot_requests,
+            last_acknowledged: AtomicU64::new(0),
             violations: AtomicU64::new(0),
         }
     }
 
     /// Something happened that the protocol excludes: it is broken, and data may be. Counted, so that tests see it.
-    pub(crate) fn violated(&self, what: &str) {
+    pub(crate) fn report_violation(&self, what: &str) {
         self.violations.fetch_add(1, Ordering::AcqRel);
         tracing::error!("transaction protocol violated: {what}");
     }
@@ -119,15 +119,15 @@ impl Shared {
             return Arc::clone(link);
         }
         let (jobs, queue) = mpsc::unbounded_channel();
-        let link = Arc::new(SetLink::new(set, jobs, Arc::clone(&self.first_hold)));
+        let link = Arc::new(SetLink::new(set, jobs, Arc::clone(&self.first_lock_holder)));
         links.insert(set, Arc::clone(&link));
         let with = || (Arc::clone(self), Arc::clone(&link));
         let (shared, own) = with();
-        self.spawn(async move { own.fresh.serve(&shared, &own).await });
+        self.spawn(async move { own.new_snapshots.serve(&shared, &own).await });
         let (shared, own) = with();
-        self.spawn(async move { own.moved.serve(&shared, &own).await });
+        self.spawn(async move { own.foreign_snapshots.serve(&shared, &own).await });
         let (shared, own) = with();
-        self.spawn(background::tell(shared, own, queue));
+        self.spawn(background::run_delivery_queue(shared, own, queue));
         link
     }
 
@@ -137,8 +137,8 @@ impl Shared {
     }
 
     /// Whether a set will never answer again.
-    pub(crate) fn has_ended(&self, set: SetId) -> bool {
-        any_ended(&self.sets.successions(), &[set])
+    pub(crate) fn has_set_ended(&self, set: SetId) -> bool {
+        any_ended(&self.router.set_replacements(), &[set])
     }
 
     pub(crate) fn links(&self) -> Vec<Arc<SetLink>> {
@@ -171,50 +171,58 @@ impl Shared {
 
     async fn call_at(&self, link: &SetLink, clock: Timestamp, operation: Operation) -> Result<Response, CallError> {
         let waits = match &operation {
-            Operation::Read { patience, .. } | Operation::ReadCut { patience, .. } => patience.limit_ms,
-            Operation::Lock { patience, .. } | Operation::LockShared { patience, .. } => patience.limit_ms,
-            Operation::Recheck(asked) => asked.patience.limit_ms,
-            Operation::LockRows(request) => request.patience.limit_ms,
-            Operation::LockKeys(request) => request.0.patience.limit_ms,
+            Operation::Read { wait_policy, .. } | Operation::ReadAtGlobalSnapshot { wait_policy, .. } => {
+                wait_policy.limit_ms
+            }
+            Operation::Lock { wait_policy, .. } | Operation::LockShared { wait_policy, .. } => wait_policy.limit_ms,
+            Operation::ValidatePredicate(asked) => asked.wait_policy.limit_ms,
+            Operation::LockRows(request) => request.wait_policy.limit_ms,
+            Operation::LockKeys(request) => request.0.wait_policy.limit_ms,
             _ => 0,
         };
-        let limit = self.config.answer_timeout + Duration::from_millis(waits.into());
-        let request = self.request(link, self.sender(), clock, operation);
-        let answer = tokio::time::timeout(limit, self.sets.call(link.set, request)).await;
-        link.down.store(matches!(answer, Ok(Err(CallError::Unavailable(_)))), Ordering::Relaxed);
-        let response = answer.unwrap_or(Err(CallError::Lost(link.set)))?;
-        self.note_response(link, &response);
+        let limit = self.config.response_timeout + Duration::from_millis(waits.into());
+        let request = self.build_request(link, self.sender(), clock, operation);
+        let result = tokio::time::timeout(limit, self.router.call(link.set, request)).await;
+        link.down.store(matches!(result, Ok(Err(CallError::Unavailable(_)))), Ordering::Relaxed);
+        let response = result.unwrap_or(Err(CallError::Lost(link.set)))?;
+        self.record_response(link, &response);
         Ok(response)
     }
 
     pub(super) fn sender(&self) -> Sender {
         Sender::Gateway(GatewayStatus {
             gateway: self.ids.gateway(),
-            finished_below: self.ids.watermark(),
-            oldest_snapshot: self.open.oldest(),
+            watermark: self.ids.watermark(),
+            oldest_snapshot: self.open_snapshots.oldest(),
         })
     }
 
     /// Must be called just before the request is sent.
-    pub(super) fn request(&self, link: &SetLink, sender: Sender, clock: Timestamp, operation: Operation) -> Request {
+    pub(super) fn build_request(
+        &self,
+        link: &SetLink,
+        sender: Sender,
+        clock: Timestamp,
+        operation: Operation,
+    ) -> Request {
         quorate_budget::Charge::current().add_requests(1);
         // No earlier: all who share this message have joined it, and all reads that it validates were answered.
-        let voucher = operation.asks_for_proof().then(|| self.sets.voucher(link.set)).flatten();
+        let voucher = operation.needs_quorum_check().then(|| self.router.voucher(link.set)).flatten();
         Request { sender, clock, voucher, operation }
     }
 
-    pub(super) fn note_response(&self, link: &SetLink, response: &Response) {
+    pub(super) fn record_response(&self, link: &SetLink, response: &Response) {
         self.clock.merge(response.clock);
         if let Some(term) = response.term {
-            link.saw_term(term);
+            link.record_term(term);
             link.suspect.store(false, Ordering::Release);
-            link.answered.store(self.milliseconds(), Ordering::Relaxed);
+            link.last_response_ms.store(self.milliseconds(), Ordering::Relaxed);
         }
     }
 
     /// An operation that may be repeated freely, repeated until it is answered or the set has been silent for
     /// `replica_set_timeout`.
-    pub(crate) async fn ask(
+    pub(crate) async fn request_with_retry(
         &self,
         link: &SetLink,
         txn: Option<TxnId>,
@@ -229,7 +237,7 @@ impl Shared {
                 | Operation::LockShared { .. }
                 | Operation::LockRows(_)
                 | Operation::LockKeys(_)
-                | Operation::Recheck(_)
+                | Operation::ValidatePredicate(_)
         );
         loop {
             let asked = Instant::now();
@@ -264,26 +272,34 @@ impl Shared {
     }
 
     /// A snapshot, without the lane.
-    pub(crate) async fn snapshot(&self, link: &SetLink, want: Want) -> Result<Given, TxnError> {
-        match self.ask(link, None, Operation::Snapshot { at: want.at, proof: want.proof }).await? {
-            Reply::Snapshot { snapshot, index } => Ok(Given { snapshot, index }),
+    pub(crate) async fn snapshot(
+        &self,
+        link: &SetLink,
+        request: SnapshotRequest,
+    ) -> Result<SnapshotResponse, TxnError> {
+        match self
+            .request_with_retry(link, None, Operation::Snapshot { at: request.at, quorum_check: request.quorum_check })
+            .await?
+        {
+            Reply::Snapshot { snapshot, index } => Ok(SnapshotResponse { snapshot, index }),
             other => Err(unexpected("Snapshot", &other)),
         }
     }
 
-    /// [`Shared::snapshot`] for several sets in parallel, without a leadership check.
+    /// [`CoordinatorState::snapshot`] for several sets in parallel, without a leadership check.
     pub(crate) async fn snapshots(
         &self,
         links: Vec<&SetLink>,
         at: Option<Timestamp>,
         batches: bool,
-    ) -> Result<Vec<Given>, TxnError> {
-        let calls: Vec<_> = links.into_iter().map(|link| (link, Operation::Snapshot { at, proof: false })).collect();
-        let given = |reply| match reply {
-            Reply::Snapshot { snapshot, index } => Ok(Given { snapshot, index }),
+    ) -> Result<Vec<SnapshotResponse>, TxnError> {
+        let calls: Vec<_> =
+            links.into_iter().map(|link| (link, Operation::Snapshot { at, quorum_check: false })).collect();
+        let granted = |reply| match reply {
+            Reply::Snapshot { snapshot, index } => Ok(SnapshotResponse { snapshot, index }),
             other => Err(unexpected("Snapshot", &other)),
         };
-        self.ask_all(None, &calls, batches).await?.into_iter().map(given).collect()
+        self.request_all(None, &calls, batches).await?.into_iter().map(granted).collect()
     }
 
     /// The term that a message which commits is to be addressed to.
@@ -291,23 +307,23 @@ impl Shared {
         if let Some(term) = link.term() {
             return Ok(term);
         }
-        self.ask(link, None, Operation::Heartbeat).await?;
+        self.request_with_retry(link, None, Operation::Heartbeat).await?;
         link.term().ok_or_else(|| TxnError::Fatal("a leader answered without its term".into()))
     }
 
     /// Delivers a message that is executed at most once. It is addressed to the highest term known; a leader of a higher one that
     /// answers `WrongTerm` has no record of the transaction, and no copy addressed to a lower term can be executed any
     /// more, so it is addressed anew. A lost message is sent again as it was: its leader knows it. `sent` is the clock that it carries.
-    pub(crate) async fn deliver(
+    pub(crate) async fn deliver_once(
         &self,
         link: &SetLink,
         sent: Timestamp,
         make: impl Fn(Term) -> Operation,
-    ) -> Result<Delivered, TxnError> {
+    ) -> Result<DeliveryResult, TxnError> {
         let mut backoff = Backoff::new();
         let mut failing: Option<Instant> = None;
         let mut maybe = false;
-        let never_or = |maybe| if maybe { Delivered::Unknown } else { Delivered::Never };
+        let never_or = |maybe| if maybe { DeliveryResult::Unknown } else { DeliveryResult::NotExecuted };
         loop {
             let term = match self.term(link).await {
                 Ok(term) => term,
@@ -317,19 +333,19 @@ impl Shared {
             let asked = Instant::now();
             match self.call_at(link, sent, make(term)).await {
                 Ok(response) => match response.result {
-                    Ok(Reply::Committed(at) | Reply::Prepared(at)) => return Ok(Delivered::At(at)),
-                    Ok(Reply::Done) => return Ok(Delivered::Done),
+                    Ok(Reply::Committed(at) | Reply::Prepared(at)) => return Ok(DeliveryResult::At(at)),
+                    Ok(Reply::Done) => return Ok(DeliveryResult::Done),
                     Ok(other) => return Err(unexpected("Committed or Prepared", &other)),
                     Err(Failure::Refused(Refusal::WrongTerm)) => match response.term {
                         Some(now) if now > term => continue,
                         // The leader knows a first copy that was refused or lost.
-                        Some(now) if now == term => return Ok(Delivered::Unknown),
+                        Some(now) if now == term => return Ok(DeliveryResult::Unknown),
                         // A leader of the past.
                         _ => {}
                     },
-                    Err(Failure::Refused(Refusal::Forgotten)) => return Ok(Delivered::Unknown),
-                    Err(Failure::Refused(refusal)) => return Ok(Delivered::Refused(refusal)),
-                    Err(Failure::Unknown) => return Ok(Delivered::Unknown),
+                    Err(Failure::Refused(Refusal::Forgotten)) => return Ok(DeliveryResult::Unknown),
+                    Err(Failure::Refused(refusal)) => return Ok(DeliveryResult::Refused(refusal)),
+                    Err(Failure::Unknown) => return Ok(DeliveryResult::Unknown),
                     // A commit that an intent stays in the way of is refused.
                     Err(Failure::Blocked { .. }) => {
                         return Err(TxnError::Fatal("a commit was answered 'blocked'".into()));

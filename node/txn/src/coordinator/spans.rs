@@ -6,16 +6,16 @@
 use bytes::Bytes;
 
 use crate::apply::next_key;
-use crate::protocol::{COMMIT_BYTES_MAX, Search, Span, is_system_key};
+use crate::protocol::{COMMIT_BYTES_MAX, PredicateRead, Span, is_system_key};
 
 /// Spans that one transaction keeps for one replica set.
 pub(crate) const SPANS_MAX: usize = 16_384;
 /// So many more are kept for keys that are locked: most will be staged, and leave then.
 const LOCKED_MAX: usize = 1 << 19;
-/// See [`SpanSet::points`].
-const POINTS_JOINED: usize = 32;
+/// See [`SpanSet::add_keys`].
+const KEYS_PER_MERGED_SPAN: usize = 32;
 /// Each search is a message of its own; further ones are plain spans.
-const SEARCHES_MAX: usize = 16;
+const PREDICATE_READS_MAX: usize = 16;
 /// Beyond so many spans, a search for a key costs more than it can save.
 pub(super) const SPANS_SEARCHED_MAX: usize = 256;
 /// See [`SpanSet::is_small`].
@@ -32,43 +32,46 @@ pub(crate) fn table_prefix(key: &[u8]) -> &[u8] {
 pub(crate) struct SpanSet {
     spans: Vec<Span>,
     /// Length after the last tidying: the next one happens at twice that.
-    tidy: usize,
+    normalized_len: usize,
     /// About how many of the spans are locked keys.
-    locked: usize,
-    searches: Vec<Search>,
+    locked_keys: usize,
+    predicate_reads: Vec<PredicateRead>,
 }
 
 impl SpanSet {
     pub(crate) fn is_empty(&self) -> bool {
-        self.spans.is_empty() && self.searches.is_empty()
+        self.spans.is_empty() && self.predicate_reads.is_empty()
     }
 
     /// Whether the key was read. Beyond `searched_max` spans, any key may have been.
     pub(crate) fn may_contain(&self, key: &Bytes, searched_max: usize) -> bool {
         self.spans.len() > searched_max
             || self.spans.iter().any(|span| span.contains(key))
-            || self.searches.iter().any(|search| search.start <= *key && *key < search.end)
+            || self
+                .predicate_reads
+                .iter()
+                .any(|predicate_read| predicate_read.start <= *key && *key < predicate_read.end)
     }
 
     /// Keeps the keys that no plain span contains.
     pub(crate) fn retain_outside(&mut self, keys: &mut Vec<Bytes>) {
-        self.tidy();
+        self.normalize();
         let before = |key: &Bytes| self.spans[..self.spans.partition_point(|span| span.start <= *key)].last();
         keys.retain(|key| !before(key).is_some_and(|span| span.contains(key)));
     }
 
     /// Whether validating the set takes one small message and little work.
     pub(crate) fn is_small(&self) -> bool {
-        self.spans.len() <= SPANS_SMALL && self.searches.is_empty()
+        self.spans.len() <= SPANS_SMALL && self.predicate_reads.is_empty()
     }
 
-    pub(crate) fn point(&mut self, key: Bytes) {
+    pub(crate) fn add_key(&mut self, key: Bytes) {
         self.push(Span::key(key));
     }
 
     /// Adds single keys that ascend. If they would be joined anyway, neighbours in one table are joined at once.
-    pub(crate) fn points(&mut self, points: &[Span]) {
-        let joined = if self.spans.len() + points.len() >= 2 * SPANS_MAX { POINTS_JOINED } else { 1 };
+    pub(crate) fn add_keys(&mut self, points: &[Span]) {
+        let joined = if self.spans.len() + points.len() >= 2 * SPANS_MAX { KEYS_PER_MERGED_SPAN } else { 1 };
         for table in points.chunk_by(|a, b| table_prefix(&a.start) == table_prefix(&b.start)) {
             for points in table.chunks(joined) {
                 match points {
@@ -82,42 +85,44 @@ impl SpanSet {
     }
 
     /// A key that was read under a lock.
-    pub(crate) fn locked(&mut self, key: Bytes) {
-        self.locked = LOCKED_MAX.min(self.locked + 1);
-        self.point(key);
+    pub(crate) fn add_locked_key(&mut self, key: Bytes) {
+        self.locked_keys = LOCKED_MAX.min(self.locked_keys + 1);
+        self.add_key(key);
     }
 
-    pub(crate) fn search(&mut self, new: Search) {
+    pub(crate) fn add_predicate_read(&mut self, new: PredicateRead) {
         if new.start >= new.end {
             return;
         }
-        let (is_full, mut searches) = (self.searches.len() == SEARCHES_MAX, self.searches.iter_mut());
-        match searches.find(|old| old.start <= new.end && new.start <= old.end && old.condition == new.condition) {
+        let (is_full, mut predicate_reads) =
+            (self.predicate_reads.len() == PREDICATE_READS_MAX, self.predicate_reads.iter_mut());
+        match predicate_reads.find(|old| old.start <= new.end && new.start <= old.end && old.predicate == new.predicate)
+        {
             Some(old) => (old.start, old.end) = (new.start.min(old.start.clone()), new.end.max(old.end.clone())),
-            None if is_full => self.range(new.start, new.end),
-            None => self.searches.push(new),
+            None if is_full => self.add_range(new.start, new.end),
+            None => self.predicate_reads.push(new),
         }
     }
 
-    pub(crate) fn searches(&self) -> &[Search] {
-        &self.searches
+    pub(crate) fn predicate_reads(&self) -> &[PredicateRead] {
+        &self.predicate_reads
     }
 
     /// Takes the single keys out that are among these, which ascend.
     pub(crate) fn take_points<'k>(&mut self, keys: impl Iterator<Item = &'k Bytes>) -> Vec<Span> {
-        self.tidy();
+        self.normalize();
         let mut keys = keys.peekable();
         let is_among = |span: &mut Span| {
             while keys.next_if(|key| **key < span.start).is_some() {}
             span.end.is_none() && keys.peek() == Some(&&span.start)
         };
         let points: Vec<Span> = self.spans.extract_if(.., is_among).collect();
-        (self.tidy, self.locked) = (self.spans.len(), self.locked.saturating_sub(points.len()));
+        (self.normalized_len, self.locked_keys) = (self.spans.len(), self.locked_keys.saturating_sub(points.len()));
         points
     }
 
     /// Keys of `[start, end)`; nothing if the range is empty.
-    pub(crate) fn range(&mut self, start: Bytes, end: Bytes) {
+    pub(crate) fn add_range(&mut self, start: Bytes, end: Bytes) {
         if start >= end {
             return;
         }
@@ -135,24 +140,24 @@ impl SpanSet {
             return;
         }
         self.spans.push(span);
-        if self.spans.len() >= 64 && self.spans.len() >= 2 * self.tidy {
-            self.tidy();
-            while self.spans.len() > SPANS_MAX + self.locked {
+        if self.spans.len() >= 64 && self.spans.len() >= 2 * self.normalized_len {
+            self.normalize();
+            while self.spans.len() > SPANS_MAX + self.locked_keys {
                 self.coarsen();
             }
         }
     }
 
     /// The spans that have no condition, in order, none inside another.
-    pub(crate) fn plain(&mut self) -> Vec<Span> {
-        self.tidy();
+    pub(crate) fn plain_spans(&mut self) -> Vec<Span> {
+        self.normalize();
         self.spans.clone()
     }
 
     /// All of them, for one message and for good: searches lose their conditions.
-    pub(crate) fn tidied(&mut self) -> Vec<Span> {
-        self.spans.extend(self.searches.drain(..).map(|search| search.span()));
-        self.tidy();
+    pub(crate) fn finalize(&mut self) -> Vec<Span> {
+        self.spans.extend(self.predicate_reads.drain(..).map(|predicate_read| predicate_read.span()));
+        self.normalize();
         let bytes = |span: &Span| span.start.len() + span.end.as_ref().map_or(0, Bytes::len);
         while self.spans.len() > 2 * SPANS_MAX
             || (self.spans.len() > 1 && self.spans.iter().map(bytes).sum::<usize>() > SPAN_BYTES_MAX)
@@ -162,8 +167,8 @@ impl SpanSet {
         self.spans.clone()
     }
 
-    fn tidy(&mut self) {
-        if self.spans.len() == self.tidy {
+    fn normalize(&mut self) {
+        if self.spans.len() == self.normalized_len {
             return;
         }
         // Of two that start alike the longer comes first; `None` is the single key.
@@ -182,7 +187,7 @@ impl SpanSet {
             }
             Some(_) => false,
         });
-        self.tidy = self.spans.len();
+        self.normalized_len = self.spans.len();
     }
 
     /// Joins pairs of neighbours into ranges: among at least two spans, those that begin most alike. Between keys that have little in common lie other
@@ -199,7 +204,7 @@ impl SpanSet {
             }
             self.spans.push(span);
         }
-        self.tidy = self.spans.len();
+        self.normalized_len = self.spans.len();
     }
 }
 
@@ -226,38 +231,38 @@ mod tests {
     #[test]
     fn overlapping_and_adjacent_spans_become_one_and_points_inside_vanish() {
         let mut set = SpanSet::default();
-        set.range(b("m"), b("p"));
-        set.point(b("n"));
-        set.point(b("a"));
-        set.point(b("a"));
-        set.range(b("o"), b("s"));
-        set.range(b("s"), b("t"));
-        set.range(b("x"), b("x"));
-        set.point(b("t"));
-        assert_eq!(text(&set.tidied()), "a [m,t) t");
+        set.add_range(b("m"), b("p"));
+        set.add_key(b("n"));
+        set.add_key(b("a"));
+        set.add_key(b("a"));
+        set.add_range(b("o"), b("s"));
+        set.add_range(b("s"), b("t"));
+        set.add_range(b("x"), b("x"));
+        set.add_key(b("t"));
+        assert_eq!(text(&set.finalize()), "a [m,t) t");
     }
 
     #[test]
-    fn long_keys_leave_room_in_the_message() {
+    fn long_keys_stay_within_the_message_limit() {
         let mut set = SpanSet::default();
         for i in 0..SPANS_MAX {
-            set.point(Bytes::from(format!("{i:01000}")));
+            set.add_key(Bytes::from(format!("{i:01000}")));
         }
-        let spans = set.tidied();
+        let spans = set.finalize();
         let bytes: usize = spans.iter().map(|s| s.start.len() + s.end.as_ref().map_or(0, Bytes::len)).sum();
         assert!(bytes <= SPAN_BYTES_MAX && spans.len() > 1000, "{bytes} bytes in {} spans", spans.len());
     }
 
     #[test]
-    fn what_lies_between_tables_stays_out() {
+    fn coarsening_does_not_cover_other_tables() {
         let (mut set, mut at_once, mut points) = (SpanSet::default(), SpanSet::default(), Vec::new());
         let key = |table: u32, row: u32| Bytes::from([table.to_be_bytes(), row.to_be_bytes()].concat());
         for (table, rows) in [(2, 1), (17, 1), (1000, 100_001), (1002, 100_000)] {
             points.extend((0..rows).map(|row| Span::key(key(table, row))));
         }
-        points.iter().for_each(|point| set.point(point.start.clone()));
-        at_once.points(&points);
-        for spans in [set.tidied(), at_once.tidied()] {
+        points.iter().for_each(|point| set.add_key(point.start.clone()));
+        at_once.add_keys(&points);
+        for spans in [set.finalize(), at_once.finalize()] {
             let covers = |key: Bytes| spans.iter().any(|span| span.contains(&key));
             assert!(covers(key(2, 0)) && covers(key(17, 0)) && covers(key(1000, 100_000)) && covers(key(1002, 0)));
             assert!(!covers(key(16, 0)) && !covers(key(18, 0)) && !covers(key(1001, 0)));
@@ -269,9 +274,9 @@ mod tests {
         let mut set = SpanSet::default();
         let key = |i: u32| Bytes::from(i.to_be_bytes().to_vec());
         for i in 0..100_000 {
-            set.point(key(i * 3));
+            set.add_key(key(i * 3));
         }
-        let spans = set.tidied();
+        let spans = set.finalize();
         assert!(spans.len() <= 2 * SPANS_MAX, "{}", spans.len());
         for i in 0..100_000 {
             let k = key(i * 3);

@@ -4,17 +4,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A count that only rises.
 #[derive(Debug)]
-pub struct Total(AtomicU64);
+pub struct Counter(AtomicU64);
 
 /// Commits that took one message to one replica set.
-pub static ONE_PHASE_COMMITS: Total = Total(AtomicU64::new(0));
+pub static ONE_PHASE_COMMITS: Counter = Counter(AtomicU64::new(0));
 /// Commits that were prepared first, because they involved several sets or had staged writes.
-pub static TWO_PHASE_COMMITS: Total = Total(AtomicU64::new(0));
+pub static TWO_PHASE_COMMITS: Counter = Counter(AtomicU64::new(0));
 /// Rows and index entries that were loaded in sorted batches.
-pub static BULK_LOADED: Total = Total(AtomicU64::new(0));
+pub static BULK_LOADED: Counter = Counter(AtomicU64::new(0));
 
-impl Total {
-    pub(crate) fn count(&self) {
+impl Counter {
+    pub(crate) fn increment(&self) {
         self.add(1);
     }
 

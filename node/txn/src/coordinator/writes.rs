@@ -4,7 +4,7 @@
 //! leader checks. So deleting an own insert leaves "must be absent, nothing written", and inserting after an own delete
 //! leaves a plain write.
 //!
-//! Savepoints: what a key was when it was first written after a savepoint is kept in a [`Layer`], so that a savepoint costs nothing by itself and going
+//! Savepoints: what a key was when it was first written after a savepoint is kept in a [`UndoLayer`], so that a savepoint costs nothing by itself and going
 //! back costs what was written since. Every key of a layer is in the buffer, and *guarded*: it stays there while others are staged, since
 //! what was sent to a replica set cannot be taken back one by one. A transaction without savepoints has no layers.
 
@@ -21,18 +21,18 @@ use crate::protocol::Write;
 const OVERHEAD: usize = 192;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Pending {
+pub(crate) struct BufferedWrite {
     pub(crate) value: Option<Bytes>,
     pub(crate) insert: bool,
     /// The buffer's epoch if a layer has an image of the key.
-    guard: u64,
+    pin_generation: u64,
 }
 
 /// What the keys written while this savepoint was the newest were before; `None`: not in the buffer.
 #[derive(Debug)]
-struct Layer {
+struct UndoLayer {
     savepoint: u64,
-    before: BTreeMap<Bytes, Option<Pending>>,
+    before: BTreeMap<Bytes, Option<BufferedWrite>>,
 }
 
 /// A key in byte order. Its first bytes are compared as one integer, which decides most comparisons without a call.
@@ -60,22 +60,29 @@ impl Borrow<[u8]> for Key {
 
 #[derive(Debug)]
 pub(crate) struct WriteBuffer {
-    writes: BTreeMap<Key, Pending>,
+    writes: BTreeMap<Key, BufferedWrite>,
     /// Bytes of `writes`.
     bytes: usize,
     /// Bytes of those of them that are guarded.
-    guarded: usize,
+    pinned_bytes: usize,
     /// By their savepoints, the oldest first.
-    layers: Vec<Layer>,
+    layers: Vec<UndoLayer>,
     /// Bytes of `layers`.
-    images: usize,
+    image_bytes: usize,
     /// Ends guards all at once: rises when the layers are dropped.
-    epoch: u64,
+    generation: u64,
 }
 
 impl Default for WriteBuffer {
     fn default() -> Self {
-        WriteBuffer { writes: BTreeMap::new(), bytes: 0, guarded: 0, layers: Vec::new(), images: 0, epoch: 1 }
+        WriteBuffer {
+            writes: BTreeMap::new(),
+            bytes: 0,
+            pinned_bytes: 0,
+            layers: Vec::new(),
+            image_bytes: 0,
+            generation: 1,
+        }
     }
 }
 
@@ -83,11 +90,11 @@ impl Default for WriteBuffer {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct OwnDuplicate;
 
-fn weight(key: &Bytes, pending: &Pending) -> usize {
+fn accounted_bytes(key: &Bytes, pending: &BufferedWrite) -> usize {
     OVERHEAD + key.len() + pending.value.as_ref().map_or(0, Bytes::len)
 }
 
-fn image_weight(key: &Bytes, before: &Option<Pending>) -> usize {
+fn accounted_image_bytes(key: &Bytes, before: &Option<BufferedWrite>) -> usize {
     OVERHEAD + key.len() + before.as_ref().and_then(|before| before.value.as_ref()).map_or(0, Bytes::len)
 }
 
@@ -98,12 +105,12 @@ impl WriteBuffer {
 
     /// Memory held, in bytes, about: what is kept for savepoints included.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes + self.images
+        self.bytes + self.image_bytes
     }
 
     /// Bytes of the writes that no savepoint takes back: those that can be staged.
-    pub(crate) fn settled(&self) -> usize {
-        self.bytes - self.guarded
+    pub(crate) fn stageable_bytes(&self) -> usize {
+        self.bytes - self.pinned_bytes
     }
 
     /// What this transaction wrote to `key`: `Some(None)` if it deleted it.
@@ -119,12 +126,12 @@ impl WriteBuffer {
         insert: bool,
         savepoint: Option<u64>,
     ) -> Result<(), OwnDuplicate> {
-        let guard = if savepoint.is_some() { self.epoch } else { 0 };
+        let pin_generation = if savepoint.is_some() { self.generation } else { 0 };
         let (key, insert) = match self.writes.entry(key.into()) {
             // Nearly every row of a large transaction: one search, and the key is not shared.
             Entry::Vacant(place) if savepoint.is_none() => {
-                let pending = Pending { value, insert, guard };
-                self.bytes += weight(&place.key().bytes, &pending);
+                let pending = BufferedWrite { value, insert, pin_generation };
+                self.bytes += accounted_bytes(&place.key().bytes, &pending);
                 place.insert(pending);
                 return Ok(());
             }
@@ -132,35 +139,35 @@ impl WriteBuffer {
             Entry::Occupied(before) if insert && before.get().value.is_some() => return Err(OwnDuplicate),
             Entry::Occupied(before) => (before.key().bytes.clone(), before.get().insert),
         };
-        let before = self.replace(&key, Some(Pending { value, insert, guard }));
+        let before = self.replace(&key, Some(BufferedWrite { value, insert, pin_generation }));
         let Some(savepoint) = savepoint else { return Ok(()) };
         if self.layers.last().is_none_or(|layer| layer.savepoint != savepoint) {
-            self.layers.push(Layer { savepoint, before: BTreeMap::new() });
+            self.layers.push(UndoLayer { savepoint, before: BTreeMap::new() });
         }
         if let Some(layer) = self.layers.last_mut()
             && let Entry::Vacant(entry) = layer.before.entry(key)
         {
-            self.images += image_weight(entry.key(), &before);
+            self.image_bytes += accounted_image_bytes(entry.key(), &before);
             entry.insert(before);
         }
         Ok(())
     }
 
     /// Puts `after` in the place of what is buffered for the key, which it gives back.
-    fn replace(&mut self, key: &Bytes, after: Option<Pending>) -> Option<Pending> {
+    fn replace(&mut self, key: &Bytes, after: Option<BufferedWrite>) -> Option<BufferedWrite> {
         if let Some(after) = &after {
-            let size = weight(key, after);
+            let size = accounted_bytes(key, after);
             self.bytes += size;
-            self.guarded += if after.guard == self.epoch { size } else { 0 };
+            self.pinned_bytes += if after.pin_generation == self.generation { size } else { 0 };
         }
         let before = match after {
             Some(after) => self.writes.insert(key.clone().into(), after),
             None => self.writes.remove(&key[..]),
         };
         if let Some(before) = &before {
-            let size = weight(key, before);
+            let size = accounted_bytes(key, before);
             self.bytes -= size;
-            self.guarded -= if before.guard == self.epoch { size } else { 0 };
+            self.pinned_bytes -= if before.pin_generation == self.generation { size } else { 0 };
         }
         before
     }
@@ -169,7 +176,7 @@ impl WriteBuffer {
     pub(crate) fn roll_back_to(&mut self, savepoint: u64) {
         while let Some(layer) = self.layers.pop_if(|layer| layer.savepoint >= savepoint) {
             for (key, before) in layer.before {
-                self.images -= image_weight(&key, &before);
+                self.image_bytes -= accounted_image_bytes(&key, &before);
                 self.replace(&key, before);
             }
         }
@@ -177,30 +184,30 @@ impl WriteBuffer {
 
     /// Forgets a savepoint and those after it; what was written since is taken back with `into`, the one before it, if there is one.
     pub(crate) fn release(&mut self, savepoint: u64, into: Option<u64>) {
-        let Some(into) = into else { return self.settle() };
+        let Some(into) = into else { return self.forget_savepoints() };
         if self.layers.last().is_none_or(|layer| layer.savepoint < savepoint) {
             return;
         }
-        let mut joined: Option<BTreeMap<Bytes, Option<Pending>>> = None;
+        let mut joined: Option<BTreeMap<Bytes, Option<BufferedWrite>>> = None;
         while let Some(layer) = self.layers.pop_if(|layer| layer.savepoint >= into) {
             joined = Some(match joined {
                 None => layer.before,
                 Some(newer) => self.join(layer.before, newer),
             });
         }
-        self.layers.extend(joined.map(|before| Layer { savepoint: into, before }));
+        self.layers.extend(joined.map(|before| UndoLayer { savepoint: into, before }));
     }
 
     /// The images of two layers in one: where both have one, the older is right. The smaller goes into the larger.
     fn join(
         &mut self,
-        mut older: BTreeMap<Bytes, Option<Pending>>,
-        mut newer: BTreeMap<Bytes, Option<Pending>>,
-    ) -> BTreeMap<Bytes, Option<Pending>> {
+        mut older: BTreeMap<Bytes, Option<BufferedWrite>>,
+        mut newer: BTreeMap<Bytes, Option<BufferedWrite>>,
+    ) -> BTreeMap<Bytes, Option<BufferedWrite>> {
         if older.len() < newer.len() {
             for (key, before) in older {
                 if let Some(image) = newer.get(&key) {
-                    self.images -= image_weight(&key, image);
+                    self.image_bytes -= accounted_image_bytes(&key, image);
                 }
                 newer.insert(key, before);
             }
@@ -209,34 +216,34 @@ impl WriteBuffer {
         for (key, before) in newer {
             match older.entry(key) {
                 Entry::Vacant(entry) => drop(entry.insert(before)),
-                Entry::Occupied(entry) => self.images -= image_weight(entry.key(), &before),
+                Entry::Occupied(entry) => self.image_bytes -= accounted_image_bytes(entry.key(), &before),
             }
         }
         older
     }
 
     /// Forgets all savepoints; what was written since stays.
-    pub(crate) fn settle(&mut self) {
+    pub(crate) fn forget_savepoints(&mut self) {
         if !self.layers.is_empty() {
             self.layers.clear();
-            self.epoch += 1;
-            (self.guarded, self.images) = (0, 0);
+            self.generation += 1;
+            (self.pinned_bytes, self.image_bytes) = (0, 0);
         }
     }
 
-    /// Takes all writes that no savepoint takes back, in key order and in batches of about `most` bytes.
+    /// Takes all writes that no savepoint takes back, in key order and in batches of about `limit` bytes.
     /// Keys for which `stays` holds are left in the buffer.
-    pub(crate) fn take(&mut self, most: usize, stays: impl Fn(&[u8]) -> bool) -> Vec<Vec<Write>> {
-        let (mut batches, mut guarded, mut sum) = (Vec::<Vec<Write>>::new(), Vec::new(), 0);
+    pub(crate) fn take(&mut self, limit: usize, stays: impl Fn(&[u8]) -> bool) -> Vec<Vec<Write>> {
+        let (mut batches, mut pinned, mut sum) = (Vec::<Vec<Write>>::new(), Vec::new(), 0);
         for (key, pending) in std::mem::take(&mut self.writes) {
-            if pending.guard == self.epoch || stays(&key.bytes) {
-                guarded.push((key, pending));
+            if pending.pin_generation == self.generation || stays(&key.bytes) {
+                pinned.push((key, pending));
                 continue;
             }
-            let size = weight(&key.bytes, &pending);
+            let size = accounted_bytes(&key.bytes, &pending);
             self.bytes -= size;
             let write = Write { key: key.bytes, value: pending.value, insert: pending.insert };
-            match batches.last_mut().filter(|_| sum + size <= most) {
+            match batches.last_mut().filter(|_| sum + size <= limit) {
                 Some(batch) => {
                     batch.push(write);
                     sum += size;
@@ -247,19 +254,22 @@ impl WriteBuffer {
                 }
             }
         }
-        self.writes = guarded.into_iter().collect();
+        self.writes = pinned.into_iter().collect();
         batches
     }
 
     /// All writes in key order, left in place.
     pub(crate) fn to_vec(&self) -> Vec<Write> {
-        let copy =
-            |(key, p): (&Key, &Pending)| Write { key: key.bytes.clone(), value: p.value.clone(), insert: p.insert };
+        let copy = |(key, p): (&Key, &BufferedWrite)| Write {
+            key: key.bytes.clone(),
+            value: p.value.clone(),
+            insert: p.insert,
+        };
         self.writes.iter().map(copy).collect()
     }
 
     /// Whether there are own writes in `[start, end)`.
-    pub(crate) fn touch(&self, start: &Bytes, end: &Bytes) -> bool {
+    pub(crate) fn has_writes_in(&self, start: &Bytes, end: &Bytes) -> bool {
         start < end && self.range(start, end).next().is_some()
     }
 
@@ -364,12 +374,16 @@ mod tests {
         let down = w.merge(rows("e=3 c=2 b=1"), &b("a"), &b("zz"), true);
         assert_eq!(down, rows("z=own e=3 d=own b=1 a=own"));
         assert_eq!(w.merge(Vec::new(), &b("a"), &b("a"), false), Vec::new());
-        assert!(w.touch(&b("b"), &b("cc")), "deleting is writing");
-        assert!(!w.touch(&b("b"), &b("c")) && !w.touch(&b("e"), &b("z")) && !w.touch(&b("z"), &b("a")));
+        assert!(w.has_writes_in(&b("b"), &b("cc")), "deleting is writing");
+        assert!(
+            !w.has_writes_in(&b("b"), &b("c"))
+                && !w.has_writes_in(&b("e"), &b("z"))
+                && !w.has_writes_in(&b("z"), &b("a"))
+        );
     }
 
     #[test]
-    fn an_insert_is_checked_against_what_the_transaction_itself_did_before() {
+    fn insert_is_checked_against_own_earlier_writes() {
         let mut w = WriteBuffer::default();
         assert!(put(&mut w, "k", Some("1"), true));
         assert!(!put(&mut w, "k", Some("2"), true), "inserted twice");
@@ -388,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_savepoint_brings_back_what_was_written_before_it() {
+    fn rollback_to_savepoint_restores_earlier_writes() {
         let mut w = WriteBuffer::default();
         put(&mut w, "a", Some("1"), true);
         let before = seen(&w);
@@ -398,7 +412,7 @@ mod tests {
         w.roll_back_to(1);
         assert_eq!(seen(&w), before);
         assert!(!put(&mut w, "a", Some("2"), true), "an insert again");
-        assert_eq!((w.settled(), w.bytes()), (before.1, before.1), "nothing is kept for the savepoint");
+        assert_eq!((w.stageable_bytes(), w.bytes()), (before.1, before.1), "nothing is kept for the savepoint");
     }
 
     #[test]
@@ -412,28 +426,28 @@ mod tests {
         }
         assert_eq!(w.bytes(), once);
         w.release(1, None);
-        assert_eq!(w.bytes(), w.settled());
+        assert_eq!(w.bytes(), w.stageable_bytes());
     }
 
     #[test]
-    fn what_a_savepoint_takes_back_is_not_taken_for_staging() {
+    fn writes_after_a_savepoint_are_not_staged() {
         let mut w = WriteBuffer::default();
         put(&mut w, "a", Some("1"), false);
         put(&mut w, "c", Some("1"), false);
         w.put(b("b"), Some(b("2")), false, Some(1)).expect("no own duplicate");
         w.put(b("c"), Some(b("2")), false, Some(1)).expect("no own duplicate");
         assert_eq!(w.take(usize::MAX, |_| false).concat(), [Write { key: b("a"), value: Some(b("1")), insert: false }]);
-        assert_eq!((w.take(usize::MAX, |_| false), w.settled()), (Vec::new(), 0));
+        assert_eq!((w.take(usize::MAX, |_| false), w.stageable_bytes()), (Vec::new(), 0));
         w.roll_back_to(1);
         assert_eq!(w.take(usize::MAX, |_| false).concat(), [Write { key: b("c"), value: Some(b("1")), insert: false }]);
         w.put(b("d"), None, false, Some(1)).expect("no own duplicate");
-        w.settle();
+        w.forget_savepoints();
         assert_eq!(w.take(usize::MAX, |_| false).concat().len(), 1);
         assert_eq!((w.is_empty(), w.bytes()), (true, 0));
     }
 
     #[test]
-    fn many_savepoints_agree_with_copies_of_the_whole() {
+    fn savepoints_agree_with_full_copies() {
         let rng = Rng::new(7);
         for _ in 0..300 {
             let mut w = WriteBuffer::default();
@@ -477,19 +491,23 @@ mod tests {
                         }
                     }
                 }
-                assert_eq!(w.bytes, w.writes.iter().map(|(key, p)| weight(&key.bytes, p)).sum::<usize>());
-                let guarded = |key: &Bytes| w.layers.iter().any(|layer| layer.before.contains_key(key));
-                let of_guarded =
-                    w.writes.iter().filter(|(key, _)| guarded(&key.bytes)).map(|(key, p)| weight(&key.bytes, p));
-                assert_eq!(w.guarded, of_guarded.sum::<usize>());
-                let images = w.layers.iter().flat_map(|layer| &layer.before).map(|(key, b)| image_weight(key, b));
-                assert_eq!(w.images, images.sum::<usize>());
+                assert_eq!(w.bytes, w.writes.iter().map(|(key, p)| accounted_bytes(&key.bytes, p)).sum::<usize>());
+                let pinned = |key: &Bytes| w.layers.iter().any(|layer| layer.before.contains_key(key));
+                let of_guarded = w
+                    .writes
+                    .iter()
+                    .filter(|(key, _)| pinned(&key.bytes))
+                    .map(|(key, p)| accounted_bytes(&key.bytes, p));
+                assert_eq!(w.pinned_bytes, of_guarded.sum::<usize>());
+                let images =
+                    w.layers.iter().flat_map(|layer| &layer.before).map(|(key, b)| accounted_image_bytes(key, b));
+                assert_eq!(w.image_bytes, images.sum::<usize>());
             }
         }
     }
 
     #[test]
-    fn writes_are_taken_in_pieces_and_the_account_ends_at_nothing() {
+    fn take_returns_bounded_batches_and_frees_all_bytes() {
         let mut w = WriteBuffer::default();
         for i in 0..100u8 {
             w.put(Bytes::from(vec![i]), Some(Bytes::from(vec![0; 1000])), false, None).expect("no own duplicate");

@@ -15,18 +15,18 @@ use crate::protocol::SetId;
 pub type Slot = u16;
 
 /// The owner of a slot whose set has ended, until another has room for it.
-pub(super) const NOBODY: SetId = 0;
+pub(super) const NO_OWNER: SetId = 0;
 
 /// First byte of the row; the rest is postcard.
-const FORM: u8 = 1;
+const FORMAT_VERSION: u8 = 1;
 
 /// See the module's text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Map {
     /// Version of the last goal that it was changed for.
-    pub goal: u64,
+    pub goal_version: u64,
     /// Rises with every change that transactions have to notice.
-    pub routing: u64,
+    pub routing_version: u64,
     /// The sets that have the catalog.
     pub members: BTreeMap<SetId, Member>,
     /// Slots that have lost rows: nobody may use them until what depends on those is mended.
@@ -47,17 +47,17 @@ pub struct Member {
     /// Of the rows that every set has it may lack some: they are written there, and read elsewhere.
     pub filling: bool,
     /// It may have strays.
-    pub strays: bool,
+    pub has_moved_rows: bool,
 }
 
 impl Map {
     /// That of a new database, with the set of each slot.
     #[must_use]
-    pub fn first(owners: Vec<SetId>) -> Map {
+    pub fn initial(owners: Vec<SetId>) -> Map {
         let members = owners.iter().map(|set| (*set, Member::default())).collect();
         Map {
-            goal: 1,
-            routing: 0,
+            goal_version: 1,
+            routing_version: 0,
             members,
             closed: BTreeSet::new(),
             lost: BTreeSet::new(),
@@ -86,7 +86,7 @@ impl Map {
     }
 
     /// The sets that are not filling, ascending: there is at least one.
-    pub fn complete(&self) -> impl Iterator<Item = SetId> {
+    pub fn complete_sets(&self) -> impl Iterator<Item = SetId> {
         self.members.iter().filter(|(_, member)| !member.filling).map(|(set, _)| *set)
     }
 
@@ -103,14 +103,14 @@ impl Map {
 
     /// Whether a set may have strays.
     #[must_use]
-    pub fn has_strays(&self, set: SetId) -> bool {
-        self.members.get(&set).is_none_or(|member| member.strays)
+    pub fn has_moved_rows(&self, set: SetId) -> bool {
+        self.members.get(&set).is_none_or(|member| member.has_moved_rows)
     }
 
     /// The row's value.
     #[must_use]
     pub fn encode(&self) -> Bytes {
-        postcard::to_extend(self, vec![FORM]).expect("a map has no unserialisable parts").into()
+        postcard::to_extend(self, vec![FORMAT_VERSION]).expect("a map has no unserialisable parts").into()
     }
 
     /// Reads the row.
@@ -118,8 +118,8 @@ impl Map {
     /// # Errors
     /// [`TxnError::Fatal`] if it is something else.
     pub fn decode(row: &[u8]) -> Result<Map, TxnError> {
-        let map = row.strip_prefix(&[FORM]).and_then(|rest| postcard::from_bytes::<Map>(rest).ok());
-        map.filter(|map| map.complete().next().is_some())
+        let map = row.strip_prefix(&[FORMAT_VERSION]).and_then(|rest| postcard::from_bytes::<Map>(rest).ok());
+        map.filter(|map| map.complete_sets().next().is_some())
             .ok_or_else(|| TxnError::Fatal("the stored distribution map is damaged or of another version".into()))
     }
 }
@@ -129,8 +129,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_map_comes_back_as_written_and_no_part_of_it_is_taken_for_one() {
-        let mut map = Map::first(vec![1, 2, 1 << 20 | 1]);
+    fn map_round_trips_and_truncations_are_rejected() {
+        let mut map = Map::initial(vec![1, 2, 1 << 20 | 1]);
         (map.targets, map.closed, map.notes) = ([(0, 7)].into(), [2].into(), vec!["said".to_owned()]);
         let row = map.encode();
         assert_eq!(Map::decode(&row), Ok(map));

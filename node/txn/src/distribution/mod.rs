@@ -40,7 +40,7 @@ pub struct Extent {
 
 /// Who has to notice that the map has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Renewal {
+pub enum VersionBump {
     /// Nobody: who goes on with the old one only does more than is needed.
     Quiet,
     /// Every transaction: each row that one compares gets another value.
@@ -59,13 +59,13 @@ pub trait Schema: Send + Sync {
     fn map_key(&self) -> Bytes;
 
     /// The map as long as none is stored.
-    fn first_map(&self) -> Map;
+    fn initial_map(&self) -> Map;
 
     /// The higher the newer.
     fn version(&self, catalog: &CatalogRows) -> Result<u64, TxnError>;
 
     /// Makes the catalog's next version.
-    fn renew(&self, catalog: &mut CatalogRows, renewal: Renewal) -> Result<(), TxnError>;
+    fn bump_version(&self, catalog: &mut CatalogRows, bump: VersionBump) -> Result<(), TxnError>;
 
     /// The keys that some transactions validate in place of this catalog row.
     fn markers_of(&self, key: &[u8]) -> Vec<Bytes> {
@@ -89,7 +89,7 @@ pub trait Schema: Send + Sync {
 
     /// Restores what must hold between rows, after some slots have lost theirs; only this may use those slots meanwhile. Gives what the operator has
     /// to know. It may be repeated.
-    async fn mend(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError>;
+    async fn repair(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError>;
 }
 
 /// What a mover is at.
@@ -107,33 +107,33 @@ pub enum Phase {
     Copying,
     /// Rows are deleted from the sets that they have left.
     Purging,
-    /// See [`Schema::mend`].
-    Mending,
+    /// See [`Schema::repair`].
+    Repairing,
 }
 
 /// Whoever watches a mover, and may hold it back.
 #[async_trait]
-pub trait Overseer: Send + Sync {
+pub trait MoveObserver: Send + Sync {
     /// It begins with this.
-    fn phase(&self, phase: Phase);
+    fn enter_phase(&self, phase: Phase);
 
     /// So many rows and bytes were gone through in this phase since the last call. The mover goes on when this returns.
-    async fn pace(&self, rows: u64, bytes: u64);
+    async fn throttle(&self, rows: u64, bytes: u64);
 }
 
 /// Rules left out, to prove that tests notice. All false in every real mover.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
-pub struct Breaks {
+pub struct InjectedFaults {
     /// Change the map without renewing what transactions compare.
-    pub announce: bool,
+    pub skip_version_bump: bool,
     /// Copy what was listed, without reading it again.
-    pub copy: bool,
+    pub copy_without_rereading: bool,
     /// Give slots to a set that may still have rows of them.
-    pub purge: bool,
+    pub skip_purge: bool,
     /// Let sets go while others lack outcomes.
-    pub linger: bool,
+    pub skip_outcome_wait: bool,
     /// Copy and delete without reading the map.
-    pub fence: bool,
+    pub skip_map_check: bool,
 }

@@ -20,14 +20,14 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use tokio::time::Instant;
 
-use super::map::NOBODY;
-use super::rows::{pages, repeated, youngest};
-use super::{Breaks, CatalogRows, Map, Member, Overseer, Phase, Renewal, Schema, Slot};
+use super::map::NO_OWNER;
+use super::rows::{background_options, scan_range, with_retries};
+use super::{CatalogRows, InjectedFaults, Map, Member, MoveObserver, Phase, Schema, Slot, VersionBump};
 use crate::coordinator::{Coordinator, Options, Transaction, TxnError};
-use crate::protocol::{SetId, Succession, any_ended, heir};
+use crate::protocol::{SetId, SetReplacement, any_ended, surviving_set};
 
 /// Between two looks whether what was prepared has ended.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often a change of the map is tried while writers are paused, if they took time to pause.
 const ATTEMPTS_IN_PAUSE: usize = 4;
 
@@ -50,13 +50,13 @@ pub struct Mover<'a> {
     /// What is stored.
     pub schema: &'a dyn Schema,
     /// Who watches.
-    pub overseer: &'a dyn Overseer,
+    pub observer: &'a dyn MoveObserver,
     #[doc(hidden)]
-    pub breaks: Breaks,
+    pub faults: InjectedFaults,
 }
 
 /// The newest catalog there is.
-pub(super) struct Stored {
+pub(super) struct StoredCatalog {
     pub(super) map: Map,
     pub(super) catalog: CatalogRows,
     /// Where the rows that every set should have are at their best.
@@ -69,31 +69,31 @@ impl Mover<'_> {
     ///
     /// # Errors
     /// Those of transactions. Nothing is left half done: it is to be called again.
-    pub async fn reach(&self, goal: &Goal) -> Result<Option<Vec<String>>, TxnError> {
+    pub async fn run_to_goal(&self, goal: &Goal) -> Result<Option<Vec<String>>, TxnError> {
         // Whether the targets have nothing but what writers have sent them. It only saves work.
         let mut are_new = false;
         loop {
-            let ended = self.coordinator.successions();
+            let ended = self.coordinator.set_replacements();
             if any_ended(&ended, &goal.slots) {
                 return Ok(None);
             }
-            let stored = self.stored(goal, &ended).await?;
-            if stored.map.goal > goal.version {
+            let stored = self.load_newest_catalog(goal, &ended).await?;
+            if stored.map.goal_version > goal.version {
                 return Ok(None);
             }
-            let Some((mut next, renewal)) = self.step(goal, &ended, &stored, &mut are_new).await? else {
+            let Some((mut next, bump)) = self.step(goal, &ended, &stored, &mut are_new).await? else {
                 // Once a set that has left is gone, the others have to abort what it took part in.
-                if !self.breaks.linger {
-                    try_join_all(stored.map.members.keys().map(|set| self.outcomes_known(*set))).await?;
+                if !self.faults.skip_outcome_wait {
+                    try_join_all(stored.map.members.keys().map(|set| self.wait_for_outcomes(*set))).await?;
                 }
                 return Ok(Some(stored.map.notes));
             };
-            next.goal = goal.version;
-            next.routing += u64::from(renewal != Renewal::Quiet);
+            next.goal_version = goal.version;
+            next.routing_version += u64::from(bump != VersionBump::Quiet);
             // The step may have taken long, and DDL goes on.
-            repeated(self.schema, || async {
-                let now = self.stored(goal, &ended).await?;
-                if now.map == stored.map { self.change(&now, &next, renewal, &ended).await } else { Ok(()) }
+            with_retries(self.schema, || async {
+                let now = self.load_newest_catalog(goal, &ended).await?;
+                if now.map == stored.map { self.change_map(&now, &next, bump, &ended).await } else { Ok(()) }
             })
             .await?;
         }
@@ -103,98 +103,112 @@ impl Mover<'_> {
     async fn step(
         &self,
         goal: &Goal,
-        ended: &[Succession],
-        stored: &Stored,
+        ended: &[SetReplacement],
+        stored: &StoredCatalog,
         are_new: &mut bool,
-    ) -> Result<Option<(Map, Renewal)>, TxnError> {
+    ) -> Result<Option<(Map, VersionBump)>, TxnError> {
         let (map, mut next) = (&stored.map, stored.map.clone());
         let wanted = |slot: Slot| goal.slots[usize::from(slot)];
         let moving = map.slots().filter(|(slot, owner)| wanted(*slot) != *owner);
         let targets: BTreeMap<Slot, SetId> = moving.map(|(slot, _)| (slot, wanted(slot))).collect();
         let members = map.participants();
-        if map.goal < goal.version {
+        if map.goal_version < goal.version {
             next.notes.clear();
         }
         if any_ended(ended, &members) {
-            succeed(&mut next, ended, stored.source);
-            return Ok(Some((next, Renewal::AfterLoss(ended.len()))));
+            apply_set_replacements(&mut next, ended, stored.source);
+            return Ok(Some((next, VersionBump::AfterLoss(ended.len()))));
         }
         if !map.targets.is_empty() && map.targets != targets {
-            give_up_targets(&mut next);
-            return Ok(Some((next, Renewal::Announced)));
+            clear_targets(&mut next);
+            return Ok(Some((next, VersionBump::Announced)));
         }
-        let mut renewal = Renewal::Announced;
-        if map.targets.is_empty() && map.members.values().any(|member| member.strays) {
-            for set in members.into_iter().filter(|set| map.has_strays(*set)).collect::<Vec<_>>() {
+        let mut bump = VersionBump::Announced;
+        if map.targets.is_empty() && map.members.values().any(|member| member.has_moved_rows) {
+            for set in members.into_iter().filter(|set| map.has_moved_rows(*set)).collect::<Vec<_>>() {
                 self.purge(stored, set).await?;
             }
-            next.members.values_mut().for_each(|member| member.strays = false);
-            renewal = Renewal::Quiet;
-        } else if map.owners.contains(&NOBODY) {
-            let vacant: Vec<Slot> = map.slots().filter(|(_, owner)| *owner == NOBODY).map(|(slot, _)| slot).collect();
+            next.members.values_mut().for_each(|member| member.has_moved_rows = false);
+            bump = VersionBump::Quiet;
+        } else if map.owners.contains(&NO_OWNER) {
+            let vacant: Vec<Slot> = map.slots().filter(|(_, owner)| *owner == NO_OWNER).map(|(slot, _)| slot).collect();
             vacant.iter().for_each(|slot| next.owners[usize::from(*slot)] = wanted(*slot));
-            let heirs = vacant.into_iter().map(wanted).collect();
-            self.admit(stored, &mut next, heirs).await?;
+            let replacements = vacant.into_iter().map(wanted).collect();
+            self.add_members(stored, &mut next, replacements).await?;
         } else if !map.closed.is_empty() && map.members.values().any(|member| member.filling) {
             self.fill(stored).await?;
             next.members.values_mut().for_each(|member| member.filling = false);
         } else if !map.closed.is_empty() {
-            self.overseer.phase(Phase::Mending);
-            next.notes.extend(self.schema.mend(&map.closed).await?);
+            self.observer.enter_phase(Phase::Repairing);
+            next.notes.extend(self.schema.repair(&map.closed).await?);
             next.closed.clear();
         } else if map.targets != targets {
-            self.admit(stored, &mut next, targets.values().copied().collect()).await?;
-            next.members.iter_mut().for_each(|(set, member)| member.strays |= targets.values().any(|to| to == set));
+            self.add_members(stored, &mut next, targets.values().copied().collect()).await?;
+            next.members
+                .iter_mut()
+                .for_each(|(set, member)| member.has_moved_rows |= targets.values().any(|to| to == set));
             (next.targets, *are_new) = (targets, true);
         } else if !targets.is_empty() {
             self.fill(stored).await?;
             self.copy(stored, std::mem::take(are_new)).await?;
             let sources = map.sources();
             (next.owners, next.targets) = (goal.slots.clone(), BTreeMap::new());
-            next.members =
-                goal.slots.iter().map(|set| (*set, Member { filling: false, strays: sources.contains(set) })).collect();
+            next.members = goal
+                .slots
+                .iter()
+                .map(|set| (*set, Member { filling: false, has_moved_rows: sources.contains(set) }))
+                .collect();
         } else if members.iter().any(|set| !goal.slots.contains(set)) {
             // A set that was being filled has kept the catalog while all owners were lost. Management ends it next.
             next.members.retain(|set, _| goal.slots.contains(set));
-        } else if map.goal < goal.version {
+        } else if map.goal_version < goal.version {
             // Movers for older goals must find that they are too late.
-            renewal = Renewal::Quiet;
+            bump = VersionBump::Quiet;
         } else {
             return Ok(None);
         }
-        Ok(Some((next, renewal)))
+        Ok(Some((next, bump)))
     }
 
     /// Makes members of those of `sets` that are none. One that has been before may have rows from then.
-    async fn admit(&self, stored: &Stored, next: &mut Map, mut sets: BTreeSet<SetId>) -> Result<(), TxnError> {
+    async fn add_members(
+        &self,
+        stored: &StoredCatalog,
+        next: &mut Map,
+        mut sets: BTreeSet<SetId>,
+    ) -> Result<(), TxnError> {
         sets.retain(|set| !stored.map.members.contains_key(set));
-        next.members.extend(sets.iter().map(|set| (*set, Member { filling: true, strays: false })));
+        next.members.extend(sets.iter().map(|set| (*set, Member { filling: true, has_moved_rows: false })));
         for set in sets {
-            self.answers(set).await?;
+            self.check_available(set).await?;
             self.purge(stored, set).await?;
         }
         Ok(())
     }
 
     /// Fails unless a set has a leader that knows of all losses.
-    async fn answers(&self, set: SetId) -> Result<(), TxnError> {
-        self.coordinator.undecided(set).await.map(drop).inspect_err(|_| self.overseer.phase(Phase::Waiting(set)))
+    async fn check_available(&self, set: SetId) -> Result<(), TxnError> {
+        self.coordinator
+            .oldest_prepared(set)
+            .await
+            .map(drop)
+            .inspect_err(|_| self.observer.enter_phase(Phase::Waiting(set)))
     }
 
     /// Follows the maps from set to set: a set that has left has the map without it, and a successor may be behind.
-    async fn stored(&self, goal: &Goal, ended: &[Succession]) -> Result<Stored, TxnError> {
+    async fn load_newest_catalog(&self, goal: &Goal, ended: &[SetReplacement]) -> Result<StoredCatalog, TxnError> {
         let mut read: BTreeMap<SetId, (u64, CatalogRows)> = BTreeMap::new();
-        let mut unread: BTreeSet<SetId> = goal.from.iter().filter_map(|set| heir(ended, *set)).collect();
+        let mut unread: BTreeSet<SetId> = goal.from.iter().filter_map(|set| surviving_set(ended, *set)).collect();
         if unread.is_empty() {
             // Another mover has reached the goal.
             unread.extend(&goal.slots);
         }
         loop {
             for set in std::mem::take(&mut unread) {
-                self.answers(set).await?;
+                self.check_available(set).await?;
                 // Behind DDL that holds writers: holding the others too while waiting for it would stop everybody.
                 let mut reader = self.coordinator.begin(Options { shared_locks: true, ..Options::default() });
-                let catalog = self.catalog(&mut reader, set).await?;
+                let catalog = self.read_catalog(&mut reader, set).await?;
                 reader.commit().await?;
                 read.insert(set, (self.schema.version(&catalog)?, catalog));
             }
@@ -202,22 +216,22 @@ impl Mover<'_> {
             let (newest, (_, catalog)) = newest.ok_or_else(|| TxnError::Fatal("a goal without sets".into()))?;
             let map = catalog
                 .get(&self.schema.map_key())
-                .map_or_else(|| Ok(self.schema.first_map()), |row| Map::decode(row))?;
-            let heirs = || map.complete().filter_map(|set| heir(ended, set));
-            unread.extend(heirs().filter(|set| !read.contains_key(set)));
+                .map_or_else(|| Ok(self.schema.initial_map()), |row| Map::decode(row))?;
+            let replacements = || map.complete_sets().filter_map(|set| surviving_set(ended, set));
+            unread.extend(replacements().filter(|set| !read.contains_key(set)));
             if !unread.is_empty() {
                 continue;
             }
             // One that has lost nothing if there is any, else the one that has lost least.
             let place = |set: &SetId| goal.from.iter().position(|other| other == set);
             let merit = |set: &SetId| (map.members.contains_key(set), read[set].0, place(set));
-            let source = heirs().max_by_key(merit).unwrap_or(*newest);
-            return Ok(Stored { catalog: catalog.clone(), source, map });
+            let source = replacements().max_by_key(merit).unwrap_or(*newest);
+            return Ok(StoredCatalog { catalog: catalog.clone(), source, map });
         }
     }
 
-    async fn catalog(&self, txn: &mut Transaction, set: SetId) -> Result<CatalogRows, TxnError> {
-        let (mut rows, mut range) = (CatalogRows::new(), pages(self.schema.catalog()));
+    async fn read_catalog(&self, txn: &mut Transaction, set: SetId) -> Result<CatalogRows, TxnError> {
+        let (mut rows, mut range) = (CatalogRows::new(), scan_range(self.schema.catalog()));
         loop {
             let page = txn.scan(set, &range).await?;
             rows.extend(page.rows);
@@ -227,25 +241,31 @@ impl Mover<'_> {
     }
 
     /// Gives the catalog with another map to all that are members then, and to all at which a transaction may compare the old one.
-    async fn change(&self, stored: &Stored, map: &Map, renewal: Renewal, ended: &[Succession]) -> Result<(), TxnError> {
-        let mut sets: BTreeSet<SetId> = stored.map.complete().filter(|set| !any_ended(ended, &[*set])).collect();
+    async fn change_map(
+        &self,
+        stored: &StoredCatalog,
+        map: &Map,
+        bump: VersionBump,
+        ended: &[SetReplacement],
+    ) -> Result<(), TxnError> {
+        let mut sets: BTreeSet<SetId> = stored.map.complete_sets().filter(|set| !any_ended(ended, &[*set])).collect();
         sets.extend(map.members.keys().chain([&stored.source]));
         // A transaction in doubt would be in the way only when all writers are held.
-        try_join_all(sets.iter().map(|set| self.outcomes_known(*set))).await?;
-        self.overseer.phase(Phase::Switching);
+        try_join_all(sets.iter().map(|set| self.wait_for_outcomes(*set))).await?;
+        self.observer.enter_phase(Phase::Switching);
         // The repair after a loss must not wait for clients.
-        let is_planned = renewal == Renewal::Announced && stored.map.closed.is_empty();
+        let is_planned = bump == VersionBump::Announced && stored.map.closed.is_empty();
         let began = Instant::now();
         let _pause = if is_planned { Some(self.schema.pause_writers().await) } else { None };
         // DDL may have committed during a long wait, or waited for the same writers and be committing now. To begin
         // the wait again each time would never get past a stream of DDL.
-        let has_waited = began.elapsed() >= LOOK_AGAIN;
+        let has_waited = began.elapsed() >= POLL_INTERVAL;
         let mut attempts_left = if has_waited { ATTEMPTS_IN_PAUSE } else { 1 };
         let version = loop {
             let newer = if has_waited { self.newer_catalog(stored).await? } else { None };
             attempts_left -= 1;
-            match self.write_map(newer.as_ref().unwrap_or(&stored.catalog), stored.source, &sets, map, renewal).await {
-                Err(TxnError::Retry { .. }) if attempts_left > 0 => tokio::time::sleep(LOOK_AGAIN).await,
+            match self.write_map(newer.as_ref().unwrap_or(&stored.catalog), stored.source, &sets, map, bump).await {
+                Err(TxnError::Retry { .. }) if attempts_left > 0 => tokio::time::sleep(POLL_INTERVAL).await,
                 written => break written?,
             }
         };
@@ -255,34 +275,34 @@ impl Mover<'_> {
         Ok(())
     }
 
-    /// Commits `catalog` with another map in `sets`, unless one of them has a newer catalog. Returns the new version.
+    /// Commits `read_catalog` with another map in `sets`, unless one of them has a newer catalog. Returns the new version.
     async fn write_map(
         &self,
         catalog: &CatalogRows,
         source: SetId,
         sets: &BTreeSet<SetId>,
         map: &Map,
-        renewal: Renewal,
+        bump: VersionBump,
     ) -> Result<u64, TxnError> {
         let mut next = catalog.clone();
-        self.schema.renew(&mut next, if self.breaks.announce { Renewal::Quiet } else { renewal })?;
+        self.schema.bump_version(&mut next, if self.faults.skip_version_bump { VersionBump::Quiet } else { bump })?;
         next.insert(self.schema.map_key(), map.encode());
         let mut changed: Vec<_> =
             next.iter().filter(|(key, row)| catalog.get(*key) != Some(row)).map(|(key, _)| key.clone()).collect();
         let markers = Vec::from_iter(
-            changed.iter().filter(|_| renewal != Renewal::Quiet).flat_map(|key| self.schema.markers_of(key)),
+            changed.iter().filter(|_| bump != VersionBump::Quiet).flat_map(|key| self.schema.markers_of(key)),
         );
         changed.extend_from_slice(&markers);
-        let mut txn = self.coordinator.begin(youngest());
+        let mut txn = self.coordinator.begin(background_options());
         // One alone first: who holds a lock gives way to older transactions, instead of holding writers while it waits for them.
         txn.lock_get(source, &[self.schema.map_key()]).await?;
         for set in sets {
             txn.lock_get(*set, &changed).await?;
-            txn.catch_up(*set).await?;
+            txn.advance_to_latest(*set).await?;
         }
         let version = self.schema.version(catalog)?;
         for &set in sets {
-            let there = self.catalog(&mut txn, set).await?;
+            let there = self.read_catalog(&mut txn, set).await?;
             if self.schema.version(&there)? > version {
                 return Err(TxnError::conflict());
             }
@@ -300,45 +320,45 @@ impl Mover<'_> {
     }
 
     /// The catalog of the source, if DDL has changed it and the map is the same. It does not wait for uncommitted DDL.
-    async fn newer_catalog(&self, stored: &Stored) -> Result<Option<CatalogRows>, TxnError> {
+    async fn newer_catalog(&self, stored: &StoredCatalog) -> Result<Option<CatalogRows>, TxnError> {
         let (mut reader, map_key) = (self.coordinator.begin(Options::default()), self.schema.map_key());
-        let catalog = self.catalog(&mut reader, stored.source).await?;
+        let catalog = self.read_catalog(&mut reader, stored.source).await?;
         let is_newer = self.schema.version(&catalog)? > self.schema.version(&stored.catalog)?;
         Ok((is_newer && catalog.get(&map_key) == stored.catalog.get(&map_key)).then_some(catalog))
     }
 
     /// Waits until a set has the outcomes of all that is prepared in it now.
-    async fn outcomes_known(&self, set: SetId) -> Result<(), TxnError> {
-        let waits = || self.overseer.phase(Phase::Waiting(set));
-        let (mut oldest, now) = self.coordinator.undecided(set).await.inspect_err(|_| waits())?;
+    async fn wait_for_outcomes(&self, set: SetId) -> Result<(), TxnError> {
+        let waits = || self.observer.enter_phase(Phase::Waiting(set));
+        let (mut oldest, now) = self.coordinator.oldest_prepared(set).await.inspect_err(|_| waits())?;
         while oldest.is_some_and(|oldest| oldest <= now) {
-            self.overseer.phase(Phase::InDoubt(set));
-            tokio::time::sleep(LOOK_AGAIN).await;
-            oldest = self.coordinator.undecided(set).await?.0;
+            self.observer.enter_phase(Phase::InDoubt(set));
+            tokio::time::sleep(POLL_INTERVAL).await;
+            oldest = self.coordinator.oldest_prepared(set).await?.0;
         }
         Ok(())
     }
 }
 
 /// No slot moves any more; those who were only there for that leave.
-fn give_up_targets(map: &mut Map) {
+fn clear_targets(map: &mut Map) {
     map.targets.clear();
     map.members.retain(|set, member| !member.filling || map.owners.contains(set));
 }
 
 /// Takes the sets out that have ended. Nothing can be said of what a successor has, unless it is the best there is.
-fn succeed(map: &mut Map, ended: &[Succession], source: SetId) {
+fn apply_set_replacements(map: &mut Map, ended: &[SetReplacement], source: SetId) {
     for (slot, owner) in (0..).zip(&mut map.owners).filter(|(_, owner)| any_ended(ended, &[**owner])) {
-        *owner = heir(ended, *owner).unwrap_or(NOBODY);
+        *owner = surviving_set(ended, *owner).unwrap_or(NO_OWNER);
         map.closed.insert(slot);
     }
     map.lost.extend(&map.closed);
     map.losses += 1;
-    let follow = |(set, member): (&SetId, &Member)| match heir(ended, *set)? {
+    let follow = |(set, member): (&SetId, &Member)| match surviving_set(ended, *set)? {
         same if same == *set => Some((same, *member)),
-        successor => Some((successor, Member { filling: true, strays: true })),
+        replacement => Some((replacement, Member { filling: true, has_moved_rows: true })),
     };
     map.members = map.members.iter().filter_map(follow).collect();
-    map.members.entry(source).or_insert(Member { filling: false, strays: true }).filling = false;
-    give_up_targets(map);
+    map.members.entry(source).or_insert(Member { filling: false, has_moved_rows: true }).filling = false;
+    clear_targets(map);
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::mover::{Mover, Stored};
+use super::mover::{Mover, StoredCatalog};
 use super::{Extent, Phase, Schema};
 use crate::coordinator::{Options, RetryCause, ScanRange, Transaction, TxnError};
 use crate::protocol::SetId;
@@ -18,20 +18,28 @@ const PAGE_ROWS: u32 = 1024;
 const PAGE_BYTES: u32 = 512 << 10;
 
 /// How long the mover stays away from rows over which it has lost.
-const GIVE_WAY: Duration = Duration::from_millis(10);
-const GIVE_WAY_MAX: Duration = Duration::from_secs(2);
+const BACKOFF: Duration = Duration::from_millis(10);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// The mover loses every deadlock.
-pub(super) fn youngest() -> Options {
-    Options { age_of: Some(crate::protocol::BACKGROUND_AGE), ..Options::default() }
+pub(super) fn background_options() -> Options {
+    Options { inherited_age: Some(crate::protocol::BACKGROUND_AGE), ..Options::default() }
 }
 
-pub(super) fn pages((start, end): (Bytes, Bytes)) -> ScanRange {
-    ScanRange { start, end, reverse: false, rows_max: PAGE_ROWS, bytes_max: PAGE_BYTES, program: None, condition: None }
+pub(super) fn scan_range((start, end): (Bytes, Bytes)) -> ScanRange {
+    ScanRange {
+        start,
+        end,
+        reverse: false,
+        rows_max: PAGE_ROWS,
+        bytes_max: PAGE_BYTES,
+        pushdown: None,
+        predicate: None,
+    }
 }
 
 /// Whether what has failed so may be done again as it is. All that a mover does can be done twice, but not by an outdated map.
-fn may_repeat(schema: &dyn Schema, error: &TxnError) -> bool {
+fn may_retry(schema: &dyn Schema, error: &TxnError) -> bool {
     match error {
         TxnError::Retry { key, .. } => *key != Some(schema.map_key()),
         other => matches!(other, TxnError::Unknown { .. }),
@@ -39,78 +47,85 @@ fn may_repeat(schema: &dyn Schema, error: &TxnError) -> bool {
 }
 
 /// Does some work until it has not lost to others, with ever longer pauses.
-pub(super) async fn repeated<T, Work>(schema: &dyn Schema, work: impl Fn() -> Work) -> Result<T, TxnError>
+pub(super) async fn with_retries<T, Work>(schema: &dyn Schema, work: impl Fn() -> Work) -> Result<T, TxnError>
 where
     Work: Future<Output = Result<T, TxnError>>,
 {
-    let mut pause = GIVE_WAY;
+    let mut pause = BACKOFF;
     loop {
         match work().await {
-            Err(error) if may_repeat(schema, &error) => tokio::time::sleep(pause).await,
+            Err(error) if may_retry(schema, &error) => tokio::time::sleep(pause).await,
             other => return other,
         }
-        pause = (pause * 2).min(GIVE_WAY_MAX);
+        pause = (pause * 2).min(BACKOFF_MAX);
     }
 }
 
 /// A row as it was listed, and the set that is to get it.
-struct Parcel {
+struct RowToCopy {
     key: Bytes,
-    listed: Option<Bytes>,
+    scanned_value: Option<Bytes>,
     to: SetId,
 }
 
 /// Goes through the rows of an extent in one set; each page is as it was at some moment after the call for it.
-struct Listing<'a> {
+struct RowScanner<'a> {
     mover: &'a Mover<'a>,
     set: SetId,
-    left: Option<ScanRange>,
+    remaining: Option<ScanRange>,
 }
 
-impl Listing<'_> {
+impl RowScanner<'_> {
     async fn next(&mut self) -> Result<Option<Vec<(Bytes, Bytes)>>, TxnError> {
-        let Some(range) = self.left.take() else { return Ok(None) };
-        let page = repeated(self.mover.schema, || async {
+        let Some(range) = self.remaining.take() else { return Ok(None) };
+        let page = with_retries(self.mover.schema, || async {
             let mut reader = self.mover.coordinator.begin(Options::default());
             let page = reader.scan(self.set, &range).await?;
             reader.commit().await.map(|_| page)
         });
         let page = page.await?;
-        self.left = page.resume.map(|start| ScanRange { start, ..range });
+        self.remaining = page.resume.map(|start| ScanRange { start, ..range });
         Ok(Some(page.rows))
     }
 }
 
-fn each_with<'e>(sets: &[SetId], extents: &'e [Extent]) -> Vec<(SetId, &'e Extent)> {
+fn set_extent_pairs<'e>(sets: &[SetId], extents: &'e [Extent]) -> Vec<(SetId, &'e Extent)> {
     sets.iter().flat_map(|set| extents.iter().map(|extent| (*set, extent))).collect()
 }
 
-fn weight(parcels: &[Parcel]) -> u64 {
-    parcels.iter().map(|parcel| parcel.key.len() + parcel.listed.as_ref().map_or(0, Bytes::len)).sum::<usize>() as u64
+fn total_bytes(rows_to_copy: &[RowToCopy]) -> u64 {
+    rows_to_copy
+        .iter()
+        .map(|row_to_copy| row_to_copy.key.len() + row_to_copy.scanned_value.as_ref().map_or(0, Bytes::len))
+        .sum::<usize>() as u64
 }
 
 impl Mover<'_> {
-    fn list(&self, set: SetId, extent: &Extent) -> Listing<'_> {
-        Listing { mover: self, set, left: Some(pages((extent.start.clone(), extent.end.clone()))) }
+    fn scan_extent(&self, set: SetId, extent: &Extent) -> RowScanner<'_> {
+        RowScanner { mover: self, set, remaining: Some(scan_range((extent.start.clone(), extent.end.clone()))) }
     }
 
     /// Brings the rows that every set has to the members that are filling, and deletes there what the others have not.
-    pub(super) async fn fill(&self, stored: &Stored) -> Result<(), TxnError> {
+    pub(super) async fn fill(&self, stored: &StoredCatalog) -> Result<(), TxnError> {
         let (from, mut extents) = (stored.source, self.schema.extents(&stored.catalog)?);
         extents.retain(|extent| extent.slot_of.is_none());
         let filling = stored.map.members.iter().filter(|(_, member)| member.filling);
         let filling: Vec<SetId> = filling.map(|(set, _)| *set).collect();
-        for (to, extent) in each_with(&filling, &extents) {
-            self.overseer.phase(Phase::Copying);
+        for (to, extent) in set_extent_pairs(&filling, &extents) {
+            self.observer.enter_phase(Phase::Copying);
             for listed_at in [to, from] {
-                let mut listing = self.list(listed_at, extent);
-                while let Some(page) = listing.next().await? {
+                let mut scanner = self.scan_extent(listed_at, extent);
+                while let Some(page) = scanner.next().await? {
                     let keys: Vec<Bytes> = page.into_iter().map(|(key, _)| key).collect();
-                    let rows = self.look(from, &keys).await?;
-                    let parcels = keys.into_iter().zip(rows).map(|(key, listed)| Parcel { key, listed, to }).collect();
-                    let parcels = self.lacking(parcels).await?;
-                    self.send(stored, from, &parcels).await?;
-                    self.overseer.pace(0, weight(&parcels)).await;
+                    let rows = self.read_keys(from, &keys).await?;
+                    let rows_to_copy = keys
+                        .into_iter()
+                        .zip(rows)
+                        .map(|(key, listed)| RowToCopy { key, scanned_value: listed, to })
+                        .collect();
+                    let rows_to_copy = self.filter_outdated(rows_to_copy).await?;
+                    self.copy_rows(stored, from, &rows_to_copy).await?;
+                    self.observer.throttle(0, total_bytes(&rows_to_copy)).await;
                 }
             }
         }
@@ -118,30 +133,30 @@ impl Mover<'_> {
     }
 
     /// Copies the rows of all slots that have a target. Unless those `are_new`, somebody may have done a part of it.
-    pub(super) async fn copy(&self, stored: &Stored, are_new: bool) -> Result<(), TxnError> {
+    pub(super) async fn copy(&self, stored: &StoredCatalog, are_new: bool) -> Result<(), TxnError> {
         let (map, extents) = (&stored.map, self.schema.extents(&stored.catalog)?);
         let (sources, mut counted) = (Vec::from_iter(map.sources()), 0);
         for counts in [true, false] {
-            self.overseer.phase(if counts { Phase::Counting(0) } else { Phase::Copying });
-            for (from, extent) in each_with(&sources, &extents) {
+            self.observer.enter_phase(if counts { Phase::Counting(0) } else { Phase::Copying });
+            for (from, extent) in set_extent_pairs(&sources, &extents) {
                 let Some(slot_of) = &extent.slot_of else { continue };
-                let mut listing = self.list(from, extent);
-                while let Some(page) = listing.next().await? {
-                    let mut parcels = Vec::new();
+                let mut scanner = self.scan_extent(from, extent);
+                while let Some(page) = scanner.next().await? {
+                    let mut rows_to_copy = Vec::new();
                     for (key, value) in page {
                         let slot = slot_of(&key, &value)?;
                         let to = map.target(slot).filter(|_| map.owner(slot) == from);
-                        parcels.extend(to.map(|to| Parcel { key, listed: Some(value), to }));
+                        rows_to_copy.extend(to.map(|to| RowToCopy { key, scanned_value: Some(value), to }));
                     }
-                    let rows = parcels.len() as u64;
+                    let rows = rows_to_copy.len() as u64;
                     if counts {
                         counted += rows;
-                        self.overseer.phase(Phase::Counting(counted));
+                        self.observer.enter_phase(Phase::Counting(counted));
                         continue;
                     }
-                    let parcels = if are_new { parcels } else { self.lacking(parcels).await? };
-                    self.send(stored, from, &parcels).await?;
-                    self.overseer.pace(rows, weight(&parcels)).await;
+                    let rows_to_copy = if are_new { rows_to_copy } else { self.filter_outdated(rows_to_copy).await? };
+                    self.copy_rows(stored, from, &rows_to_copy).await?;
+                    self.observer.throttle(rows, total_bytes(&rows_to_copy)).await;
                 }
             }
         }
@@ -149,29 +164,29 @@ impl Mover<'_> {
     }
 
     /// Deletes the rows of slots that a set does not own. Nobody writes those, as there are no targets.
-    pub(super) async fn purge(&self, stored: &Stored, set: SetId) -> Result<(), TxnError> {
-        self.overseer.phase(Phase::Purging);
+    pub(super) async fn purge(&self, stored: &StoredCatalog, set: SetId) -> Result<(), TxnError> {
+        self.observer.enter_phase(Phase::Purging);
         for extent in &self.schema.extents(&stored.catalog)? {
-            let (Some(slot_of), false) = (&extent.slot_of, self.breaks.purge) else { continue };
-            let mut listing = self.list(set, extent);
-            while let Some(page) = listing.next().await? {
-                let mut strays = Vec::new();
+            let (Some(slot_of), false) = (&extent.slot_of, self.faults.skip_purge) else { continue };
+            let mut scanner = self.scan_extent(set, extent);
+            while let Some(page) = scanner.next().await? {
+                let mut moved_rows = Vec::new();
                 for (key, value) in page {
                     if stored.map.owner(slot_of(&key, &value)?) != set {
-                        strays.push(key);
+                        moved_rows.push(key);
                     }
                 }
-                if !strays.is_empty() {
-                    repeated(self.schema, || self.delete(stored, set, &strays)).await?;
+                if !moved_rows.is_empty() {
+                    with_retries(self.schema, || self.delete(stored, set, &moved_rows)).await?;
                 }
-                self.overseer.pace(strays.len() as u64, 0).await;
+                self.observer.throttle(moved_rows.len() as u64, 0).await;
             }
         }
         Ok(())
     }
 
-    async fn delete(&self, stored: &Stored, set: SetId, keys: &[Bytes]) -> Result<(), TxnError> {
-        let mut txn = self.coordinator.begin(youngest());
+    async fn delete(&self, stored: &StoredCatalog, set: SetId, keys: &[Bytes]) -> Result<(), TxnError> {
+        let mut txn = self.coordinator.begin(background_options());
         for key in keys {
             txn.put(set, key.clone(), None, false).await?;
         }
@@ -179,8 +194,8 @@ impl Mover<'_> {
     }
 
     /// What a set has under some keys, at no particular moment.
-    async fn look(&self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, TxnError> {
-        let rows = repeated(self.schema, || async {
+    async fn read_keys(&self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, TxnError> {
+        let rows = with_retries(self.schema, || async {
             let mut reader = self.coordinator.begin(Options::default());
             let rows = reader.get(set, keys).await?;
             reader.commit().await.map(|_| rows)
@@ -189,28 +204,37 @@ impl Mover<'_> {
     }
 
     /// Those that their sets do not have as they were listed. A row that is alike in both places stays so, since writers write both.
-    async fn lacking(&self, parcels: Vec<Parcel>) -> Result<Vec<Parcel>, TxnError> {
-        let mut by_set: BTreeMap<SetId, Vec<Parcel>> = BTreeMap::new();
-        parcels.into_iter().for_each(|parcel| by_set.entry(parcel.to).or_default().push(parcel));
+    async fn filter_outdated(&self, rows_to_copy: Vec<RowToCopy>) -> Result<Vec<RowToCopy>, TxnError> {
+        let mut by_set: BTreeMap<SetId, Vec<RowToCopy>> = BTreeMap::new();
+        rows_to_copy.into_iter().for_each(|row_to_copy| by_set.entry(row_to_copy.to).or_default().push(row_to_copy));
         let mut lacking = Vec::new();
-        for (set, parcels) in by_set {
-            let keys: Vec<Bytes> = parcels.iter().map(|parcel| parcel.key.clone()).collect();
-            let pairs = parcels.into_iter().zip(self.look(set, &keys).await?);
-            lacking.extend(pairs.filter(|(parcel, there)| parcel.listed != *there).map(|(parcel, _)| parcel));
+        for (set, rows_to_copy) in by_set {
+            let keys: Vec<Bytes> = rows_to_copy.iter().map(|row_to_copy| row_to_copy.key.clone()).collect();
+            let pairs = rows_to_copy.into_iter().zip(self.read_keys(set, &keys).await?);
+            lacking.extend(
+                pairs
+                    .filter(|(row_to_copy, there)| row_to_copy.scanned_value != *there)
+                    .map(|(row_to_copy, _)| row_to_copy),
+            );
         }
         Ok(lacking)
     }
 
     /// Copies what is under their keys now: in one transaction, or in smaller ones as long as it loses to writers.
-    async fn send(&self, stored: &Stored, from: SetId, mut parcels: &[Parcel]) -> Result<(), TxnError> {
-        let mut at_once = parcels.len();
-        while !parcels.is_empty() {
-            let (some, rest) = parcels.split_at(at_once.min(parcels.len()));
-            match self.send_at_once(stored, from, some).await {
-                Ok(()) => (parcels, at_once) = (rest, at_once * 2),
-                Err(error) if may_repeat(self.schema, &error) => {
+    async fn copy_rows(
+        &self,
+        stored: &StoredCatalog,
+        from: SetId,
+        mut rows_to_copy: &[RowToCopy],
+    ) -> Result<(), TxnError> {
+        let mut at_once = rows_to_copy.len();
+        while !rows_to_copy.is_empty() {
+            let (some, rest) = rows_to_copy.split_at(at_once.min(rows_to_copy.len()));
+            match self.copy_batch(stored, from, some).await {
+                Ok(()) => (rows_to_copy, at_once) = (rest, at_once * 2),
+                Err(error) if may_retry(self.schema, &error) => {
                     at_once = some.len().div_ceil(4);
-                    tokio::time::sleep(GIVE_WAY).await;
+                    tokio::time::sleep(BACKOFF).await;
                 }
                 Err(error) => return Err(error),
             }
@@ -218,27 +242,33 @@ impl Mover<'_> {
         Ok(())
     }
 
-    async fn send_at_once(&self, stored: &Stored, from: SetId, parcels: &[Parcel]) -> Result<(), TxnError> {
-        let mut txn = self.coordinator.begin(youngest());
-        let keys: Vec<Bytes> = parcels.iter().map(|parcel| parcel.key.clone()).collect();
-        let rows = match self.breaks.copy {
-            true => parcels.iter().map(|parcel| parcel.listed.clone()).collect(),
+    async fn copy_batch(
+        &self,
+        stored: &StoredCatalog,
+        from: SetId,
+        rows_to_copy: &[RowToCopy],
+    ) -> Result<(), TxnError> {
+        let mut txn = self.coordinator.begin(background_options());
+        let keys: Vec<Bytes> = rows_to_copy.iter().map(|row_to_copy| row_to_copy.key.clone()).collect();
+        let rows = match self.faults.copy_without_rereading {
+            true => rows_to_copy.iter().map(|row_to_copy| row_to_copy.scanned_value.clone()).collect(),
             false => {
                 // One alone first, as in a change of the map.
                 txn.lock_get(from, &keys[..1]).await?;
                 txn.lock_get(from, &keys).await?
             }
         };
-        for (parcel, row) in parcels.iter().zip(rows) {
-            txn.put(parcel.to, parcel.key.clone(), row, false).await?;
+        for (row_to_copy, row) in rows_to_copy.iter().zip(rows) {
+            txn.put(row_to_copy.to, row_to_copy.key.clone(), row, false).await?;
         }
         self.commit(txn, stored, from).await
     }
 
     /// Commits if the map is still the one by which the rows were chosen; it is read at `set`.
-    async fn commit(&self, mut txn: Transaction, stored: &Stored, set: SetId) -> Result<(), TxnError> {
+    async fn commit(&self, mut txn: Transaction, stored: &StoredCatalog, set: SetId) -> Result<(), TxnError> {
         let key = self.schema.map_key();
-        if !self.breaks.fence && txn.get(set, std::slice::from_ref(&key)).await?[0].as_ref() != stored.catalog.get(&key)
+        if !self.faults.skip_map_check
+            && txn.get(set, std::slice::from_ref(&key)).await?[0].as_ref() != stored.catalog.get(&key)
         {
             return Err(TxnError::Retry { cause: RetryCause::Conflict, key: Some(key), with: None });
         }

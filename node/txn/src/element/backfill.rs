@@ -9,14 +9,14 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::ReplicaSet;
-use super::commit::{Ends, answer, bytes_of};
-use super::locks::OUTCOME_PATIENCE;
-use super::read::{check_reasonable, leader};
-use super::state::{State, Wait, Woken};
-use super::validate::{Claim, Purpose};
+use super::commit::{EndsTxn, bytes_of, reply_for};
+use super::locks::OUTCOME_TIMEOUT;
+use super::read::{check_timestamp, leader};
+use super::state::{State, Wait, WaitResult};
+use super::validate::{ValidationPurpose, ValidationRequest};
 use crate::apply::next_key;
 use crate::clock::Timestamp;
-use crate::command::{Applied, Command};
+use crate::command::{ApplyResult, Command};
 use crate::protocol::{Backfill, COMMIT_BYTES_MAX, Failure, Outcome, Refusal, Reply, Span, Term, TxnId, Write};
 use crate::store::kv::Family;
 use crate::store::record::{LoggedWrite, VersionHead};
@@ -25,7 +25,7 @@ use crate::traits::Proposal;
 /// The store is read again this often if the leader's memory no longer reaches back to the previous reading.
 const ROUNDS_MAX: usize = 8;
 /// Far more than are ever in flight.
-const REMEMBERED: usize = 256;
+const RECENT_BACKFILLS_MAX: usize = 256;
 
 /// The latest backfills that a leader has proposed, with their timestamps.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ pub(crate) struct Backfills(VecDeque<(TxnId, Timestamp)>);
 
 impl Backfills {
     fn add(&mut self, txn: TxnId, at: Timestamp) {
-        self.0.truncate(REMEMBERED - 1);
+        self.0.truncate(RECENT_BACKFILLS_MAX - 1);
         self.0.push_front((txn, at));
     }
 
@@ -53,7 +53,7 @@ enum KeyState {
 }
 
 /// The outcome of one round under the mutex.
-enum Round {
+enum RoundResult {
     Proposed(Timestamp, Proposal),
     NothingToWrite,
     Frozen,
@@ -63,14 +63,14 @@ enum Round {
 impl ReplicaSet {
     /// See [`crate::protocol::Operation::Backfill`].
     pub(super) async fn backfill(&self, request: &Backfill) -> Result<Reply, Failure> {
-        check_reasonable(request.snapshot)?;
+        check_timestamp(request.snapshot)?;
         let Backfill { txn, writes, .. } = request;
         if writes.is_empty() || bytes_of(writes) > COMMIT_BYTES_MAX || !writes.is_sorted_by(|a, b| a.key < b.key) {
             let limit = format!("a backfill needs ascending keys, and between 1 and {COMMIT_BYTES_MAX} bytes");
             return Err(Failure::Refused(Refusal::Limit(limit)));
         }
-        let term = self.leading()?.term;
-        match self.once(term, *txn, Ends::Always, self.filter_and_commit(term, request)).await {
+        let term = self.lock_leader()?.term;
+        match self.execute_once(term, *txn, EndsTxn::Always, self.filter_and_commit(term, request)).await {
             // Nobody needs the outcome. The gateway tries again with another transaction.
             Err(Failure::Unknown) => Err(Failure::Refused(Refusal::Aborted)),
             result => result,
@@ -79,33 +79,40 @@ impl ReplicaSet {
 
     async fn filter_and_commit(&self, term: Term, request: &Backfill) -> Result<Reply, Failure> {
         let (txn, (guard, expected)) = (request.txn, &request.guard);
-        if let Some(applied) = self.recorded(txn)? {
-            return answer(applied);
+        if let Some(applied) = self.recorded_result(txn)? {
+            return reply_for(applied);
         }
         let reads = [Span::key(guard.clone())];
         for _ in 0..ROUNDS_MAX {
-            let (logged, staged_changes) = self.leading_state().map(|state| (state.logged, state.staged_changes))?;
+            let (logged, staged_changes) =
+                self.lock_leader_state().map(|state| (state.max_timestamp, state.staged_changes))?;
             if self.store.newest(guard).map_err(|error| self.fatal(error))?.value.as_ref() != Some(expected) {
                 return Err(Failure::Refused(Refusal::Conflict { key: Some(guard.clone()), with: None }));
             }
             let mut keys = self.stored_states(&request.writes)?;
-            let claim =
-                Claim { txn: Some(txn), snapshot: logged, reads: &reads, writes: &[], purpose: Purpose::Committing };
-            let propose = |state: &mut State| self.propose_unused(state, request, &claim, staged_changes, &mut keys);
-            match self.validate_then(Some(term), &claim, propose)? {
-                Round::Proposed(at, proposal) => match self.applied_claim(term, txn, at, proposal).await? {
-                    Applied::Ended(Outcome::Committed(_)) => {}
-                    other => return answer(other),
+            let validation = ValidationRequest {
+                txn: Some(txn),
+                snapshot: logged,
+                reads: &reads,
+                writes: &[],
+                purpose: ValidationPurpose::Committing,
+            };
+            let propose =
+                |state: &mut State| self.propose_unused(state, request, &validation, staged_changes, &mut keys);
+            match self.validate_then(Some(term), &validation, propose)? {
+                RoundResult::Proposed(at, proposal) => match self.await_txn_proposal(term, txn, at, proposal).await? {
+                    ApplyResult::Ended(Outcome::Committed(_)) => {}
+                    other => return reply_for(other),
                 },
-                Round::NothingToWrite => {}
-                Round::Frozen => {
-                    self.wait_for_thaw().await?;
+                RoundResult::NothingToWrite => {}
+                RoundResult::Frozen => {
+                    self.wait_until_unfrozen().await?;
                     continue;
                 }
-                Round::Stale => continue,
+                RoundResult::Stale => continue,
             }
             let used = (0..).zip(keys).filter(|(_, key)| *key == KeyState::Used);
-            return Ok(Reply::Backfilled { left_out: used.map(|(at, _)| at).collect() });
+            return Ok(Reply::Backfilled { skipped: used.map(|(at, _)| at).collect() });
         }
         Err(Failure::Refused(Refusal::Conflict { key: None, with: None }))
     }
@@ -130,34 +137,35 @@ impl ReplicaSet {
         &self,
         state: &mut State,
         Backfill { txn, snapshot, writes, .. }: &Backfill,
-        claim: &Claim<'_>,
+        validation: &ValidationRequest<'_>,
         staged_changes: u64,
         keys: &mut [KeyState],
-    ) -> Result<Round, Failure> {
-        if let Some(refusal) = state.is_late(*txn) {
+    ) -> Result<RoundResult, Failure> {
+        if let Some(refusal) = state.refusal_if_stale(*txn) {
             return Err(Failure::Refused(refusal));
         }
         // Only now: compaction may have dropped deletions while the store was read.
-        if *snapshot < state.garbage.max(state.revoked) {
+        if *snapshot < state.gc_threshold.max(state.last_orphan_abort) {
             return Err(Failure::Refused(Refusal::SnapshotTooOld));
         }
-        if leader(state).freezes.hold_up(self.now()) {
-            return Ok(Round::Frozen);
+        if leader(state).freezes.is_frozen(self.now()) {
+            return Ok(RoundResult::Frozen);
         }
         let (first, last) = (&writes[0].key, &writes[writes.len() - 1].key);
         let span = Span::range(first.clone(), next_key(last));
         let may_be_staged = state.staged_changes != staged_changes
             && state.staged.values().any(|staged| staged.first <= *last && *first <= staged.last);
-        let Some(changed) = state.recent.keys_since(&span, claim.snapshot).filter(|_| !may_be_staged) else {
-            return Ok(Round::Stale);
+        let Some(changed) = state.recent_commits.keys_since(&span, validation.snapshot).filter(|_| !may_be_staged)
+        else {
+            return Ok(RoundResult::Stale);
         };
         let mut claimed: Vec<Span> = changed.into_iter().map(Span::key).collect();
         let State { leader: Some(leader), intents, .. } = state else { unreachable!("only a leader validates") };
-        for claims in [&*intents, &leader.flight_claims] {
-            claimed.extend(claims.writers_in(&span).map(|owned| Span::key(owned.key)));
+        for claims in [&*intents, &leader.in_flight_intents] {
+            claimed.extend(claims.writers_in(&span).map(|key_intent| Span::key(key_intent.key)));
             claimed.extend(claims.reads_within(first, last, *txn).into_iter().map(|(read, _)| read));
         }
-        let staging = leader.flight_staged.values().flat_map(|batch| batch.iter());
+        let staging = leader.in_flight_batches.values().flat_map(|batch| batch.iter());
         claimed.extend(staging.filter(|write| span.contains(&write.key)).map(|write| Span::key(write.key.clone())));
         for span in claimed {
             let from = writes.partition_point(|write| write.key < span.start);
@@ -166,21 +174,29 @@ impl ReplicaSet {
         }
         let mut logged = Vec::with_capacity(writes.len());
         for (write, key) in writes.iter().zip(keys).filter(|(_, key)| **key == KeyState::Unused) {
-            if leader.locks.forbids(&write.key, *txn).or_else(|| leader.fences.forbids(&write.key, *txn)).is_some() {
+            if leader
+                .locks
+                .write_blocker(&write.key, *txn)
+                .or_else(|| leader.fences.write_blocker(&write.key, *txn))
+                .is_some()
+            {
                 *key = KeyState::Used;
             } else {
                 logged.push(LoggedWrite { key: write.key.clone(), value: write.value.clone() });
             }
         }
         if logged.is_empty() {
-            return Ok(Round::NothingToWrite);
+            return Ok(RoundResult::NothingToWrite);
         }
         let (log, claims): (_, Vec<Bytes>) = (self.log()?, logged.iter().map(|write| write.key.clone()).collect());
-        let at = leader.assign(&self.clock, claim.snapshot.max(*snapshot));
-        leader.demand = self.now();
-        leader.flight_claims.add(*txn, at, claims, claim.reads);
+        let at = leader.assign_timestamp(&self.clock, validation.snapshot.max(*snapshot));
+        leader.last_used = self.now();
+        leader.in_flight_intents.add(*txn, at, claims, validation.reads);
         leader.backfills.add(*txn, at);
-        Ok(Round::Proposed(at, leader.propose(log, at, Command::Commit { txn: *txn, writes: logged }, Some(*txn))))
+        Ok(RoundResult::Proposed(
+            at,
+            leader.propose(log, at, Command::Commit { txn: *txn, writes: logged }, Some(*txn)),
+        ))
     }
 
     /// [`ReplicaSet::validate_then`], after the backfills in the way are applied. They wait for nobody, so this cannot
@@ -188,19 +204,20 @@ impl ReplicaSet {
     pub(super) async fn validate_past_backfills<T>(
         &self,
         term: Option<Term>,
-        claim: &Claim<'_>,
+        validation: &ValidationRequest<'_>,
         mut then: impl FnMut(&mut State) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let mut awaited = Timestamp::ZERO;
         loop {
-            let (key, other) = match self.validate_then(term, claim, &mut then) {
+            let (key, other) = match self.validate_then(term, validation, &mut then) {
                 Err(Failure::Refused(Refusal::Conflict { key, with: Some(other) })) => (key, other),
                 result => return result,
             };
-            let Some(at) = self.leading()?.backfills.proposed_at(other).filter(|at| *at > awaited) else {
+            let Some(at) = self.lock_leader()?.backfills.proposed_at(other).filter(|at| *at > awaited) else {
                 return Err(Failure::Refused(Refusal::Conflict { key, with: Some(other) }));
             };
-            if Box::pin(self.wait(Wait::Settled(at), self.now() + OUTCOME_PATIENCE)).await? == Woken::Late {
+            if Box::pin(self.wait(Wait::ProposalsDone(at), self.now() + OUTCOME_TIMEOUT)).await? == WaitResult::TimedOut
+            {
                 return Err(Failure::Refused(Refusal::Conflict { key, with: Some(other) }));
             }
             awaited = at;

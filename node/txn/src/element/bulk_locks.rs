@@ -5,13 +5,13 @@ use bytes::Bytes;
 
 use super::ReplicaSet;
 use super::locking::check_may_lock;
-use super::proof::Proof;
 use super::read::leader;
+use super::read_index::QuorumCheck;
 use super::state::State;
 use crate::apply::next_key;
 use crate::clock::Timestamp;
 use crate::protocol::{
-    ANSWER_BYTES, Failure, LockMode, LockRequest, LockScanned, LockedRow, Patience, Refusal, Span, TxnId,
+    Failure, LockMode, LockRequest, LockScanned, LockedRow, RESPONSE_BYTES_MAX, Refusal, Span, TxnId, WaitPolicy,
 };
 use crate::store::kv::Family;
 use crate::store::record::VersionHead;
@@ -29,11 +29,11 @@ impl ReplicaSet {
         let Some(range) = Span::covering(keys).filter(|_| keys.is_sorted_by(|a, b| a < b)) else { return Ok(false) };
         // In this order: the locks keep new writers out, and an earlier one is either still pending or found below.
         if self.lock_leading_keys(txn, age, keys, mode)? < keys.len()
-            || has_writers(&mut *self.leading_state()?, txn, &range)
+            || has_writers(&mut *self.lock_leader_state()?, txn, &range)
         {
             return Ok(false);
         }
-        match self.validate(Some(txn), since, &[range], Some(snapshot), Proof::Unwanted).await {
+        match self.validate(Some(txn), since, &[range], Some(snapshot), QuorumCheck::Skip).await {
             Ok(_) => Ok(true),
             Err(Failure::Refused(Refusal::Conflict { .. } | Refusal::SnapshotTooOld)) => Ok(false),
             Err(failure) => Err(failure),
@@ -48,53 +48,58 @@ impl ReplicaSet {
         keys: &[Bytes],
         mode: LockMode,
     ) -> Result<usize, Failure> {
-        let (now, mut state) = (self.now(), self.leading_state()?);
+        let (now, mut state) = (self.now(), self.lock_leader_state()?);
         check_may_lock(&mut state, txn, now)?;
         // A key without a lock may still be held by a staged write.
-        if Span::covering(keys).is_none_or(|range| has_stagers(&state, txn, &range)) {
+        if Span::covering(keys).is_none_or(|range| has_staged_writers(&state, txn, &range)) {
             return Ok(0);
         }
         let locks = &mut leader(&mut state).locks;
         if locks.lock_run(txn, age, keys, mode) {
             return Ok(keys.len());
         }
-        let patience = Patience { txn: Some(txn), age, holds_locks: false, limit_ms: 0 };
+        let wait_policy = WaitPolicy { txn: Some(txn), age, holds_locks: false, limit_ms: 0 };
         for (taken, key) in keys.iter().enumerate() {
-            if locks.in_the_way(txn, key, mode).is_some() {
+            if locks.first_blocker(txn, key, mode).is_some() {
                 return Ok(taken);
             }
-            locks.lock_key(now, txn, &patience, key, mode);
+            locks.lock_key(now, txn, &wait_policy, key, mode);
         }
         Ok(keys.len())
     }
 
     /// Reads the rows of a request with iterators, as many as fit. `None` if they must be read one by one.
     pub(super) fn read_locked_rows(&self, request: &LockRequest) -> Result<Option<Vec<Option<LockedRow>>>, Failure> {
-        if request.keys.len() < BULK_KEYS_MIN || request.skip || !request.keys.is_sorted_by(|a, b| a < b) {
+        if request.keys.len() < BULK_KEYS_MIN || request.skip_locked || !request.keys.is_sorted_by(|a, b| a < b) {
             return Ok(None);
         }
         let keys: Vec<&[u8]> = request.keys.iter().map(|key| &key[..]).collect();
-        if self.may_be_staged(request.patience.txn, &keys)? {
+        if self.may_be_staged(request.wait_policy.txn, &keys)? {
             return Ok(None);
         }
-        let absent = LockedRow { value: None, changed: Timestamp::ZERO, committed: Timestamp::ZERO, by: None };
+        let absent =
+            LockedRow { value: None, changed_at: Timestamp::ZERO, committed_at: Timestamp::ZERO, writer: None };
         let (kv, mut rows, mut bytes, mut is_malformed) = (self.store.kv(), vec![Some(absent); keys.len()], 0, false);
         for (first, keys) in (0usize..).step_by(KEYS_PER_PASS).zip(keys.chunks(KEYS_PER_PASS)) {
             let mut found = |at: usize, version: &[u8]| match VersionHead::split(version) {
                 None => is_malformed = true,
-                Some(_) if bytes >= ANSWER_BYTES => {}
+                Some(_) if bytes >= RESPONSE_BYTES_MAX => {}
                 Some((head, value)) => {
                     let value = (!head.deleted).then(|| Bytes::copy_from_slice(value));
                     bytes += value.as_ref().map_or(0, Bytes::len);
-                    rows[first + at] =
-                        Some(LockedRow { value, changed: head.changed(), committed: head.commit, by: Some(head.txn) });
-                    if bytes >= ANSWER_BYTES {
+                    rows[first + at] = Some(LockedRow {
+                        value,
+                        changed_at: head.changed_at(),
+                        committed_at: head.commit,
+                        writer: Some(head.txn),
+                    });
+                    if bytes >= RESPONSE_BYTES_MAX {
                         rows.truncate(first + at + 1);
                     }
                 }
             };
             kv.get_many(Family::Rows, keys, &mut found).map_err(|error| self.fatal(error))?;
-            if bytes >= ANSWER_BYTES {
+            if bytes >= RESPONSE_BYTES_MAX {
                 break;
             }
         }
@@ -120,7 +125,7 @@ impl ReplicaSet {
 }
 
 /// Whether another transaction may have staged a write in the range.
-fn has_stagers(state: &State, txn: TxnId, range: &Span) -> bool {
+fn has_staged_writers(state: &State, txn: TxnId, range: &Span) -> bool {
     state
         .staged
         .iter()
@@ -130,14 +135,14 @@ fn has_stagers(state: &State, txn: TxnId, range: &Span) -> bool {
 /// Whether another transaction may be about to write in the range (staged, prepared, or in flight), or is prepared and
 /// may have lost a lock there.
 fn has_writers(state: &mut State, txn: TxnId, range: &Span) -> bool {
-    if has_stagers(state, txn, range)
+    if has_staged_writers(state, txn, range)
         || state.intents.writer_in(range, Some(txn)).is_some()
-        || state.lockless_holder(txn, range).is_some()
+        || state.lost_lock_holder(txn, range).is_some()
     {
         return true;
     }
     let leader = leader(state);
-    let mut batches = leader.flight_staged.iter().filter(|(by, _)| **by != txn);
-    leader.flight_claims.writer_in(range, Some(txn)).is_some()
+    let mut batches = leader.in_flight_batches.iter().filter(|(by, _)| **by != txn);
+    leader.in_flight_intents.writer_in(range, Some(txn)).is_some()
         || batches.any(|(_, batch)| batch.iter().any(|write| range.contains(&write.key)))
 }

@@ -5,47 +5,47 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::read::{check_reasonable, leader};
+use super::read::{check_timestamp, leader};
 use super::state::State;
-use super::validate::{Claim, Purpose, conflict};
+use super::validate::{ValidationPurpose, ValidationRequest, conflict};
 use super::{Leader, ReplicaSet};
 use crate::clock::Timestamp;
-use crate::command::{Applied, Command, Upkeep};
+use crate::command::{ApplyResult, Command, Maintenance};
 use crate::failpoint;
 use crate::protocol::{
-    COMMIT_BYTES_MAX, Failure, LockClaims, LockMode, Operation, Outcome, Refusal, Reply, SetId, Span, Term, TxnId,
+    COMMIT_BYTES_MAX, Failure, LockMode, Operation, Outcome, Refusal, Reply, RequiredLocks, SetId, Span, Term, TxnId,
     Write,
 };
 use crate::store::record::{LoggedWrite, PrepareRecord};
-use crate::traits::{Proposal, Unapplied};
+use crate::traits::{Proposal, ProposalError};
 
 /// This set's part of a transaction, as a message brings it.
-struct Part {
+struct CommitRequest {
     term: Term,
     txn: TxnId,
     /// The clock of its message.
-    sent: Timestamp,
+    sent_at: Timestamp,
     snapshot: Timestamp,
     reads: Vec<Span>,
     writes: Vec<Write>,
-    locks: LockClaims,
+    locks: RequiredLocks,
     /// `None`: the whole transaction, to be committed at once.
-    prepare: Option<PrepareWith>,
+    prepare: Option<PrepareParams>,
 }
 
-struct PrepareWith {
+struct PrepareParams {
     staged: u32,
     participants: Vec<SetId>,
 }
 
 /// What became of a message that may be a duplicate.
-enum Taken {
+enum Dedup {
     /// It is new, and marked as being worked on.
     New,
     /// Another copy is being worked on.
-    Wait(oneshot::Receiver<Result<Reply, Failure>>),
+    InProgress(oneshot::Receiver<Result<Reply, Failure>>),
     /// All there is to say is known; if nothing is, this is the answer.
-    Known { otherwise: Failure },
+    Finished { fallback: Failure },
 }
 
 impl ReplicaSet {
@@ -53,113 +53,121 @@ impl ReplicaSet {
     pub(super) async fn commit(
         &self,
         operation: Operation,
-        locks: LockClaims,
-        sent: Timestamp,
+        locks: RequiredLocks,
+        sent_at: Timestamp,
     ) -> Result<Reply, Failure> {
-        let part = match operation {
+        let request = match operation {
             Operation::Commit { term, txn, snapshot, reads, writes } => {
-                Part { term, txn, sent, snapshot, reads, writes, locks, prepare: None }
+                CommitRequest { term, txn, sent_at, snapshot, reads, writes, locks, prepare: None }
             }
             Operation::Prepare { term, txn, snapshot, reads, writes, staged, participants } => {
-                let prepare = Some(PrepareWith { staged, participants });
-                Part { term, txn, sent, snapshot, reads, writes, locks, prepare }
+                let prepare = Some(PrepareParams { staged, participants });
+                CommitRequest { term, txn, sent_at, snapshot, reads, writes, locks, prepare }
             }
             _ => return Err(Failure::Refused(Refusal::Limit("only a commit or prepare claims locks".to_owned()))),
         };
-        let (term, txn) = (part.term, part.txn);
-        self.once(term, txn, Ends::Always, self.validate_and_commit(part)).await
+        let (term, txn) = (request.term, request.txn);
+        self.execute_once(term, txn, EndsTxn::Always, self.validate_and_commit(request)).await
     }
 
     /// Executes a message at most once in its term; duplicates get the same answer (rule 8).
-    pub(super) async fn once(
+    pub(super) async fn execute_once(
         &self,
         term: Term,
         txn: TxnId,
-        ends: Ends,
+        ends: EndsTxn,
         work: impl Future<Output = Result<Reply, Failure>>,
     ) -> Result<Reply, Failure> {
-        match self.take(term, txn)? {
-            Taken::New => {}
-            Taken::Wait(receiver) => return receiver.await.unwrap_or(Err(Failure::Unknown)),
-            Taken::Known { otherwise } => return self.recorded(txn)?.map_or(Err(otherwise), answer),
+        match self.deduplicate(term, txn)? {
+            Dedup::New => {}
+            Dedup::InProgress(receiver) => return receiver.await.unwrap_or(Err(Failure::Unknown)),
+            Dedup::Finished { fallback: otherwise } => {
+                return self.recorded_result(txn)?.map_or(Err(otherwise), reply_for);
+            }
         }
-        let working = Working { set: self, term, txn, ends, done: false };
+        let guard = ExecutionGuard { set: self, term, txn, ends, done: false };
         let result = work.await;
-        working.finish(&result);
+        guard.finish(&result);
         result
     }
 
-    fn take(&self, term: Term, txn: TxnId) -> Result<Taken, Failure> {
-        let mut state = self.leading_state()?;
-        let late = state.is_late(txn);
+    fn deduplicate(&self, term: Term, txn: TxnId) -> Result<Dedup, Failure> {
+        let mut state = self.lock_leader_state()?;
+        let late = state.refusal_if_stale(txn);
         let known = state.prepared.contains_key(&txn);
         let leader = leader(&mut state);
         // Before its memory is asked: what it has refused of a copy addressed to itself, its successor may execute.
-        if leader.term < term && !self.options.breaks.validated_term {
-            return Ok(Taken::Known { otherwise: Failure::NotLeader { hint: None } });
+        if leader.term < term && !self.options.faults.skip_term_fencing {
+            return Ok(Dedup::Finished { fallback: Failure::NotLeader { hint: None } });
         }
-        if let Some(others) = leader.taken.get_mut(&txn) {
+        if let Some(others) = leader.executing.get_mut(&txn) {
             let (sender, receiver) = oneshot::channel();
             others.push(sender);
-            return Ok(Taken::Wait(receiver));
+            return Ok(Dedup::InProgress(receiver));
         }
         if let Some(refusal) = late {
-            return Ok(Taken::Known { otherwise: Failure::Refused(refusal) });
+            return Ok(Dedup::Finished { fallback: Failure::Refused(refusal) });
         }
         let lost_or_refused = || leader.refused.get(&txn).map_or(Failure::Unknown, |r| Failure::Refused(r.clone()));
-        let again = self.options.breaks.at_most_once || self.options.breaks.first_prepare;
+        let again = self.options.faults.execute_duplicates || self.options.faults.replace_first_prepare;
         if (known || leader.seen.contains(txn)) && !again {
-            return Ok(Taken::Known { otherwise: lost_or_refused() });
+            return Ok(Dedup::Finished { fallback: lost_or_refused() });
         }
-        if leader.term != term && !self.options.breaks.validated_term {
+        if leader.term != term && !self.options.faults.skip_term_fencing {
             // Everything of earlier terms is applied or lost for ever, so what is not recorded was not executed.
-            return Ok(Taken::Known { otherwise: Failure::Refused(Refusal::WrongTerm) });
+            return Ok(Dedup::Finished { fallback: Failure::Refused(Refusal::WrongTerm) });
         }
-        leader.taken.insert(txn, Vec::new());
-        Ok(Taken::New)
+        leader.executing.insert(txn, Vec::new());
+        Ok(Dedup::New)
     }
 
     /// What the log says about a transaction: forgotten, ended or prepared.
-    pub(super) fn recorded(&self, txn: TxnId) -> Result<Option<Applied>, Failure> {
+    pub(super) fn recorded_result(&self, txn: TxnId) -> Result<Option<ApplyResult>, Failure> {
         {
             let state = self.state.lock();
             if state.is_forgotten(txn) {
-                return Ok(Some(Applied::Forgotten));
+                return Ok(Some(ApplyResult::Forgotten));
             }
             if let Some(prepared) = state.prepared.get(&txn) {
-                return Ok(Some(Applied::Prepared(prepared.at)));
+                return Ok(Some(ApplyResult::Prepared(prepared.at)));
             }
         }
         // In this order: an outcome is in the store before its prepare leaves memory.
         let outcome = self.store.outcome(txn).map_err(|error| self.fatal(error))?;
-        Ok(outcome.map(Applied::Ended))
+        Ok(outcome.map(ApplyResult::Ended))
     }
 
-    async fn validate_and_commit(&self, part: Part) -> Result<Reply, Failure> {
-        let Part { term, txn, sent, snapshot, reads, writes, locks, prepare } = part;
-        check_part(snapshot, &reads, &writes)?;
+    async fn validate_and_commit(&self, request: CommitRequest) -> Result<Reply, Failure> {
+        let CommitRequest { term, txn, sent_at, snapshot, reads, writes, locks, prepare } = request;
+        check_commit_request(snapshot, &reads, &writes)?;
         if prepare.is_some() {
             failpoint::hit("element.before_prepare");
         }
-        let claim = Claim { txn: Some(txn), snapshot, reads: &reads, writes: &writes, purpose: Purpose::Committing };
+        let validation = ValidationRequest {
+            txn: Some(txn),
+            snapshot,
+            reads: &reads,
+            writes: &writes,
+            purpose: ValidationPurpose::Committing,
+        };
         // First, for the transaction may be aborted meanwhile.
-        self.wait_for_predecessors(txn, sent, &claim).await?;
-        if !self.options.breaks.first_prepare
-            && let Some(applied) = self.recorded(txn)?
+        self.wait_for_predecessors(txn, sent_at, &validation).await?;
+        if !self.options.faults.replace_first_prepare
+            && let Some(applied) = self.recorded_result(txn)?
         {
             // Executed in an earlier term: its own writes must not be held against it.
-            return answer(applied);
+            return reply_for(applied);
         }
         if prepare.as_ref().is_some_and(|prepare| prepare.staged > 0)
             && let Some(leader) = self.state.lock().leader.as_mut().filter(|leader| leader.term == term)
         {
-            leader.closing.insert(txn);
+            leader.validating_staged.insert(txn);
         }
         let stamp = |state: &mut State| {
-            if let Some(refusal) = state.is_late(txn) {
+            if let Some(refusal) = state.refusal_if_stale(txn) {
                 return Err(Failure::Refused(refusal));
             }
-            if leader(state).freezes.hold_up(self.now()) && !self.options.breaks.freeze {
+            if leader(state).freezes.is_frozen(self.now()) && !self.options.faults.ignore_freeze {
                 return Ok(None);
             }
             let staged = prepare.as_ref().map_or(0, |prepare| prepare.staged);
@@ -167,16 +175,16 @@ impl ReplicaSet {
             let over = if reads.is_empty() { Timestamp::ZERO } else { snapshot };
             let log = self.log()?;
             let leader = leader(state);
-            self.claim_locks(leader, txn, &locks)?;
-            leader.demand = self.now();
-            let at = leader.assign(&self.clock, over);
+            self.check_required_locks(leader, txn, &locks)?;
+            leader.last_used = self.now();
+            let at = leader.assign_timestamp(&self.clock, over);
             let logged = writes.iter().map(|write| LoggedWrite { key: write.key.clone(), value: write.value.clone() });
             let logged: Vec<LoggedWrite> = logged.collect();
             let keys: Vec<Bytes> = writes.iter().map(|write| Bytes::copy_from_slice(&write.key)).collect();
-            let reads = if prepare.is_some() && self.options.breaks.read_locks { &[] } else { &reads[..] };
+            let reads = if prepare.is_some() && self.options.faults.skip_read_locks { &[] } else { &reads[..] };
             let command = match &prepare {
                 None => Command::Commit { txn, writes: logged },
-                Some(PrepareWith { staged, participants }) => {
+                Some(PrepareParams { staged, participants }) => {
                     let record = PrepareRecord {
                         at,
                         participants: participants.clone(),
@@ -191,31 +199,31 @@ impl ReplicaSet {
                     Command::Prepare { txn, record }
                 }
             };
-            leader.flight_claims.add(txn, at, keys, reads);
+            leader.in_flight_intents.add(txn, at, keys, reads);
             if staged > 0 {
-                leader.staged_flight.insert(txn, at);
+                leader.in_flight_staged_prepares.insert(txn, at);
             }
             Ok(Some((at, leader.propose(log, at, command, Some(txn)))))
         };
         // While the set is frozen for a cut nothing gets a timestamp; what was validated before has to be again.
         let proposal = loop {
-            match self.validate_past_stragglers(Some(term), &claim, stamp).await {
-                Ok(None) => self.wait_for_thaw().await?,
+            match self.validate_past_aborting_prepares(Some(term), &validation, stamp).await {
+                Ok(None) => self.wait_until_unfrozen().await?,
                 Ok(Some(proposal)) => break Ok(proposal),
                 Err(failure) => break Err(failure),
             }
         };
         match proposal {
             Ok((at, proposal)) => {
-                let applied = self.applied_claim(term, txn, at, proposal).await?;
+                let applied = self.await_txn_proposal(term, txn, at, proposal).await?;
                 if prepare.is_some() {
                     failpoint::hit("element.after_prepare");
                 }
-                answer(applied)
+                reply_for(applied)
             }
             Err(Failure::Refused(refusal @ Refusal::Duplicate { .. })) => {
                 // An answer that depends on data: a deposed leader must not give it.
-                self.prove(term).await?;
+                self.check_quorum(term).await?;
                 Err(Failure::Refused(refusal))
             }
             Err(failure) => Err(failure),
@@ -223,13 +231,21 @@ impl ReplicaSet {
     }
 
     /// Refuses a commit that has lost a lock which it relies on, and grants its key shares until its outcome.
-    fn claim_locks(&self, leader: &mut Leader, txn: TxnId, claims: &LockClaims) -> Result<(), Failure> {
+    fn check_required_locks(
+        &self,
+        leader: &mut Leader,
+        txn: TxnId,
+        required_locks: &RequiredLocks,
+    ) -> Result<(), Failure> {
         let (term, locks) = (leader.term, &mut leader.locks);
-        if claims.tenure.is_some() && claims.tenure != locks.tenure(txn, term) && !self.options.breaks.tenure {
+        if required_locks.lock_session.is_some()
+            && required_locks.lock_session != locks.lock_session(txn, term)
+            && !self.options.faults.ignore_lock_session
+        {
             return Err(Failure::Refused(Refusal::Aborted));
         }
-        for key in &claims.key_shares {
-            if let Some(holder) = locks.in_the_way(txn, key, LockMode::KeyShare) {
+        for key in &required_locks.key_shares {
+            if let Some(holder) = locks.first_blocker(txn, key, LockMode::KeyShare) {
                 return Err(Failure::Refused(conflict(key.clone(), holder)));
             }
             locks.grant_key_share(txn, key);
@@ -246,7 +262,7 @@ impl ReplicaSet {
         let Some(staged) = staged else { return Ok(()) };
         let leader = state.leader.as_ref().expect("only a leader validates");
         let mut others = state.intents.reads_within(&staged.first, &staged.last, txn);
-        others.extend(leader.flight_claims.reads_within(&staged.first, &staged.last, txn));
+        others.extend(leader.in_flight_intents.reads_within(&staged.first, &staged.last, txn));
         let all = Span::range(staged.first.clone(), crate::apply::next_key(&staged.last));
         others.extend(leader.locks.shared_within(&all, txn));
         for (span, by) in others {
@@ -259,29 +275,29 @@ impl ReplicaSet {
     }
 
     /// Waits for a proposal to be applied.
-    pub(super) async fn applied_reply(&self, proposal: Proposal) -> Result<Applied, Failure> {
-        match proposal.await.map(Applied::decode) {
-            Ok(Ok(Applied::Ignored)) => Err(Failure::Refused(Refusal::WrongTerm)),
+    pub(super) async fn await_proposal(&self, proposal: Proposal) -> Result<ApplyResult, Failure> {
+        match proposal.await.map(ApplyResult::decode) {
+            Ok(Ok(ApplyResult::Ignored)) => Err(Failure::Refused(Refusal::WrongTerm)),
             Ok(Ok(applied)) => Ok(applied),
             Ok(Err(_)) => Err(Failure::Unknown),
-            Err(Unapplied::Lost) => {
-                self.settle_later();
+            Err(ProposalError::Lost) => {
+                self.propose_noop();
                 Err(Failure::Unknown)
             }
-            Err(Unapplied::NotTaken) => Err(Failure::NotLeader { hint: None }),
+            Err(ProposalError::Rejected) => Err(Failure::NotLeader { hint: None }),
         }
     }
 
-    /// [`ReplicaSet::applied_reply`] for what a transaction proposed with claims at `at`: they go if the log has not taken it, so that the
+    /// [`ReplicaSet::await_proposal`] for what a transaction proposed with claims at `at`: they go if the log has not taken it, so that the
     /// message can be repeated.
-    pub(super) async fn applied_claim(
+    pub(super) async fn await_txn_proposal(
         &self,
         term: Term,
         txn: TxnId,
         at: Timestamp,
         proposal: Proposal,
-    ) -> Result<Applied, Failure> {
-        let applied = self.applied_reply(proposal).await;
+    ) -> Result<ApplyResult, Failure> {
+        let applied = self.await_proposal(proposal).await;
         if let Err(Failure::NotLeader { .. }) = applied {
             let mut state = self.state.lock();
             if let Some(leader) = state.leader.as_mut().filter(|leader| leader.term == term) {
@@ -293,34 +309,34 @@ impl ReplicaSet {
     }
 
     /// A proposal was lost, perhaps without this element losing its lead. When a later one is applied, it is known to be over.
-    fn settle_later(&self) {
+    fn propose_noop(&self) {
         let Ok(log) = self.log() else { return };
-        if let Ok(mut leader) = self.leading() {
-            let at = leader.assign(&self.clock, Timestamp::ZERO);
-            drop(leader.propose(log, at, Command::Upkeep(Upkeep::default()), None));
+        if let Ok(mut leader) = self.lock_leader() {
+            let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
+            drop(leader.propose(log, at, Command::Maintenance(Maintenance::default()), None));
         }
     }
 }
 
 /// The mark that a message is being worked on; taken off also when the work is dropped half way.
-struct Working<'a> {
+struct ExecutionGuard<'a> {
     set: &'a ReplicaSet,
     term: Term,
     txn: TxnId,
-    ends: Ends,
+    ends: EndsTxn,
     done: bool,
 }
 
 /// Whether a message is the last of its transaction in a set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ends {
+pub(super) enum EndsTxn {
     /// A commit or prepare.
     Always,
     /// A staged batch: more may come, unless it is refused.
     WhenRefused,
 }
 
-impl Working<'_> {
+impl ExecutionGuard<'_> {
     fn finish(mut self, result: &Result<Reply, Failure>) {
         self.done = true;
         self.end(result);
@@ -330,21 +346,21 @@ impl Working<'_> {
         let now = self.set.now();
         let mut state = self.set.state.lock();
         let Some(leader) = state.leader.as_mut().filter(|leader| leader.term == self.term) else { return };
-        leader.closing.remove(&self.txn);
+        leader.validating_staged.remove(&self.txn);
         leader.fences.remove(self.txn);
-        for other in leader.taken.remove(&self.txn).unwrap_or_default() {
+        for other in leader.executing.remove(&self.txn).unwrap_or_default() {
             // The sender of the duplicate may have gone.
             let _ = other.send(result.clone());
         }
         match result {
             Ok(_) | Err(Failure::Unknown) => {
-                if self.ends == Ends::Always {
+                if self.ends == EndsTxn::Always {
                     leader.seen.insert(self.txn);
                 }
             }
             Err(Failure::Refused(refusal)) => {
                 leader.seen.insert(self.txn);
-                leader.remember(self.txn, refusal.clone());
+                leader.remember_refusal(self.txn, refusal.clone());
                 leader.locks.release(now, self.txn);
                 let staged = state.staged.contains_key(&self.txn) && !state.prepared.contains_key(&self.txn);
                 if staged && let (Some(leader), Ok(log)) = (state.leader.as_mut(), self.set.log()) {
@@ -356,7 +372,7 @@ impl Working<'_> {
     }
 }
 
-impl Drop for Working<'_> {
+impl Drop for ExecutionGuard<'_> {
     fn drop(&mut self) {
         if !self.done {
             self.end(&Err(Failure::Unknown));
@@ -372,25 +388,25 @@ impl ReplicaSet {
         log: &std::sync::Arc<dyn crate::traits::ReplicaLog>,
         txn: TxnId,
     ) {
-        let at = leader.assign(&self.clock, Timestamp::ZERO);
+        let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
         drop(leader.propose(log, at, Command::Refuse { txn }, None));
     }
 }
 
 /// The answer to a message that commits or prepares.
-pub(super) fn answer(applied: Applied) -> Result<Reply, Failure> {
+pub(super) fn reply_for(applied: ApplyResult) -> Result<Reply, Failure> {
     match applied {
-        Applied::Done => Ok(Reply::Done),
-        Applied::Ended(Outcome::Committed(at)) => Ok(Reply::Committed(at)),
-        Applied::Ended(Outcome::Aborted) => Err(Failure::Refused(Refusal::Aborted)),
-        Applied::Prepared(at) => Ok(Reply::Prepared(at)),
-        Applied::Forgotten => Err(Failure::Refused(Refusal::Forgotten)),
-        Applied::Ignored | Applied::Declined => Err(Failure::Refused(Refusal::WrongTerm)),
+        ApplyResult::Done => Ok(Reply::Done),
+        ApplyResult::Ended(Outcome::Committed(at)) => Ok(Reply::Committed(at)),
+        ApplyResult::Ended(Outcome::Aborted) => Err(Failure::Refused(Refusal::Aborted)),
+        ApplyResult::Prepared(at) => Ok(Reply::Prepared(at)),
+        ApplyResult::Forgotten => Err(Failure::Refused(Refusal::Forgotten)),
+        ApplyResult::Ignored | ApplyResult::Declined => Err(Failure::Refused(Refusal::WrongTerm)),
     }
 }
 
-fn check_part(snapshot: Timestamp, reads: &[Span], writes: &[Write]) -> Result<(), Failure> {
-    check_reasonable(snapshot)?;
+fn check_commit_request(snapshot: Timestamp, reads: &[Span], writes: &[Write]) -> Result<(), Failure> {
+    check_timestamp(snapshot)?;
     let spans = reads.iter().map(|span| span.start.len() + span.end.as_ref().map_or(0, Bytes::len));
     let bytes = spans.sum::<usize>() + bytes_of(writes);
     if bytes > COMMIT_BYTES_MAX {

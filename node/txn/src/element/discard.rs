@@ -12,18 +12,18 @@ use quorate_levels::Feature;
 use super::ReplicaSet;
 use super::state::State;
 use crate::clock::Timestamp;
-use crate::command::{Applied, Command};
-use crate::protocol::{Failure, Standing};
+use crate::command::{ApplyResult, Command};
+use crate::protocol::{EpochStatus, Failure};
 use crate::store::StoreError;
-use crate::store::kv::{Family, KeyRange, Reclaim};
+use crate::store::kv::{Family, KeyRange, ReclaimRequest};
 use crate::store::record;
 
 /// So much of staged writes that are over may stay on disk.
-const SPENT_BYTES_MAX: u64 = 1 << 20;
+const DEAD_STAGED_BYTES_MAX: u64 = 1 << 20;
 
 /// What a compaction on request is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reclaiming {
+pub enum ReclaimScope {
     /// The rows that were discarded since the last one, and what large transactions have left.
     Discarded,
     /// Those, and all garbage: it writes the whole store anew.
@@ -32,24 +32,24 @@ pub enum Reclaiming {
 
 impl ReplicaSet {
     /// What this element keeps of the past, as far as it has applied.
-    pub fn standing(&self) -> Standing {
-        self.state.lock().standing()
+    pub fn epoch_status(&self) -> EpochStatus {
+        self.state.lock().epoch_status()
     }
 
     /// Whether something before a moment can still be read, and it takes more epochs to end that.
-    pub fn lacks_epochs(&self, since: Timestamp) -> bool {
+    pub fn needs_newer_epochs(&self, since: Timestamp) -> bool {
         let state = self.state.lock();
-        state.ledger.readable_from(state.garbage) < since && !state.ledger.has_last_since(since)
+        state.ledger.readable_from(state.gc_threshold) < since && !state.ledger.kept_epochs_are_since(since)
     }
 
     /// About how many bytes of rows have been replaced or deleted since the first epoch.
     pub fn superseded_bytes(&self) -> u64 {
-        self.state.lock().superseded
+        self.state.lock().superseded_bytes
     }
 
     /// The newest value that this element has of a key, and when it was committed. Nothing is proved.
     pub fn newest(&self, key: &[u8]) -> Result<Option<(Timestamp, Bytes)>, StoreError> {
-        self.store.newest(key).map(|row| Some(row.committed).zip(row.value))
+        self.store.newest(key).map(|row| Some(row.committed_at).zip(row.value))
     }
 
     /// The first key from `start` on of which this element has any version.
@@ -67,49 +67,49 @@ impl ReplicaSet {
     /// long as anything earlier can be read. May be repeated after any failure.
     pub async fn discard(&self, since: Timestamp, ranges: Vec<Range<Bytes>>) -> Result<bool, Failure> {
         let proposal = {
-            let mut state = self.leading_state()?;
+            let mut state = self.lock_leader_state()?;
             let is_ready = state.level >= Feature::Epochs.level();
             let leader = state.leader.as_mut().filter(|_| is_ready).ok_or(Failure::Unknown)?;
-            let at = leader.assign(&self.clock, Timestamp::ZERO);
+            let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
             leader.propose(self.log()?, at, Command::Discard { since, ranges }, None)
         };
-        Ok(self.applied_reply(proposal).await? == Applied::Done)
+        Ok(self.await_proposal(proposal).await? == ApplyResult::Done)
     }
 
     /// About how many bytes of disk staged writes will take once more when they are installed, before their first place is given back.
-    pub fn room_owed(&self) -> u64 {
+    pub fn disk_space_to_install(&self) -> u64 {
         let has_staged = self.store.backlog().is_some() || !self.state.lock().staged.is_empty();
         if has_staged { self.store.kv().bytes_on_disk(Family::Staged) } else { 0 }
     }
 
-    /// Whether there is anything for [`Reclaiming::Discarded`]. A restart forgets discarded rows: they go when the store compacts by itself.
+    /// Whether there is anything for [`ReclaimScope::Discarded`]. A restart forgets discarded rows: they go when the store compacts by itself.
     pub fn has_discarded(&self) -> bool {
-        self.has_spent_staged() || !self.state.lock().discarded.is_empty()
+        self.has_dead_staged() || !self.state.lock().discarded.is_empty()
     }
 
     /// Whether all staged writes are installed or dropped, and their files worth a compaction.
-    fn has_spent_staged(&self) -> bool {
+    fn has_dead_staged(&self) -> bool {
         let is_over = |state: &mut State| {
             state.staged.is_empty() && self.store.backlog().is_none() && std::mem::take(&mut state.has_staged)
         };
         let is_due = is_over(&mut self.state.lock());
         // Not under the mutex: RocksDB may have to wait for its own.
-        let is_spent = is_due && self.store.kv().bytes_on_disk(Family::Staged) > SPENT_BYTES_MAX;
+        let is_spent = is_due && self.store.kv().bytes_on_disk(Family::Staged) > DEAD_STAGED_BYTES_MAX;
         if is_spent {
             self.state.lock().has_staged = true;
         }
         is_spent
     }
 
-    /// Compacts the store in steps. `has_room` is asked before each whether so many bytes may be written; one that may not is left out, and still
+    /// Compacts the store in steps. `has_disk_space` is asked before each whether so many bytes may be written; one that may not is left out, and still
     /// to be done. Says whether none was. Blocks for long, but not beyond the step during which the element is closed.
     /// Errors of the store go to [`Options::on_fatal`](super::Options::on_fatal).
-    pub fn reclaim(&self, what: Reclaiming, has_room: &dyn Fn(u64) -> bool) -> bool {
+    pub fn reclaim(&self, what: ReclaimScope, has_disk_space: &dyn Fn(u64) -> bool) -> bool {
         let _reclaiming = self.reclaiming.lock();
         let discarded = std::mem::take(&mut self.state.lock().discarded);
         let is_whole = Cell::new(true);
-        let may_write = &self.permission(has_room, &is_whole);
-        let compact = |family, dead| self.store.kv().reclaim(Reclaim { family, dead, may_write });
+        let may_write = &self.compaction_gate(has_disk_space, &is_whole);
+        let compact = |family, dead| self.store.kv().reclaim(ReclaimRequest { family, dead, may_write });
         let older = |key: &[u8]| record::history_key(key, Timestamp(u64::MAX));
         let replicated = self.replicated.lock().clone();
         // Compaction follows only what is durable.
@@ -121,14 +121,15 @@ impl ReplicaSet {
             // Each was superseded before `since`, which makes it garbage.
             let (start, end) = (older(&range.start), older(&range.end));
             let dead = Some((&*start, &*end));
-            done = done.and_then(|()| self.store.kv().reclaim(Reclaim { family: Family::History, dead, may_write }));
+            done = done
+                .and_then(|()| self.store.kv().reclaim(ReclaimRequest { family: Family::History, dead, may_write }));
         }
         if !is_whole.get() {
             self.state.lock().discarded.extend_from_slice(&discarded);
         }
-        if what == Reclaiming::Everything {
+        if what == ReclaimScope::Everything {
             done = done.and_then(|()| Family::ALL.into_iter().try_for_each(|family| compact(family, None)));
-        } else if self.has_spent_staged() {
+        } else if self.has_dead_staged() {
             done = done.and_then(|()| compact(Family::Staged, None));
         }
         if let Err(error) = done {
@@ -137,11 +138,11 @@ impl ReplicaSet {
         is_whole.get()
     }
 
-    /// Merges small files and removes expired rows and versions, in a bounded number of compactions. `has_room` is as
+    /// Merges small files and removes expired rows and versions, in a bounded number of compactions. `has_disk_space` is as
     /// for [`ReplicaSet::reclaim`]. Returns whether it has come to the end of the store, and left nothing out.
-    pub fn sweep(&self, has_room: &dyn Fn(u64) -> bool) -> bool {
+    pub fn sweep(&self, has_disk_space: &dyn Fn(u64) -> bool) -> bool {
         let (_reclaiming, is_whole) = (self.reclaiming.lock(), Cell::new(true));
-        let swept = self.store.kv().sweep(&self.permission(has_room, &is_whole));
+        let swept = self.store.kv().sweep(&self.compaction_gate(has_disk_space, &is_whole));
         swept.map_err(|error| self.fatal(error)).unwrap_or(true) && is_whole.get()
     }
 
@@ -151,9 +152,9 @@ impl ReplicaSet {
     }
 
     /// Allows a compaction unless the element is closed or there is no room for it, and records a refusal.
-    fn permission(&self, has_room: &dyn Fn(u64) -> bool, is_whole: &Cell<bool>) -> impl Fn(u64) -> bool {
+    fn compaction_gate(&self, has_disk_space: &dyn Fn(u64) -> bool, is_whole: &Cell<bool>) -> impl Fn(u64) -> bool {
         move |bytes| {
-            let may = !self.closed.load(Ordering::Acquire) && has_room(bytes);
+            let may = !self.closed.load(Ordering::Acquire) && has_disk_space(bytes);
             is_whole.set(is_whole.get() && may);
             may
         }
@@ -161,7 +162,7 @@ impl ReplicaSet {
 
     /// While this is set, the element as leader keeps no more of the past than it has to: the last epochs, those that are held, and open snapshots. And of
     /// the backlog it works off only what leaves no older versions.
-    pub fn set_short_of_room(&self, is_short: bool) {
-        self.is_short_of_room.store(is_short, Ordering::Relaxed);
+    pub fn set_low_on_disk(&self, is_low_on_disk: bool) {
+        self.is_low_on_disk.store(is_low_on_disk, Ordering::Relaxed);
     }
 }

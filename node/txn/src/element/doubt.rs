@@ -13,17 +13,17 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::join_all;
 
-use super::decided::Stamps;
-use super::read::{check_reasonable, leader};
-use super::state::Prepared;
-use super::{Fatal, ReplicaSet};
+use super::early_release::OutcomeTimestamps;
+use super::read::{check_timestamp, leader};
+use super::state::PreparedTxn;
+use super::{FatalError, ReplicaSet};
 use crate::clock::Timestamp;
-use crate::command::{Applied, Command};
+use crate::command::{ApplyResult, Command};
 use crate::protocol::{Failure, Operation, Outcome, Refusal, Reply, Request, Sender, SetId, TxnId, TxnStatus};
-use crate::store::record::Decided;
+use crate::store::record::OutcomeKind;
 
 /// How long another participant may take to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ReplicaSet {
     /// See [`Operation::Resolve`].
@@ -32,10 +32,10 @@ impl ReplicaSet {
             Outcome::Committed(at) => at,
             Outcome::Aborted => Timestamp::ZERO,
         };
-        check_reasonable(over)?;
-        if let Some(Applied::Ended(known)) = self.recorded(txn)? {
+        check_timestamp(over)?;
+        if let Some(ApplyResult::Ended(known)) = self.recorded_result(txn)? {
             if known != outcome {
-                if let Ok(Some((_, Decided::AfterLoss))) = self.store.decision(txn) {
+                if let Ok(Some((_, OutcomeKind::Orphan))) = self.store.outcome_with_kind(txn) {
                     return Err(Failure::Refused(Refusal::Aborted));
                 }
                 self.violations.fetch_add(1, Ordering::AcqRel);
@@ -43,75 +43,77 @@ impl ReplicaSet {
             }
             return Ok(Reply::Resolved(known));
         }
-        if self.state.lock().is_orphan(txn) && !self.options.breaks.seal {
+        if self.state.lock().is_orphan(txn) && !self.options.faults.ignore_orphans {
             // The teller goes on until the participants have settled it, and so keeps them from forgetting it.
             return Err(Failure::Unknown);
         }
         crate::failpoint::hit("element.before_outcome");
         let proposal = {
-            let mut state = self.leading_state()?;
-            state.prepared.entry(txn).and_modify(|prepared| prepared.is_decided = true);
+            let mut state = self.lock_leader_state()?;
+            state.prepared.entry(txn).and_modify(|prepared| prepared.is_outcome_proposed = true);
             let leader = leader(&mut state);
             // Above the commit timestamp (rule 3): what is assigned next lies above the outcome (rule 2).
-            let over = if self.options.breaks.outcome_clock { Timestamp::ZERO } else { over };
-            let at = leader.assign(&self.clock, over);
+            let over = if self.options.faults.skip_outcome_clock { Timestamp::ZERO } else { over };
+            let at = leader.assign_timestamp(&self.clock, over);
             let proposal = leader.propose(self.log()?, at, Command::Resolve { txn, outcome }, None);
             if let Outcome::Committed(commit) = outcome {
-                self.hand_locks_on(&mut state, txn, Stamps { commit, outcome: at });
+                self.release_locks_early(&mut state, txn, OutcomeTimestamps { commit, outcome: at });
             }
             proposal
         };
-        match self.applied_reply(proposal).await? {
-            Applied::Ended(known) => {
+        match self.await_proposal(proposal).await? {
+            ApplyResult::Ended(known) => {
                 crate::failpoint::hit("element.after_outcome");
                 Ok(Reply::Resolved(known))
             }
-            Applied::Forgotten => Err(Failure::Refused(Refusal::Forgotten)),
-            Applied::Done | Applied::Prepared(_) | Applied::Ignored | Applied::Declined => Err(Failure::Unknown),
+            ApplyResult::Forgotten => Err(Failure::Refused(Refusal::Forgotten)),
+            ApplyResult::Done | ApplyResult::Prepared(_) | ApplyResult::Ignored | ApplyResult::Declined => {
+                Err(Failure::Unknown)
+            }
         }
     }
 
     /// See [`Operation::Inquire`].
     pub(super) async fn inquire(&self, txn: TxnId, refuse: bool) -> Result<Reply, Failure> {
         if refuse {
-            self.let_prepare_pass(txn).await;
+            self.wait_for_queued_prepare(txn).await;
         }
         // Only what the log says, so it may be said by any leader, however old: none of it is ever taken back.
-        let is_fenced = self.state.lock().has_ended(txn.gateway());
-        let mut recorded = self.recorded(txn)?;
+        let is_fenced = self.state.lock().is_gateway_dead(txn.gateway());
+        let mut recorded = self.recorded_result(txn)?;
         if recorded.is_none() && refuse {
-            if self.options.breaks.refusal {
+            if self.options.faults.unlogged_refusal {
                 return Ok(Reply::Status(TxnStatus::Ended(Outcome::Aborted)));
             }
             // A leader that was deposed without its knowledge would propose in vain, again and again; its successor is asked instead.
-            let term = self.leading()?.term;
-            self.prove(term).await?;
+            let term = self.lock_leader()?.term;
+            self.check_quorum(term).await?;
             let proposal = {
-                let mut leader = self.leading()?;
-                let at = leader.assign(&self.clock, Timestamp::ZERO);
+                let mut leader = self.lock_leader()?;
+                let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
                 leader.propose(self.log()?, at, Command::Refuse { txn }, None)
             };
-            recorded = Some(self.applied_reply(proposal).await?);
+            recorded = Some(self.await_proposal(proposal).await?);
         }
         let status = match recorded {
             None if is_fenced => TxnStatus::Ended(Outcome::Aborted),
             None => TxnStatus::Absent,
-            Some(Applied::Ended(outcome)) => TxnStatus::Ended(outcome),
-            Some(Applied::Prepared(at)) => TxnStatus::Prepared(at),
-            Some(Applied::Forgotten) => TxnStatus::Forgotten,
-            Some(Applied::Done | Applied::Ignored | Applied::Declined) => return Err(Failure::Unknown),
+            Some(ApplyResult::Ended(outcome)) => TxnStatus::Ended(outcome),
+            Some(ApplyResult::Prepared(at)) => TxnStatus::Prepared(at),
+            Some(ApplyResult::Forgotten) => TxnStatus::Forgotten,
+            Some(ApplyResult::Done | ApplyResult::Ignored | ApplyResult::Declined) => return Err(Failure::Unknown),
         };
         Ok(Reply::Status(status))
     }
 
     /// Finds out the outcome of a prepared transaction and applies it here; what is missing is tried again later.
-    pub(super) async fn resolve_doubt(self: Arc<Self>, txn: TxnId, at: Timestamp, participants: Vec<SetId>) {
+    pub(super) async fn resolve_in_doubt(self: Arc<Self>, txn: TxnId, at: Timestamp, participants: Vec<SetId>) {
         if self.state.lock().is_orphan(txn) {
-            self.settle_orphan(txn, at, &participants).await;
+            self.resolve_orphan(txn, at, &participants).await;
         } else {
             self.resolve_with_all(txn, at, participants).await;
         }
-        let again = self.now() + self.options.doubt_patience;
+        let again = self.now() + self.options.in_doubt_timeout;
         let mut state = self.state.lock();
         let unresolved = state.prepared.contains_key(&txn);
         if let Some(leader) = &mut state.leader {
@@ -122,27 +124,28 @@ impl ReplicaSet {
         }
     }
 
-    /// Whether the transaction's other prepares have had their time. With a short `doubt_patience`, refusals would
+    /// Whether the transaction's other prepares have had their time. With a short `in_doubt_timeout`, refusals would
     /// otherwise overtake the prepares for a slow participant again and again, and nothing would commit.
     fn may_abort(&self, txn: TxnId) -> bool {
         let (state, now) = (self.state.lock(), self.now());
-        let is_overdue = |prepared: &Prepared| now >= prepared.since + self.options.gateway_silence_max;
-        state.has_ended(txn.gateway()) || state.prepared.get(&txn).is_none_or(is_overdue)
+        let is_overdue = |prepared: &PreparedTxn| now >= prepared.since + self.options.gateway_silence_max;
+        state.is_gateway_dead(txn.gateway()) || state.prepared.get(&txn).is_none_or(is_overdue)
     }
 
     async fn resolve_with_all(&self, txn: TxnId, at: Timestamp, participants: Vec<SetId>) {
         let others: Vec<SetId> = participants.into_iter().filter(|set| *set != self.set).collect();
         let refuse = self.may_abort(txn);
-        let answers = join_all(others.iter().map(|set| self.ask(*set, Operation::Inquire { txn, refuse }))).await;
+        let responses =
+            join_all(others.iter().map(|set| self.query_status(*set, Operation::Inquire { txn, refuse }))).await;
         let missing: Vec<SetId> =
-            others.iter().zip(&answers).filter(|(_, answer)| answer.is_none()).map(|(set, _)| *set).collect();
-        let mut decision = decide(at, &answers);
+            others.iter().zip(&responses).filter(|(_, response)| response.is_none()).map(|(set, _)| *set).collect();
+        let mut decision = decide(at, &responses);
         // A set forgets an outcome only once all have it: then it came here while the others were asked, and says more
         // than that one has forgotten it.
-        let forgotten = answers.iter().any(|answer| matches!(answer, Some(TxnStatus::Forgotten)));
+        let forgotten = responses.iter().any(|response| matches!(response, Some(TxnStatus::Forgotten)));
         if forgotten
-            && !answers.iter().any(|answer| matches!(answer, Some(TxnStatus::Ended(_))))
-            && let Ok(Some(Applied::Ended(known))) = self.recorded(txn)
+            && !responses.iter().any(|response| matches!(response, Some(TxnStatus::Ended(_))))
+            && let Ok(Some(ApplyResult::Ended(known))) = self.recorded_result(txn)
         {
             decision = Some(known);
         }
@@ -159,14 +162,14 @@ impl ReplicaSet {
             && let Ok(Reply::Resolved(outcome)) = self.resolve(txn, outcome).await
         {
             tracing::debug!(set = self.set, ?txn, ?outcome, "resolved a transaction in doubt");
-            let prepared = others.iter().zip(&answers).filter(|(_, a)| matches!(a, Some(TxnStatus::Prepared(_))));
-            join_all(prepared.map(|(set, _)| self.tell(*set, txn, outcome))).await;
+            let prepared = others.iter().zip(&responses).filter(|(_, a)| matches!(a, Some(TxnStatus::Prepared(_))));
+            join_all(prepared.map(|(set, _)| self.send_outcome(*set, txn, outcome))).await;
         }
     }
 
-    pub(super) async fn ask(&self, set: SetId, operation: Operation) -> Option<TxnStatus> {
-        let answer = self.sets.get()?.call(set, self.request(operation));
-        let response = tokio::time::timeout(ANSWER_MAX, answer).await.ok()?.ok()?;
+    pub(super) async fn query_status(&self, set: SetId, operation: Operation) -> Option<TxnStatus> {
+        let answer = self.router.get()?.call(set, self.request(operation));
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, answer).await.ok()?.ok()?;
         self.clock.merge(response.clock);
         match response.result {
             Ok(Reply::Status(status)) => Some(status),
@@ -174,11 +177,11 @@ impl ReplicaSet {
         }
     }
 
-    async fn tell(&self, set: SetId, txn: TxnId, outcome: Outcome) {
-        if let Some(sets) = self.sets.get() {
+    async fn send_outcome(&self, set: SetId, txn: TxnId, outcome: Outcome) {
+        if let Some(sets) = self.router.get() {
             // If it fails, that participant asks in its turn.
             let told = sets.call(set, self.request(Operation::Resolve { txn, outcome }));
-            let _ = tokio::time::timeout(ANSWER_MAX, told).await;
+            let _ = tokio::time::timeout(RESPONSE_TIMEOUT, told).await;
         }
     }
 
@@ -193,11 +196,11 @@ impl ReplicaSet {
         let (at, participants) = (prepared.at, prepared.participants.clone());
         if let Some(leader) = &mut state.leader {
             leader.resolving.insert(txn, Duration::MAX);
-            let resolution = AssertUnwindSafe(self.clone().resolve_doubt(txn, at, participants)).catch_unwind();
+            let resolution = AssertUnwindSafe(self.clone().resolve_in_doubt(txn, at, participants)).catch_unwind();
             let on_fatal = self.options.on_fatal.clone();
             tokio::spawn(async move {
                 if resolution.await.is_err() {
-                    on_fatal(&Fatal::Panicked("the resolution of a transaction in doubt"));
+                    on_fatal(&FatalError::Panicked("the resolution of a transaction in doubt"));
                 }
             });
         }
@@ -205,12 +208,12 @@ impl ReplicaSet {
 }
 
 /// The outcome that the answers of the other participants leave, if they are enough.
-pub(super) fn decide(own: Timestamp, answers: &[Option<TxnStatus>]) -> Option<Outcome> {
+pub(super) fn decide(own: Timestamp, responses: &[Option<TxnStatus>]) -> Option<Outcome> {
     let mut highest = own;
     let mut all_prepared = true;
     let mut aborted = false;
-    for answer in answers {
-        match answer {
+    for response in responses {
+        match response {
             Some(TxnStatus::Ended(outcome @ Outcome::Committed(_))) => return Some(*outcome),
             Some(TxnStatus::Ended(Outcome::Aborted)) => aborted = true,
             Some(TxnStatus::Prepared(at)) => highest = highest.max(*at),
@@ -229,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_decision_follows_the_table_in_docs_transactions() {
+    fn decision_follows_the_in_doubt_table() {
         let prepared = |at| Some(TxnStatus::Prepared(Timestamp(at)));
         let aborted = Some(TxnStatus::Ended(Outcome::Aborted));
         let committed = Some(TxnStatus::Ended(Outcome::Committed(Timestamp(9))));

@@ -9,18 +9,18 @@ use bytes::Bytes;
 use quorate_levels::Feature;
 
 use super::ReplicaSet;
-use super::read::check_reasonable;
-use super::state::{State, Wait, Woken};
+use super::read::check_timestamp;
+use super::state::{State, Wait, WaitResult};
 use crate::clock::Timestamp;
-use crate::command::{Applied, Command};
-use crate::protocol::{ChangePage, Epoch, EpochOperation, EpochReply, Failure, Refusal, Selection, Standing};
-use crate::store::changes::Comparison;
+use crate::command::{ApplyResult, Command};
+use crate::protocol::{ChangePage, Epoch, EpochOperation, EpochReply, EpochSelector, EpochStatus, Failure, Refusal};
+use crate::store::changes::EpochDiff;
 
 /// How long a transaction that an epoch may contain is waited for before it is called blocked.
-const OUTCOME_PATIENCE: Duration = Duration::from_secs(2);
+const OUTCOME_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The threshold passes no more epochs at once: they are gone through under the mutex.
-const PASSED_MAX: usize = 1024;
+const EXPIRED_EPOCHS_MAX: usize = 1024;
 
 /// How much of the past is kept. Both bounds hold at once; the last two epochs are kept beyond them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,67 +32,70 @@ pub struct Retention {
 }
 
 impl State {
-    pub(super) fn standing(&self) -> Standing {
-        Standing {
-            marked: self.ledger.marked(),
-            complete: self.ledger.complete().next_back().cloned(),
-            written: self.written,
-            garbage: self.garbage,
+    pub(super) fn epoch_status(&self) -> EpochStatus {
+        EpochStatus {
+            last_marked: self.ledger.last_marked(),
+            last_complete: self.ledger.complete().next_back().cloned(),
+            last_write: self.last_write,
+            gc_threshold: self.gc_threshold,
             pinned: self.ledger.pinned(),
         }
     }
 }
 
 impl ReplicaSet {
-    pub(super) async fn epochs(&self, operation: EpochOperation) -> Result<EpochReply, Failure> {
+    pub(super) async fn serve_epoch_operation(&self, operation: EpochOperation) -> Result<EpochReply, Failure> {
         let command = match operation {
-            EpochOperation::Look => {
-                return Ok(EpochReply::Standing { accepted: true, standing: self.leading_state()?.standing() });
+            EpochOperation::Status => {
+                return Ok(EpochReply::EpochStatus {
+                    accepted: true,
+                    status: self.lock_leader_state()?.epoch_status(),
+                });
             }
-            EpochOperation::Find(selection) => {
-                let term = self.leading()?.term;
-                let found = self.find(selection)?;
-                return self.prove(term).await.map(|()| EpochReply::Found(found));
+            EpochOperation::Find(selector) => {
+                let term = self.lock_leader()?.term;
+                let found = self.find_epochs(selector)?;
+                return self.check_quorum(term).await.map(|()| EpochReply::Found(found));
             }
             EpochOperation::Changes { since, at, start, end } => {
                 return self.changes(since, at, start, end).await.map(EpochReply::Changes);
             }
             EpochOperation::Mark(epoch) => {
-                check_reasonable(epoch.at)?;
+                check_timestamp(epoch.at)?;
                 // So the log up to the mark has the whole epoch, and nobody has to be asked about it ever again.
                 self.await_outcomes(epoch.at).await?;
-                Command::Mark(epoch)
+                Command::MarkEpoch(epoch)
             }
-            EpochOperation::Complete(epoch) => Command::Complete(epoch),
-            EpochOperation::Hold(name, hold) => Command::Hold(name, hold),
+            EpochOperation::Complete(epoch) => Command::CompleteEpoch(epoch),
+            EpochOperation::Hold(name, hold) => Command::HoldEpochs(name, hold),
         };
         let proposal = {
-            let mut state = self.leading_state()?;
+            let mut state = self.lock_leader_state()?;
             let is_ready = state.level >= Feature::Epochs.level();
             let leader = state.leader.as_mut().filter(|_| is_ready).ok_or(Failure::Unknown)?;
-            let at = leader.assign(&self.clock, Timestamp::ZERO);
+            let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
             leader.propose(self.log()?, at, command, None)
         };
         // Whatever became of it, it may be proposed again.
-        let accepted = self.applied_reply(proposal).await.map_err(|_| Failure::Unknown)? == Applied::Done;
-        Ok(EpochReply::Standing { accepted, standing: self.state.lock().standing() })
+        let accepted = self.await_proposal(proposal).await.map_err(|_| Failure::Unknown)? == ApplyResult::Done;
+        Ok(EpochReply::EpochStatus { accepted, status: self.state.lock().epoch_status() })
     }
 
-    fn find(&self, selection: Selection) -> Result<Vec<Epoch>, Failure> {
-        let (mut found, mut met) = (Vec::new(), u64::MAX);
+    fn find_epochs(&self, selector: EpochSelector) -> Result<Vec<Epoch>, Failure> {
+        let (mut found, mut last_number) = (Vec::new(), u64::MAX);
         let mut visit = |epoch: Epoch| {
-            if epoch.number >= met {
+            if epoch.number >= last_number {
                 return ControlFlow::Continue(());
             }
-            met = epoch.number;
-            let (fits, is_last) = match selection {
-                Selection::Number(number) => (epoch.number == number, epoch.number <= number),
-                Selection::Until(time_ms) => (epoch.time_ms <= time_ms, epoch.time_ms <= time_ms),
-                Selection::Newest(count) => (true, found.len() + 1 >= count as usize),
+            last_number = epoch.number;
+            let (fits, is_last) = match selector {
+                EpochSelector::Number(number) => (epoch.number == number, epoch.number <= number),
+                EpochSelector::Until(time_ms) => (epoch.time_ms <= time_ms, epoch.time_ms <= time_ms),
+                EpochSelector::Newest(count) => (true, found.len() + 1 >= count as usize),
             };
             found.extend(fits.then_some(epoch));
             if is_last {
-                met = 0;
+                last_number = 0;
                 return ControlFlow::Break(());
             }
             ControlFlow::Continue(())
@@ -100,7 +103,7 @@ impl ReplicaSet {
         // Before the list and after it: an epoch may leave that for the ledger meanwhile, and the ledger hears of it later.
         let mut pinned: Vec<Epoch> = self.state.lock().ledger.complete().cloned().collect();
         self.store
-            .listed(Timestamp(u64::MAX), true, |listed| visit(listed.epoch))
+            .scan_epoch_records(Timestamp(u64::MAX), true, |listed| visit(listed.epoch))
             .map_err(|error| self.fatal(error))?;
         pinned.extend(self.store.ledger().map_err(|error| self.fatal(error))?.complete().cloned());
         pinned.sort_by_key(|epoch| std::cmp::Reverse(epoch.number));
@@ -119,14 +122,18 @@ impl ReplicaSet {
             return Ok(ChangePage::default());
         }
         self.safe_snapshot(Some(at)).await?;
-        let comparison = || Comparison::new(&self.store, since, at);
-        let pick = |keys: &[Bytes], resume| comparison().pick(keys, resume);
+        let comparison = || EpochDiff::new(&self.store, since, at);
+        let pick = |keys: &[Bytes], resume| comparison().compare_keys(keys, resume);
         let journaled = |since| self.store.journaled_changes([since, at], start.clone()..end.clone(), pick);
         let page = since.map_or(Ok(None), journaled).transpose().unwrap_or_else(|| comparison().scan(&start, &end));
         let page = page.map_err(|error| self.fatal(error))?;
         // Only now: what is no longer readable never becomes so again.
         let state = self.state.lock();
-        if !since.into_iter().chain([at]).all(|cut| state.keeps(cut, true) || self.options.breaks.garbage) {
+        if !since
+            .into_iter()
+            .chain([at])
+            .all(|epoch| state.is_readable(epoch, true) || self.options.faults.ignore_gc_threshold)
+        {
             return Err(Failure::Refused(Refusal::SnapshotTooOld));
         }
         Ok(page)
@@ -134,11 +141,11 @@ impl ReplicaSet {
 
     /// Waits until nothing that may be committed at or below a cut is undecided.
     async fn await_outcomes(&self, at: Timestamp) -> Result<(), Failure> {
-        let until = self.now() + OUTCOME_PATIENCE;
+        let until = self.now() + OUTCOME_TIMEOUT;
         loop {
-            let undecided = self.leading_state()?.prepared.iter().find(|(_, is)| is.at <= at).map(|(txn, _)| *txn);
-            let Some(txn) = undecided.filter(|_| !self.options.breaks.undecided) else { return Ok(()) };
-            if self.wait(Wait::Ended(txn), until).await? == Woken::Late {
+            let undecided = self.lock_leader_state()?.prepared.iter().find(|(_, is)| is.at <= at).map(|(txn, _)| *txn);
+            let Some(txn) = undecided.filter(|_| !self.options.faults.mark_before_outcomes) else { return Ok(()) };
+            if self.wait(Wait::Ended(txn), until).await? == WaitResult::TimedOut {
                 return Err(self.state.lock().blocked_by(txn, self.set));
             }
         }
@@ -147,14 +154,16 @@ impl ReplicaSet {
     /// How far the garbage threshold may rise: to just below the oldest epoch within the retention, which pins the one before it.
     pub(super) fn retained_from(&self, state: &State) -> Timestamp {
         let Retention { time, bytes } = self.options.retention;
-        let time = if self.is_short_of_room.load(Ordering::Relaxed) { Duration::ZERO } else { time };
+        let time = if self.is_low_on_disk.load(Ordering::Relaxed) { Duration::ZERO } else { time };
         let (now_ms, mut passed) = (self.clock.time().physical_ms(), 0);
         let mut bound = Timestamp(u64::MAX);
-        let listed = self.store.listed(bound, false, |listed| {
+        let listed = self.store.scan_epoch_records(bound, false, |listed| {
             passed += 1;
             // One that a clock far ahead has made must not be kept until that time comes.
             let is_recent = Duration::from_millis(now_ms.abs_diff(listed.epoch.time_ms)) < time;
-            if (is_recent && state.superseded.saturating_sub(listed.superseded) <= bytes) || passed > PASSED_MAX {
+            if (is_recent && state.superseded_bytes.saturating_sub(listed.superseded_bytes) <= bytes)
+                || passed > EXPIRED_EPOCHS_MAX
+            {
                 bound = listed.epoch.at.prev();
                 return ControlFlow::Break(());
             }

@@ -7,15 +7,15 @@ use bytes::Bytes;
 
 use super::ReplicaSet;
 use super::bulk_locks::BULK_KEYS_MIN;
-use super::locks::{Acquired, Fate, OUTCOME_PATIENCE};
-use super::proof::Proof;
-use super::read::{Safe, leader};
-use super::state::{State, Wait, Woken};
+use super::locks::{Acquisition, GrantResult, OUTCOME_TIMEOUT};
+use super::read::{SafeSnapshot, leader};
+use super::read_index::QuorumCheck;
+use super::state::{State, Wait, WaitResult};
 use crate::clock::Timestamp;
-use crate::command::Applied;
+use crate::command::ApplyResult;
 use crate::protocol::{
-    ANSWER_BYTES, Failure, LockMode, LockOptions, LockRelease, LockRequest, LockedKeys, LockedRow, NewestRow, Patience,
-    Refusal, Reply, Span, Tenure, TxnId,
+    Failure, LockMode, LockOptions, LockRelease, LockRequest, LockSessionId, LockedKeys, LockedRow, NewestRow,
+    RESPONSE_BYTES_MAX, Refusal, Reply, Span, TxnId, WaitPolicy,
 };
 
 /// The keys of a request that were not locked because they have no row, each with its last version.
@@ -23,10 +23,10 @@ type AbsentRows = BTreeMap<Bytes, LockedRow>;
 
 impl ReplicaSet {
     /// See [`crate::protocol::Operation::Lock`].
-    pub(super) async fn lock_keys(&self, patience: Patience, keys: Vec<Bytes>) -> Result<Reply, Failure> {
-        let request = LockRequest { patience, keys, mode: LockMode::Exclusive, skip: false, at: None };
+    pub(super) async fn lock_keys(&self, wait_policy: WaitPolicy, keys: Vec<Bytes>) -> Result<Reply, Failure> {
+        let request = LockRequest { wait_policy, keys, mode: LockMode::Exclusive, skip_locked: false, at: None };
         let (safe, rows) = self.lock_and_read(&request, true, &AbsentRows::new()).await?;
-        let rows = rows.into_iter().flatten().map(|row| NewestRow { value: row.value, changed: row.changed });
+        let rows = rows.into_iter().flatten().map(|row| NewestRow { value: row.value, changed_at: row.changed_at });
         Ok(Reply::Locked { snapshot: safe.snapshot, index: safe.index, rows: rows.collect() })
     }
 
@@ -39,7 +39,7 @@ impl ReplicaSet {
 
     /// It only rises, so what it is by now is enough for an earlier snapshot too.
     fn system_index(&self, state: &State) -> u64 {
-        if self.options.breaks.system_index { 0 } else { state.system_index }
+        if self.options.faults.zero_system_index { 0 } else { state.system_index }
     }
 
     /// See [`crate::protocol::Operation::LockKeys`].
@@ -47,25 +47,26 @@ impl ReplicaSet {
         &self,
         request: &LockRequest,
         options: &LockOptions,
-        proof: Proof,
+        quorum_check: QuorumCheck,
     ) -> Result<Reply, Failure> {
-        let (txn, mode) = (owner(&request.patience)?, request.mode);
+        let (txn, mode) = (owner(&request.wait_policy)?, request.mode);
         // Before the locks are taken: those of earlier requests stay, also on absent keys.
-        let (held, absent) = if options.only_rows { self.survey(txn, request)? } else { Default::default() };
-        let tenure_before = self.tenure(txn)?;
+        let (held, absent) = if options.existing_only { self.precheck_keys(txn, request)? } else { Default::default() };
+        let session_before = self.lock_session(txn)?;
         let (safe, rows) = match options.reads.is_empty() {
             true => self.lock_and_read(request, false, &absent).await?,
             false => Box::pin(self.lock_and_read_others(txn, request, &options.reads)).await?,
         };
         let is_absent = |row: &Option<LockedRow>| row.as_ref().is_some_and(|row| row.value.is_none());
-        let gone =
-            || request.keys.iter().zip(&rows).enumerate().filter(|(_, (_, row))| options.only_rows && is_absent(row));
+        let gone = || {
+            request.keys.iter().zip(&rows).enumerate().filter(|(_, (_, row))| options.existing_only && is_absent(row))
+        };
         let (mut moved, mut surplus) = (Vec::new(), Vec::new());
         let system_index = {
-            let mut state = self.leading_state()?;
+            let mut state = self.lock_leader_state()?;
             let locks = &mut leader(&mut state).locks;
             for (at, (key, row)) in gone() {
-                let by = row.as_ref().and_then(|row| row.by);
+                let by = row.as_ref().and_then(|row| row.writer);
                 moved.extend(by.is_some_and(|by| locks.has_moved(key, by)).then_some(at as u32));
                 surplus.extend((!held[at]).then(|| key.clone()));
             }
@@ -78,64 +79,67 @@ impl ReplicaSet {
         };
         let is_unvalidated = options.reads.is_empty() && matches!(mode, LockMode::KeyShare | LockMode::Probe);
         if is_unvalidated || gone().next().is_some() {
-            self.give(proof, safe.term).await?;
+            self.check_quorum_if_required(quorum_check, safe.term).await?;
         }
         // Locks that were dropped during this request must not count for the tenure that began afterwards.
-        let tenure = {
-            let mut leader = self.leading()?;
+        let lock_session = {
+            let mut leader = self.lock_leader()?;
             let term = leader.term;
-            let tenure = leader.locks.tenure(txn, term);
+            let lock_session = leader.locks.lock_session(txn, term);
             let is_locked = |(at, _): &(usize, &Bytes)| {
                 !options.reads.is_empty()
-                    || rows.get(*at).is_some_and(|row| row.is_some() && !(options.only_rows && is_absent(row)))
+                    || rows.get(*at).is_some_and(|row| row.is_some() && !(options.existing_only && is_absent(row)))
             };
             let is_held = |key| match mode {
                 LockMode::Unlocked | LockMode::Probe => true,
-                LockMode::Guard => leader.locks.guards(txn, key),
+                LockMode::Guard => leader.locks.holds_guard(txn, key),
                 _ => leader.locks.holds(txn, key, mode),
             };
             if term != safe.term
-                || tenure_before.is_some_and(|before| Some(before) != tenure)
+                || session_before.is_some_and(|before| Some(before) != lock_session)
                 || !request.keys.iter().enumerate().filter(is_locked).all(|(_, key)| is_held(key))
             {
                 return Err(Failure::NotLeader { hint: None });
             }
-            tenure
+            lock_session
         };
-        let Safe { snapshot, index, .. } = safe;
-        Ok(Reply::LockedKeys(Box::new(LockedKeys { snapshot, index, system_index, rows, moved, tenure })))
+        let SafeSnapshot { snapshot, index, .. } = safe;
+        Ok(Reply::LockedKeys(Box::new(LockedKeys { snapshot, index, system_index, rows, moved, lock_session })))
     }
 
-    fn tenure(&self, txn: TxnId) -> Result<Option<Tenure>, Failure> {
-        let mut leader = self.leading()?;
+    fn lock_session(&self, txn: TxnId) -> Result<Option<LockSessionId>, Failure> {
+        let mut leader = self.lock_leader()?;
         let term = leader.term;
-        Ok(leader.locks.tenure(txn, term))
+        Ok(leader.locks.lock_session(txn, term))
     }
 
     /// Says of each key of a request whether the transaction holds it already, and finds those without a row if the
     /// request would otherwise wait or miss. Without contention no row is read here, so that none is read twice.
-    fn survey(&self, txn: TxnId, request: &LockRequest) -> Result<(Vec<bool>, AbsentRows), Failure> {
+    fn precheck_keys(&self, txn: TxnId, request: &LockRequest) -> Result<(Vec<bool>, AbsentRows), Failure> {
         let (held, candidates): (Vec<bool>, Vec<&Bytes>) = {
-            let state = self.leading_state()?;
+            let state = self.lock_leader_state()?;
             let leader = state.leader.as_ref().expect("checked by leading_state");
             let is_contended = |key: &Bytes| {
-                leader.locks.in_the_way(txn, key, request.mode).is_some()
+                leader.locks.first_blocker(txn, key, request.mode).is_some()
                     || state.staged.iter().any(|(by, staged)| *by != txn && staged.first <= *key && *key <= staged.last)
             };
             // While it waits for one key, a request must not hold another that has no row.
-            let waits = !request.skip && request.keys.iter().any(is_contended);
+            let waits = !request.skip_locked && request.keys.iter().any(is_contended);
             // A prepared insert may have been acknowledged. It leaves the intents only after its row is stored.
             let may_come = |key: &Bytes| {
-                state.intents.writer_of(key, txn).or_else(|| leader.flight_claims.writer_of(key, txn)).is_some()
+                state.intents.writer_of(key, txn).or_else(|| leader.in_flight_intents.writer_of(key, txn)).is_some()
                     || state.prepared.values().any(|it| it.staged.as_ref().is_some_and(|span| span.contains(key)))
             };
-            let candidates =
-                request.keys.iter().filter(|key| (waits || (request.skip && is_contended(key))) && !may_come(key));
+            let candidates = request
+                .keys
+                .iter()
+                .filter(|key| (waits || (request.skip_locked && is_contended(key))) && !may_come(key));
             (request.keys.iter().map(|key| leader.locks.holds(txn, key, request.mode)).collect(), candidates.collect())
         };
-        let (stager, mut absent) = (self.state.lock().staged.contains_key(&txn).then_some(txn), AbsentRows::new());
+        let (staged_writer, mut absent) =
+            (self.state.lock().staged.contains_key(&txn).then_some(txn), AbsentRows::new());
         for key in candidates {
-            let row = self.locked_row(stager, key)?;
+            let row = self.locked_row(staged_writer, key)?;
             absent.extend(row.value.is_none().then(|| (key.clone(), row)));
         }
         Ok((held, absent))
@@ -147,24 +151,24 @@ impl ReplicaSet {
         txn: TxnId,
         request: &LockRequest,
         reads: &[Bytes],
-    ) -> Result<(Safe, Vec<Option<LockedRow>>), Failure> {
-        let (patience, since) = (&request.patience, self.now());
-        self.wait_for_stagers(txn, &Vec::from_iter(reads.iter().cloned().map(Span::key)), patience).await?;
-        let left = || Patience { limit_ms: self.left_of(patience, since), ..*patience };
+    ) -> Result<(SafeSnapshot, Vec<Option<LockedRow>>), Failure> {
+        let (wait_policy, since) = (&request.wait_policy, self.now());
+        self.wait_for_staged_writers(txn, &Vec::from_iter(reads.iter().cloned().map(Span::key)), wait_policy).await?;
+        let left = || WaitPolicy { limit_ms: self.remaining_ms(wait_policy, since), ..*wait_policy };
         for key in &request.keys {
             let acquired = {
-                let mut state = self.leading_state()?;
+                let mut state = self.lock_leader_state()?;
                 check_may_lock(&mut state, txn, self.now())?;
                 leader(&mut state).locks.lock_key(self.now(), txn, &left(), key, request.mode)
             };
-            self.acquired(acquired, key, &left()).await?;
+            self.await_grant(acquired, key, &left()).await?;
         }
-        self.wait_for_lockless(txn, &Vec::from_iter(request.keys.iter().cloned().map(Span::key)), &left()).await?;
+        self.wait_for_lost_locks(txn, &Vec::from_iter(request.keys.iter().cloned().map(Span::key)), &left()).await?;
         let read = LockRequest {
-            patience: left(),
+            wait_policy: left(),
             keys: reads.to_vec(),
             mode: LockMode::Unlocked,
-            skip: false,
+            skip_locked: false,
             at: request.at,
         };
         self.lock_and_read(&read, false, &AbsentRows::new()).await
@@ -172,9 +176,9 @@ impl ReplicaSet {
 
     /// See [`crate::protocol::Operation::ReleaseLocks`].
     pub(super) fn release_locks(&self, txn: TxnId, release: &LockRelease) -> Result<Reply, Failure> {
-        let mut state = self.leading_state()?;
-        let has_ended = state.is_late(txn).is_some() || leader(&mut state).seen.contains(txn);
-        if !has_ended && !state.prepared.contains_key(&txn) && !leader(&mut state).flight_claims.claims(txn) {
+        let mut state = self.lock_leader_state()?;
+        let has_ended = state.refusal_if_stale(txn).is_some() || leader(&mut state).seen.contains(txn);
+        if !has_ended && !state.prepared.contains_key(&txn) && !leader(&mut state).in_flight_intents.contains(txn) {
             leader(&mut state).locks.release_once(self.now(), txn, release);
         }
         Ok(Reply::Done)
@@ -183,48 +187,48 @@ impl ReplicaSet {
     /// See [`crate::protocol::Operation::UnlockKeys`]. A late copy may release a lock that was taken again. The
     /// commit validates the row, and transactions with explicit locks send numbered releases instead.
     pub(super) fn unlock_keys(&self, txn: TxnId, keys: &[Bytes]) -> Result<Reply, Failure> {
-        let mut state = self.leading_state()?;
+        let mut state = self.lock_leader_state()?;
         // From the commit on, locks go with the outcome.
-        if !state.prepared.contains_key(&txn) && !leader(&mut state).flight_claims.claims(txn) {
+        if !state.prepared.contains_key(&txn) && !leader(&mut state).in_flight_intents.contains(txn) {
             leader(&mut state).locks.release_keys(self.now(), txn, keys);
         }
         Ok(Reply::Done)
     }
 
-    /// `gives_way`: with its first key the transaction becomes one that holds locks, and gives way to older ones. Such an asker needs an index that is settled.
+    /// `yields_to_older`: with its first key the transaction becomes one that holds locks, and gives way to older ones. Such an asker needs an index that is settled.
     async fn lock_and_read(
         &self,
         request: &LockRequest,
-        gives_way: bool,
+        yields_to_older: bool,
         absent: &AbsentRows,
-    ) -> Result<(Safe, Vec<Option<LockedRow>>), Failure> {
-        let (patience, since) = (&request.patience, self.now());
-        let txn = owner(patience)?;
+    ) -> Result<(SafeSnapshot, Vec<Option<LockedRow>>), Failure> {
+        let (wait_policy, since) = (&request.wait_policy, self.now());
+        let txn = owner(wait_policy)?;
         let mut locked = request.keys.clone();
         locked.sort_unstable();
         locked.dedup();
         locked.retain(|key| !absent.contains_key(key));
-        if request.skip {
-            locked = Box::pin(self.take_free(txn, request, locked)).await?;
+        if request.skip_locked {
+            locked = Box::pin(self.acquire_free_keys(txn, request, locked)).await?;
         } else if request.mode != LockMode::Unlocked {
-            self.take_in_turn(txn, request, &locked, gives_way).await?;
+            self.acquire_in_order(txn, request, &locked, yields_to_older).await?;
         }
-        if !gives_way
+        if !yields_to_older
             && !locked.is_empty()
-            && let Some((safe, row)) = self.read_decided(txn, request, since)?
+            && let Some((safe, row)) = self.read_early_released(txn, request, since)?
         {
             return Ok((safe, vec![Some(row)]));
         }
         let spans: Vec<Span> = locked.iter().cloned().map(Span::key).collect();
-        let left = || Patience { limit_ms: self.left_of(patience, since), ..*patience };
+        let left = || WaitPolicy { limit_ms: self.remaining_ms(wait_policy, since), ..*wait_policy };
         if !matches!(request.mode, LockMode::Unlocked | LockMode::Probe) {
-            self.wait_for_lockless(txn, &spans, &left()).await?;
+            self.wait_for_lost_locks(txn, &spans, &left()).await?;
         }
         self.wait_for_writers(txn, &spans, &left()).await?;
         // From here on the locks keep everybody else's commits away from these keys.
         let mut safe = self.safe_snapshot(None).await?;
         if request.at.is_some_and(|at| at > safe.snapshot) {
-            safe = self.safe_within(request.at, Some(&spans)).await?;
+            safe = self.safe_snapshot_for_spans(request.at, Some(&spans)).await?;
         }
         let staged = self.state.lock().staged.get(&txn).map(|staged| staged.first.clone()..=staged.last.clone());
         let (mut rows, one_by_one) =
@@ -234,101 +238,109 @@ impl ReplicaSet {
             };
         let mut bytes = 0;
         for key in one_by_one {
-            if bytes >= ANSWER_BYTES {
+            if bytes >= RESPONSE_BYTES_MAX {
                 break;
             }
-            let is_locked = !request.skip || locked.binary_search(key).is_ok();
-            let stager = staged.as_ref().filter(|staged| staged.contains(key)).map(|_| txn);
+            let is_locked = !request.skip_locked || locked.binary_search(key).is_ok();
+            let staged_writer = staged.as_ref().filter(|staged| staged.contains(key)).map(|_| txn);
             let row = match absent.get(key) {
                 Some(row) => Some(row.clone()),
-                None => is_locked.then(|| self.locked_row(stager, key)).transpose()?,
+                None => is_locked.then(|| self.locked_row(staged_writer, key)).transpose()?,
             };
             bytes += row.as_ref().and_then(|row| row.value.as_ref()).map_or(0, Bytes::len);
             rows.push(row);
         }
         // A large transaction whose rows are being installed: its end is waited for, since a snapshot below it would find them changed.
         // Keys that are not locked may have changed since they were read: their asker sees that the snapshot is behind, and reads again.
-        let newest = rows.iter().flatten().map(|row| row.changed).max().unwrap_or(Timestamp::ZERO);
+        let newest = rows.iter().flatten().map(|row| row.changed_at).max().unwrap_or(Timestamp::ZERO);
         if newest > safe.snapshot && request.mode != LockMode::Unlocked {
             safe = self.safe_snapshot(Some(newest)).await?;
         }
         Ok((safe, rows))
     }
 
-    async fn take_in_turn(
+    async fn acquire_in_order(
         &self,
         txn: TxnId,
         request: &LockRequest,
         keys: &[Bytes],
-        gives_way: bool,
+        yields_to_older: bool,
     ) -> Result<(), Failure> {
-        let (patience, since) = (&request.patience, self.now());
+        let (wait_policy, since) = (&request.wait_policy, self.now());
         let is_bulk = keys.len() >= BULK_KEYS_MIN && request.mode.is_exclusive();
-        let taken = if is_bulk { self.lock_leading_keys(txn, patience.age, keys, request.mode)? } else { 0 };
-        let (keys, holds_locks) = (&keys[taken..], patience.holds_locks || (gives_way && taken > 0));
+        let taken = if is_bulk { self.lock_leading_keys(txn, wait_policy.age, keys, request.mode)? } else { 0 };
+        let (keys, holds_locks) = (&keys[taken..], wait_policy.holds_locks || (yields_to_older && taken > 0));
         // Whoever has locked a key as well as staged it is waited for in the key's queue.
         let (unlocked, staged): (Vec<Span>, _) = {
-            let mut state = self.leading_state()?;
+            let mut state = self.lock_leader_state()?;
             let locks = &leader(&mut state).locks;
             (
-                keys.iter().filter(|key| locks.forbids(key, txn).is_none()).cloned().map(Span::key).collect(),
-                locks.staged,
+                keys.iter().filter(|key| locks.write_blocker(key, txn).is_none()).cloned().map(Span::key).collect(),
+                locks.released_by_staging,
             )
         };
-        self.wait_for_stagers(txn, &unlocked, patience).await?;
-        let mut waiting = Patience { holds_locks, ..*patience };
+        self.wait_for_staged_writers(txn, &unlocked, wait_policy).await?;
+        let mut waiting = WaitPolicy { holds_locks, ..*wait_policy };
         for key in keys {
             let mut looked_at = staged;
             let acquired = loop {
-                waiting.limit_ms = self.left_of(patience, since);
+                waiting.limit_ms = self.remaining_ms(wait_policy, since);
                 {
-                    let mut state = self.leading_state()?;
+                    let mut state = self.lock_leader_state()?;
                     check_may_lock(&mut state, txn, self.now())?;
                     let locks = &mut leader(&mut state).locks;
                     // Else it may be free only because its holder has staged it meanwhile.
-                    if std::mem::replace(&mut looked_at, locks.staged) == locks.staged || locks.holder(key).is_some() {
+                    if std::mem::replace(&mut looked_at, locks.released_by_staging) == locks.released_by_staging
+                        || locks.holder(key).is_some()
+                    {
                         break locks.lock_key(self.now(), txn, &waiting, key, request.mode);
                     }
                 }
-                Box::pin(self.wait_for_stagers(txn, &[Span::key(key.clone())], &waiting)).await?;
+                Box::pin(self.wait_for_staged_writers(txn, &[Span::key(key.clone())], &waiting)).await?;
             };
-            self.acquired(acquired, key, &waiting).await?;
-            waiting.holds_locks |= gives_way;
+            self.await_grant(acquired, key, &waiting).await?;
+            waiting.holds_locks |= yields_to_older;
         }
         Ok(())
     }
 
     /// Locks those of the keys that nobody else holds, and gives them. A holder that is prepared may have been acknowledged, so it is waited for.
-    async fn take_free(&self, txn: TxnId, request: &LockRequest, keys: Vec<Bytes>) -> Result<Vec<Bytes>, Failure> {
-        let until = self.now() + OUTCOME_PATIENCE;
+    async fn acquire_free_keys(
+        &self,
+        txn: TxnId,
+        request: &LockRequest,
+        keys: Vec<Bytes>,
+    ) -> Result<Vec<Bytes>, Failure> {
+        let until = self.now() + OUTCOME_TIMEOUT;
         let mut taken = Vec::with_capacity(keys.len());
         for key in keys {
             loop {
-                let looked_at = self.leading()?.locks.staged;
-                let stager = self.staged_by_others(txn, &[Span::key(key.clone())])?.map(|staged| staged.txn);
+                let looked_at = self.lock_leader()?.locks.released_by_staging;
+                let staged_writer = self.staged_by_others(txn, &[Span::key(key.clone())])?.map(|staged| staged.txn);
                 let prepared = {
-                    let mut state = self.leading_state()?;
+                    let mut state = self.lock_leader_state()?;
                     check_may_lock(&mut state, txn, self.now())?;
                     // A prepared writer holds its row also without the lock: handed on, lost with a leader, or never taken.
-                    let writer = state.intents.writer_of(&key, txn).map(|owned| owned.txn);
-                    let writer = writer.or_else(|| state.lockless_holder(txn, &Span::key(key.clone())));
+                    let writer = state.intents.writer_of(&key, txn).map(|key_intent| key_intent.txn);
+                    let writer = writer.or_else(|| state.lost_lock_holder(txn, &Span::key(key.clone())));
                     let locks = &mut leader(&mut state).locks;
-                    let writer = writer.filter(|_| locks.holder(&key) != Some(txn) && !locks.shares(txn, &key));
-                    let locker = locks.in_the_way(txn, &key, request.mode);
-                    let Some(holder) = stager.or(locker).or(writer) else {
+                    let writer =
+                        writer.filter(|_| locks.holder(&key) != Some(txn) && !locks.holds_span_with(txn, &key));
+                    let locker = locks.first_blocker(txn, &key, request.mode);
+                    let Some(holder) = staged_writer.or(locker).or(writer) else {
                         // Else it may be free only because its holder has staged it meanwhile.
-                        if locks.staged != looked_at {
+                        if locks.released_by_staging != looked_at {
                             continue;
                         }
-                        locks.lock_key(self.now(), txn, &request.patience, &key, request.mode);
+                        locks.lock_key(self.now(), txn, &request.wait_policy, &key, request.mode);
                         taken.push(key);
                         break;
                     };
                     Some(holder).filter(|holder| state.prepared.contains_key(holder) && self.now() < until)
                 };
                 match prepared {
-                    Some(holder) if self.wait(Wait::Ended(holder), until).await? == Woken::Ready => {}
-                    _ if self.outwait_backfill(txn, request, &key, until).await? => {}
+                    Some(holder) if self.wait(Wait::Ended(holder), until).await? == WaitResult::Ready => {}
+                    _ if self.wait_for_backfill_lock(txn, request, &key, until).await? => {}
                     _ => break,
                 }
             }
@@ -338,7 +350,7 @@ impl ReplicaSet {
 
     /// Queues for a key that only a backfill holds, since NOWAIT and SKIP LOCKED must notice only other clients.
     /// Returns whether its turn has come.
-    async fn outwait_backfill(
+    async fn wait_for_backfill_lock(
         &self,
         txn: TxnId,
         request: &LockRequest,
@@ -346,94 +358,94 @@ impl ReplicaSet {
         until: Duration,
     ) -> Result<bool, Failure> {
         let limit_ms = u32::try_from(until.saturating_sub(self.now()).as_millis()).unwrap_or(u32::MAX);
-        let patience = Patience { limit_ms, holds_locks: false, ..request.patience };
+        let wait_policy = WaitPolicy { limit_ms, holds_locks: false, ..request.wait_policy };
         let acquired = {
-            let mut state = self.leading_state()?;
-            if limit_ms == 0 || !leader(&mut state).locks.is_only_backfilled(key) {
+            let mut state = self.lock_leader_state()?;
+            if limit_ms == 0 || !leader(&mut state).locks.is_held_only_by_backfill(key) {
                 return Ok(false);
             }
             check_may_lock(&mut state, txn, self.now())?;
-            leader(&mut state).locks.lock_key(self.now(), txn, &patience, key, request.mode)
+            leader(&mut state).locks.lock_key(self.now(), txn, &wait_policy, key, request.mode)
         };
-        match Box::pin(self.acquired(acquired, key, &patience)).await {
+        match Box::pin(self.await_grant(acquired, key, &wait_policy)).await {
             Err(Failure::Refused(Refusal::LockTimeout { .. })) => Ok(false),
             ended => ended.map(|()| true),
         }
     }
 
-    /// The newest version of a key, or what `stager` has staged there.
-    fn locked_row(&self, stager: Option<TxnId>, key: &Bytes) -> Result<LockedRow, Failure> {
+    /// The newest version of a key, or what `staged_writer` has staged there.
+    fn locked_row(&self, staged_writer: Option<TxnId>, key: &Bytes) -> Result<LockedRow, Failure> {
         let row = self.store.newest(key).map_err(|error| self.fatal(error))?;
-        if stager.is_some()
+        if staged_writer.is_some()
             && let Some((by, value)) = self.store.staged(key).map_err(|error| self.fatal(error))?
-            && Some(by) == stager
+            && Some(by) == staged_writer
         {
-            return Ok(LockedRow { value, committed: Timestamp::ZERO, ..row });
+            return Ok(LockedRow { value, committed_at: Timestamp::ZERO, ..row });
         }
         Ok(row)
     }
 
     /// See [`crate::protocol::Operation::LockShared`].
-    pub(super) async fn lock_spans(&self, patience: &Patience, spans: &[Span]) -> Result<Reply, Failure> {
-        let (txn, since) = (owner(patience)?, self.now());
+    pub(super) async fn lock_spans(&self, wait_policy: &WaitPolicy, spans: &[Span]) -> Result<Reply, Failure> {
+        let (txn, since) = (owner(wait_policy)?, self.now());
         let mut sorted: Vec<&Span> = spans.iter().collect();
         sorted.sort_unstable();
         sorted.dedup();
-        self.wait_for_stagers(txn, spans, patience).await?;
-        let mut waiting = *patience;
+        self.wait_for_staged_writers(txn, spans, wait_policy).await?;
+        let mut waiting = *wait_policy;
         for span in sorted {
-            waiting.limit_ms = self.left_of(patience, since);
+            waiting.limit_ms = self.remaining_ms(wait_policy, since);
             let acquired = {
-                let mut state = self.leading_state()?;
+                let mut state = self.lock_leader_state()?;
                 check_may_lock(&mut state, txn, self.now())?;
                 leader(&mut state).locks.lock_shared(self.now(), txn, &waiting, span)
             };
-            self.acquired(acquired, &span.start, &waiting).await?;
+            self.await_grant(acquired, &span.start, &waiting).await?;
             waiting.holds_locks = true;
         }
-        let left = || Patience { limit_ms: self.left_of(patience, since), ..*patience };
-        self.wait_for_lockless(txn, spans, &left()).await?;
+        let left = || WaitPolicy { limit_ms: self.remaining_ms(wait_policy, since), ..*wait_policy };
+        self.wait_for_lost_locks(txn, spans, &left()).await?;
         self.wait_for_writers(txn, spans, &left()).await?;
         Ok(Reply::Done)
     }
 
     /// What is left of a request's patience, in milliseconds: it is one for all that it waits for, since its gateway waits no longer.
-    fn left_of(&self, patience: &Patience, since: Duration) -> u32 {
+    fn remaining_ms(&self, wait_policy: &WaitPolicy, since: Duration) -> u32 {
         let waited = u32::try_from(self.now().saturating_sub(since).as_millis()).unwrap_or(u32::MAX);
-        patience.limit_ms.saturating_sub(waited)
+        wait_policy.limit_ms.saturating_sub(waited)
     }
 
-    async fn acquired(&self, acquired: Acquired, key: &Bytes, patience: &Patience) -> Result<(), Failure> {
-        let Acquired::Later(mut receiver) = acquired else { return Ok(()) };
-        let limit = Duration::from_millis(u64::from(patience.limit_ms));
+    async fn await_grant(&self, acquired: Acquisition, key: &Bytes, wait_policy: &WaitPolicy) -> Result<(), Failure> {
+        let Acquisition::Queued(mut receiver) = acquired else { return Ok(()) };
+        let limit = Duration::from_millis(u64::from(wait_policy.limit_ms));
         // The next tick would overshoot a short limit many times over.
         let received = match Box::pin(tokio::time::timeout(limit, &mut receiver)).await {
             Ok(received) => received,
             Err(_) => {
-                self.expire_waits(&mut *self.leading_state()?, key..=key, self.now());
+                self.expire_waits(&mut *self.lock_leader_state()?, key..=key, self.now());
                 receiver.await
             }
         };
         // Closed: the leader's memory is gone, or the transaction has ended meanwhile.
-        let fate: Fate = received.map_err(|_| Failure::NotLeader { hint: None })?;
+        let grant: GrantResult = received.map_err(|_| Failure::NotLeader { hint: None })?;
         // A late request can lock for a transaction that has ended. The next watermark of its gateway would release
         // that lock, but the waiter may be what holds the watermark back.
-        if let Err(Some(holder)) = fate
-            && let Some(Applied::Ended(_) | Applied::Forgotten) = self.recorded(holder)?
+        if let Err(Some(holder)) = grant
+            && let Some(ApplyResult::Ended(_) | ApplyResult::Forgotten) = self.recorded_result(holder)?
         {
-            self.leading()?.locks.release(self.now(), holder);
+            self.lock_leader()?.locks.release(self.now(), holder);
         }
-        fate.map_err(|holder| Failure::Refused(Refusal::LockTimeout { key: key.clone(), holder }))
+        grant.map_err(|holder| Failure::Refused(Refusal::LockTimeout { key: key.clone(), holder }))
     }
 }
 
-pub(super) fn owner(patience: &Patience) -> Result<TxnId, Failure> {
-    patience.txn.ok_or_else(|| Failure::Refused(Refusal::Limit("a lock needs a transaction id".to_owned())))
+pub(super) fn owner(wait_policy: &WaitPolicy) -> Result<TxnId, Failure> {
+    wait_policy.txn.ok_or_else(|| Failure::Refused(Refusal::Limit("a lock needs a transaction id".to_owned())))
 }
 
 /// A transaction that has ended here gets no more locks: the message that ended it may have overtaken this one.
 pub(super) fn check_may_lock(state: &mut State, txn: TxnId, now: Duration) -> Result<(), Failure> {
-    if let Some(refusal) = state.is_late(txn) {
+    if let Some(refusal) = state.refusal_if_stale(txn) {
         return Err(Failure::Refused(refusal));
     }
     let prepared = state.prepared.contains_key(&txn);

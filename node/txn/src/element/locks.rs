@@ -5,9 +5,9 @@
 //! holds locks itself (somewhere) and is younger than one of them, it gives up once nothing has moved for the deadlock
 //! timeout. In every circle of waiters the youngest waits for an older one, so no deadlock lasts. A holder that is prepared or
 //! committing is part of no circle, and its locks go as soon as its outcome has come: that is waited for a little longer
-//! ([`OUTCOME_PATIENCE`]). Shared spans keep writers out: a later request for a key within waits, and a commit that writes into a span held by another is refused.
+//! ([`OUTCOME_TIMEOUT`]). Shared spans keep writers out: a later request for a key within waits, and a commit that writes into a span held by another is refused.
 //! Nobody queues behind those who wait for it. Sessions do not say that they hold locks: they stay in their queues, and look for circles in
-//! [`LockTable::waits`] of all sets.
+//! [`LockTable::wait_graph`] of all sets.
 
 mod key_shares;
 mod runs;
@@ -22,40 +22,42 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use self::key_shares::Moves;
-use self::runs::Runs;
-pub(super) use self::transfer::HeldLocks;
-use crate::protocol::{BACKGROUND_AGE, GatewayId, LockMode, Patience, Span, Tenure, TxnId, Waiting, is_system_key};
+use self::key_shares::MovedKeys;
+use self::runs::LockRuns;
+pub(super) use self::transfer::ExportedLocks;
+use crate::protocol::{
+    BACKGROUND_AGE, GatewayId, LockMode, LockSessionId, Span, TxnId, WaitEdge, WaitPolicy, is_system_key,
+};
 
 /// How long whoever holds locks waits for the outcome of a transaction that only needs to be told: longer than it takes under load, and than it
 /// takes to find out what became of one whose gateway has gone; short enough not to hold others up when a set is down.
-pub(crate) const OUTCOME_PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const OUTCOME_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A waiter's fate: granted, or whom it waited for in vain.
-pub(crate) type Fate = Result<(), Option<TxnId>>;
+pub(crate) type GrantResult = Result<(), Option<TxnId>>;
 
 /// Whether a lock is there at once.
 #[derive(Debug)]
-pub(crate) enum Acquired {
-    Now,
+pub(crate) enum Acquisition {
+    Granted,
     /// Resolves when the lock is granted or given up; closes when the leader's memory is gone.
-    Later(oneshot::Receiver<Fate>),
+    Queued(oneshot::Receiver<GrantResult>),
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct LockTable {
     keys: BTreeMap<Bytes, KeyLock>,
-    runs: Runs,
+    runs: LockRuns,
     /// Keys with waiters; few, while a transaction may hold very many keys.
     queued: BTreeSet<Bytes>,
     spans: Vec<SpanLock>,
     owners: BTreeMap<TxnId, Owner>,
     /// Guarded keys, each with its holder.
     guards: BTreeSet<(Bytes, TxnId)>,
-    moves: Moves,
+    moves: MovedKeys,
     arrivals: u64,
     /// Counts the locks that were dropped because their keys are staged.
-    pub(crate) staged: u64,
+    pub(crate) released_by_staging: u64,
 }
 
 #[derive(Debug, Default)]
@@ -97,7 +99,7 @@ struct SpanLock {
 
 impl SpanLock {
     /// Whether a request of this arrival for a key in the span has to wait for it.
-    fn keeps_out(&self, txn: TxnId, arrival: u64) -> bool {
+    fn blocks(&self, txn: TxnId, arrival: u64) -> bool {
         self.txn != txn && (self.waiting.is_none() || self.arrival < arrival)
     }
 }
@@ -111,8 +113,8 @@ struct Waiter {
     holds_locks: bool,
     until: Duration,
     /// When something last moved that this waits for.
-    moved: Duration,
-    fate: oneshot::Sender<Fate>,
+    last_progress: Duration,
+    sender: oneshot::Sender<GrantResult>,
 }
 
 #[derive(Debug, Default)]
@@ -120,10 +122,10 @@ struct Owner {
     keys: BTreeSet<Bytes>,
     key_shares: BTreeSet<Bytes>,
     guards: BTreeSet<Bytes>,
-    /// See [`LockTable::tenure`].
-    tenure: Option<Tenure>,
+    /// See [`LockTable::lock_session`].
+    lock_session: Option<LockSessionId>,
     /// The number of the last release that was executed.
-    released: u64,
+    last_release: u64,
 }
 
 impl LockTable {
@@ -132,34 +134,34 @@ impl LockTable {
         &mut self,
         now: Duration,
         txn: TxnId,
-        patience: &Patience,
+        wait_policy: &WaitPolicy,
         key: &Bytes,
         mode: LockMode,
-    ) -> Acquired {
+    ) -> Acquisition {
         match mode {
-            LockMode::Shared => return self.lock_shared(now, txn, patience, &Span::key(key.clone())),
-            LockMode::Unlocked => return Acquired::Now,
+            LockMode::Shared => return self.lock_shared(now, txn, wait_policy, &Span::key(key.clone())),
+            LockMode::Unlocked => return Acquisition::Granted,
             LockMode::Guard => {
                 self.guard(txn, key);
-                return Acquired::Now;
+                return Acquisition::Granted;
             }
             LockMode::Exclusive if self.runs.holder(key, None).is_some_and(|(holder, _)| holder == txn) => {
-                return Acquired::Now;
+                return Acquisition::Granted;
             }
             _ => self.take_out_of_run(key),
         }
         // Whoever is in the queue of a free key waits for a span or a sharer, and that may be this transaction.
-        let is_first = self.goes_first(txn, key);
+        let is_first = self.is_upgrade(txn, key);
         if self.blockers(key, txn, mode, if is_first { 0 } else { u64::MAX }).next().is_none() {
-            self.take(key, (txn, patience.age), mode);
-            return Acquired::Now;
+            self.grant(key, (txn, wait_policy.age), mode);
+            return Acquisition::Granted;
         }
         self.arrivals += 1;
-        let (waiter, fate) = waiter(now, txn, patience, mode, if is_first { 0 } else { self.arrivals });
+        let (waiter, grant) = waiter(now, txn, wait_policy, mode, if is_first { 0 } else { self.arrivals });
         let lock = self.keys.entry(key.clone()).or_default();
         lock.queue.insert(if is_first { 0 } else { lock.queue.len() }, waiter);
         self.queued.insert(key.clone());
-        Acquired::Later(fate)
+        Acquisition::Queued(grant)
     }
 
     /// Gives a key of a run an entry of its own.
@@ -172,7 +174,7 @@ impl LockTable {
     }
 
     /// Records a lock that conflicts with none.
-    fn take(&mut self, key: &Bytes, (txn, age): (TxnId, u64), mode: LockMode) {
+    fn grant(&mut self, key: &Bytes, (txn, age): (TxnId, u64), mode: LockMode) {
         if mode == LockMode::Probe {
             return;
         }
@@ -186,13 +188,13 @@ impl LockTable {
         lock.holder = Some((txn, age));
         owner.keys.insert(key.clone());
         if mode == LockMode::Move {
-            self.moves.note(key, txn);
+            self.moves.record(key, txn);
         }
     }
 
     /// Whether the transaction has a weaker lock on the key already, so that those in its queue may be waiting for it.
-    fn goes_first(&self, txn: TxnId, key: &Bytes) -> bool {
-        self.shares(txn, key) || self.keys.get(key).is_some_and(|lock| lock.sharers.contains(&txn))
+    fn is_upgrade(&self, txn: TxnId, key: &Bytes) -> bool {
+        self.holds_span_with(txn, key) || self.keys.get(key).is_some_and(|lock| lock.sharers.contains(&txn))
     }
 
     /// The transactions for which a request of this arrival has to wait. The key is in no run.
@@ -205,7 +207,7 @@ impl LockTable {
     ) -> impl Iterator<Item = TxnId> + 'a {
         let lock = self.keys.get(key);
         let heeds_spans = mode.is_exclusive() && !lock.is_some_and(|lock| lock.is_held_by(txn));
-        let spans = heeds_spans.then(|| self.spans_before(key, txn, arrival));
+        let spans = heeds_spans.then(|| self.blocking_span_owners(key, txn, arrival));
         lock.into_iter().flat_map(move |lock| lock.conflicts(txn, mode)).chain(spans.into_iter().flatten())
     }
 
@@ -217,45 +219,51 @@ impl LockTable {
         let is_locked = is_free && self.runs.add((txn, age), keys, mode.excludes_key_shares());
         if is_locked {
             self.owners.entry(txn).or_default();
-            keys.iter().take_while(|_| mode == LockMode::Move).for_each(|key| self.moves.note(key, txn));
+            keys.iter().take_while(|_| mode == LockMode::Move).for_each(|key| self.moves.record(key, txn));
         }
         is_locked
     }
 
     /// Somebody whom [`LockTable::lock_key`] would wait for.
-    pub(crate) fn in_the_way(&self, txn: TxnId, key: &Bytes, mode: LockMode) -> Option<TxnId> {
+    pub(crate) fn first_blocker(&self, txn: TxnId, key: &Bytes, mode: LockMode) -> Option<TxnId> {
         match (mode, self.runs.holder(key, None)) {
             (LockMode::Unlocked | LockMode::Guard, _) => None,
-            (LockMode::Shared, _) => self.before_span(&Span::key(key.clone()), txn, u64::MAX).next(),
+            (LockMode::Shared, _) => self.span_blockers(&Span::key(key.clone()), txn, u64::MAX).next(),
             (_, Some((holder, _))) => {
                 (holder != txn && (mode.is_exclusive() || self.runs.excludes_key_shares(key))).then_some(holder)
             }
-            (_, None) => self.blockers(key, txn, mode, if self.goes_first(txn, key) { 0 } else { u64::MAX }).next(),
+            (_, None) => self.blockers(key, txn, mode, if self.is_upgrade(txn, key) { 0 } else { u64::MAX }).next(),
         }
     }
 
     /// Whether the transaction holds a span with the key in it.
-    pub(crate) fn shares(&self, txn: TxnId, key: &Bytes) -> bool {
+    pub(crate) fn holds_span_with(&self, txn: TxnId, key: &Bytes) -> bool {
         self.spans.iter().any(|lock| lock.txn == txn && lock.waiting.is_none() && lock.span.contains(key))
     }
 
     /// Locks a span against writers, at once or later.
-    pub(crate) fn lock_shared(&mut self, now: Duration, txn: TxnId, patience: &Patience, span: &Span) -> Acquired {
+    pub(crate) fn lock_shared(
+        &mut self,
+        now: Duration,
+        txn: TxnId,
+        wait_policy: &WaitPolicy,
+        span: &Span,
+    ) -> Acquisition {
         if self.spans.iter().any(|lock| lock.txn == txn && lock.waiting.is_none() && lock.span == *span) {
-            return Acquired::Now;
+            return Acquisition::Granted;
         }
         self.arrivals += 1;
         let arrival = self.arrivals;
-        let mut lock = SpanLock { span: span.clone(), txn, age: patience.age, arrival, waiting: None };
+        let mut lock = SpanLock { span: span.clone(), txn, age: wait_policy.age, arrival, waiting: None };
         self.owners.entry(txn).or_default();
-        if self.keys_allow(&lock) {
+        if self.can_grant_span(&lock) {
             self.spans.push(lock);
-            return Acquired::Now;
+            return Acquisition::Granted;
         }
-        let (waiter, fate) = waiter(now, txn, patience, LockMode::Shared, arrival);
+        let (waiter, grant) = waiter(now, txn, wait_policy, LockMode::Shared, arrival);
         lock.waiting = Some(waiter);
         self.spans.push(lock);
-        Acquired::Later(fate)
+        Acquisition::Queued(grant)
     }
 
     /// Who has locked a key for itself.
@@ -264,7 +272,7 @@ impl LockTable {
     }
 
     /// Whether a backfill holds a key, and nobody waits for it yet.
-    pub(crate) fn is_only_backfilled(&self, key: &Bytes) -> bool {
+    pub(crate) fn is_held_only_by_backfill(&self, key: &Bytes) -> bool {
         let holder = self.keys.get(key).and_then(|lock| lock.holder).or_else(|| self.runs.holder(key, None));
         holder.is_some_and(|(_, age)| age == BACKGROUND_AGE) && !self.queued.contains(key)
     }
@@ -280,7 +288,7 @@ impl LockTable {
     }
 
     /// Another transaction whose lock forbids writing a key.
-    pub(crate) fn forbids(&self, key: &Bytes, txn: TxnId) -> Option<TxnId> {
+    pub(crate) fn write_blocker(&self, key: &Bytes, txn: TxnId) -> Option<TxnId> {
         self.holder_except(key, Some(txn)).or_else(|| {
             let held =
                 self.spans.iter().find(|lock| lock.txn != txn && lock.waiting.is_none() && lock.span.contains(key));
@@ -349,10 +357,10 @@ impl LockTable {
         };
         let keys =
             Vec::from_iter(writes.filter_map(|(key, deletes)| (deletes || !excludes_key_shares(key)).then_some(key)));
-        self.staged += self.runs.release_keys(txn, keys.iter().copied()) as u64;
+        self.released_by_staging += self.runs.release_keys(txn, keys.iter().copied()) as u64;
         for key in keys.into_iter().filter(|key| !is_system_key(key) && !self.queued.contains(*key)) {
             if owner.keys.remove(key) {
-                self.staged += 1;
+                self.released_by_staging += 1;
                 if let Some(lock) = self.keys.remove(key).filter(|lock| !lock.sharers.is_empty()) {
                     self.keys.insert(key.clone(), KeyLock { holder: None, ..lock });
                 }
@@ -366,11 +374,11 @@ impl LockTable {
     }
 
     /// Each transaction that waits, with each that it waits for.
-    pub(crate) fn waits(&self) -> Vec<Waiting> {
+    pub(crate) fn wait_graph(&self) -> Vec<WaitEdge> {
         let mut waits = Vec::new();
         let mut note = |waiter: &Waiter, holder, key: &Bytes| {
-            if waiter.txn != holder && !waiter.fate.is_closed() && waiter.moved < waiter.until {
-                waits.push(Waiting {
+            if waiter.txn != holder && !waiter.sender.is_closed() && waiter.last_progress < waiter.until {
+                waits.push(WaitEdge {
                     txn: waiter.txn,
                     age: waiter.age,
                     holder,
@@ -387,7 +395,7 @@ impl LockTable {
         }
         for lock in &self.spans {
             let Some(waiter) = &lock.waiting else { continue };
-            let holders = self.before_span(&lock.span, lock.txn, lock.arrival);
+            let holders = self.span_blockers(&lock.span, lock.txn, lock.arrival);
             holders.for_each(|holder| note(waiter, holder, &lock.span.start));
         }
         waits.sort_unstable();
@@ -421,21 +429,21 @@ impl LockTable {
             let shared: Vec<&SpanLock> = self.spans.iter().filter(|span| span.span.contains(key)).collect();
             let holder = lock.holder.map(|(txn, _)| txn);
             let holder = holder.or_else(|| shared.iter().find(|span| span.waiting.is_none()).map(|span| span.txn));
-            let timeout = patience_for(holder, deadlock_timeout, decided);
+            let timeout = timeout_for(holder, deadlock_timeout, decided);
             let mut kept = VecDeque::with_capacity(before);
             for waiter in lock.queue.drain(..) {
-                let spans = shared.iter().filter(|span| span.keeps_out(waiter.txn, waiter.arrival));
+                let spans = shared.iter().filter(|span| span.blocks(waiter.txn, waiter.arrival));
                 let mut others = ahead.iter().copied().chain(spans.map(|span| (span.age, span.txn)));
                 let younger = others.any(|other| (waiter.age, waiter.txn) > other);
-                let stuck = waiter.holds_locks && younger && now >= waiter.moved + timeout;
-                if waiter.fate.is_closed() {
+                let stuck = waiter.holds_locks && younger && now >= waiter.last_progress + timeout;
+                if waiter.sender.is_closed() {
                     continue;
                 }
                 if stuck || now >= waiter.until {
                     // Whoever waited may have gone; then nobody needs to know.
                     let sharer = || lock.sharers.iter().copied().find(|sharer| *sharer != waiter.txn);
                     let holder = holder.filter(|holder| *holder != waiter.txn).or_else(sharer);
-                    let _ = waiter.fate.send(Err(holder));
+                    let _ = waiter.sender.send(Err(holder));
                     continue;
                 }
                 ahead.push((waiter.age, waiter.txn));
@@ -466,7 +474,7 @@ impl LockTable {
         let (keys, runs) = (&self.keys, &self.runs);
         self.spans.retain_mut(|lock| {
             let Some(waiter) = &lock.waiting else { return true };
-            let is_due = |holder| now >= waiter.moved + patience_for(holder, deadlock_timeout, decided);
+            let is_due = |holder| now >= waiter.last_progress + timeout_for(holder, deadlock_timeout, decided);
             let is_older = |(txn, age)| txn != lock.txn && (lock.age, lock.txn) > (age, txn);
             let stuck = waiter.holds_locks
                 && (keys_in(keys, &lock.span).any(|(_, key)| {
@@ -474,12 +482,12 @@ impl LockTable {
                     let mut others = key.holder.into_iter().chain(earlier.map(|other| (other.txn, other.age)));
                     is_due(key.holder.map(|(txn, _)| txn)) && others.any(is_older)
                 }) || runs.holders_in(&lock.span).any(|holder| is_due(Some(holder.0)) && is_older(holder)));
-            if !stuck && now < waiter.until && !waiter.fate.is_closed() {
+            if !stuck && now < waiter.until && !waiter.sender.is_closed() {
                 return true;
             }
             let holder = holders_in(keys, runs, &lock.span).map(|(txn, _)| txn).find(|txn| *txn != lock.txn);
             if let Some(waiter) = lock.waiting.take() {
-                let _ = waiter.fate.send(Err(holder));
+                let _ = waiter.sender.send(Err(holder));
             }
             gone.push(lock.span.clone());
             false
@@ -506,25 +514,30 @@ impl LockTable {
     }
 
     /// The owners of the spans that keep a key from being locked by a request of this arrival.
-    fn spans_before<'a>(&'a self, key: &'a Bytes, txn: TxnId, arrival: u64) -> impl Iterator<Item = TxnId> + 'a {
+    fn blocking_span_owners<'a>(
+        &'a self,
+        key: &'a Bytes,
+        txn: TxnId,
+        arrival: u64,
+    ) -> impl Iterator<Item = TxnId> + 'a {
         let waits_for_it = move |lock: &SpanLock| {
             lock.waiting.is_some() && holders_in(&self.keys, &self.runs, &lock.span).any(|(holder, _)| holder == txn)
         };
-        let around = self.spans.iter().filter(move |lock| lock.keeps_out(txn, arrival) && lock.span.contains(key));
+        let around = self.spans.iter().filter(move |lock| lock.blocks(txn, arrival) && lock.span.contains(key));
         around.filter(move |lock| !waits_for_it(lock)).map(|lock| lock.txn)
     }
 
     /// Whether no key of the span is held by, or was asked for earlier by, another transaction.
-    fn keys_allow(&self, lock: &SpanLock) -> bool {
-        self.before_span(&lock.span, lock.txn, lock.arrival).next().is_none()
+    fn can_grant_span(&self, lock: &SpanLock) -> bool {
+        self.span_blockers(&lock.span, lock.txn, lock.arrival).next().is_none()
     }
 
     /// Those who hold a key of a span, or have asked for one before a request of this arrival and do not wait for the asker.
-    fn before_span<'a>(&'a self, span: &Span, txn: TxnId, arrival: u64) -> impl Iterator<Item = TxnId> + use<'a> {
+    fn span_blockers<'a>(&'a self, span: &Span, txn: TxnId, arrival: u64) -> impl Iterator<Item = TxnId> + use<'a> {
         let of_others = keys_in(&self.keys, span).filter(move |(_, lock)| lock.holder.is_none_or(|(by, _)| by != txn));
         let of_keys = of_others.flat_map(move |(key, lock)| {
             let earlier = lock.queue.iter().filter(move |waiter| waiter.txn != txn && waiter.arrival < arrival);
-            let earlier = earlier.filter(move |waiter| waiter.mode.is_exclusive() && !self.goes_first(txn, key));
+            let earlier = earlier.filter(move |waiter| waiter.mode.is_exclusive() && !self.is_upgrade(txn, key));
             let earlier = earlier.map(|waiter| waiter.txn);
             lock.holder.map(|(holder, _)| holder).into_iter().chain(earlier)
         });
@@ -537,12 +550,12 @@ impl LockTable {
         let is_free = |table: &Self, it: &Waiter| table.blockers(key, it.txn, it.mode, it.arrival).next().is_none();
         while let Some(at) = self.keys.get(key).and_then(|lock| lock.queue.iter().position(|it| is_free(self, it))) {
             let lock = self.keys.get_mut(key).expect("it was there above");
-            let Waiter { txn, age, mode, fate, .. } = lock.queue.remove(at).expect("it was found above");
+            let Waiter { txn, age, mode, sender: grant, .. } = lock.queue.remove(at).expect("it was found above");
             if mode.is_exclusive() {
-                lock.queue.iter_mut().for_each(|other| other.moved = now);
+                lock.queue.iter_mut().for_each(|other| other.last_progress = now);
             }
-            if fate.send(Ok(())).is_ok() {
-                self.take(key, (txn, age), mode);
+            if grant.send(Ok(())).is_ok() {
+                self.grant(key, (txn, age), mode);
             }
         }
         let Some(lock) = self.keys.get(key).filter(|lock| lock.queue.is_empty()) else { return };
@@ -561,41 +574,44 @@ impl LockTable {
         }
     }
 
-    /// `moved` tells whether anything has changed in a span.
+    /// `last_progress` tells whether anything has changed in a span.
     fn grant_spans(&mut self, now: Duration, moved: impl Fn(&Span) -> bool) {
         for at in 0..self.spans.len() {
-            if self.spans[at].waiting.is_some() && self.keys_allow(&self.spans[at]) {
+            if self.spans[at].waiting.is_some() && self.can_grant_span(&self.spans[at]) {
                 let waiter = self.spans[at].waiting.take().expect("it waits");
                 // If nobody waits any more, the lock ends with its transaction like any other.
-                let _ = waiter.fate.send(Ok(()));
+                let _ = waiter.sender.send(Ok(()));
                 continue;
             }
             let lock = &mut self.spans[at];
             if let Some(waiter) = &mut lock.waiting
                 && moved(&lock.span)
             {
-                waiter.moved = now;
+                waiter.last_progress = now;
             }
         }
     }
 }
 
 /// How long whoever holds locks and is younger waits for a holder while nothing moves.
-fn patience_for(holder: Option<TxnId>, deadlock_timeout: Duration, decided: &dyn Fn(TxnId) -> bool) -> Duration {
-    if holder.is_some_and(decided) { OUTCOME_PATIENCE.max(deadlock_timeout) } else { deadlock_timeout }
+fn timeout_for(holder: Option<TxnId>, deadlock_timeout: Duration, decided: &dyn Fn(TxnId) -> bool) -> Duration {
+    if holder.is_some_and(decided) { OUTCOME_TIMEOUT.max(deadlock_timeout) } else { deadlock_timeout }
 }
 
 fn waiter(
     now: Duration,
     txn: TxnId,
-    patience: &Patience,
+    wait_policy: &WaitPolicy,
     mode: LockMode,
     arrival: u64,
-) -> (Waiter, oneshot::Receiver<Fate>) {
-    let (fate, receiver) = oneshot::channel();
-    let until = now + Duration::from_millis(u64::from(patience.limit_ms));
-    let holds_locks = patience.holds_locks;
-    (Waiter { txn, mode, age: patience.age, arrival, holds_locks, until, moved: now, fate }, receiver)
+) -> (Waiter, oneshot::Receiver<GrantResult>) {
+    let (grant, receiver) = oneshot::channel();
+    let until = now + Duration::from_millis(u64::from(wait_policy.limit_ms));
+    let holds_locks = wait_policy.holds_locks;
+    (
+        Waiter { txn, mode, age: wait_policy.age, arrival, holds_locks, until, last_progress: now, sender: grant },
+        receiver,
+    )
 }
 
 fn keys_in<'a>(
@@ -609,7 +625,7 @@ fn keys_in<'a>(
 
 fn holders_in<'a>(
     keys: &'a BTreeMap<Bytes, KeyLock>,
-    runs: &'a Runs,
+    runs: &'a LockRuns,
     span: &Span,
 ) -> impl Iterator<Item = (TxnId, u64)> + use<'a> {
     keys_in(keys, span).filter_map(|(_, lock)| lock.holder).chain(runs.holders_in(span))

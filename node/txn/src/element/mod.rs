@@ -8,36 +8,36 @@
 //! What may fail and how: a refused or lost request is an answer ([`Failure`]); an error of the store is reported to
 //! [`Options::on_fatal`], for it means that the process must end.
 
+mod aborting_prepares;
 mod backfill;
 mod bulk_locks;
-mod claims;
 mod commit;
-mod cut;
-mod decided;
 mod discard;
 mod doubt;
+mod early_release;
+mod epoch_rollback;
 mod epochs;
-mod going_back;
-mod handover;
-pub mod holdings;
+mod global_snapshot;
+pub mod held_locks;
 mod install_pacing;
+mod intents;
+mod leadership_transfer;
 mod lock_transfer;
 mod locking;
-mod lockless;
 mod locks;
-mod loss;
+mod lost_locks;
+mod maintenance;
 mod predecessors;
-mod proof;
+mod predicate_read;
 mod read;
-mod recent;
-mod search;
-mod seen;
+mod read_index;
+mod recent_commits;
+mod set_loss;
 mod stage;
 mod state;
-mod stragglers;
 #[cfg(test)]
 mod tests;
-mod upkeep;
+mod txn_bitmap;
 mod validate;
 
 use std::collections::BTreeMap;
@@ -50,24 +50,24 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
-pub use crate::apply::{AppliedEntry, Fatal};
+pub use crate::apply::{AppliedEntry, FatalError};
 use crate::apply::{Applier, Effect};
 use crate::clock::{Clock, Timestamp};
-use crate::failpoint::breaks;
+use crate::failpoint::is_rule_disabled;
 use crate::protocol::{
-    Failure, LockClaims, LockMode, LogIndex, Operation, Refusal, Reply, Request, Response, Sender, SetId, Term, TxnId,
-    Voucher,
+    Failure, LockMode, LogIndex, Operation, Refusal, Reply, Request, RequiredLocks, Response, Sender, SetId, Term,
+    TxnId, Voucher,
 };
 use crate::store::kv::Family;
 use crate::store::record::VersionHead;
-use crate::store::{Opened, Replicated, Store, StoreError, StoreLocation};
-use crate::traits::{NoPrograms, Programs, ReplicaLog, Sets};
-pub use discard::Reclaiming;
+use crate::store::{OpenedStore, ReplicatedState, Store, StoreError, StoreLocation};
+use crate::traits::{NoPushdown, PushdownEngine, ReplicaLog, SetRouter};
+pub use discard::ReclaimScope;
+pub use epoch_rollback::RollbackTargets;
 pub use epochs::Retention;
-pub use going_back::Marked;
-pub use loss::Remains;
-use proof::Proof;
-use state::{Heard, Leader, State, Wait, Woken};
+use read_index::QuorumCheck;
+pub use set_loss::SurvivorState;
+use state::{GatewayInfo, Leader, State, Wait, WaitResult};
 
 /// Checkpoints whose hashes are kept.
 const HASHES_MAX: usize = 16;
@@ -81,7 +81,7 @@ pub struct Options {
     /// How far ahead the horizon is moved; renewed at half of it.
     pub horizon_ahead: Duration,
     /// How long a prepared transaction may wait for its outcome before the other participants are asked.
-    pub doubt_patience: Duration,
+    pub in_doubt_timeout: Duration,
     /// How long a gateway may take to send all prepares of a transaction, and how long its locks outlast its process.
     pub gateway_silence_max: Duration,
     /// How long a gateway that may still be running can be silent before its locks are dropped.
@@ -93,11 +93,11 @@ pub struct Options {
     /// When a freeze for a cut ends by itself.
     pub freeze_max: Duration,
     /// Versions younger than this are never collected.
-    pub garbage_age: Duration,
+    pub gc_age: Duration,
     /// Nor those that epochs within this need.
     pub retention: Retention,
     /// How often the garbage-collection threshold is raised.
-    pub garbage_interval: Duration,
+    pub gc_interval: Duration,
     /// How often gateways' watermarks are written to the log.
     pub watermark_interval: Duration,
     /// Commits that are kept in memory for validation, by key.
@@ -105,40 +105,40 @@ pub struct Options {
     /// The most staged writes that are installed with one tick; with 0 only those that are in somebody's way.
     pub install_writes: u32,
     /// How long after its commit a transaction that is alone in the backlog is left there: what it has written is still being flushed, and is often read next.
-    pub install_rest: Duration,
+    pub install_delay: Duration,
     /// Understands the programs of scans.
-    pub programs: Arc<dyn Programs>,
+    pub pushdown: Arc<dyn PushdownEngine>,
     /// Called when this element can no longer be trusted: the process must end.
-    pub on_fatal: Arc<dyn Fn(&Fatal) + Send + Sync>,
+    pub on_fatal: Arc<dyn Fn(&FatalError) + Send + Sync>,
     #[doc(hidden)]
-    pub breaks: Breaks,
+    pub faults: InjectedFaults,
 }
 
 impl Default for Options {
     fn default() -> Self {
         Options {
             horizon_ahead: Duration::from_secs(2),
-            doubt_patience: Duration::from_millis(500),
+            in_doubt_timeout: Duration::from_millis(500),
             gateway_silence_max: Duration::from_millis(500),
             lock_silence_max: LOCK_SILENCE_MAX,
             staged_silence_max: Duration::from_secs(5),
             deadlock_timeout: Duration::from_millis(100),
             freeze_max: Duration::from_millis(150),
-            garbage_age: Duration::from_secs(10),
+            gc_age: Duration::from_secs(10),
             retention: Retention { time: Duration::from_secs(3600), bytes: 1 << 30 },
-            garbage_interval: Duration::from_secs(5),
+            gc_interval: Duration::from_secs(5),
             watermark_interval: Duration::from_secs(1),
             recent_commits_max: 32_768,
             install_writes: 8192,
-            install_rest: Duration::from_secs(2),
-            programs: Arc::new(NoPrograms),
+            install_delay: Duration::from_secs(2),
+            pushdown: Arc::new(NoPushdown),
             on_fatal: Arc::new(|fatal| tracing::error!(%fatal, "an element can no longer be trusted")),
-            breaks: Breaks {
-                read_validation: breaks("rule.read_validation"),
-                read_locks: breaks("rule.read_locks"),
-                proof: breaks("rule.proof"),
-                horizon: breaks("rule.horizon"),
-                ..Breaks::default()
+            faults: InjectedFaults {
+                skip_read_validation: is_rule_disabled("rule.read_validation"),
+                skip_read_locks: is_rule_disabled("rule.read_locks"),
+                skip_quorum_check: is_rule_disabled("rule.proof"),
+                ignore_horizon: is_rule_disabled("rule.horizon"),
+                ..InjectedFaults::default()
             },
         }
     }
@@ -148,80 +148,80 @@ impl Default for Options {
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
-pub struct Breaks {
+pub struct InjectedFaults {
     /// Give out the clock as S although entries at or below it are in flight (rule 1).
-    pub safe_time: bool,
+    pub unsafe_snapshots: bool,
     /// Pass over versions whose prepare is at or below S and whose outcome is above it (rule 3).
-    pub uncertain: bool,
+    pub ignore_uncertainty: bool,
     /// A new leader starts its clock from its log alone (rule 4).
-    pub horizon: bool,
+    pub ignore_horizon: bool,
     /// Do not move the clock past an S issued elsewhere (rule 5).
-    pub foreign_snapshot: bool,
+    pub ignore_foreign_snapshots: bool,
     /// Wait for no entry in flight below such an S, whichever keys it writes (rule 5).
-    pub at_rest: bool,
+    pub ignore_in_flight_writes: bool,
     /// Give who gets a lock early the row as it was before its last holder (rule 28).
-    pub decided: bool,
+    pub stale_early_release: bool,
     /// Scan stamped rows without waiting for those that are only prepared (rule 32).
-    pub stamps: bool,
+    pub skip_stamped_wait: bool,
     /// Commit without checking the spans read.
-    pub read_validation: bool,
+    pub skip_read_validation: bool,
     /// Forget the spans read once a prepare is validated.
-    pub read_locks: bool,
+    pub skip_read_locks: bool,
     /// Read below pending intents without waiting.
-    pub wait_intents: bool,
+    pub skip_intent_wait: bool,
     /// A duplicate prepare replaces the first.
-    pub first_prepare: bool,
+    pub replace_first_prepare: bool,
     /// Execute a duplicate of a commit message that was refused or lost (rule 8).
-    pub at_most_once: bool,
+    pub execute_duplicates: bool,
     /// Apply what was validated in an earlier term (rule 9).
-    pub validated_term: bool,
+    pub skip_term_fencing: bool,
     /// Do not move the clock past an outcome (rule 2).
-    pub outcome_clock: bool,
+    pub skip_outcome_clock: bool,
     /// Answer "aborted" for an unknown transaction without replicating the refusal.
-    pub refusal: bool,
+    pub unlogged_refusal: bool,
     /// Validate and read without proof of leadership (rule 7).
-    pub proof: bool,
+    pub skip_quorum_check: bool,
     /// Read and validate below the garbage-collection threshold (rule 12).
-    pub garbage: bool,
+    pub ignore_gc_threshold: bool,
     /// Give timestamps to commits and prepares while frozen (rule 17).
-    pub freeze: bool,
+    pub ignore_freeze: bool,
     /// Answer that all is frozen while commits are in flight (rule 17).
-    pub drain: bool,
+    pub skip_freeze_drain: bool,
     /// In a partial cut, ignore transactions that were resolved while the freeze drained (rule 17).
-    pub late_outcomes: bool,
+    pub ignore_late_outcomes: bool,
     /// Take part in a cut although the freeze is over, or was another leader's (rule 17).
-    pub thawed: bool,
+    pub ignore_lost_freeze: bool,
     /// Go on preparing, and taking outcomes of, transactions that have lost a participant (rule 18).
-    pub seal: bool,
+    pub ignore_orphans: bool,
     /// Settle those without waiting for all who are left (rule 18).
-    pub all_heirs: bool,
+    pub resolve_orphans_early: bool,
     /// Forget commits in several sets as soon as their gateway has finished them (rule 19).
-    pub keep: bool,
+    pub forget_outcomes_early: bool,
     /// Drop the versions that pinned epochs need (rule 20).
-    pub pins: bool,
+    pub ignore_pins: bool,
     /// Mark an epoch without waiting for the transactions that may lie in it (rule 20).
-    pub undecided: bool,
+    pub mark_before_outcomes: bool,
     /// Discard rows that an earlier moment, which can still be read, has (rule 23).
-    pub discard: bool,
+    pub discard_early: bool,
     /// Write to a key without installing the version that it has in the backlog (rule 24).
-    pub backlog: bool,
+    pub ignore_backlog: bool,
     /// Ask only the newest version of a row whether it meets the condition of a search (rule 25).
-    pub search_history: bool,
+    pub skip_predicate_history: bool,
     /// Let a search hold without waiting for intents in it (rule 25).
-    pub search_intents: bool,
+    pub skip_predicate_intents: bool,
     /// Say that any replica has the system's rows as they are at a lock's snapshot (rule 7).
-    pub system_index: bool,
+    pub zero_system_index: bool,
     /// Commit although a tenure has ended (rules 31 and 33).
-    pub tenure: bool,
+    pub ignore_lock_session: bool,
     /// Import locks although their old leader, or another, has served since it exported them (rule 31).
-    pub stale_locks: bool,
+    pub import_stale_locks: bool,
     /// Grant locks that a transaction may have held which was prepared under an earlier leader (rule 33).
-    pub lockless_prepares: bool,
+    pub ignore_lost_locks: bool,
 }
 
-impl Breaks {
+impl InjectedFaults {
     pub(crate) fn any(&self) -> bool {
-        *self != Breaks::default()
+        *self != InjectedFaults::default()
     }
 }
 
@@ -242,7 +242,7 @@ pub struct ElementStatus {
     /// The last position applied.
     pub applied: LogIndex,
     /// The term it leads in, if it does.
-    pub leading: Option<Term>,
+    pub leader_term: Option<Term>,
     /// Transactions prepared and not resolved.
     pub prepared: usize,
     /// For how long the oldest of them has been known here.
@@ -256,7 +256,7 @@ pub struct ElementStatus {
     /// Transactions with locks.
     pub locking: usize,
     /// Reads below are refused.
-    pub garbage_threshold: Timestamp,
+    pub gc_threshold: Timestamp,
     /// The feature level at which the log is applied.
     pub level: u32,
 }
@@ -268,20 +268,20 @@ pub struct ReplicaSet {
     options: Options,
     store: Store,
     /// What the log has said; locked by apply for the whole of a call.
-    replicated: Mutex<Replicated>,
+    replicated: Mutex<ReplicatedState>,
     state: Mutex<State>,
     log: OnceLock<Arc<dyn ReplicaLog>>,
-    sets: OnceLock<Arc<dyn Sets>>,
+    router: OnceLock<Arc<dyn SetRouter>>,
     hashes: Arc<Mutex<BTreeMap<u64, Option<RowsHash>>>>,
     /// The raft state as last written, and as last flushed.
     raft_state: Mutex<RaftState>,
     violations: AtomicU64,
     /// The feature level at which the log should be applied.
-    wanted_level: AtomicU32,
+    target_level: AtomicU32,
     /// How many staged writes apply has lately installed in the time that it is given for that.
     install_pace: AtomicU32,
-    /// See [`ReplicaSet::set_short_of_room`].
-    is_short_of_room: AtomicBool,
+    /// See [`ReplicaSet::set_low_on_disk`].
+    is_low_on_disk: AtomicBool,
     /// Held during [`ReplicaSet::reclaim`], whose step under way is waited for at the close.
     reclaiming: Mutex<()>,
     /// Its files may go away: what is still read from them says nothing.
@@ -302,9 +302,9 @@ impl ReplicaSet {
         clock: Arc<Clock>,
         options: Options,
     ) -> Result<Arc<Self>, StoreError> {
-        let Opened { store, replicated, prepared, raft_state } = Store::open(location)?;
+        let OpenedStore { store, replicated, prepared, raft_state } = Store::open(location)?;
         let state = State::new(&replicated, &prepared, &options, clock.time().monotonic());
-        clock.merge(replicated.logged);
+        clock.merge(replicated.max_timestamp);
         Ok(Arc::new(ReplicaSet {
             set,
             clock,
@@ -313,21 +313,21 @@ impl ReplicaSet {
             replicated: Mutex::new(replicated),
             state: Mutex::new(state),
             log: OnceLock::new(),
-            sets: OnceLock::new(),
+            router: OnceLock::new(),
             hashes: Arc::default(),
             raft_state: Mutex::new(RaftState { written: raft_state.clone(), flushed: raft_state }),
             violations: AtomicU64::new(0),
-            wanted_level: AtomicU32::new(0),
+            target_level: AtomicU32::new(0),
             install_pace: AtomicU32::new(0),
-            is_short_of_room: AtomicBool::new(false),
+            is_low_on_disk: AtomicBool::new(false),
             reclaiming: Mutex::new(()),
             closed: Arc::default(),
         }))
     }
 
     /// Joins the element with its log and with the other sets. To be called once.
-    pub fn attach(&self, log: Arc<dyn ReplicaLog>, sets: Arc<dyn Sets>) {
-        let first = self.log.set(log).is_ok() && self.sets.set(sets).is_ok();
+    pub fn attach(&self, log: Arc<dyn ReplicaLog>, sets: Arc<dyn SetRouter>) {
+        let first = self.log.set(log).is_ok() && self.router.set(sets).is_ok();
         assert!(first, "an element is attached once");
     }
 
@@ -343,7 +343,7 @@ impl ReplicaSet {
 
     /// Has the log applied at this feature level soon, if this element leads: everybody who holds a copy must understand it.
     pub fn raise_level(&self, level: u32) {
-        self.wanted_level.store(level, Ordering::Release);
+        self.target_level.store(level, Ordering::Release);
     }
 
     /// The instance's clock.
@@ -354,21 +354,23 @@ impl ReplicaSet {
     /// Applies entries of the log in one batch (a large transaction's outcome in several) and stores the raft state with
     /// the last. Returns a reply for each command, the same on every replica. Calls come one after the other, from one
     /// thread. Entries at or below the store's own position are skipped. An error is fatal: the process must end.
-    pub fn apply(&self, entries: &[AppliedEntry], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, Fatal> {
+    pub fn apply(&self, entries: &[AppliedEntry], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, FatalError> {
         let mut replicated = self.replicated.lock();
         let now = self.now();
-        let applier = Applier::new(&self.store, &mut replicated, &self.options.breaks);
+        let applier = Applier::new(&self.store, &mut replicated, &self.options.faults);
         let mut batch_began = now;
-        let mut publish = |replicated: &Replicated, effects: Vec<Effect>| {
+        let mut publish = |replicated: &ReplicatedState, effects: Vec<Effect>| {
             for effect in &effects {
                 match effect {
                     Effect::Checkpoint { nonce } => self.hash_rows(*nonce, replicated.applied),
-                    Effect::Installed(writes) => self.note_pace(*writes, self.now().saturating_sub(batch_began)),
+                    Effect::Installed(writes) => {
+                        self.record_install_pace(*writes, self.now().saturating_sub(batch_began))
+                    }
                     _ => {}
                 }
             }
             self.state.lock().publish(replicated, effects, now);
-            self.clock.merge(replicated.logged);
+            self.clock.merge(replicated.max_timestamp);
             if !replicated.backlog.is_empty() {
                 batch_began = self.now();
             }
@@ -385,7 +387,7 @@ impl ReplicaSet {
 
     /// How many transactions have ended here since it was opened; one over several sets counts by its share.
     pub fn transactions_ended(&self) -> f64 {
-        self.state.lock().ended
+        self.state.lock().ended_count
     }
 
     /// Makes all that was applied before the call durable, and returns the raft state that is then on disk: the log up to
@@ -396,8 +398,11 @@ impl ReplicaSet {
             let replicated = self.replicated.lock();
             (replicated.clone(), self.raft_state.lock().written.clone())
         };
-        let forgetful =
-            self.options.breaks.pins.then(|| Replicated { ledger: Default::default(), ..replicated.clone() });
+        let forgetful = self
+            .options
+            .faults
+            .ignore_pins
+            .then(|| ReplicatedState { ledger: Default::default(), ..replicated.clone() });
         self.store.flush(forgetful.as_ref().unwrap_or(&replicated))?;
         self.raft_state.lock().flushed.clone_from(&written);
         Ok(written)
@@ -429,7 +434,7 @@ impl ReplicaSet {
     }
 
     /// Whether the next call of apply has to wait, perhaps for a disk.
-    pub fn is_held_up(&self) -> bool {
+    pub fn is_apply_blocked(&self) -> bool {
         self.replicated.is_locked()
     }
 
@@ -456,13 +461,13 @@ impl ReplicaSet {
     /// This element leads now; it notices by itself too. `term` is the one that [`ReplicaLog::term`] says.
     pub fn became_leader(&self, term: Term) {
         if self.log.get().is_some_and(|log| log.term() == Some(term)) {
-            let _ = self.leading();
+            let _ = self.lock_leader();
         }
     }
 
     /// This element leads no longer: locks are gone, and who waits for the leader is told.
     pub fn lost_leadership(&self) {
-        self.state.lock().follow();
+        self.state.lock().become_follower();
     }
 
     /// The hash of a checkpoint, once it is computed here. `None` also when the checkpoint is old, or was applied by an
@@ -482,14 +487,14 @@ impl ReplicaSet {
         unreachable.dedup();
         ElementStatus {
             applied: state.applied,
-            leading: leader.map(|leader| leader.term),
+            leader_term: leader.map(|leader| leader.term),
             prepared: state.prepared.len(),
             prepared_for: state.prepared.values().map(|p| now.saturating_sub(p.since)).max().unwrap_or_default(),
             unreachable,
             staged: state.staged.len(),
             backlog: self.store.backlog().map_or(0, |backlog| backlog.len()),
             locking: leader.map_or(0, |leader| leader.locks.owners().count()),
-            garbage_threshold: state.garbage,
+            gc_threshold: state.gc_threshold,
             level: state.level,
         }
     }
@@ -498,8 +503,8 @@ impl ReplicaSet {
     /// was begun should be driven to its end, since the messages of its transaction are executed only once.
     pub async fn serve(self: &Arc<Self>, request: Request) -> Response {
         self.clock.merge(request.clock);
-        let result = match self.note_sender(&request.sender) {
-            Ok(()) => self.operate(request.operation, request.clock, request.voucher).await,
+        let result = match self.record_sender(&request.sender) {
+            Ok(()) => self.dispatch(request.operation, request.clock, request.voucher).await,
             Err(failure) => Err(failure),
         };
         let term = self.state.lock().leader.as_ref().map(|leader| leader.term);
@@ -508,26 +513,26 @@ impl ReplicaSet {
     }
 
     /// A future is as large as its largest branch, and is copied on its way to a task: so all but the smallest are boxed.
-    async fn operate(
+    async fn dispatch(
         self: &Arc<Self>,
         operation: Operation,
-        sent: Timestamp,
+        sent_at: Timestamp,
         voucher: Option<Voucher>,
     ) -> Result<Reply, Failure> {
-        let asked = |proof| if proof { Proof::Wanted(voucher) } else { Proof::Unwanted };
+        let asked = |quorum_check| if quorum_check { QuorumCheck::Required(voucher) } else { QuorumCheck::Skip };
         match operation {
             Operation::Heartbeat => Ok(Reply::Done),
-            Operation::Snapshot { at, proof } => self.snapshot(at, asked(proof)).await,
-            Operation::Read { at, proof, patience, reads } => {
-                Box::pin(self.read(at, asked(proof), &patience, &reads)).await
+            Operation::Snapshot { at, quorum_check } => self.snapshot(at, asked(quorum_check)).await,
+            Operation::Read { at, quorum_check, wait_policy, reads } => {
+                Box::pin(self.read(at, asked(quorum_check), &wait_policy, &reads)).await
             }
-            Operation::ReadCut { at, index, patience, reads } => {
-                Box::pin(self.read_cut(at, index, &patience, &reads)).await
+            Operation::ReadAtGlobalSnapshot { at, index, wait_policy, reads } => {
+                Box::pin(self.read_at_global_snapshot(at, index, &wait_policy, &reads)).await
             }
             Operation::Freeze { first } => Box::pin(self.freeze(first, false)).await,
             Operation::FreezePartial { first } => Box::pin(self.freeze(first, true)).await,
-            Operation::Cut { term, freeze, at } => Box::pin(self.cut(term, freeze, at)).await,
-            Operation::Lock { patience, keys } => Box::pin(self.lock_keys(patience, keys)).await,
+            Operation::Cut { term, freeze_id, at } => Box::pin(self.finish_global_snapshot(term, freeze_id, at)).await,
+            Operation::Lock { wait_policy, keys } => Box::pin(self.lock_keys(wait_policy, keys)).await,
             Operation::LockRows(request) => Box::pin(self.lock_rows(&request)).await,
             Operation::LockScanned(request) => {
                 Box::pin(self.lock_scanned(&request, LockMode::Exclusive)).await.map(Reply::Unchanged)
@@ -537,41 +542,47 @@ impl ReplicaSet {
             }
             Operation::LockKeys(request) => Box::pin(self.lock_with_options(&request.0, &request.1, asked(true))).await,
             Operation::ReleaseLocks(txn, release) => self.release_locks(txn, &release),
-            Operation::Waits => Ok(Reply::Waits(self.waits(&*self.leading_state()?))),
-            Operation::Silence { instance } => self.silence(instance).map(Reply::Silence),
-            Operation::LockShared { patience, spans } => Box::pin(self.lock_spans(&patience, &spans)).await,
+            Operation::WaitGraph => Ok(Reply::WaitGraph(self.wait_graph(&*self.lock_leader_state()?))),
+            Operation::GatewaySilence { instance } => self.gateway_silence(instance).map(Reply::GatewaySilence),
+            Operation::LockShared { wait_policy, spans } => Box::pin(self.lock_spans(&wait_policy, &spans)).await,
             Operation::Unlock { txn } => self.unlock(txn).await,
             Operation::UnlockKeys { txn, keys } => self.unlock_keys(txn, &keys),
             commit @ (Operation::Commit { .. } | Operation::Prepare { .. }) => {
-                Box::pin(self.commit(commit, LockClaims::default(), sent)).await
+                Box::pin(self.commit(commit, RequiredLocks::default(), sent_at)).await
             }
-            Operation::Claiming(claiming) => {
-                let (locks, commit) = *claiming;
-                Box::pin(self.commit(commit, locks, sent)).await
+            Operation::WithRequiredLocks(inner) => {
+                let (locks, commit) = *inner;
+                Box::pin(self.commit(commit, locks, sent_at)).await
             }
-            Operation::Stage { term, txn, batch, writes } => Box::pin(self.stage(term, txn, sent, batch, writes)).await,
+            Operation::Stage { term, txn, batch, writes } => {
+                Box::pin(self.stage(term, txn, sent_at, batch, writes)).await
+            }
             Operation::Backfill(request) => Box::pin(self.backfill(&request)).await,
             Operation::Resolve { txn, outcome } => self.resolve(txn, outcome).await,
             Operation::Inquire { txn, refuse } => Box::pin(self.inquire(txn, refuse)).await,
-            Operation::Validate { txn, snapshot, spans, raise_to, proof } => {
-                Box::pin(self.validate(txn, snapshot, &spans, raise_to, asked(proof))).await
+            Operation::Validate { txn, snapshot, spans, advance_to, quorum_check } => {
+                Box::pin(self.validate(txn, snapshot, &spans, advance_to, asked(quorum_check))).await
             }
-            Operation::Recheck(search) => Box::pin(self.recheck(&search, asked(search.proof))).await,
-            Operation::Fence { patience, spans } => Box::pin(self.fence(&patience, spans)).await,
+            Operation::ValidatePredicate(predicate_read) => {
+                Box::pin(self.validate_predicate(&predicate_read, asked(predicate_read.quorum_check))).await
+            }
+            Operation::Fence { wait_policy, spans } => Box::pin(self.fence(&wait_policy, spans)).await,
             Operation::Checkpoint { nonce } => Box::pin(self.mark_checkpoint(nonce)).await,
-            Operation::InquireAfterLoss { txn, view } => self.inquire_after_loss(txn, view),
-            Operation::Undecided { view } => Box::pin(self.undecided(view)).await,
-            Operation::Release { up_to } => Box::pin(self.release(up_to)).await,
-            Operation::Epochs(asked) => Box::pin(self.epochs(*asked)).await.map(|reply| Reply::Epochs(reply.into())),
+            Operation::InquireAfterLoss { txn, replacement_count } => self.inquire_after_loss(txn, replacement_count),
+            Operation::OldestPrepared { replacement_count } => Box::pin(self.oldest_prepared(replacement_count)).await,
+            Operation::ReleaseOutcomes { up_to } => Box::pin(self.release_outcomes(up_to)).await,
+            Operation::Epochs(asked) => {
+                Box::pin(self.serve_epoch_operation(*asked)).await.map(|reply| Reply::Epochs(reply.into()))
+            }
         }
     }
 
     /// Notes what a gateway says about itself; it drops what belongs to transactions and processes that have ended.
-    fn note_sender(&self, sender: &Sender) -> Result<(), Failure> {
+    fn record_sender(&self, sender: &Sender) -> Result<(), Failure> {
         let now = self.now();
-        let mut state = self.leading_state()?;
+        let mut state = self.lock_leader_state()?;
         let Sender::Gateway(status) = sender else { return Ok(()) };
-        let ended = state.has_ended(status.gateway);
+        let ended = state.is_gateway_dead(status.gateway);
         let leader = state.leader.as_mut().expect("checked by leading_state");
         let outdated = |known: &crate::protocol::GatewayId| {
             known.instance() == status.gateway.instance() && known.incarnation() < status.gateway.incarnation()
@@ -590,37 +601,37 @@ impl ReplicaSet {
             }
         }
         let first = TxnId::new(status.gateway, 0);
-        let heard = leader.gateways.entry(status.gateway).or_insert(Heard {
-            at: now,
-            finished_below: first,
+        let gateway_info = leader.gateways.entry(status.gateway).or_insert(GatewayInfo {
+            last_seen: now,
+            watermark: first,
             oldest_snapshot: None,
         });
-        heard.at = now;
-        heard.oldest_snapshot = status.oldest_snapshot;
-        let before = heard.finished_below;
+        gateway_info.last_seen = now;
+        gateway_info.oldest_snapshot = status.oldest_snapshot;
+        let before = gateway_info.watermark;
         // A watermark of somebody else's transactions says nothing.
-        if status.finished_below > before && status.finished_below.gateway() == status.gateway {
-            heard.finished_below = status.finished_below;
-            for txn in leader.locks.owners_below(status.gateway, status.finished_below) {
+        if status.watermark > before && status.watermark.gateway() == status.gateway {
+            gateway_info.watermark = status.watermark;
+            for txn in leader.locks.owners_below(status.gateway, status.watermark) {
                 leader.locks.release(now, txn);
             }
-            leader.seen.forget(before, status.finished_below);
-            leader.refused.retain(|txn, _| *txn < first || *txn >= status.finished_below);
+            leader.seen.forget(before, status.watermark);
+            leader.refused.retain(|txn, _| *txn < first || *txn >= status.watermark);
         }
         Ok(())
     }
 
     async fn mark_checkpoint(&self, nonce: u64) -> Result<Reply, Failure> {
-        if self.is_short_of_room.load(Ordering::Relaxed) && self.store.backlog().is_some() {
+        if self.is_low_on_disk.load(Ordering::Relaxed) && self.store.backlog().is_some() {
             let why = "not enough disk space to finish applying an earlier large transaction";
             return Err(Failure::Refused(Refusal::Limit(why.to_owned())));
         }
         let proposal = {
-            let mut leader = self.leading()?;
-            let at = leader.assign(&self.clock, Timestamp::ZERO);
+            let mut leader = self.lock_leader()?;
+            let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
             leader.propose(self.log()?, at, crate::command::Command::Checkpoint { nonce }, None)
         };
-        self.applied_reply(proposal).await.map(|_| Reply::Checkpoint)
+        self.await_proposal(proposal).await.map(|_| Reply::Checkpoint)
     }
 
     /// Hashes the rows as they are now, and goes on while that is computed.
@@ -669,8 +680,8 @@ impl ReplicaSet {
                         *entry = Some(hash);
                     }
                 }
-                Ok(()) => on_fatal(&Fatal::Store(malformed)),
-                Err(error) => on_fatal(&Fatal::Store(error)),
+                Ok(()) => on_fatal(&FatalError::Store(malformed)),
+                Err(error) => on_fatal(&FatalError::Store(error)),
             }
         };
         self.store.kv().clone().visit_snapshot(Family::Rows, Box::new(visit), Box::new(done));
@@ -685,7 +696,7 @@ impl ReplicaSet {
     }
 
     /// The state, if this element leads. Begins to lead when the log says so for the first time in a term.
-    fn leading_state(&self) -> Result<MutexGuard<'_, State>, Failure> {
+    fn lock_leader_state(&self) -> Result<MutexGuard<'_, State>, Failure> {
         let log = self.log()?;
         let mut state = self.state.lock();
         // Asked under the mutex: apply publishes the term's first entry before the log says that it leads.
@@ -694,31 +705,31 @@ impl ReplicaSet {
             (Some(term), Some(known)) if term == known && state.is_paused() => Err(Failure::NotLeader { hint: None }),
             (Some(term), Some(known)) if term == known => Ok(state),
             (Some(term), _) => {
-                state.lead(term, &self.clock, &self.options.breaks, self.now());
+                state.become_leader(term, &self.clock, &self.options.faults, self.now());
                 Ok(state)
             }
             (None, _) => {
-                state.follow();
+                state.become_follower();
                 Err(Failure::NotLeader { hint: None })
             }
         }
     }
 
-    fn leading(&self) -> Result<MappedMutexGuard<'_, Leader>, Failure> {
-        let state = self.leading_state()?;
+    fn lock_leader(&self) -> Result<MappedMutexGuard<'_, Leader>, Failure> {
+        let state = self.lock_leader_state()?;
         Ok(MutexGuard::map(state, |state| state.leader.as_mut().expect("checked by leading_state")))
     }
 
     /// Waits; an error when leadership is lost meanwhile, else how the wait ended.
-    async fn wait(&self, wait: Wait, until: Duration) -> Result<Woken, Failure> {
+    async fn wait(&self, wait: Wait, until: Duration) -> Result<WaitResult, Failure> {
         self.wait_as(None, wait, until).await
     }
 
     /// As [`Self::wait`], for a transaction, so that operators see whom it waits for.
-    async fn wait_as(&self, by: Option<TxnId>, wait: Wait, until: Duration) -> Result<Woken, Failure> {
+    async fn wait_as(&self, by: Option<TxnId>, wait: Wait, until: Duration) -> Result<WaitResult, Failure> {
         let receiver = self.state.lock().wait(wait, by, until);
         match receiver {
-            None => Ok(Woken::Ready),
+            None => Ok(WaitResult::Ready),
             Some(receiver) => receiver.await.map_err(|_| Failure::NotLeader { hint: None }),
         }
     }
@@ -726,7 +737,7 @@ impl ReplicaSet {
     /// Reports an error of the store; there is no answer any more.
     fn fatal(&self, error: StoreError) -> Failure {
         if !self.closed.load(Ordering::Acquire) {
-            (self.options.on_fatal)(&Fatal::Store(error));
+            (self.options.on_fatal)(&FatalError::Store(error));
         }
         Failure::NotLeader { hint: None }
     }

@@ -6,27 +6,27 @@
 use std::time::Duration;
 
 use super::ReplicaSet;
-use super::locks::OUTCOME_PATIENCE;
-use super::state::{Prepared, Wait};
-use super::validate::{Claim, Purpose};
+use super::locks::OUTCOME_TIMEOUT;
+use super::state::{PreparedTxn, Wait};
+use super::validate::{ValidationPurpose, ValidationRequest};
 use crate::clock::Timestamp;
 use crate::protocol::{Failure, TxnId};
 
 impl ReplicaSet {
-    /// Waits until no predecessor claims a key of the writes, for [`OUTCOME_PATIENCE`] at most. `sent` is the clock of their message.
+    /// Waits until no predecessor claims a key of the writes, for [`OUTCOME_TIMEOUT`] at most. `sent_at` is the clock of their message.
     pub(super) async fn wait_for_predecessors(
         &self,
         txn: TxnId,
-        sent: Timestamp,
-        claim: &Claim<'_>,
+        sent_at: Timestamp,
+        validation: &ValidationRequest<'_>,
     ) -> Result<(), Failure> {
-        self.wait_for_decided(claim).await?;
+        self.wait_for_early_releases(validation).await?;
         let since = self.now();
-        while let Some(other) = self.predecessor(txn, (sent, since), claim)? {
+        while let Some(other) = self.predecessor(txn, (sent_at, since), validation)? {
             // One that is undecided may wait for this one elsewhere, as for a straggler, and then this one should give up first.
-            let is_decided = self.state.lock().prepared.get(&other).is_none_or(|other| other.is_decided);
+            let is_decided = self.state.lock().prepared.get(&other).is_none_or(|other| other.is_outcome_proposed);
             let until = since
-                + if is_decided { OUTCOME_PATIENCE } else { OUTCOME_PATIENCE.min(self.options.doubt_patience) / 2 };
+                + if is_decided { OUTCOME_TIMEOUT } else { OUTCOME_TIMEOUT.min(self.options.in_doubt_timeout) / 2 };
             if self.now() >= until {
                 break;
             }
@@ -39,19 +39,21 @@ impl ReplicaSet {
     fn predecessor(
         &self,
         txn: TxnId,
-        (sent, arrived): (Timestamp, Duration),
-        claim: &Claim<'_>,
+        (sent_at, arrived): (Timestamp, Duration),
+        validation: &ValidationRequest<'_>,
     ) -> Result<Option<TxnId>, Failure> {
-        let Claim { reads, writes, purpose, .. } = *claim;
-        let precedes =
-            |other: &Prepared| other.is_decided || (other.at <= sent && arrived < other.since + OUTCOME_PATIENCE);
-        let stagers: Vec<TxnId> = {
+        let ValidationRequest { reads, writes, purpose, .. } = *validation;
+        let precedes = |other: &PreparedTxn| {
+            other.is_outcome_proposed || (other.at <= sent_at && arrived < other.since + OUTCOME_TIMEOUT)
+        };
+        let staged_writers: Vec<TxnId> = {
             let state = self.state.lock();
             let (prepared, intents) = (&state.prepared, &state.intents);
             if prepared.is_empty() {
                 return Ok(None);
             }
-            let reader = |key| if purpose == Purpose::Staging { None } else { intents.reader_of(key, Some(txn)) };
+            let reader =
+                |key| if purpose == ValidationPurpose::Staging { None } else { intents.reader_of(key, Some(txn)) };
             if let Some(other) =
                 writes.iter().find_map(|write| intents.writer_of(&write.key, txn).or_else(|| reader(&write.key)))
             {
@@ -60,11 +62,11 @@ impl ReplicaSet {
             }
             prepared.iter().filter(|(_, other)| other.staged.is_some() && precedes(other)).map(|(id, _)| *id).collect()
         };
-        if stagers.is_empty() {
+        if staged_writers.is_empty() {
             return Ok(None);
         }
         let keys: Vec<&[u8]> = writes.iter().map(|write| &write.key[..]).collect();
         let staged = self.store.staged_among(&keys).map_err(|error| self.fatal(error))?;
-        Ok(staged.into_iter().map(|(_, by, _)| by).find(|by| stagers.contains(by)))
+        Ok(staged.into_iter().map(|(_, by, _)| by).find(|by| staged_writers.contains(by)))
     }
 }

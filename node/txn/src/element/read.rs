@@ -11,21 +11,21 @@ use bytes::Bytes;
 use quorate_async_trait::async_trait;
 use quorate_levels::Feature;
 
-use super::locks::OUTCOME_PATIENCE;
-use super::proof::Proof;
-use super::state::{State, Wait, Woken};
+use super::locks::OUTCOME_TIMEOUT;
+use super::read_index::QuorumCheck;
+use super::state::{State, Wait, WaitResult};
 use super::{Leader, ReplicaSet};
 use crate::clock::{PHYSICAL_MS_MAX, Timestamp};
 use crate::protocol::stamped::{UNSTAMPED, may_hold_stamped};
 use crate::protocol::{
-    Failure, LogIndex, Patience, ReadAnswer, ReadOp, ReadResult, Refusal, Reply, SYSTEM_ROWS, Span, Term, TxnId,
-    UNSETTLED, is_system_key,
+    Failure, LogIndex, NO_INDEX, ReadOp, ReadResponse, ReadResult, Refusal, Reply, SYSTEM_ROWS, Span, Term, TxnId,
+    WaitPolicy, is_system_key,
 };
 use crate::store::versions::ReadAt;
 use crate::traits::LocalReads;
 
 /// How long a request waits for the log to move when its patience says nothing about that.
-pub(super) const LOG_PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// After a rest the horizon lies in the past. A new snapshot is no older than this, half the default `garbage_age`: the threshold could pass it
 /// before its gateway has said that it is open.
@@ -33,7 +33,7 @@ const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// A snapshot that is safe in a term.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Safe {
+pub(super) struct SafeSnapshot {
     pub(super) snapshot: Timestamp,
     pub(super) index: LogIndex,
     pub(super) term: Term,
@@ -41,38 +41,38 @@ pub(super) struct Safe {
 
 /// What stands in the way of a reader.
 #[derive(Clone, Debug)]
-pub(super) struct Obstacle {
+pub(super) struct KeyConflict {
     pub(super) key: Bytes,
     pub(super) txn: TxnId,
 }
 
 impl ReplicaSet {
-    pub(super) async fn snapshot(&self, at: Option<Timestamp>, proof: Proof) -> Result<Reply, Failure> {
+    pub(super) async fn snapshot(&self, at: Option<Timestamp>, quorum_check: QuorumCheck) -> Result<Reply, Failure> {
         let safe = self.safe_snapshot(at).await?;
-        self.give(proof, safe.term).await?;
+        self.check_quorum_if_required(quorum_check, safe.term).await?;
         Ok(Reply::Snapshot { snapshot: safe.snapshot, index: safe.index })
     }
 
     pub(super) async fn read(
         &self,
         at: Option<Timestamp>,
-        mut proof: Proof,
-        patience: &Patience,
+        mut quorum_check: QuorumCheck,
+        wait_policy: &WaitPolicy,
         reads: &[ReadOp],
     ) -> Result<Reply, Failure> {
         let mut wanted = at;
         // Others want an index, to go on at their own element.
-        let spans: Option<Vec<Span>> = patience.holds_locks.then(|| reads.iter().map(span_of).collect());
+        let spans: Option<Vec<Span>> = wait_policy.holds_locks.then(|| reads.iter().map(span_of).collect());
         loop {
-            let safe = self.safe_within(wanted, spans.as_deref()).await?;
-            self.give(std::mem::replace(&mut proof, Proof::Unwanted), safe.term).await?;
-            match self.read_safe(safe.snapshot, false, patience, reads).await? {
-                ReadAnswer::Rows(results) => {
+            let safe = self.safe_snapshot_for_spans(wanted, spans.as_deref()).await?;
+            self.check_quorum_if_required(std::mem::replace(&mut quorum_check, QuorumCheck::Skip), safe.term).await?;
+            match self.read_safe(safe.snapshot, false, wait_policy, reads).await? {
+                ReadResponse::Rows(results) => {
                     return Ok(Reply::Read { snapshot: safe.snapshot, index: safe.index, results });
                 }
-                ReadAnswer::Uncertain(outcome) if at.is_some() => return Ok(Reply::Uncertain(outcome)),
+                ReadResponse::Uncertain(outcome) if at.is_some() => return Ok(Reply::Uncertain(outcome)),
                 // Nothing was read before, so nothing needs to be validated: only move.
-                ReadAnswer::Uncertain(outcome) => wanted = Some(outcome),
+                ReadResponse::Uncertain(outcome) => wanted = Some(outcome),
             }
         }
     }
@@ -83,14 +83,14 @@ impl ReplicaSet {
         &self,
         snapshot: Timestamp,
         index: LogIndex,
-        patience: &Patience,
+        wait_policy: &WaitPolicy,
         reads: &[ReadOp],
-    ) -> Result<ReadAnswer, Failure> {
-        let until = self.now() + Duration::from_millis(u64::from(patience.limit_ms));
-        if self.wait(Wait::Applied(index), until).await? == Woken::Late {
+    ) -> Result<ReadResponse, Failure> {
+        let until = self.now() + Duration::from_millis(u64::from(wait_policy.limit_ms));
+        if self.wait(Wait::Applied(index), until).await? == WaitResult::TimedOut {
             return Err(Failure::NotLeader { hint: None });
         }
-        self.read_safe(snapshot, false, patience, reads).await
+        self.read_safe(snapshot, false, wait_policy, reads).await
     }
 
     /// About how much the files of `[start, end)` take, compressed, as a fraction of the block cache.
@@ -100,85 +100,91 @@ impl ReplicaSet {
 
     /// Reads at a cut, at this element, leader or not. The index says all that there will ever be at or below the cut, so
     /// no leadership has to be proved. Waits for intents as long as the patience lasts.
-    pub(super) async fn read_cut(
+    pub(super) async fn read_at_global_snapshot(
         &self,
         at: Timestamp,
         index: LogIndex,
-        patience: &Patience,
+        wait_policy: &WaitPolicy,
         reads: &[ReadOp],
     ) -> Result<Reply, Failure> {
-        check_reasonable(at)?;
-        let until = self.now() + Duration::from_millis(u64::from(patience.limit_ms));
-        if self.wait(Wait::Applied(index), until).await? == Woken::Late {
+        check_timestamp(at)?;
+        let until = self.now() + Duration::from_millis(u64::from(wait_policy.limit_ms));
+        if self.wait(Wait::Applied(index), until).await? == WaitResult::TimedOut {
             return Err(Failure::NotLeader { hint: None });
         }
-        match self.read_safe(at, true, patience, reads).await? {
-            ReadAnswer::Rows(results) => Ok(Reply::Read { snapshot: at, index, results }),
-            ReadAnswer::Uncertain(outcome) => Ok(Reply::Uncertain(outcome)),
+        match self.read_safe(at, true, wait_policy, reads).await? {
+            ReadResponse::Rows(results) => Ok(Reply::Read { snapshot: at, index, results }),
+            ReadResponse::Uncertain(outcome) => Ok(Reply::Uncertain(outcome)),
         }
     }
 
     /// A snapshot (a new one, or the one given) that is safe here from now on, and the position that covers it.
-    pub(super) fn safe_snapshot(&self, at: Option<Timestamp>) -> impl Future<Output = Result<Safe, Failure>> {
-        self.safe_within(at, None)
+    pub(super) fn safe_snapshot(&self, at: Option<Timestamp>) -> impl Future<Output = Result<SafeSnapshot, Failure>> {
+        self.safe_snapshot_for_spans(at, None)
     }
 
     /// The same for who needs it to be safe only in these spans and in the system's rows. That takes no wait for entries which concern other keys; its
-    /// index is [`UNSETTLED`] then.
-    pub(super) async fn safe_within(&self, at: Option<Timestamp>, spans: Option<&[Span]>) -> Result<Safe, Failure> {
-        let until = self.now() + LOG_PATIENCE;
+    /// index is [`NO_INDEX`] then.
+    pub(super) async fn safe_snapshot_for_spans(
+        &self,
+        at: Option<Timestamp>,
+        spans: Option<&[Span]>,
+    ) -> Result<SafeSnapshot, Failure> {
+        let until = self.now() + LOG_TIMEOUT;
         loop {
             let wait = {
-                let mut state = self.leading_state()?;
+                let mut state = self.lock_leader_state()?;
                 let result = match at {
-                    None => self.fresh(&mut state),
-                    Some(at) => self.adopt(&mut state, at)?,
+                    None => self.issue_snapshot(&mut state),
+                    Some(at) => self.adopt_snapshot(&mut state, at)?,
                 };
                 match result {
                     Ok(snapshot) => {
                         let term = leader(&mut state).term;
-                        return Ok(Safe { snapshot, index: state.covering, term });
+                        return Ok(SafeSnapshot { snapshot, index: state.covering_index, term });
                     }
-                    Err(Wait::Settled(snapshot)) if spans.is_some_and(|spans| self.are_at_rest(&state, spans)) => {
-                        return Ok(Safe { snapshot, index: UNSETTLED, term: leader(&mut state).term });
+                    Err(Wait::ProposalsDone(snapshot))
+                        if spans.is_some_and(|spans| self.have_no_pending_writes(&state, spans)) =>
+                    {
+                        return Ok(SafeSnapshot { snapshot, index: NO_INDEX, term: leader(&mut state).term });
                     }
                     Err(wait) => wait,
                 }
             };
-            if self.wait(wait, until).await? == Woken::Late {
+            if self.wait(wait, until).await? == WaitResult::TimedOut {
                 return Err(Failure::NotLeader { hint: None });
             }
         }
     }
 
     /// Whether nothing in flight can write into the spans or the system's rows: no commit, no prepare, and no outcome.
-    pub(super) fn are_at_rest(&self, state: &State, spans: &[Span]) -> bool {
+    pub(super) fn have_no_pending_writes(&self, state: &State, spans: &[Span]) -> bool {
         let Some(leader) = &state.leader else { return false };
         let is_claimed = |span: &Span| {
-            [&leader.flight_claims, &state.intents].iter().any(|claims| {
+            [&leader.in_flight_intents, &state.intents].iter().any(|intent_table| {
                 // A reader does not change the key, but would have the asker's write of it refused.
-                let is_read = !is_system_key(&span.start) && claims.reader_of(&span.start, None).is_some();
-                is_read || claims.writer_in(span, None).is_some()
+                let is_read = !is_system_key(&span.start) && intent_table.reader_of(&span.start, None).is_some();
+                is_read || intent_table.writer_in(span, None).is_some()
             })
         };
         // Staged writes are no claims.
         let may_tell = state.level >= Feature::UnsettledReads.level()
             && state.staged.is_empty()
-            && leader.flight_staged.is_empty();
-        may_tell && (self.options.breaks.at_rest || !spans.iter().chain([&SYSTEM_ROWS]).any(is_claimed))
+            && leader.in_flight_batches.is_empty();
+        may_tell && (self.options.faults.ignore_in_flight_writes || !spans.iter().chain([&SYSTEM_ROWS]).any(is_claimed))
     }
 
     /// A new snapshot: everything applied is at or below it.
-    fn fresh(&self, state: &mut State) -> Result<Timestamp, Wait> {
-        let (logged, horizon) = (state.logged, state.horizon);
+    fn issue_snapshot(&self, state: &mut State) -> Result<Timestamp, Wait> {
+        let (logged, horizon) = (state.max_timestamp, state.horizon);
         let leader = leader(state);
-        leader.demand = self.now();
-        let candidate = match leader.flight.first_key_value() {
-            Some((first, _)) if !self.options.breaks.safe_time => first.prev(),
-            _ => leader.last.max(self.clock.now()),
+        leader.last_used = self.now();
+        let candidate = match leader.in_flight.first_key_value() {
+            Some((first, _)) if !self.options.faults.unsafe_snapshots => first.prev(),
+            _ => leader.last_timestamp.max(self.clock.now()),
         };
-        if self.options.breaks.horizon {
-            leader.promise(candidate, Timestamp::MAX, &self.clock);
+        if self.options.faults.ignore_horizon {
+            leader.promise_timestamp(candidate, Timestamp::MAX, &self.clock);
             return Ok(candidate);
         }
         let log = self.log.get().expect("an element that leads is attached");
@@ -191,20 +197,20 @@ impl ReplicaSet {
         if snapshot < candidate.minus(SNAPSHOT_AGE_MAX) {
             return Err(Wait::Horizon(candidate));
         }
-        leader.promise(snapshot, horizon, &self.clock);
+        leader.promise_timestamp(snapshot, horizon, &self.clock);
         Ok(snapshot)
     }
 
     /// A snapshot given out elsewhere, or moved: nothing may be assigned at or below it from now on (rule 5).
-    pub(super) fn adopt(&self, state: &mut State, at: Timestamp) -> Result<Result<Timestamp, Wait>, Failure> {
-        check_reasonable(at)?;
-        if !state.keeps(at, true) && !self.options.breaks.garbage {
+    pub(super) fn adopt_snapshot(&self, state: &mut State, at: Timestamp) -> Result<Result<Timestamp, Wait>, Failure> {
+        check_timestamp(at)?;
+        if !state.is_readable(at, true) && !self.options.faults.ignore_gc_threshold {
             return Err(Failure::Refused(Refusal::SnapshotTooOld));
         }
-        let horizon = if self.options.breaks.horizon { Timestamp::MAX } else { state.horizon };
+        let horizon = if self.options.faults.ignore_horizon { Timestamp::MAX } else { state.horizon };
         let leader = leader(state);
-        leader.demand = self.now();
-        if self.options.breaks.foreign_snapshot {
+        leader.last_used = self.now();
+        if self.options.faults.ignore_foreign_snapshots {
             return Ok(Ok(at));
         }
         if horizon < at {
@@ -212,27 +218,27 @@ impl ReplicaSet {
             leader.extend_horizon(log, &self.clock, &self.options, at);
             return Ok(Err(Wait::Horizon(at)));
         }
-        leader.promise(at, horizon, &self.clock);
-        let settled = leader.flight.first_key_value().is_none_or(|(first, _)| *first > at);
-        Ok(if settled || self.options.breaks.safe_time { Ok(at) } else { Err(Wait::Settled(at)) })
+        leader.promise_timestamp(at, horizon, &self.clock);
+        let settled = leader.in_flight.first_key_value().is_none_or(|(first, _)| *first > at);
+        Ok(if settled || self.options.faults.unsafe_snapshots { Ok(at) } else { Err(Wait::ProposalsDone(at)) })
     }
 
     /// Reads at a snapshot that is safe here; waits for intents.
     async fn read_safe(
         &self,
         snapshot: Timestamp,
-        cut: bool,
-        patience: &Patience,
+        is_global: bool,
+        wait_policy: &WaitPolicy,
         reads: &[ReadOp],
-    ) -> Result<ReadAnswer, Failure> {
+    ) -> Result<ReadResponse, Failure> {
         let since = self.now();
         loop {
-            let Some(answer) = self.try_read(snapshot, cut, patience.txn, reads)? else {
+            let Some(response) = self.try_read(snapshot, is_global, wait_policy.txn, reads)? else {
                 return Err(Failure::Refused(Refusal::SnapshotTooOld));
             };
-            match answer {
-                Ok(answer) => return Ok(answer),
-                Err(obstacle) => self.wait_for(&obstacle, since, patience).await?,
+            match response {
+                Ok(response) => return Ok(response),
+                Err(conflict) => self.wait_for_conflict(&conflict, since, wait_policy).await?,
             }
         }
     }
@@ -241,81 +247,85 @@ impl ReplicaSet {
     fn try_read(
         &self,
         snapshot: Timestamp,
-        cut: bool,
+        is_global: bool,
         own: Option<TxnId>,
         reads: &[ReadOp],
-    ) -> Result<Option<Result<ReadAnswer, Obstacle>>, Failure> {
+    ) -> Result<Option<Result<ReadResponse, KeyConflict>>, Failure> {
         // Intents first: one that is resolved meanwhile has its rows in the store before it leaves the index.
         let pending = {
             let state = self.state.lock();
-            if !state.keeps(snapshot, cut) && !self.options.breaks.garbage {
+            if !state.is_readable(snapshot, is_global) && !self.options.faults.ignore_gc_threshold {
                 return Ok(None);
             }
             let own_staged = own.filter(|own| state.staged.contains_key(own));
-            let pending: Vec<Pending> = if self.options.breaks.wait_intents || state.prepared.is_empty() {
+            let pending: Vec<PendingWrites> = if self.options.faults.skip_intent_wait || state.prepared.is_empty() {
                 Vec::new()
             } else {
-                let awaits_stamps = !self.options.breaks.stamps;
-                reads.iter().map(|read| Pending::find(&state, &span_of(read), snapshot, own, awaits_stamps)).collect()
+                let awaits_stamps = !self.options.faults.skip_stamped_wait;
+                reads
+                    .iter()
+                    .map(|read| PendingWrites::find(&state, &span_of(read), snapshot, own, awaits_stamps))
+                    .collect()
             };
             (pending, own_staged)
         };
         let (mut pending, own_staged) = pending;
         // Staged ones too: those that become rows while these are read would be found in neither place.
         for (pending, read) in pending.iter_mut().zip(reads) {
-            pending.staged = self.first_staged(&pending.stagers, &span_of(read))?;
+            pending.staged = self.first_staged(&pending.staged_writers, &span_of(read))?;
         }
-        let at = ReadAt { snapshot, own: own_staged, cut: cut || self.options.breaks.uncertain };
-        let answer = self.store.read(at, reads, &*self.options.programs).map_err(|error| self.fatal(error))?;
+        let at =
+            ReadAt { snapshot, own_txn: own_staged, is_global: is_global || self.options.faults.ignore_uncertainty };
+        let response = self.store.read(at, reads, &*self.options.pushdown).map_err(|error| self.fatal(error))?;
         // Compaction may have dropped versions while they were read, if the threshold has passed the snapshot.
-        if !self.state.lock().keeps(snapshot, cut) && !self.options.breaks.garbage {
+        if !self.state.lock().is_readable(snapshot, is_global) && !self.options.faults.ignore_gc_threshold {
             return Ok(None);
         }
         for (number, pending) in pending.iter().enumerate() {
-            let result = match &answer {
-                ReadAnswer::Rows(results) => results.get(number),
-                ReadAnswer::Uncertain(_) => None,
+            let result = match &response {
+                ReadResponse::Rows(results) => results.get(number),
+                ReadResponse::Uncertain(_) => None,
             };
-            if let Some(obstacle) = pending.obstacle(&reads[number], result) {
-                return Ok(Some(Err(obstacle)));
+            if let Some(conflict) = pending.conflict(&reads[number], result) {
+                return Ok(Some(Err(conflict)));
             }
         }
-        Ok(Some(Ok(answer)))
+        Ok(Some(Ok(response)))
     }
 
     /// The first key in a span that one of these transactions has staged.
-    pub(super) fn first_staged(&self, stagers: &[TxnId], span: &Span) -> Result<Option<Obstacle>, Failure> {
-        if stagers.is_empty() {
+    pub(super) fn first_staged(&self, staged_writers: &[TxnId], span: &Span) -> Result<Option<KeyConflict>, Failure> {
+        if staged_writers.is_empty() {
             return Ok(None);
         }
-        let staged = self.store.staged_in(span, &|txn| stagers.contains(&txn));
+        let staged = self.store.staged_in(span, &|txn| staged_writers.contains(&txn));
         let staged = staged.map_err(|error| self.fatal(error))?;
-        Ok(staged.map(|(key, txn)| Obstacle { key, txn }))
+        Ok(staged.map(|(key, txn)| KeyConflict { key, txn }))
     }
 
     /// How long a request waits for another transaction's writes: they obey the same rule as locks (rule 13), their owners counting as
     /// older. `decided`: the other one waits for nobody any more.
-    pub(super) fn patience_with(&self, patience: &Patience, decided: bool) -> Duration {
-        let limit = Duration::from_millis(u64::from(patience.limit_ms));
-        match (patience.holds_locks, decided) {
+    pub(super) fn wait_limit(&self, wait_policy: &WaitPolicy, decided: bool) -> Duration {
+        let limit = Duration::from_millis(u64::from(wait_policy.limit_ms));
+        match (wait_policy.holds_locks, decided) {
             (false, _) => limit,
-            (true, true) => limit.min(OUTCOME_PATIENCE.max(self.options.deadlock_timeout)),
+            (true, true) => limit.min(OUTCOME_TIMEOUT.max(self.options.deadlock_timeout)),
             (true, false) => limit.min(self.options.deadlock_timeout),
         }
     }
 
     /// Waits until the transaction in the way has ended. `since` is when the request first waited.
-    pub(super) async fn wait_for(
+    pub(super) async fn wait_for_conflict(
         &self,
-        obstacle: &Obstacle,
+        conflict: &KeyConflict,
         since: Duration,
-        patience: &Patience,
+        wait_policy: &WaitPolicy,
     ) -> Result<(), Failure> {
-        let is_decided = || self.state.lock().prepared.contains_key(&obstacle.txn);
+        let is_decided = || self.state.lock().prepared.contains_key(&conflict.txn);
         let mut decided = is_decided();
         loop {
-            let until = since + self.patience_with(patience, decided);
-            if self.wait_as(patience.txn, Wait::Ended(obstacle.txn), until).await? == Woken::Ready {
+            let until = since + self.wait_limit(wait_policy, decided);
+            if self.wait_as(wait_policy.txn, Wait::Ended(conflict.txn), until).await? == WaitResult::Ready {
                 return Ok(());
             }
             // It may have prepared while it was waited for.
@@ -324,34 +334,37 @@ impl ReplicaSet {
             }
             decided = true;
         }
-        if patience.holds_locks || !decided {
-            let (key, holder) = (obstacle.key.clone(), Some(obstacle.txn));
+        if wait_policy.holds_locks || !decided {
+            let (key, holder) = (conflict.key.clone(), Some(conflict.txn));
             return Err(Failure::Refused(Refusal::LockTimeout { key, holder }));
         }
-        Err(self.state.lock().blocked_by(obstacle.txn, self.set))
+        Err(self.state.lock().blocked_by(conflict.txn, self.set))
     }
 }
 
 /// Intents at or below a snapshot that may lie in what is read.
-struct Pending {
-    intents: Vec<Obstacle>,
+struct PendingWrites {
+    intents: Vec<KeyConflict>,
     /// Transactions with staged writes nearby.
-    stagers: Vec<TxnId>,
+    staged_writers: Vec<TxnId>,
     /// The first of these writes.
-    staged: Option<Obstacle>,
+    staged: Option<KeyConflict>,
     /// A write whose final key is not known yet, and may lie anywhere in the range (rule 32, stamped writes).
-    unstamped: Option<Obstacle>,
+    unstamped: Option<KeyConflict>,
 }
 
-impl Pending {
-    fn find(state: &State, span: &Span, snapshot: Timestamp, own: Option<TxnId>, awaits_stamps: bool) -> Pending {
+impl PendingWrites {
+    fn find(state: &State, span: &Span, snapshot: Timestamp, own: Option<TxnId>, awaits_stamps: bool) -> PendingWrites {
         let intents_in = |span| {
-            let found = state.intents.writers_in(span).filter(|owned| owned.at <= snapshot && Some(owned.txn) != own);
-            found.map(|owned| Obstacle { key: owned.key, txn: owned.txn })
+            let found = state
+                .intents
+                .writers_in(span)
+                .filter(|key_intent| key_intent.at <= snapshot && Some(key_intent.txn) != own);
+            found.map(|key_intent| KeyConflict { key: key_intent.key, txn: key_intent.txn })
         };
-        Pending {
+        PendingWrites {
             intents: intents_in(span).collect(),
-            stagers: state.staged_intents(span, snapshot, own),
+            staged_writers: state.staged_intents(span, snapshot, own),
             staged: None,
             unstamped: (awaits_stamps && may_hold_stamped(span)).then(|| intents_in(&UNSTAMPED).next()).flatten(),
         }
@@ -359,13 +372,13 @@ impl Pending {
 
     /// What stands in the way of a read, by what it has touched. From the other end, the first staged write says nothing about the
     /// next ones, so it counts wherever it is.
-    fn obstacle(&self, read: &ReadOp, result: Option<&ReadResult>) -> Option<Obstacle> {
+    fn conflict(&self, read: &ReadOp, result: Option<&ReadResult>) -> Option<KeyConflict> {
         let span = span_read(read, result);
         let backwards = matches!(read, ReadOp::Scan { reverse: true, .. });
-        let staged = self.staged.iter().filter(|obstacle| backwards || span.contains(&obstacle.key));
+        let staged = self.staged.iter().filter(|conflict| backwards || span.contains(&conflict.key));
         self.intents
             .iter()
-            .filter(|obstacle| span.contains(&obstacle.key))
+            .filter(|conflict| span.contains(&conflict.key))
             .chain(staged)
             .chain(&self.unstamped)
             .next()
@@ -398,13 +411,13 @@ fn span_read(read: &ReadOp, result: Option<&ReadResult>) -> Span {
     }
 }
 
-/// The leader's memory; only called where `leading_state` has seen to it.
+/// The leader's memory; only called where `lock_leader_state` has seen to it.
 pub(super) fn leader(state: &mut State) -> &mut Leader {
     state.leader.as_mut().expect("leading_state was called under the same lock")
 }
 
 /// Refuses timestamps that no clock with valid readings can have reached: taking them over would use up the numbers.
-pub(super) fn check_reasonable(at: Timestamp) -> Result<(), Failure> {
+pub(super) fn check_timestamp(at: Timestamp) -> Result<(), Failure> {
     if at.ms() > 2 * PHYSICAL_MS_MAX {
         return Err(Failure::Refused(Refusal::Limit(format!("the timestamp {at} is out of all reason"))));
     }
@@ -419,14 +432,14 @@ impl LocalReads for ReplicaSet {
 
     fn newest_snapshot(&self) -> (Timestamp, LogIndex) {
         let state = self.state.lock();
-        (state.logged, state.covering)
+        (state.max_timestamp, state.covering_index)
     }
 
-    async fn reached(&self, index: LogIndex, limit: Duration) -> bool {
-        self.wait(Wait::Applied(index), self.now() + limit).await == Ok(Woken::Ready)
+    async fn wait_applied(&self, index: LogIndex, limit: Duration) -> bool {
+        self.wait(Wait::Applied(index), self.now() + limit).await == Ok(WaitResult::Ready)
     }
 
-    fn read(&self, at: Timestamp, cut: bool, reads: &[ReadOp]) -> Option<ReadAnswer> {
-        self.try_read(at, cut, None, reads).ok()??.ok()
+    fn read(&self, at: Timestamp, is_global: bool, reads: &[ReadOp]) -> Option<ReadResponse> {
+        self.try_read(at, is_global, None, reads).ok()??.ok()
     }
 }

@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use super::ReplicaSet;
-use super::commit::{Ends, answer, bytes_of, check_distinct};
+use super::commit::{EndsTxn, bytes_of, check_distinct, reply_for};
 use super::read::leader;
-use super::validate::{Claim, Purpose};
+use super::validate::{ValidationPurpose, ValidationRequest};
 use crate::clock::Timestamp;
-use crate::command::{Applied, Command};
+use crate::command::{ApplyResult, Command};
 use crate::protocol::{Failure, Refusal, Reply, STAGED_BATCH_BYTES_MAX, Term, TxnId, WRITE_BYTES_MAX, Write};
 use crate::store::record::LoggedWrite;
 
@@ -20,18 +20,19 @@ impl ReplicaSet {
         &self,
         term: Term,
         txn: TxnId,
-        sent: Timestamp,
+        sent_at: Timestamp,
         batch: u32,
         writes: Arc<Vec<Write>>,
     ) -> Result<Reply, Failure> {
-        self.once(term, txn, Ends::WhenRefused, self.validate_and_stage(term, txn, sent, batch, writes)).await
+        self.execute_once(term, txn, EndsTxn::WhenRefused, self.validate_and_stage(term, txn, sent_at, batch, writes))
+            .await
     }
 
     async fn validate_and_stage(
         &self,
         term: Term,
         txn: TxnId,
-        sent: Timestamp,
+        sent_at: Timestamp,
         batch: u32,
         mut writes: Arc<Vec<Write>>,
     ) -> Result<Reply, Failure> {
@@ -45,15 +46,20 @@ impl ReplicaSet {
             Arc::make_mut(&mut writes).sort_unstable_by(|a, b| a.key.cmp(&b.key));
             check_distinct(&writes)?;
         }
-        let staged = self.leading_state()?.staged.get(&txn).map_or(0, |staged| staged.batches);
+        let staged = self.lock_leader_state()?.staged.get(&txn).map_or(0, |staged| staged.batches);
         if batch < staged {
             return Ok(Reply::Done);
         }
-        let claim =
-            Claim { txn: Some(txn), snapshot: Timestamp::ZERO, reads: &[], writes: &writes, purpose: Purpose::Staging };
-        self.wait_for_predecessors(txn, sent, &claim).await?;
-        let proposal = self.validate_past_backfills(Some(term), &claim, |state| {
-            if let Some(refusal) = state.is_late(txn) {
+        let validation = ValidationRequest {
+            txn: Some(txn),
+            snapshot: Timestamp::ZERO,
+            reads: &[],
+            writes: &writes,
+            purpose: ValidationPurpose::Staging,
+        };
+        self.wait_for_predecessors(txn, sent_at, &validation).await?;
+        let proposal = self.validate_past_backfills(Some(term), &validation, |state| {
+            if let Some(refusal) = state.refusal_if_stale(txn) {
                 return Err(Failure::Refused(refusal));
             }
             if state.staged.get(&txn).map_or(0, |staged| staged.batches) != batch {
@@ -61,25 +67,25 @@ impl ReplicaSet {
             }
             let log = self.log()?;
             let leader = leader(state);
-            let at = leader.assign(&self.clock, Timestamp::ZERO);
+            let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
             let logged = writes.iter().map(|write| LoggedWrite { key: write.key.clone(), value: write.value.clone() });
             let command = Command::Stage { txn, batch, writes: logged.collect() };
-            leader.flight_staged.insert(txn, Arc::clone(&writes));
+            leader.in_flight_batches.insert(txn, Arc::clone(&writes));
             Ok((at, leader.propose(log, at, command, Some(txn))))
         });
         match proposal.await {
             Ok((at, proposal)) => {
-                let applied = self.applied_claim(term, txn, at, proposal).await?;
-                if applied == Applied::Done
+                let applied = self.await_txn_proposal(term, txn, at, proposal).await?;
+                if applied == ApplyResult::Done
                     && let Some(leader) = &mut self.state.lock().leader
                 {
                     leader.locks.release_staged(txn, writes.iter().map(|write| (&write.key, write.value.is_none())));
                 }
                 crate::failpoint::hit("element.after_stage");
-                answer(applied)
+                reply_for(applied)
             }
             Err(Failure::Refused(refusal @ Refusal::Duplicate { .. })) => {
-                self.prove(term).await?;
+                self.check_quorum(term).await?;
                 Err(Failure::Refused(refusal))
             }
             Err(failure) => Err(failure),
@@ -89,7 +95,7 @@ impl ReplicaSet {
     /// See [`crate::protocol::Operation::Unlock`].
     pub(super) async fn unlock(&self, txn: TxnId) -> Result<Reply, Failure> {
         let refusal = {
-            let mut state = self.leading_state()?;
+            let mut state = self.lock_leader_state()?;
             if state.prepared.contains_key(&txn) {
                 // It is no longer the gateway's alone to end it.
                 return Ok(Reply::Done);
@@ -98,11 +104,11 @@ impl ReplicaSet {
             let now = self.now();
             let leader = leader(&mut state);
             // A batch on its way is refused behind itself in the log; left there, it would stand in the way of the transaction's repetition.
-            let staging = leader.flight_staged.contains_key(&txn);
-            if leader.flight_claims.claims(txn) {
+            let staging = leader.in_flight_batches.contains_key(&txn);
+            if leader.in_flight_intents.contains(txn) {
                 return Ok(Reply::Done);
             }
-            if leader.taken.contains_key(&txn) && !staging {
+            if leader.executing.contains_key(&txn) && !staging {
                 // A batch or a commit that is being validated: what becomes of it is known soon.
                 return Err(Failure::Unknown);
             }
@@ -110,14 +116,14 @@ impl ReplicaSet {
             leader.locks.release(now, txn);
             leader.fences.remove(txn);
             (staged || staging).then(|| {
-                let at = leader.assign(&self.clock, Timestamp::ZERO);
+                let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
                 self.log().map(|log| leader.propose(log, at, Command::Refuse { txn }, None))
             })
         };
         if let Some(refusal) = refusal.transpose()? {
-            match self.applied_reply(refusal).await? {
-                Applied::Ignored | Applied::Declined => return Err(Failure::Unknown),
-                Applied::Done | Applied::Ended(_) | Applied::Prepared(_) | Applied::Forgotten => {}
+            match self.await_proposal(refusal).await? {
+                ApplyResult::Ignored | ApplyResult::Declined => return Err(Failure::Unknown),
+                ApplyResult::Done | ApplyResult::Ended(_) | ApplyResult::Prepared(_) | ApplyResult::Forgotten => {}
             }
         }
         Ok(Reply::Done)

@@ -9,36 +9,36 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::ReplicaSet;
-use super::claims::{Claims, Owned};
-use super::proof::Proof;
-use super::read::{Obstacle, check_reasonable, leader};
-use super::state::{State, Wait, Woken};
+use super::intents::{IntentTable, KeyIntent};
+use super::read::{KeyConflict, check_timestamp, leader};
+use super::read_index::QuorumCheck;
+use super::state::{State, Wait, WaitResult};
 use crate::clock::Timestamp;
-use crate::protocol::{Failure, Patience, Refusal, Reply, Span, Term, TxnId, Write, is_system_key};
+use crate::protocol::{Failure, Refusal, Reply, Span, Term, TxnId, WaitPolicy, Write, is_system_key};
 use crate::store::StoreError;
 
 /// How often facts from the store are gathered again because memory has moved on meanwhile.
 const ROUNDS_MAX: usize = 16;
 /// Where others stage all the time, facts are never fresh. What may have been staged since is looked up under the mutex then: for so few writes
 /// at once, for more after so many rounds.
-const WRITES_LOOKED_UP: usize = 64;
-const WRITES_LOOKED_UP_MAX: usize = 16_384;
-const ROUNDS_PATIENT: usize = 3;
+const LOOKUP_WRITES: usize = 64;
+const LOOKUP_WRITES_MAX: usize = 16_384;
+const ROUNDS_BEFORE_LARGE_LOOKUP: usize = 3;
 
 /// What is to be validated.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Claim<'a> {
+pub(super) struct ValidationRequest<'a> {
     pub(super) txn: Option<TxnId>,
     pub(super) snapshot: Timestamp,
     pub(super) reads: &'a [Span],
     pub(super) writes: &'a [Write],
     /// What it is wanted for.
-    pub(super) purpose: Purpose,
+    pub(super) purpose: ValidationPurpose,
 }
 
 /// What a validation is wanted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum ValidationPurpose {
     /// To know whether spans are unchanged. Proposals in flight are not there yet; they may come after.
     Reading,
     /// To stage writes. They are stamped later, so it does not matter yet who has read their keys.
@@ -48,11 +48,11 @@ pub(super) enum Purpose {
 }
 
 /// What the store said.
-pub(super) struct Facts {
+pub(super) struct Prefetched {
     /// The spans read are unchanged up to this.
-    read_until: Timestamp,
+    reads_valid_until: Timestamp,
     /// What follows holds up to this.
-    logged: Timestamp,
+    max_timestamp: Timestamp,
     staged_changes: u64,
     /// Prepared transactions whose staged writes lie outside the spans read.
     staged_prepares: BTreeSet<TxnId>,
@@ -61,7 +61,7 @@ pub(super) struct Facts {
 }
 
 /// Whether facts still reach as far as memory does.
-pub(super) enum Verdict {
+pub(super) enum ValidationResult {
     Valid,
     Invalid(Refusal),
     /// Gather facts again.
@@ -70,56 +70,62 @@ pub(super) enum Verdict {
 
 impl ReplicaSet {
     /// Asks the store what memory cannot know. `Err(Ok(refusal))` when that is enough to refuse.
-    pub(super) fn gather(&self, claim: &Claim<'_>) -> Result<Facts, Result<Refusal, Failure>> {
-        let (floor, mut facts, staged_open) = {
-            let state = self.leading_state().map_err(Err)?;
-            if !claim.reads.is_empty() && claim.snapshot < state.garbage && !self.options.breaks.garbage {
+    pub(super) fn prefetch_for_validation(
+        &self,
+        validation: &ValidationRequest<'_>,
+    ) -> Result<Prefetched, Result<Refusal, Failure>> {
+        let (floor, mut prefetched, staged_open) = {
+            let state = self.lock_leader_state().map_err(Err)?;
+            if !validation.reads.is_empty()
+                && validation.snapshot < state.gc_threshold
+                && !self.options.faults.ignore_gc_threshold
+            {
                 return Err(Ok(Refusal::SnapshotTooOld));
             }
-            let facts = Facts {
-                read_until: claim.snapshot,
-                logged: state.logged,
+            let prefetched = Prefetched {
+                reads_valid_until: validation.snapshot,
+                max_timestamp: state.max_timestamp,
                 staged_changes: state.staged_changes,
-                staged_prepares: state.staged_prepares(claim.purpose == Purpose::Committing),
+                staged_prepares: state.staged_prepares(validation.purpose == ValidationPurpose::Committing),
                 duplicate: None,
             };
-            (state.recent.floor(), facts, !state.staged.is_empty())
+            (state.recent_commits.floor(), prefetched, !state.staged.is_empty())
         };
         let failed = |error| Err(self.fatal(error));
-        if claim.snapshot < floor && !claim.reads.is_empty() {
-            for span in claim.reads {
-                if let Some((key, by)) = self.store.changed_since(span, claim.snapshot).map_err(failed)?
-                    && !self.options.breaks.read_validation
+        if validation.snapshot < floor && !validation.reads.is_empty() {
+            for span in validation.reads {
+                if let Some((key, by)) = self.store.changed_since(span, validation.snapshot).map_err(failed)?
+                    && !self.options.faults.skip_read_validation
                 {
                     return Err(Ok(conflict(key, by)));
                 }
             }
-            facts.read_until = facts.logged;
+            prefetched.reads_valid_until = prefetched.max_timestamp;
         }
         let mut own = Vec::new();
         if staged_open {
-            let keys: Vec<&[u8]> = claim.writes.iter().map(|write| &write.key[..]).collect();
+            let keys: Vec<&[u8]> = validation.writes.iter().map(|write| &write.key[..]).collect();
             own = self.store.staged_among(&keys).map_err(failed)?;
-            if let Some((at, by, _)) = own.iter().find(|(_, by, _)| Some(*by) != claim.txn) {
-                return Err(Ok(conflict(claim.writes[*at].key.clone(), *by)));
+            if let Some((at, by, _)) = own.iter().find(|(_, by, _)| Some(*by) != validation.txn) {
+                return Err(Ok(conflict(validation.writes[*at].key.clone(), *by)));
             }
-            if facts.staged_prepares.iter().any(|txn| Some(*txn) != claim.txn) {
-                let others = |txn: TxnId| Some(txn) != claim.txn && facts.staged_prepares.contains(&txn);
-                for span in claim.reads {
+            if prefetched.staged_prepares.iter().any(|txn| Some(*txn) != validation.txn) {
+                let others = |txn: TxnId| Some(txn) != validation.txn && prefetched.staged_prepares.contains(&txn);
+                for span in validation.reads {
                     if let Some((key, by)) = self.store.staged_in(span, &others).map_err(failed)? {
                         return Err(Ok(conflict(key, by)));
                     }
                     // One that is being installed leaves there key by key, and memory hears of its rows only at the end.
-                    if let Some((key, by)) = self.store.changed_since(span, claim.snapshot).map_err(failed)?
-                        && !self.options.breaks.read_validation
+                    if let Some((key, by)) = self.store.changed_since(span, validation.snapshot).map_err(failed)?
+                        && !self.options.faults.skip_read_validation
                     {
                         return Err(Ok(conflict(key, by)));
                     }
                 }
             }
         }
-        facts.duplicate = self.first_duplicate(claim.writes, &own).map_err(failed)?;
-        Ok(facts)
+        prefetched.duplicate = self.first_duplicate(validation.writes, &own).map_err(failed)?;
+        Ok(prefetched)
     }
 
     /// The first inserted key under which there is a row, as the transaction sees it: at the places in `own` it has staged a write.
@@ -133,54 +139,65 @@ impl ReplicaSet {
     }
 
     /// Judges under the mutex, by the facts and by memory. `look_up`: and by the store, for writes that others may have staged since.
-    fn judge(&self, state: &mut State, claim: &Claim<'_>, facts: &Facts, look_up: bool) -> Verdict {
-        let breaks = &self.options.breaks;
-        if !claim.reads.is_empty() && claim.snapshot < state.garbage && !breaks.garbage {
-            return Verdict::Invalid(Refusal::SnapshotTooOld);
+    fn validate_prefetched(
+        &self,
+        state: &mut State,
+        validation: &ValidationRequest<'_>,
+        prefetched: &Prefetched,
+        look_up: bool,
+    ) -> ValidationResult {
+        let faults = &self.options.faults;
+        if !validation.reads.is_empty() && validation.snapshot < state.gc_threshold && !faults.ignore_gc_threshold {
+            return ValidationResult::Invalid(Refusal::SnapshotTooOld);
         }
-        if !claim.reads.is_empty() && claim.txn.is_some() && claim.snapshot < state.revoked {
-            return Verdict::Invalid(Refusal::Conflict { key: None, with: None });
+        if !validation.reads.is_empty() && validation.txn.is_some() && validation.snapshot < state.last_orphan_abort {
+            return ValidationResult::Invalid(Refusal::Conflict { key: None, with: None });
         }
-        let floor = state.recent.floor();
-        let inserts = claim.writes.iter().any(|write| write.insert);
-        let unseen = (!claim.reads.is_empty() || inserts)
-            && !state.staged_prepares(claim.purpose == Purpose::Committing).is_subset(&facts.staged_prepares);
-        if unseen || (!claim.reads.is_empty() && facts.read_until < floor) || (inserts && facts.logged < floor) {
-            return Verdict::Stale;
+        let floor = state.recent_commits.floor();
+        let inserts = validation.writes.iter().any(|write| write.insert);
+        let unseen = (!validation.reads.is_empty() || inserts)
+            && !state
+                .staged_prepares(validation.purpose == ValidationPurpose::Committing)
+                .is_subset(&prefetched.staged_prepares);
+        if unseen
+            || (!validation.reads.is_empty() && prefetched.reads_valid_until < floor)
+            || (inserts && prefetched.max_timestamp < floor)
+        {
+            return ValidationResult::Stale;
         }
-        if state.staged_changes != facts.staged_changes && !claim.writes.is_empty() {
+        if state.staged_changes != prefetched.staged_changes && !validation.writes.is_empty() {
             if !look_up {
-                return Verdict::Stale;
+                return ValidationResult::Stale;
             }
-            for write in claim.writes {
+            for write in validation.writes {
                 match self.store.staged(&write.key) {
-                    Ok(Some((by, _))) if Some(by) != claim.txn => {
-                        return Verdict::Invalid(conflict(write.key.clone(), by));
+                    Ok(Some((by, _))) if Some(by) != validation.txn => {
+                        return ValidationResult::Invalid(conflict(write.key.clone(), by));
                     }
                     Ok(_) => {}
                     // Gathering meets it again, and reports it.
-                    Err(_) => return Verdict::Stale,
+                    Err(_) => return ValidationResult::Stale,
                 }
             }
         }
-        if let Some(refusal) = claimed_by_others(state, claim) {
-            return Verdict::Invalid(refusal);
+        if let Some(refusal) = conflict_with_others(state, validation) {
+            return ValidationResult::Invalid(refusal);
         }
-        if !breaks.read_validation {
-            for span in claim.reads {
-                if let Some((key, by)) = state.recent.changed_since(span, facts.read_until) {
-                    return Verdict::Invalid(conflict(key, by));
+        if !faults.skip_read_validation {
+            for span in validation.reads {
+                if let Some((key, by)) = state.recent_commits.changed_since(span, prefetched.reads_valid_until) {
+                    return ValidationResult::Invalid(conflict(key, by));
                 }
             }
         }
-        for write in claim.writes.iter().filter(|write| write.insert) {
-            if state.recent.changed_since(&Span::key(write.key.clone()), facts.logged).is_some() {
-                return Verdict::Stale;
+        for write in validation.writes.iter().filter(|write| write.insert) {
+            if state.recent_commits.changed_since(&Span::key(write.key.clone()), prefetched.max_timestamp).is_some() {
+                return ValidationResult::Stale;
             }
         }
-        match &facts.duplicate {
-            Some(key) => Verdict::Invalid(Refusal::Duplicate { key: key.clone() }),
-            None => Verdict::Valid,
+        match &prefetched.duplicate {
+            Some(key) => ValidationResult::Invalid(Refusal::Duplicate { key: key.clone() }),
+            None => ValidationResult::Valid,
         }
     }
 
@@ -188,25 +205,25 @@ impl ReplicaSet {
     pub(super) fn validate_then<T>(
         &self,
         term: Option<Term>,
-        claim: &Claim<'_>,
+        validation: &ValidationRequest<'_>,
         mut then: impl FnMut(&mut State) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         for round in 0..ROUNDS_MAX {
-            let most = if round < ROUNDS_PATIENT { WRITES_LOOKED_UP } else { WRITES_LOOKED_UP_MAX };
-            let look_up = claim.writes.len() <= most;
-            let facts = match self.gather(claim) {
-                Ok(facts) => facts,
+            let limit = if round < ROUNDS_BEFORE_LARGE_LOOKUP { LOOKUP_WRITES } else { LOOKUP_WRITES_MAX };
+            let look_up = validation.writes.len() <= limit;
+            let prefetched = match self.prefetch_for_validation(validation) {
+                Ok(prefetched) => prefetched,
                 Err(Ok(refusal)) => return Err(Failure::Refused(refusal)),
                 Err(Err(failure)) => return Err(failure),
             };
-            let mut state = self.leading_state()?;
-            if term.is_some_and(|term| leader(&mut state).term != term) && !self.options.breaks.validated_term {
+            let mut state = self.lock_leader_state()?;
+            if term.is_some_and(|term| leader(&mut state).term != term) && !self.options.faults.skip_term_fencing {
                 return Err(Failure::NotLeader { hint: None });
             }
-            match self.judge(&mut state, claim, &facts, look_up) {
-                Verdict::Valid => return then(&mut state),
-                Verdict::Invalid(refusal) => return Err(Failure::Refused(refusal)),
-                Verdict::Stale => {}
+            match self.validate_prefetched(&mut state, validation, &prefetched, look_up) {
+                ValidationResult::Valid => return then(&mut state),
+                ValidationResult::Invalid(refusal) => return Err(Failure::Refused(refusal)),
+                ValidationResult::Stale => {}
             }
         }
         Err(Failure::Refused(Refusal::Conflict { key: None, with: None }))
@@ -218,47 +235,49 @@ impl ReplicaSet {
         txn: Option<TxnId>,
         snapshot: Timestamp,
         spans: &[Span],
-        raise_to: Option<Timestamp>,
-        proof: Proof,
+        advance_to: Option<Timestamp>,
+        quorum_check: QuorumCheck,
     ) -> Result<Reply, Failure> {
-        check_reasonable(snapshot)?;
+        check_timestamp(snapshot)?;
 
-        if let Some(raise_to) = raise_to {
+        if let Some(advance_to) = advance_to {
             // First, since it may wait: the horizon must cover what is promised below.
-            self.safe_within(Some(raise_to), txn.map(|_| spans)).await?;
+            self.safe_snapshot_for_spans(Some(advance_to), txn.map(|_| spans)).await?;
         }
-        let claim = Claim { txn, snapshot, reads: spans, writes: &[], purpose: Purpose::Reading };
-        self.wait_for_decided(&claim).await?;
+        let validation =
+            ValidationRequest { txn, snapshot, reads: spans, writes: &[], purpose: ValidationPurpose::Reading };
+        self.wait_for_early_releases(&validation).await?;
         let promise = |state: &mut State| {
-            if let Some(raise_to) = raise_to {
+            if let Some(advance_to) = advance_to {
                 // Nothing can be assigned at or below it any more, and nothing in flight lies there: the spans stay as they are.
                 let horizon = state.horizon;
-                let promised = leader(state).last >= raise_to && (horizon >= raise_to || self.options.breaks.horizon);
-                if !promised && !self.options.breaks.any() {
+                let promised = leader(state).last_timestamp >= advance_to
+                    && (horizon >= advance_to || self.options.faults.ignore_horizon);
+                if !promised && !self.options.faults.any() {
                     // Another term than the one that promised.
                     return Err(Failure::NotLeader { hint: None });
                 }
             }
-            Ok((leader(state).term, state.index_of(raise_to.unwrap_or(snapshot))))
+            Ok((leader(state).term, state.index_for_snapshot(advance_to.unwrap_or(snapshot))))
         };
-        let (term, index) = self.validate_past_stragglers(None, &claim, promise).await?;
-        self.give(proof, term).await?;
+        let (term, index) = self.validate_past_aborting_prepares(None, &validation, promise).await?;
+        self.check_quorum_if_required(quorum_check, term).await?;
         Ok(Reply::Valid { index })
     }
 
     /// Waits until no other transaction has staged writes in the spans, for those who are about to lock them: a staged key is its transaction's
     /// as if it were locked, and that one may ask for the lock as well. Whoever held it already, and waited, would wait for ever.
-    pub(super) async fn wait_for_stagers(
+    pub(super) async fn wait_for_staged_writers(
         &self,
         txn: TxnId,
         spans: &[Span],
-        patience: &Patience,
+        wait_policy: &WaitPolicy,
     ) -> Result<(), Failure> {
         let since = self.now();
         loop {
             match self.staged_by_others(txn, spans)? {
                 None => return Ok(()),
-                Some(obstacle) => self.wait_for(&obstacle, since, patience).await?,
+                Some(conflict) => self.wait_for_conflict(&conflict, since, wait_policy).await?,
             }
         }
     }
@@ -269,56 +288,58 @@ impl ReplicaSet {
         &self,
         txn: TxnId,
         spans: &[Span],
-        patience: &Patience,
+        wait_policy: &WaitPolicy,
     ) -> Result<(), Failure> {
         let since = self.now();
         // Staged writes were waited for before the locks were taken. One that is met here all the same came in between: its transaction may want
         // these locks, so they are not held for long against it.
-        let holding = Patience { holds_locks: true, ..*patience };
+        let holding = WaitPolicy { holds_locks: true, ..*wait_policy };
         loop {
             let (intent, flight) = {
-                let mut state = self.leading_state()?;
+                let mut state = self.lock_leader_state()?;
                 let locks = &leader(&mut state).locks;
                 let own: Vec<&Bytes> = spans
                     .iter()
                     .map(|span| &span.start)
-                    .filter(|key| (is_system_key(key) && locks.holder(key) == Some(txn)) || locks.guards(txn, key))
+                    .filter(|key| (is_system_key(key) && locks.holder(key) == Some(txn)) || locks.holds_guard(txn, key))
                     .collect();
-                let in_the_way = |claims: &Claims| {
+                let blocker = |intent_table: &IntentTable| {
                     spans
                         .iter()
-                        .find_map(|span| claims.writer_in(span, Some(txn)))
-                        .or_else(|| own.iter().find_map(|key| claims.reader_of(key, Some(txn))))
+                        .find_map(|span| intent_table.writer_in(span, Some(txn)))
+                        .or_else(|| own.iter().find_map(|key| intent_table.reader_of(key, Some(txn))))
                 };
-                let (intent, flight) = (in_the_way(&state.intents), in_the_way(&leader(&mut state).flight_claims));
+                let (intent, flight) = (blocker(&state.intents), blocker(&leader(&mut state).in_flight_intents));
                 // Who has handed its locks on is in no doubt: to wait for it in vain is to wait for a lock in vain.
-                let decided =
-                    intent.clone().and_then(|owned| Some(Owned { at: state.decided(owned.txn)?.outcome, ..owned }));
-                (intent.map(|owned| Obstacle { key: owned.key, txn: owned.txn }), flight.or(decided))
+                let decided = intent.clone().and_then(|key_intent| {
+                    Some(KeyIntent { at: state.early_release(key_intent.txn)?.outcome, ..key_intent })
+                });
+                (intent.map(|key_intent| KeyConflict { key: key_intent.key, txn: key_intent.txn }), flight.or(decided))
             };
             if let Some(flight) = flight {
-                let until = since + self.patience_with(patience, true);
-                if self.wait(Wait::Settled(flight.at), until).await? == Woken::Late {
+                let until = since + self.wait_limit(wait_policy, true);
+                if self.wait(Wait::ProposalsDone(flight.at), until).await? == WaitResult::TimedOut {
                     let refusal = Refusal::LockTimeout { key: flight.key, holder: Some(flight.txn) };
                     return Err(Failure::Refused(refusal));
                 }
                 continue;
             }
             if let Some(intent) = intent {
-                self.wait_for(&intent, since, patience).await?;
+                self.wait_for_conflict(&intent, since, wait_policy).await?;
                 continue;
             }
             match self.staged_by_others(txn, spans)? {
                 None => return Ok(()),
-                Some(staged) => self.wait_for(&staged, since, &holding).await?,
+                Some(staged) => self.wait_for_conflict(&staged, since, &holding).await?,
             }
         }
     }
 
-    pub(super) fn staged_by_others(&self, txn: TxnId, spans: &[Span]) -> Result<Option<Obstacle>, Failure> {
-        let stagers: Vec<TxnId> = self.leading_state()?.staged.keys().copied().filter(|other| *other != txn).collect();
+    pub(super) fn staged_by_others(&self, txn: TxnId, spans: &[Span]) -> Result<Option<KeyConflict>, Failure> {
+        let staged_writers: Vec<TxnId> =
+            self.lock_leader_state()?.staged.keys().copied().filter(|other| *other != txn).collect();
         for span in spans {
-            if let Some(staged) = self.first_staged(&stagers, span)? {
+            if let Some(staged) = self.first_staged(&staged_writers, span)? {
                 return Ok(Some(staged));
             }
         }
@@ -327,17 +348,17 @@ impl ReplicaSet {
 }
 
 /// A conflict with what others claim: prepared transactions, proposals in flight, locks.
-fn claimed_by_others(state: &mut State, claim: &Claim<'_>) -> Option<Refusal> {
-    let except = claim.txn;
-    for span in claim.reads {
-        if let Some(owned) = state.intents.writer_in(span, except) {
-            return Some(conflict(owned.key, owned.txn));
+fn conflict_with_others(state: &mut State, validation: &ValidationRequest<'_>) -> Option<Refusal> {
+    let except = validation.txn;
+    for span in validation.reads {
+        if let Some(key_intent) = state.intents.writer_in(span, except) {
+            return Some(conflict(key_intent.key, key_intent.txn));
         }
     }
     let leader = state.leader.as_ref().expect("only a leader validates");
     let txn = except.unwrap_or(TxnId(u64::MAX));
-    if claim.purpose == Purpose::Committing {
-        for span in claim.reads {
+    if validation.purpose == ValidationPurpose::Committing {
+        for span in validation.reads {
             if is_system_key(&span.start)
                 && let Some(holder) = leader.locks.holder(&span.start).filter(|holder| *holder != txn)
             {
@@ -346,26 +367,34 @@ fn claimed_by_others(state: &mut State, claim: &Claim<'_>) -> Option<Refusal> {
             if let Some((key, holder)) = leader.locks.guard_in(span, txn) {
                 return Some(conflict(key, holder));
             }
-            if let Some(owned) = leader.flight_claims.writer_in(span, except) {
-                return Some(conflict(owned.key, owned.txn));
+            if let Some(key_intent) = leader.in_flight_intents.writer_in(span, except) {
+                return Some(conflict(key_intent.key, key_intent.txn));
             }
         }
     }
 
-    for write in claim.writes {
+    for write in validation.writes {
         let key = &write.key;
-        for claims in [&state.intents, &leader.flight_claims] {
-            let reader = || if claim.purpose == Purpose::Staging { None } else { claims.reader_of(key, Some(txn)) };
-            if let Some(owned) = claims.writer_of(key, txn).or_else(reader) {
-                return Some(conflict(owned.key, owned.txn));
+        for intent_table in [&state.intents, &leader.in_flight_intents] {
+            let reader = || {
+                if validation.purpose == ValidationPurpose::Staging {
+                    None
+                } else {
+                    intent_table.reader_of(key, Some(txn))
+                }
+            };
+            if let Some(key_intent) = intent_table.writer_of(key, txn).or_else(reader) {
+                return Some(conflict(key_intent.key, key_intent.txn));
             }
         }
-        let mut batches = leader.flight_staged.iter().filter(|(other, _)| **other != txn);
-        let stager = batches.find(|(_, batch)| batch.binary_search_by_key(&key, |write| &write.key).is_ok());
-        let fence = || if claim.purpose == Purpose::Staging { None } else { leader.fences.forbids(key, txn) };
-        let sharer = || if write.value.is_none() { leader.locks.forbids_removal(key, txn) } else { None };
-        let locker = || leader.locks.forbids(key, txn).or_else(sharer);
-        if let Some(by) = stager.map(|(other, _)| *other).or_else(locker).or_else(fence) {
+        let mut batches = leader.in_flight_batches.iter().filter(|(other, _)| **other != txn);
+        let staged_writer = batches.find(|(_, batch)| batch.binary_search_by_key(&key, |write| &write.key).is_ok());
+        let fence = || {
+            if validation.purpose == ValidationPurpose::Staging { None } else { leader.fences.write_blocker(key, txn) }
+        };
+        let sharer = || if write.value.is_none() { leader.locks.removal_blocker(key, txn) } else { None };
+        let locker = || leader.locks.write_blocker(key, txn).or_else(sharer);
+        if let Some(by) = staged_writer.map(|(other, _)| *other).or_else(locker).or_else(fence) {
             return Some(conflict(key.clone(), by));
         }
     }

@@ -24,7 +24,7 @@ pub struct Epoch {
 
 /// Which of the complete epochs are meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Selection {
+pub enum EpochSelector {
     /// The one with this number.
     Number(u64),
     /// The newest whose time, in milliseconds since 1970, is no later than this.
@@ -41,22 +41,22 @@ pub struct Hold {
     /// It ends by itself when the garbage threshold has passed this.
     pub until: Timestamp,
     /// Changes since these epochs are read continuously. Older programs track changed keys only for such a hold.
-    pub followed: bool,
+    pub tracks_changes: bool,
 }
 
 /// What a leader is asked about epochs. All of it may be repeated freely.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EpochOperation {
-    /// Changes nothing. Answered by [`EpochReply::Standing`], without proof.
-    Look,
-    /// Logs that a cut is to become an epoch, if it comes after all that were. Answered by [`EpochReply::Standing`], with `accepted`.
+    /// Changes nothing. Answered by [`EpochReply::EpochStatus`], without proof.
+    Status,
+    /// Logs that a cut is to become an epoch, if it comes after all that were. Answered by [`EpochReply::EpochStatus`], with `accepted`.
     Mark(Epoch),
-    /// Logs that all its sets have marked it. Answered by [`EpochReply::Standing`].
+    /// Logs that all its sets have marked it. Answered by [`EpochReply::EpochStatus`].
     Complete(Epoch),
-    /// Logs a hold in the place of the one with this name, unless one of its epochs is gone. Answered by [`EpochReply::Standing`], with `accepted`.
+    /// Logs a hold in the place of the one with this name, unless one of its epochs is gone. Answered by [`EpochReply::EpochStatus`], with `accepted`.
     Hold(u64, Hold),
     /// Answered by [`EpochReply::Found`], with proof.
-    Find(Selection),
+    Find(EpochSelector),
     /// Reads the rows of `[start, end)` in which an epoch differs from an earlier one, or from nothing. Answered by [`EpochReply::Changes`].
     Changes {
         /// The earlier epoch.
@@ -74,11 +74,11 @@ pub enum EpochOperation {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EpochReply {
     /// How things are after the operation.
-    Standing {
+    EpochStatus {
         /// What was to be logged has taken effect.
         accepted: bool,
         /// The set's.
-        standing: Standing,
+        status: EpochStatus,
     },
     /// Complete epochs that can be read here, the newest first.
     Found(Vec<Epoch>),
@@ -88,36 +88,36 @@ pub enum EpochReply {
 
 /// What one set knows of epochs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct EpochStatus {
     /// The highest number that it has marked; 0 if none.
-    pub marked: u64,
+    pub last_marked: u64,
     /// The newest that it knows to be complete.
-    pub complete: Option<Epoch>,
+    pub last_complete: Option<Epoch>,
     /// No row was written after this.
-    pub written: Timestamp,
+    pub last_write: Timestamp,
     /// Everything from here on can be read.
-    pub garbage: Timestamp,
+    pub gc_threshold: Timestamp,
     /// So can these, ascending.
     pub pinned: Vec<Timestamp>,
 }
 
-impl Standing {
+impl EpochStatus {
     /// The oldest moment that can be read.
     #[must_use]
     pub fn readable_from(&self) -> Timestamp {
-        self.pinned.iter().copied().fold(self.garbage, Timestamp::min)
+        self.pinned.iter().copied().fold(self.gc_threshold, Timestamp::min)
     }
 
     /// Whether the set can be read at an epoch.
     #[must_use]
-    pub fn keeps(&self, epoch: &Epoch) -> bool {
-        epoch.at >= self.garbage || self.pinned.contains(&epoch.at)
+    pub fn is_readable(&self, epoch: &Epoch) -> bool {
+        epoch.at >= self.gc_threshold || self.pinned.contains(&epoch.at)
     }
 
     /// Whether the set is as it was at its newest epoch.
     #[must_use]
     pub fn is_unchanged(&self) -> bool {
-        self.complete.as_ref().is_some_and(|epoch| self.written <= epoch.at)
+        self.last_complete.as_ref().is_some_and(|epoch| self.last_write <= epoch.at)
     }
 }
 

@@ -3,20 +3,20 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{LogIndex, Operation, Patience, Span, Term, TxnId};
+use super::{LogIndex, Operation, Span, Term, TxnId, WaitPolicy};
 use crate::clock::Timestamp;
 
 /// Asks for locks on keys, and for their newest values. Who asks so never gives way to an older holder: it looks for deadlocks itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockRequest {
     /// The transaction (its id is needed) and its patience.
-    pub patience: Patience,
+    pub wait_policy: WaitPolicy,
     /// Locked in key order, answered in the order given.
     pub keys: Vec<Bytes>,
     /// How they are held.
     pub mode: LockMode,
     /// Keys that others hold are passed over.
-    pub skip: bool,
+    pub skip_locked: bool,
     /// The transaction's snapshot: the answer's is not below it.
     pub at: Option<Timestamp>,
 }
@@ -75,15 +75,15 @@ impl LockMode {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockOptions {
     /// Keys without a row are neither waited for nor kept locked.
-    pub only_rows: bool,
+    pub existing_only: bool,
     /// If not empty, these keys are read once the locks are held, and the response has their rows instead.
     pub reads: Vec<Bytes>,
 }
 
 impl LockOptions {
     /// Whether the response may hold rows that no commit validates, and so needs a leadership check.
-    pub fn may_need_proof(&self, mode: LockMode) -> bool {
-        self.only_rows || (self.reads.is_empty() && matches!(mode, LockMode::KeyShare | LockMode::Probe))
+    pub fn may_need_quorum_check(&self, mode: LockMode) -> bool {
+        self.existing_only || (self.reads.is_empty() && matches!(mode, LockMode::KeyShare | LockMode::Probe))
     }
 }
 
@@ -101,13 +101,13 @@ pub struct LockedKeys {
     /// The positions of the rows whose deletion was a [move](LockMode::Move), as far as the leader remembers.
     pub moved: Vec<u32>,
     /// `None` if the transaction holds no lock here.
-    pub tenure: Option<Tenure>,
+    pub lock_session: Option<LockSessionId>,
 }
 
 /// Identifies an unbroken period in which a leader has kept a transaction's locks. A transaction that loses its locks
 /// and takes new ones gets another. A tenure lasts through a leadership transfer that passes the locks on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tenure {
+pub struct LockSessionId {
     /// The term in which it began.
     pub term: Term,
     /// Unique in the term.
@@ -116,17 +116,21 @@ pub struct Tenure {
 
 /// The locks that a commit relies on, because its read set does not cover them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LockClaims {
+pub struct RequiredLocks {
     /// The transaction's locks must have lasted since they were granted.
-    pub tenure: Option<Tenure>,
+    pub lock_session: Option<LockSessionId>,
     /// The commit takes these keys in [`LockMode::KeyShare`] unless it holds them, and is refused if it cannot.
     pub key_shares: Vec<Bytes>,
 }
 
-impl LockClaims {
+impl RequiredLocks {
     /// A commit or prepare that relies on these locks.
     pub fn attach(&self, commit: Operation) -> Operation {
-        if *self == LockClaims::default() { commit } else { Operation::Claiming(Box::new((self.clone(), commit))) }
+        if *self == RequiredLocks::default() {
+            commit
+        } else {
+            Operation::WithRequiredLocks(Box::new((self.clone(), commit)))
+        }
     }
 }
 
@@ -150,17 +154,17 @@ pub struct LockRelease {
 pub struct LockedRow {
     /// The value, if there is a row.
     pub value: Option<Bytes>,
-    /// As [`super::NewestRow::changed`].
-    pub changed: Timestamp,
+    /// As [`super::NewestRow::changed_at`].
+    pub changed_at: Timestamp,
     /// Its commit's timestamp, by which a cut sees it or not.
-    pub committed: Timestamp,
+    pub committed_at: Timestamp,
     /// Who wrote it.
-    pub by: Option<TxnId>,
+    pub writer: Option<TxnId>,
 }
 
 /// One transaction waits for another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Waiting {
+pub struct WaitEdge {
     /// Who waits.
     pub txn: TxnId,
     /// Its [age](Patience::age).

@@ -9,14 +9,14 @@ use super::history::{Key, Value};
 use super::workload::{Session, place};
 use super::world::{Feature, World, writer_of};
 use crate::apply::next_key;
-use crate::coordinator::{IfHeld, RangeMerge, SetReads, Transaction, TxnError, View};
+use crate::coordinator::{IfHeld, RangeMerge, ReadView, SetReads, Transaction, TxnError};
 use crate::protocol::{LockMode, SetId};
 
 /// Reads a random batch and returns everything that it has seen.
 pub(super) async fn read(
     world: &World,
     txn: &mut Transaction,
-    view: Option<&mut View>,
+    view: Option<&mut ReadView>,
 ) -> Result<Vec<(Key, Value)>, TxnError> {
     if world.rng.chance(50) { read_keys(world, txn, view).await } else { read_ranges(world, txn, view).await }
 }
@@ -26,9 +26,9 @@ pub(super) async fn lock(session: &mut Session) -> Result<Vec<Key>, TxnError> {
     let world = std::sync::Arc::clone(&session.world);
     let (rng, mut keys) = (&world.rng, world.keys());
     if rng.chance(30) {
-        let mut view = rng.chance(70).then(|| session.txn.view()).filter(|_| world.has(Feature::Levels));
+        let mut view = rng.chance(70).then(|| session.txn.read_view()).filter(|_| world.has(Feature::IsolationLevels));
         if let Some(view) = view.as_mut().filter(|_| rng.chance(50)) {
-            view.take_cut(&Vec::from_iter(world.sets.iter().map(|set| set.set))).await?;
+            view.take_global_snapshot(&Vec::from_iter(world.sets.iter().map(|set| set.set))).await?;
         }
         return lock_scanned(session, view).await;
     }
@@ -47,7 +47,7 @@ pub(super) async fn lock(session: &mut Session) -> Result<Vec<Key>, TxnError> {
     }
     let values = session.txn.lock_sets(&batch, mode, if_held).await?.values;
     for (key, value) in keys.iter().zip(values.into_iter().flatten()) {
-        session.saw(*key, writer_of(value.as_ref()));
+        session.record_read(*key, writer_of(value.as_ref()));
     }
     Ok(if mode == LockMode::Exclusive { keys } else { Vec::new() })
 }
@@ -58,14 +58,14 @@ async fn lock_pipelined(session: &mut Session, keys: Vec<Key>) -> Result<Vec<Key
     for key in &keys {
         let (set, bytes) = place(*key);
         let locked = session.txn.lock_sets(&[(set, vec![bytes])], LockMode::Exclusive, IfHeld::Wait).await?;
-        session.saw(*key, writer_of(locked.values[0][0].as_ref()));
+        session.record_read(*key, writer_of(locked.values[0][0].as_ref()));
     }
     Ok(keys)
 }
 
 /// Reads the keys of one set, in a view or not, and locks some of them as a large change does. Returns those that are
 /// then locked and known to be unchanged.
-async fn lock_scanned(session: &mut Session, mut view: Option<View>) -> Result<Vec<Key>, TxnError> {
+async fn lock_scanned(session: &mut Session, mut view: Option<ReadView>) -> Result<Vec<Key>, TxnError> {
     let world = std::sync::Arc::clone(&session.world);
     let (rng, mut keys) = (&world.rng, world.keys());
     let set = place(*rng.pick(&keys)).0;
@@ -79,12 +79,12 @@ async fn lock_scanned(session: &mut Session, mut view: Option<View>) -> Result<V
     tokio::time::sleep(rng.ms(0, 20)).await;
     if view.is_some() && rng.chance(50) {
         // The transaction's snapshot may be above or below the view's.
-        session.txn.catch_up(set).await?;
+        session.txn.advance_to_latest(set).await?;
     }
     if !session.txn.lock_scanned(view.as_ref(), set, &bytes, LockMode::Exclusive).await? {
         return Ok(Vec::new());
     }
-    keys.iter().zip(values).for_each(|(key, value)| session.saw(*key, writer_of(value.as_ref())));
+    keys.iter().zip(values).for_each(|(key, value)| session.record_read(*key, writer_of(value.as_ref())));
     Ok(keys)
 }
 
@@ -96,7 +96,7 @@ fn shuffled_sets(world: &World) -> Vec<SetId> {
 async fn read_keys(
     world: &World,
     txn: &mut Transaction,
-    view: Option<&mut View>,
+    view: Option<&mut ReadView>,
 ) -> Result<Vec<(Key, Value)>, TxnError> {
     let keys = world.rng.sample(&world.keys(), world.rng.within(2, 4));
     let (mut batch, mut asked) = (Vec::new(), Vec::new());
@@ -112,7 +112,7 @@ async fn read_keys(
 async fn read_ranges(
     world: &World,
     txn: &mut Transaction,
-    mut view: Option<&mut View>,
+    mut view: Option<&mut ReadView>,
 ) -> Result<Vec<(Key, Value)>, TxnError> {
     let rng = &world.rng;
     let range = |_| {
@@ -130,7 +130,7 @@ async fn read_ranges(
     for ((_, keys), found) in ranges.into_iter().zip(merge.finish()) {
         let precedes = |a: &Bytes, b: &Bytes| if reverse { a > b } else { a < b };
         if !found.rows.is_sorted_by(|a, b| precedes(&a.0, &b.0)) || !(found.complete || found.rows.len() >= wanted) {
-            world.complain(format!("{wanted} rows of {keys:?} were wanted in order, {found:?} came"));
+            world.report_failure(format!("{wanted} rows of {keys:?} were wanted in order, {found:?} came"));
         }
         for key in world.keys() {
             let bytes = place(key).1;

@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::history::{Key, Record, Told, Value};
+use super::history::{ClientResult, Key, Record, Value};
 use super::workload::place;
-use super::world::{Feature, KEYS_A_SET, World, writer_of};
+use super::world::{Feature, KEYS_PER_SET, World, writer_of};
 use crate::clock::Timestamp;
 use crate::coordinator::{Coordinator, Options, ScanRange, Transaction, TxnError};
 use crate::protocol::stamped::STAMPED_PREFIX;
-use crate::protocol::{Epoch, Selection, SetId};
+use crate::protocol::{Epoch, EpochSelector, SetId};
 
 /// What was made and seen.
 #[derive(Debug, Default)]
-pub(crate) struct Chronicle {
+pub(crate) struct EpochHistory {
     /// With the events at which each was asked for, and given.
     made: Vec<(Epoch, u64, u64)>,
     held: Vec<Epoch>,
@@ -34,12 +34,12 @@ fn sets_of(world: &World) -> Vec<SetId> {
 }
 
 /// Makes a few epochs, holds some, and looks at earlier ones. What fails is left.
-pub(crate) async fn keeper(world: Arc<World>, gateway: usize) {
+pub(crate) async fn epoch_client(world: Arc<World>, gateway: usize) {
     let (rng, coordinator) = (&world.rng, world.coordinator_of(gateway));
     for _ in 0..rng.within(2, 4) {
         tokio::time::sleep(rng.ms(0, 40)).await;
         let mut reader = coordinator.begin(Options::default());
-        if let (Ok(true), Some(at)) = (reader.take_cut(&sets_of(&world)).await, reader.snapshot()) {
+        if let (Ok(true), Some(at)) = (reader.take_global_snapshot(&sets_of(&world)).await, reader.snapshot()) {
             let _ = scan_stamped(&world, &mut reader, at).await;
         }
         drop(reader);
@@ -52,44 +52,44 @@ pub(crate) async fn keeper(world: Arc<World>, gateway: usize) {
         if rng.chance(25) {
             let terms = (Duration::from_secs(24 * 3600), rng.chance(70));
             if coordinator.hold_epochs(&epoch.sets, epoch.number, vec![epoch.at], terms).await == Ok(true) {
-                world.chronicle.lock().held.push(epoch.clone());
+                world.epoch_history.lock().held.push(epoch.clone());
             }
         }
         let (earlier, is_held) = {
-            let chronicle = world.chronicle.lock();
-            let earlier = rng.pick(&chronicle.made).0.clone();
-            (earlier.clone(), chronicle.held.contains(&earlier))
+            let epoch_history = world.epoch_history.lock();
+            let earlier = rng.pick(&epoch_history.made).0.clone();
+            (earlier.clone(), epoch_history.held.contains(&earlier))
         };
         let since = (earlier.at < epoch.at).then_some(earlier.at);
         let _ = compare(&world, &coordinator, since, &epoch).await;
         if read(&world, &coordinator, &earlier).await == Err(TxnError::EpochGone) && is_held {
-            world.complain(format!("{earlier:?} is held, and gone"));
+            world.report_failure(format!("{earlier:?} is held, and gone"));
         }
     }
 }
 
 /// Notes what would be left; the world goes on.
 fn cut_power(world: &World) {
-    let (gone_back, mut chronicle) = (super::power_cuts::go_back(world), world.chronicle.lock());
-    let given = chronicle.made.iter().map(|(epoch, ..)| epoch.number).max();
-    if gone_back.as_ref().map(|(epoch, _)| epoch.number) < given {
-        world.complain(format!("a power cut loses epoch {given:?}"));
+    let (rolled_back, mut epoch_history) = (super::power_cuts::roll_back_to_epoch(world), world.epoch_history.lock());
+    let given = epoch_history.made.iter().map(|(epoch, ..)| epoch.number).max();
+    if rolled_back.as_ref().map(|(epoch, _)| epoch.number) < given {
+        world.report_failure(format!("a power cut loses epoch {given:?}"));
     }
-    if let Some((epoch, rows)) = gone_back {
-        chronicle.rows.extend(rows.into_iter().map(|(key, value)| (epoch.at, key, value)));
+    if let Some((epoch, rows)) = rolled_back {
+        epoch_history.rows.extend(rows.into_iter().map(|(key, value)| (epoch.at, key, value)));
     }
 }
 
 async fn make(world: &World, coordinator: &Coordinator) -> Result<Option<Epoch>, TxnError> {
     let (sets, asked) = (sets_of(world), world.event());
-    let marked = coordinator.standings(&sets).await?.iter().map(|standing| standing.marked).max().unwrap_or(0);
+    let marked = coordinator.epoch_statuses(&sets).await?.iter().map(|status| status.last_marked).max().unwrap_or(0);
     let mut reader = coordinator.begin(Options::default());
-    if !reader.take_cut(&sets).await? {
+    if !reader.take_global_snapshot(&sets).await? {
         return Ok(None);
     }
     let made = coordinator.make_epoch(&reader, &sets, marked).await?;
     super::trace(|| format!("made: {made:?}"));
-    world.chronicle.lock().made.extend(made.clone().map(|epoch| (epoch, asked, world.event())));
+    world.epoch_history.lock().made.extend(made.clone().map(|epoch| (epoch, asked, world.event())));
     Ok(made)
 }
 
@@ -97,12 +97,12 @@ async fn read(world: &World, coordinator: &Coordinator, epoch: &Epoch) -> Result
     let mut reader = coordinator.begin_at(epoch);
     if world.has(Feature::Batches) {
         let seen = super::batches::read(world, &mut reader, None).await?;
-        world.chronicle.lock().rows.extend(seen.into_iter().map(|(key, value)| (epoch.at, key, value)));
+        world.epoch_history.lock().rows.extend(seen.into_iter().map(|(key, value)| (epoch.at, key, value)));
     }
     for key in world.keys() {
         let (set, bytes) = place(key);
         let value = writer_of(reader.get(set, &[bytes]).await?[0].as_ref());
-        world.chronicle.lock().rows.push((epoch.at, key, value));
+        world.epoch_history.lock().rows.push((epoch.at, key, value));
     }
     scan_stamped(world, &mut reader, epoch.at).await
 }
@@ -120,8 +120,8 @@ async fn scan_stamped(world: &World, reader: &mut Transaction, at: Timestamp) ->
                 reverse: false,
                 rows_max: 4,
                 bytes_max: 1 << 20,
-                program: None,
-                condition: None,
+                pushdown: None,
+                predicate: None,
             };
             let page = reader.scan(set, &range).await?;
             let stamp = |key: &Bytes| key[STAMPED_PREFIX.len()..].first_chunk().map_or(0, |it| u64::from_be_bytes(*it));
@@ -129,7 +129,7 @@ async fn scan_stamped(world: &World, reader: &mut Transaction, at: Timestamp) ->
             next = page.resume;
         }
     }
-    world.chronicle.lock().stamped.push((at, found));
+    world.epoch_history.lock().stamped.push((at, found));
     Ok(())
 }
 
@@ -139,7 +139,7 @@ async fn compare(
     since: Option<Timestamp>,
     epoch: &Epoch,
 ) -> Result<(), TxnError> {
-    for keys in world.keys().chunks(KEYS_A_SET) {
+    for keys in world.keys().chunks(KEYS_PER_SET) {
         let (set, first) = place(keys[0]);
         let (mut start, end, mut changes) = (Some(first), Bytes::from(vec![b'k', set as u8]), Vec::new());
         while let Some(from) = start {
@@ -149,37 +149,37 @@ async fn compare(
         }
         for key in keys {
             let change = changes.iter().find(|change| change.key == place(*key).1);
-            let said = change.map(|change| writer_of((!change.deleted).then_some(&change.value)));
-            world.chronicle.lock().changes.push((since, epoch.at, *key, said));
+            let reported = change.map(|change| writer_of((!change.deleted).then_some(&change.value)));
+            world.epoch_history.lock().changes.push((since, epoch.at, *key, reported));
         }
     }
     Ok(())
 }
 
 /// In a world that is healed: lets all garbage be collected, and then reads what must have been kept.
-pub(crate) async fn read_what_is_kept(world: &World) -> Result<(), String> {
+pub(crate) async fn read_retained_epochs(world: &World) -> Result<(), String> {
     let coordinator = world.coordinator_of(0);
     let mut kept = BTreeMap::new();
     tokio::time::sleep(Duration::from_millis(*world.rng.pick(&[200, 2000]))).await;
     for set in &world.sets {
-        (0..set.replicas()).for_each(|seat| set.flush(seat));
-        let found = persist(async || coordinator.find_epochs(set.set, Selection::Newest(2)).await).await?;
+        (0..set.replicas()).for_each(|replica| set.flush(replica));
+        let found = retry_until_ok(async || coordinator.find_epochs(set.set, EpochSelector::Newest(2)).await).await?;
         kept.extend(found.into_iter().map(|epoch| (epoch.number, epoch)));
     }
-    let (mut kept, made) = (Vec::from_iter(kept.into_values().rev().take(2)), world.chronicle.lock().made.clone());
+    let (mut kept, made) = (Vec::from_iter(kept.into_values().rev().take(2)), world.epoch_history.lock().made.clone());
     if made.iter().any(|(epoch, ..)| kept.first().is_none_or(|newest| newest.number < epoch.number)) {
         return Err("an epoch that was given out is not found".into());
     }
-    kept.extend(world.chronicle.lock().held.iter().cloned());
+    kept.extend(world.epoch_history.lock().held.iter().cloned());
     for epoch in &kept {
         let since = Some(world.rng.pick(&kept).at).filter(|since| *since < epoch.at);
-        persist(async || read(world, &coordinator, epoch).await).await?;
-        persist(async || compare(world, &coordinator, since, epoch).await).await?;
+        retry_until_ok(async || read(world, &coordinator, epoch).await).await?;
+        retry_until_ok(async || compare(world, &coordinator, since, epoch).await).await?;
     }
     Ok(())
 }
 
-async fn persist<T>(attempt: impl AsyncFn() -> Result<T, TxnError>) -> Result<T, String> {
+async fn retry_until_ok<T>(attempt: impl AsyncFn() -> Result<T, TxnError>) -> Result<T, String> {
     loop {
         match attempt().await {
             Ok(result) => return Ok(result),
@@ -189,9 +189,9 @@ async fn persist<T>(attempt: impl AsyncFn() -> Result<T, TxnError>) -> Result<T,
     }
 }
 
-impl Chronicle {
+impl EpochHistory {
     /// `committed`: the timestamp of each transaction that the logs have.
-    pub(crate) fn verdict(&self, history: &[Record], committed: &BTreeMap<u32, BTreeSet<u64>>) -> Result<(), String> {
+    pub(crate) fn check(&self, history: &[Record], committed: &BTreeMap<u32, BTreeSet<u64>>) -> Result<(), String> {
         let stamp = |record: &Record| committed.get(&record.txn).and_then(BTreeSet::first).copied();
         let value_at = |at: Timestamp, key: Key| {
             let writes = history.iter().filter_map(|record| Some((stamp(record)?, *record.writes.get(&key)?)));
@@ -203,7 +203,7 @@ impl Chronicle {
                 return Err(format!("{epoch:?} and {other:?} disagree about their order"));
             }
             for (record, stamp) in history.iter().filter_map(|record| Some((record, stamp(record)?))) {
-                let is_before = record.told == Told::Committed && record.respond < *asked;
+                let is_before = record.result == ClientResult::Committed && record.respond < *asked;
                 if (is_before && stamp > epoch.at.0) || (record.invoke > *given && stamp <= epoch.at.0) {
                     return Err(format!("transaction {} lies on the wrong side of {epoch:?}", record.txn));
                 }
@@ -219,10 +219,10 @@ impl Chronicle {
                 return Err(format!("the stamped rows at {at:?} are not those of the commits until then: {found:?}"));
             }
         }
-        for (since, at, key, said) in &self.changes {
+        for (since, at, key, reported) in &self.changes {
             let (before, after) = (since.and_then(|since| value_at(since, *key)), value_at(*at, *key));
-            if *said != (before != after).then_some(after) {
-                return Err(format!("{key} went from {before:?} to {after:?} until {at:?}, but {said:?} was said"));
+            if *reported != (before != after).then_some(after) {
+                return Err(format!("{key} went from {before:?} to {after:?} until {at:?}, but {reported:?} was said"));
             }
         }
         Ok(())

@@ -12,7 +12,7 @@ pub(crate) type Key = usize;
 pub(crate) type Value = Option<u32>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Told {
+pub(crate) enum ClientResult {
     Committed,
     Refused,
     /// Unknown, or its client never got an answer.
@@ -25,28 +25,28 @@ pub(crate) struct Record {
     pub(crate) txn: u32,
     pub(crate) invoke: u64,
     pub(crate) respond: u64,
-    pub(crate) told: Told,
+    pub(crate) result: ClientResult,
     /// First value seen of each key, own writes left out; a scan reads each key of its range.
     pub(crate) reads: BTreeMap<Key, Value>,
     /// Keys it was told to exist (23505).
     pub(crate) exists: BTreeSet<Key>,
     /// Keys of which a search has told it only that they do not [meet](meets) the condition.
-    pub(crate) unmet: BTreeSet<Key>,
+    pub(crate) non_matching: BTreeSet<Key>,
     pub(crate) writes: BTreeMap<Key, Value>,
 }
 
 /// The condition of all searches.
-pub(crate) fn meets(value: Value) -> bool {
+pub(crate) fn matches_predicate(value: Value) -> bool {
     value.is_some_and(|writer| writer % 2 == 1)
 }
 
 impl Record {
     /// Whether a state explains everything it was told.
-    fn fits(&self, state: &[Value]) -> bool {
-        self.told != Told::Committed
+    fn is_explained_by(&self, state: &[Value]) -> bool {
+        self.result != ClientResult::Committed
             || (self.reads.iter().all(|(&k, v)| state[k] == *v)
                 && self.exists.iter().all(|&k| state[k].is_some())
-                && !self.unmet.iter().any(|&k| meets(state[k])))
+                && !self.non_matching.iter().any(|&k| matches_predicate(state[k])))
     }
 
     /// Whether one of the writes of `other` would explain something that this transaction was told.
@@ -54,17 +54,20 @@ impl Record {
         other.writes.iter().any(|(key, value)| {
             self.reads.get(key) == Some(value)
                 || (self.exists.contains(key) && value.is_some())
-                || (self.unmet.contains(key) && !meets(*value))
+                || (self.non_matching.contains(key) && !matches_predicate(*value))
         })
     }
 }
 
 pub(crate) fn strictly_serializable(history: &[Record], keys: usize) -> bool {
-    let counts = |t: &&Record| t.told == Told::Committed || (t.told == Told::Unknown && !t.writes.is_empty());
+    let counts = |t: &&Record| {
+        t.result == ClientResult::Committed || (t.result == ClientResult::Unknown && !t.writes.is_empty())
+    };
     let txns: Vec<&Record> = history.iter().filter(counts).collect();
     assert!(txns.len() <= 128, "the search is exponential");
-    let must = (0..txns.len()).filter(|&i| txns[i].told == Told::Committed).fold(0u128, |m, i| m | 1 << i);
-    let end: Vec<u64> = txns.iter().map(|t| if t.told == Told::Committed { t.respond } else { u64::MAX }).collect();
+    let must = (0..txns.len()).filter(|&i| txns[i].result == ClientResult::Committed).fold(0u128, |m, i| m | 1 << i);
+    let end: Vec<u64> =
+        txns.iter().map(|t| if t.result == ClientResult::Committed { t.respond } else { u64::MAX }).collect();
     // An unknown transaction helps only while a committed one that may observe it is left. Without this rule the search
     // tries all subsets of the unknown ones, of which a lost set leaves dozens.
     let observers = |t: &Record| (0..txns.len()).filter(|&i| txns[i].may_observe(t)).fold(0u128, |m, i| m | 1 << i);
@@ -85,7 +88,7 @@ pub(crate) fn strictly_serializable(history: &[Record], keys: usize) -> bool {
             let t = txns[i];
             // Somebody else had answered before it began, so that one goes first.
             let too_early = t.invoke > bound;
-            if too_early || needed_by[i] & !done == 0 || !t.fits(&state) {
+            if too_early || needed_by[i] & !done == 0 || !t.is_explained_by(&state) {
                 continue;
             }
             let mut next = state.clone();
@@ -117,7 +120,7 @@ pub(crate) fn timestamp_order_is_serial(
     let mut state: Vec<Value> = vec![None; keys];
     for group in order.chunk_by(|a, b| a.0 == b.0) {
         for (_, t) in group {
-            if !t.fits(&state) {
+            if !t.is_explained_by(&state) {
                 return false;
             }
         }
@@ -134,15 +137,15 @@ pub(crate) fn timestamp_order_is_serial(
 mod tests {
     use super::*;
 
-    fn record(txn: u32, at: (u64, u64), told: Told, reads: &[(Key, Value)], writes: &[(Key, Value)]) -> Record {
+    fn record(txn: u32, at: (u64, u64), told: ClientResult, reads: &[(Key, Value)], writes: &[(Key, Value)]) -> Record {
         Record {
             txn,
             invoke: at.0,
             respond: at.1,
-            told,
+            result: told,
             reads: reads.iter().copied().collect(),
             exists: BTreeSet::new(),
-            unmet: BTreeSet::new(),
+            non_matching: BTreeSet::new(),
             writes: writes.iter().copied().collect(),
         }
     }
@@ -150,8 +153,8 @@ mod tests {
     #[test]
     fn write_skew_is_found() {
         let history = [
-            record(1, (0, 10), Told::Committed, &[(0, None), (1, None)], &[(0, Some(1))]),
-            record(2, (0, 10), Told::Committed, &[(0, None), (1, None)], &[(1, Some(2))]),
+            record(1, (0, 10), ClientResult::Committed, &[(0, None), (1, None)], &[(0, Some(1))]),
+            record(2, (0, 10), ClientResult::Committed, &[(0, None), (1, None)], &[(1, Some(2))]),
         ];
         assert!(!strictly_serializable(&history, 2));
         assert!(strictly_serializable(&history[..1], 2));
@@ -161,8 +164,8 @@ mod tests {
     fn a_stale_read_is_found_by_real_time_alone() {
         let late = |at| {
             [
-                record(1, (0, 5), Told::Committed, &[], &[(0, Some(1))]),
-                record(2, at, Told::Committed, &[(0, None)], &[]),
+                record(1, (0, 5), ClientResult::Committed, &[], &[(0, Some(1))]),
+                record(2, at, ClientResult::Committed, &[(0, None)], &[]),
             ]
         };
         assert!(strictly_serializable(&late((4, 8)), 1));
@@ -171,27 +174,27 @@ mod tests {
 
     #[test]
     fn an_unknown_transaction_may_have_happened_or_not_but_not_both() {
-        let unknown = record(1, (0, 5), Told::Unknown, &[], &[(0, Some(1))]);
-        let read = |txn, at, v| record(txn, at, Told::Committed, &[(0, v)], &[]);
+        let unknown = record(1, (0, 5), ClientResult::Unknown, &[], &[(0, Some(1))]);
+        let read = |txn, at, v| record(txn, at, ClientResult::Committed, &[(0, v)], &[]);
         assert!(strictly_serializable(&[unknown.clone(), read(2, (6, 7), None)], 1));
         assert!(strictly_serializable(&[unknown.clone(), read(2, (6, 7), None), read(3, (8, 9), Some(1))], 1));
         assert!(!strictly_serializable(&[unknown, read(2, (6, 7), Some(1)), read(3, (8, 9), None)], 1));
     }
 
     #[test]
-    fn unknown_transactions_that_nobody_observes_cost_no_search() {
+    fn unobserved_unknown_transactions_cost_no_search() {
         let mut history =
-            Vec::from_iter((1..=60).map(|txn| record(txn, (0, 5), Told::Unknown, &[], &[(0, Some(txn))])));
-        history.push(record(61, (6, 7), Told::Committed, &[(0, Some(30))], &[]));
+            Vec::from_iter((1..=60).map(|txn| record(txn, (0, 5), ClientResult::Unknown, &[], &[(0, Some(txn))])));
+        history.push(record(61, (6, 7), ClientResult::Committed, &[(0, Some(30))], &[]));
         assert!(strictly_serializable(&history, 1));
-        history.push(record(62, (8, 9), Told::Committed, &[(0, None)], &[]));
+        history.push(record(62, (8, 9), ClientResult::Committed, &[(0, None)], &[]));
         assert!(!strictly_serializable(&history, 1));
     }
 
     #[test]
     fn refused_transactions_left_no_trace() {
-        let refused = record(1, (0, 5), Told::Refused, &[], &[(0, Some(1))]);
-        let read = record(2, (6, 7), Told::Committed, &[(0, Some(1))], &[]);
+        let refused = record(1, (0, 5), ClientResult::Refused, &[], &[(0, Some(1))]);
+        let read = record(2, (6, 7), ClientResult::Committed, &[(0, Some(1))], &[]);
         assert!(!strictly_serializable(&[refused, read], 1));
     }
 }

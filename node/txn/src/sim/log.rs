@@ -23,7 +23,7 @@ pub(crate) struct SimSet {
     rng: Arc<Rng>,
     state: Mutex<SetState>,
     /// Every deposed leader proves that it leads (the rule that it must not is left out).
-    pub(crate) false_proofs: bool,
+    pub(crate) false_quorum_checks: bool,
 }
 
 struct SetState {
@@ -33,12 +33,12 @@ struct SetState {
     log: Vec<AppliedEntry>,
     /// What the first replica to apply each entry answered.
     replies: Vec<Vec<Bytes>>,
-    flight: VecDeque<(Bytes, ProposalSender)>,
-    seats: Vec<Seat>,
+    in_flight: VecDeque<(Bytes, ProposalSender)>,
+    replicas: Vec<SimReplica>,
     /// Nothing is committed for now: the majority is away.
     pub(crate) stalled: bool,
     /// And it has been away for so long that the log takes nothing any more.
-    refuses: bool,
+    rejects_proposals: bool,
 }
 
 /// A process of a replica.
@@ -61,70 +61,77 @@ impl Process {
 }
 
 /// A replica.
-struct Seat {
+struct SimReplica {
     running: Option<Process>,
     /// Counts its processes. What an earlier one still does has no effect.
     process: usize,
     /// Replies of entries up to this are unknown: the store had them when the process began.
-    known: usize,
+    applied_at_start: usize,
     /// Entries of the log handed to it.
     applied: usize,
     /// The term in which it believes to lead.
     leads: Option<Term>,
     /// Proposals it will never hear of again.
-    limbo: Vec<ProposalSender>,
+    lost_proposals: Vec<ProposalSender>,
 }
 
 /// The log as one process of a replica sees it.
-pub(crate) struct SeatLog {
+pub(crate) struct SimReplicaLog {
     set: Weak<SimSet>,
-    seat: usize,
+    replica: usize,
     process: usize,
 }
 
 impl SimSet {
     /// A set without leader; the elements are seated next.
-    pub(crate) fn new(set: SetId, replicas: usize, rng: Arc<Rng>, false_proofs: bool) -> Arc<Self> {
-        let seat = |_| Seat { running: None, process: 0, known: 0, applied: 0, leads: None, limbo: Vec::new() };
+    pub(crate) fn new(set: SetId, replicas: usize, rng: Arc<Rng>, false_quorum_checks: bool) -> Arc<Self> {
+        let replica = |_| SimReplica {
+            running: None,
+            process: 0,
+            applied_at_start: 0,
+            applied: 0,
+            leads: None,
+            lost_proposals: Vec::new(),
+        };
         let state = SetState {
             term: 0,
             leader: 0,
             log: Vec::new(),
             replies: Vec::new(),
-            flight: VecDeque::new(),
-            seats: (0..replicas).map(seat).collect(),
+            in_flight: VecDeque::new(),
+            replicas: (0..replicas).map(replica).collect(),
             stalled: false,
-            refuses: false,
+            rejects_proposals: false,
         };
-        Arc::new(SimSet { set, rng, state: Mutex::new(state), false_proofs })
+        Arc::new(SimSet { set, rng, state: Mutex::new(state), false_quorum_checks })
     }
 
     /// Begins a process of a replica: `open` makes its element, over what is left of its disk.
-    pub(crate) fn start(self: &Arc<Self>, seat: usize, open: impl FnOnce(Arc<SeatLog>) -> Arc<ReplicaSet>) {
-        self.step_down(seat);
+    pub(crate) fn start(self: &Arc<Self>, replica: usize, open: impl FnOnce(Arc<SimReplicaLog>) -> Arc<ReplicaSet>) {
+        self.step_down(replica);
         let process = {
             let mut state = self.state.lock();
-            let seat = &mut state.seats[seat];
-            if let Some(old) = seat.running.take() {
+            let replica = &mut state.replicas[replica];
+            if let Some(old) = replica.running.take() {
                 old.death.close();
             }
-            seat.process += 1;
-            seat.process
+            replica.process += 1;
+            replica.process
         };
-        let element = open(Arc::new(SeatLog { set: Arc::downgrade(self), seat, process }));
+        let element = open(Arc::new(SimReplicaLog { set: Arc::downgrade(self), replica, process }));
         let flushed =
             element.raft_state().map_or(0, |state| u64::from_be_bytes(state[..].try_into().expect("an index")));
         let mut state = self.state.lock();
-        state.seats[seat].applied = flushed as usize;
-        state.seats[seat].known = element.applied() as usize;
-        state.seats[seat].running = Some(Process { element, death: Arc::new(Semaphore::new(0)) });
+        state.replicas[replica].applied = flushed as usize;
+        state.replicas[replica].applied_at_start = element.applied() as usize;
+        state.replicas[replica].running = Some(Process { element, death: Arc::new(Semaphore::new(0)) });
     }
 
     /// The log of one copy: the committed one, less `behind` entries or with `ahead` of the commands in flight.
     pub(crate) fn copy(&self, behind: usize, ahead: usize) -> Vec<AppliedEntry> {
         let state = self.state.lock();
         let mut log = state.log[..state.log.len().saturating_sub(behind)].to_vec();
-        for (command, _) in state.flight.iter().take(if behind == 0 { ahead } else { 0 }) {
+        for (command, _) in state.in_flight.iter().take(if behind == 0 { ahead } else { 0 }) {
             log.push(AppliedEntry { index: log.len() as u64 + 1, term: state.term, commands: vec![command.clone()] });
         }
         log
@@ -138,20 +145,20 @@ impl SimSet {
 
     /// What its running elements count of what the protocol excludes.
     pub(crate) fn violations(&self) -> u64 {
-        let running: Vec<_> = self.state.lock().seats.iter().filter_map(|seat| seat.running.clone()).collect();
+        let running: Vec<_> = self.state.lock().replicas.iter().filter_map(|replica| replica.running.clone()).collect();
         running.iter().map(|process| process.element.violations()).sum()
     }
 
-    pub(crate) fn process(&self, seat: usize) -> Process {
-        self.state.lock().seats[seat].running.clone().expect("elements are seated at the start")
+    pub(crate) fn process(&self, replica: usize) -> Process {
+        self.state.lock().replicas[replica].running.clone().expect("elements are seated at the start")
     }
 
-    pub(crate) fn element(&self, seat: usize) -> Arc<ReplicaSet> {
-        self.process(seat).element
+    pub(crate) fn element(&self, replica: usize) -> Arc<ReplicaSet> {
+        self.process(replica).element
     }
 
     pub(crate) fn replicas(&self) -> usize {
-        self.state.lock().seats.len()
+        self.state.lock().replicas.len()
     }
 
     pub(crate) fn leader(&self) -> usize {
@@ -167,24 +174,26 @@ impl SimSet {
     }
 
     pub(crate) fn in_flight(&self) -> usize {
-        self.state.lock().flight.len()
+        self.state.lock().in_flight.len()
     }
 
     /// Seats that believe to lead and do not.
     pub(crate) fn deposed(&self) -> Vec<usize> {
         let state = self.state.lock();
-        (0..state.seats.len()).filter(|seat| *seat != state.leader && state.seats[*seat].leads.is_some()).collect()
+        (0..state.replicas.len())
+            .filter(|replica| *replica != state.leader && state.replicas[*replica].leads.is_some())
+            .collect()
     }
 
     pub(crate) fn stall(&self, stalled: bool) {
         let mut state = self.state.lock();
-        (state.stalled, state.refuses) = (stalled, false);
+        (state.stalled, state.rejects_proposals) = (stalled, false);
     }
 
     /// Takes no proposals until the majority is back.
-    pub(crate) fn refuse(&self) {
+    pub(crate) fn reject_proposals(&self) {
         let mut state = self.state.lock();
-        state.refuses = state.stalled;
+        state.rejects_proposals = state.stalled;
     }
 
     pub(crate) fn stalled(&self) -> bool {
@@ -202,12 +211,12 @@ impl SimSet {
     pub(crate) fn commit(&self, commands: usize, lost: bool) {
         let (leader, senders) = {
             let mut state = self.state.lock();
-            if state.stalled || state.flight.is_empty() {
+            if state.stalled || state.in_flight.is_empty() {
                 return;
             }
             let (term, leader) = (state.term, state.leader);
-            let n = commands.min(state.flight.len());
-            let (commands, senders): (Vec<_>, Vec<_>) = state.flight.drain(..n).unzip();
+            let n = commands.min(state.in_flight.len());
+            let (commands, senders): (Vec<_>, Vec<_>) = state.in_flight.drain(..n).unzip();
             state.append(term, commands);
             (leader, senders)
         };
@@ -222,44 +231,44 @@ impl SimSet {
     }
 
     /// A replica applies up to so many entries.
-    pub(crate) fn catch_up(&self, seat: usize, most: usize) -> Vec<Vec<Bytes>> {
+    pub(crate) fn catch_up(&self, replica: usize, most: usize) -> Vec<Vec<Bytes>> {
         let mut replies = Vec::new();
         for _ in 0..most {
             let (element, entry) = {
                 let mut state = self.state.lock();
-                let at = state.seats[seat].applied;
+                let at = state.replicas[replica].applied;
                 let Some(entry) = state.log.get(at).cloned() else { break };
-                state.seats[seat].applied += 1;
-                let running = state.seats[seat].running.as_ref().expect("elements are seated");
+                state.replicas[replica].applied += 1;
+                let running = state.replicas[replica].running.as_ref().expect("elements are seated");
                 (Arc::clone(&running.element), entry)
             };
             let index = entry.index as usize;
             let raft_state = Bytes::copy_from_slice(&entry.index.to_be_bytes());
-            let answers = element.apply(&[entry], raft_state).expect("the simulated log breaks no invariant");
-            let [answers] = answers.try_into().expect("one entry, one list of replies");
+            let responses = element.apply(&[entry], raft_state).expect("the simulated log breaks no invariant");
+            let [responses] = responses.try_into().expect("one entry, one list of replies");
             let mut state = self.state.lock();
             match state.replies.get(index - 1) {
-                Some(_) if index <= state.seats[seat].known => {}
-                Some(others) => assert_eq!(*others, answers, "replicas answer differently at entry {index}"),
+                Some(_) if index <= state.replicas[replica].applied_at_start => {}
+                Some(others) => assert_eq!(*others, responses, "replicas answer differently at entry {index}"),
                 None => {
-                    for (command, answer) in state.log[index - 1].commands.iter().zip(&answers) {
+                    for (command, response) in state.log[index - 1].commands.iter().zip(&responses) {
                         super::trace(|| {
-                            let command = crate::command::Logged::decode(command.clone());
-                            let answer = crate::command::Applied::decode(answer.clone());
-                            format!("  = set {} applies {index}: {command:?} -> {answer:?}", self.set)
+                            let command = crate::command::LoggedCommand::decode(command.clone());
+                            let response = crate::command::ApplyResult::decode(response.clone());
+                            format!("  = set {} applies {index}: {command:?} -> {response:?}", self.set)
                         });
                     }
-                    state.replies.push(answers.clone());
+                    state.replies.push(responses.clone());
                 }
             }
-            replies.push(answers);
+            replies.push(responses);
         }
         replies
     }
 
     /// Flushes a replica's store; what comes later is lost if its process dies.
-    pub(crate) fn flush(&self, seat: usize) {
-        self.element(seat).flush().expect("a store in memory can be flushed");
+    pub(crate) fn flush(&self, replica: usize) {
+        self.element(replica).flush().expect("a store in memory can be flushed");
     }
 
     /// Another replica takes over, with the first `keep` proposals in flight; the old leader goes on believing.
@@ -267,12 +276,12 @@ impl SimSet {
         let old = {
             let mut state = self.state.lock();
             let (term, old) = (state.term, state.leader);
-            let keep = keep.min(state.flight.len());
-            let (kept, limbo): (Vec<_>, Vec<_>) = state.flight.drain(..).unzip();
+            let keep = keep.min(state.in_flight.len());
+            let (kept, lost_proposals): (Vec<_>, Vec<_>) = state.in_flight.drain(..).unzip();
             for command in kept.into_iter().take(keep) {
                 state.append(term, vec![command]);
             }
-            state.seats[old].limbo.extend(limbo);
+            state.replicas[old].lost_proposals.extend(lost_proposals);
             state.term += 1;
             state.leader = to;
             old
@@ -290,37 +299,37 @@ impl SimSet {
             term
         };
         self.catch_up(to, usize::MAX);
-        self.state.lock().seats[to].leads = Some(term);
+        self.state.lock().replicas[to].leads = Some(term);
         self.element(to).became_leader(term);
     }
 
     /// A deposed leader learns that it is one.
-    pub(crate) fn step_down(&self, seat: usize) {
-        let (running, limbo) = {
+    pub(crate) fn step_down(&self, replica: usize) {
+        let (running, lost_proposals) = {
             let mut state = self.state.lock();
-            if state.seats[seat].leads.take().is_none() {
+            if state.replicas[replica].leads.take().is_none() {
                 return;
             }
-            (state.seats[seat].running.clone(), std::mem::take(&mut state.seats[seat].limbo))
+            (state.replicas[replica].running.clone(), std::mem::take(&mut state.replicas[replica].lost_proposals))
         };
-        drop(limbo);
+        drop(lost_proposals);
         if let Some(running) = running {
             running.element.lost_leadership();
         }
     }
 
     /// The vote that a replica holds: for itself while it believes to lead, else for the newest leader.
-    pub(crate) fn voucher(&self, seat: usize) -> Voucher {
+    pub(crate) fn voucher(&self, replica: usize) -> Voucher {
         let state = self.state.lock();
-        let (leader, term) = state.seats[seat].leads.map_or((state.leader, state.term), |term| (seat, term));
-        Voucher { voter: seat as u64, leader: leader as u64, term }
+        let (leader, term) = state.replicas[replica].leads.map_or((state.leader, state.term), |term| (replica, term));
+        Voucher { voter: replica as u64, leader: leader as u64, term }
     }
 
-    fn leads(&self, log: &SeatLog, term: Term) -> bool {
+    fn leads(&self, log: &SimReplicaLog, term: Term) -> bool {
         let state = self.state.lock();
-        let seat = &state.seats[log.seat];
-        let lives = !state.stalled && seat.process == log.process;
-        lives && state.leader == log.seat && state.term == term && seat.leads == Some(term)
+        let replica = &state.replicas[log.replica];
+        let lives = !state.stalled && replica.process == log.process;
+        lives && state.leader == log.replica && state.term == term && replica.leads == Some(term)
     }
 }
 
@@ -332,48 +341,48 @@ impl SetState {
 }
 
 #[async_trait]
-impl ReplicaLog for SeatLog {
+impl ReplicaLog for SimReplicaLog {
     fn term(&self) -> Option<Term> {
         let set = self.set.upgrade()?;
         let state = set.state.lock();
-        let seat = &state.seats[self.seat];
-        seat.leads.filter(|_| seat.process == self.process)
+        let replica = &state.replicas[self.replica];
+        replica.leads.filter(|_| replica.process == self.process)
     }
 
     fn propose(&self, command: Bytes) -> Proposal {
         let (sender, proposal) = Proposal::channel();
         let Some(set) = self.set.upgrade() else { return proposal };
         let mut state = set.state.lock();
-        let (leader, term, refuses) = (state.leader, state.term, state.refuses);
-        let seat = &mut state.seats[self.seat];
-        if seat.process != self.process {
+        let (leader, term, refuses) = (state.leader, state.term, state.rejects_proposals);
+        let replica = &mut state.replicas[self.replica];
+        if replica.process != self.process {
             return proposal;
         }
         if refuses {
-            sender.not_taken();
+            sender.rejected();
             return proposal;
         }
-        if leader == self.seat && seat.leads == Some(term) {
-            state.flight.push_back((command, sender));
-        } else if seat.leads.is_some() {
-            seat.limbo.push(sender);
+        if leader == self.replica && replica.leads == Some(term) {
+            state.in_flight.push_back((command, sender));
+        } else if replica.leads.is_some() {
+            replica.lost_proposals.push(sender);
         }
         proposal
     }
 
     /// Also after it was deposed, as long as it has not heard of that.
-    fn is_proved_by(&self, term: Term, Voucher { voter, leader, term: vouched }: Voucher) -> bool {
-        self.term() == Some(term) && (leader, vouched) == (self.seat as u64, term) && voter != leader
+    fn is_confirmed_by(&self, term: Term, Voucher { voter, leader, term: vouched }: Voucher) -> bool {
+        self.term() == Some(term) && (leader, vouched) == (self.replica as u64, term) && voter != leader
     }
 
-    async fn prove(&self, term: Term) -> bool {
+    async fn check_quorum(&self, term: Term) -> bool {
         let Some(wait) = self.set.upgrade().map(|set| set.rng.ms(0, 4)) else { return false };
         tokio::time::sleep(wait).await;
         let Some(set) = self.set.upgrade() else { return false };
         if set.leads(self, term) {
             return true;
         }
-        if set.false_proofs {
+        if set.false_quorum_checks {
             return true;
         }
         // A deposed leader waits for answers that do not come.

@@ -10,13 +10,13 @@
 mod batches;
 mod canaries;
 mod epochs;
+mod guards;
 mod history;
-mod levels;
+mod isolation;
 mod log;
 mod moves;
 mod mutexes;
 mod network;
-mod parents;
 mod power_cuts;
 pub(crate) mod rng;
 mod round_trips;
@@ -25,7 +25,7 @@ mod step;
 mod workload;
 mod world;
 
-use world::{Broken, Feature, World};
+use world::{Feature, SimFaults, World};
 
 /// Whether to print what happens.
 static TRACE: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
@@ -46,12 +46,12 @@ fn runtime() -> tokio::runtime::Runtime {
 }
 
 /// What a seed leads to: how many transactions were committed, refused and unknown, or what is wrong and the history.
-fn run(seed: u64, broken: &Broken, features: Option<&[Feature]>) -> Result<[usize; 3], (String, String)> {
+fn run(seed: u64, faults: &SimFaults, features: Option<&[Feature]>) -> Result<[usize; 3], (String, String)> {
     let runtime = runtime();
     runtime.block_on(async {
-        let world = World::new(seed, broken.clone(), features);
+        let world = World::new(seed, faults.clone(), features);
         let result = world.run().await;
-        result.map(|()| world.tally()).map_err(|why| (why, world.story()))
+        result.map(|()| world.tally()).map_err(|why| (why, world.failure_report()))
     })
 }
 
@@ -63,14 +63,14 @@ fn number(variable: &str) -> Option<u64> {
 fn random_grids_are_strictly_serializable() {
     if let Some(seed) = number("QUORATE_SEED") {
         TRACE.store(true, std::sync::atomic::Ordering::Relaxed);
-        let result = run(seed, &Broken::default(), None);
+        let result = run(seed, &SimFaults::default(), None);
         assert!(result.is_ok(), "seed {seed}: {}\n{}", result.clone().unwrap_err().0, result.unwrap_err().1);
         return;
     }
     let first = number("QUORATE_FIRST").unwrap_or(1);
     let mut sum = [0; 3];
     for seed in first..first + number("QUORATE_RUNS").unwrap_or(500) {
-        match run(seed, &Broken::default(), None) {
+        match run(seed, &SimFaults::default(), None) {
             Ok(tally) => sum.iter_mut().zip(tally).for_each(|(sum, n)| *sum += n),
             Err((why, story)) => panic!("QUORATE_SEED={seed}: {why}\n{story}"),
         }
@@ -83,15 +83,15 @@ fn random_grids_are_strictly_serializable() {
 /// In this run a guard is granted by a leader, and the next lock by its deposed predecessor.
 #[test]
 fn a_lock_from_a_deposed_leader_is_requested_again() {
-    assert_eq!(run(6744, &Broken::default(), None).map(drop), Ok(()));
+    assert_eq!(run(6744, &SimFaults::default(), None).map(drop), Ok(()));
 }
 
 /// In this run no leader lasts long enough to resolve a transaction in doubt, until the world is healed.
 #[test]
 fn a_wait_for_a_transaction_in_doubt_ends_once_a_leader_lasts() {
     runtime().block_on(async {
-        let world = World::new(12265, Broken::default(), None);
-        assert_eq!(world.run().await, Ok(()), "{}", world.story());
+        let world = World::new(12265, SimFaults::default(), None);
+        assert_eq!(world.run().await, Ok(()), "{}", world.failure_report());
         let healed_early = world.healed_early.load(std::sync::atomic::Ordering::Relaxed);
         assert!(healed_early, "this seed no longer keeps a transaction in doubt: find another");
     });
@@ -101,9 +101,9 @@ fn a_wait_for_a_transaction_in_doubt_ends_once_a_leader_lasts() {
 fn a_seed_leads_to_the_same_history_every_time() {
     let story = |seed| {
         runtime().block_on(async {
-            let world = World::new(seed, Broken::default(), None);
+            let world = World::new(seed, SimFaults::default(), None);
             let result = world.run().await;
-            format!("{result:?}\n{}", world.story())
+            format!("{result:?}\n{}", world.failure_report())
         })
     };
     for seed in 1..20 {

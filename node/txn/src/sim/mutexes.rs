@@ -7,17 +7,17 @@ use std::sync::Arc;
 
 use super::history::Key;
 use super::workload::{Session, place};
-use super::world::{Feature, KEYS_A_SET, World, writer_of};
-use crate::coordinator::{Locked, Locking, Options, TxnError};
+use super::world::{Feature, KEYS_PER_SET, World, writer_of};
+use crate::coordinator::{LockParams, LockResult, Options, TxnError};
 use crate::protocol::LockMode;
 
 const MUTEX: Key = 1;
 /// The keys that the mutex protects: one in its own set, for one-phase commits, and one in another.
-const PROTECTED: [Key; 2] = [0, KEYS_A_SET + 1];
+const PROTECTED: [Key; 2] = [0, KEYS_PER_SET + 1];
 
 /// No other kind of client may run beside these, since it would write the keys without the lock.
 pub(super) async fn transaction(world: &Arc<World>, gateway: usize) {
-    let mut session = Session::begin(world, gateway, Options { queues: true, ..Options::default() });
+    let mut session = Session::begin(world, gateway, Options { detects_deadlocks: true, ..Options::default() });
     if world.has(Feature::NewIds) {
         session.txn.allow_new_id();
     }
@@ -28,16 +28,19 @@ pub(super) async fn transaction(world: &Arc<World>, gateway: usize) {
 /// Returns whether the mutex is held. It is not if it was skipped.
 async fn lock(session: &mut Session, mode: LockMode) -> Result<bool, TxnError> {
     let ((set, key), skip) = (place(MUTEX), session.world.rng.chance(15));
-    let locked = session.txn.lock(set, &[key], Locking { mode, skip, is_explicit: true, ..Locking::default() }).await?;
-    Ok(locked != [Locked::Skipped])
+    let locked = session
+        .txn
+        .lock(set, &[key], LockParams { mode, skip_locked: skip, is_explicit: true, ..LockParams::default() })
+        .await?;
+    Ok(locked != [LockResult::Skipped])
 }
 
 /// Reads as a READ COMMITTED statement does, and takes its time.
 async fn read_in_view(session: &mut Session, key: Key) -> Result<(), TxnError> {
-    let ((set, bytes), mut view) = (place(key), session.txn.view());
+    let ((set, bytes), mut view) = (place(key), session.txn.read_view());
     let rows = session.txn.get_in(&mut view, set, &[bytes]).await?;
     view.validate().await?;
-    session.saw(key, writer_of(rows[0].as_ref()));
+    session.record_read(key, writer_of(rows[0].as_ref()));
     tokio::time::sleep(session.world.rng.ms(0, 60)).await;
     Ok(())
 }

@@ -15,19 +15,19 @@ use super::log::{Process, SimSet};
 use super::rng::Rng;
 use crate::clock::Timestamp;
 use crate::protocol::{
-    Failure, LogIndex, Operation, ReadAnswer, ReadOp, Request, Response, SetId, Succession, Voucher, any_ended,
+    Failure, LogIndex, Operation, ReadOp, ReadResponse, Request, Response, SetId, SetReplacement, Voucher, any_ended,
 };
-use crate::traits::{CallError, LocalReads, Sets};
+use crate::traits::{CallError, LocalReads, SetRouter};
 
 /// How the network behaves, in percent of messages. A healed network does none of it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Weather {
+pub(crate) struct NetworkFaults {
     pub(crate) slow: usize,
     pub(crate) slow_ms: usize,
     pub(crate) not_sent: usize,
     pub(crate) request_lost: usize,
-    pub(crate) answer_lost: usize,
-    pub(crate) twice: usize,
+    pub(crate) response_lost: usize,
+    pub(crate) duplicated: usize,
     /// Of messages to a set with a deposed leader: how many it gets.
     pub(crate) to_deposed: usize,
     /// Messages carry the sender's clock, as real ones do; without, the clocks of the sets have nothing to do with each other.
@@ -37,20 +37,20 @@ pub(crate) struct Weather {
 #[derive(Debug)]
 pub(crate) struct Network {
     pub(crate) rng: Arc<Rng>,
-    pub(crate) weather: Weather,
+    pub(crate) faults: NetworkFaults,
     pub(crate) healed: AtomicBool,
     sets: Vec<Weak<SimSet>>,
     /// Messages that were executed.
     pub(crate) served: AtomicUsize,
-    orders: Mutex<Orders>,
+    scripted: Mutex<ScriptedFaults>,
     /// The sets that have ended, each with when that was decided.
-    pub(crate) successions: Mutex<Vec<(Instant, Succession)>>,
-    ports: AtomicUsize,
+    pub(crate) set_replacements: Mutex<Vec<(Instant, SetReplacement)>>,
+    router_count: AtomicUsize,
 }
 
 /// What a script has ordered.
 #[derive(Debug, Default)]
-struct Orders {
+struct ScriptedFaults {
     /// A script runs: nothing is left to chance.
     directed: bool,
     rules: Vec<Rule>,
@@ -65,46 +65,50 @@ struct Orders {
 pub(crate) struct Rule {
     set: SetId,
     kind: String,
-    fate: Fate,
+    fault: MessageFault,
 }
 
 #[derive(Clone, Debug)]
-enum Fate {
+enum MessageFault {
     /// They stay on their way until the other end is dropped.
     Held(Arc<Semaphore>),
     /// The next one never arrives.
     RequestLost,
     /// The answer to the next one never arrives.
-    AnswerLost,
+    ResponseLost,
 }
 
 impl Rule {
     pub(crate) fn hold(set: SetId, kind: &str) -> Rule {
-        Rule { set, kind: kind.into(), fate: Fate::Held(Arc::new(Semaphore::new(0))) }
+        Rule { set, kind: kind.into(), fault: MessageFault::Held(Arc::new(Semaphore::new(0))) }
     }
 
-    pub(crate) fn lose(set: SetId, kind: &str, answer: bool) -> Rule {
-        Rule { set, kind: kind.into(), fate: if answer { Fate::AnswerLost } else { Fate::RequestLost } }
+    pub(crate) fn lose(set: SetId, kind: &str, is_response: bool) -> Rule {
+        Rule {
+            set,
+            kind: kind.into(),
+            fault: if is_response { MessageFault::ResponseLost } else { MessageFault::RequestLost },
+        }
     }
 }
 
 fn kind(operation: &Operation) -> String {
-    let text = format!("{:?}", operation.without_claims()).to_lowercase();
+    let text = format!("{:?}", operation.without_required_locks()).to_lowercase();
     text.chars().take_while(|c| c.is_alphanumeric()).collect()
 }
 
 impl Network {
-    pub(crate) fn new(rng: Arc<Rng>, weather: Weather, sets: &[Arc<SimSet>]) -> Arc<Self> {
+    pub(crate) fn new(rng: Arc<Rng>, network_faults: NetworkFaults, sets: &[Arc<SimSet>]) -> Arc<Self> {
         let sets = sets.iter().map(Arc::downgrade).collect();
         Arc::new(Network {
             rng,
-            weather,
+            faults: network_faults,
             healed: AtomicBool::new(false),
             sets,
             served: AtomicUsize::new(0),
-            orders: Mutex::default(),
-            successions: Mutex::default(),
-            ports: AtomicUsize::new(0),
+            scripted: Mutex::default(),
+            set_replacements: Mutex::default(),
+            router_count: AtomicUsize::new(0),
         })
     }
 
@@ -112,24 +116,24 @@ impl Network {
         self.sets[set as usize - 1].upgrade()
     }
 
-    fn rough(&self, percent: usize) -> bool {
+    fn injects_fault(&self, percent: usize) -> bool {
         percent > 0 && !self.healed.load(Ordering::Relaxed) && self.rng.chance(percent)
     }
 
     /// From now on chance plays no part.
     pub(crate) fn directed(&self) {
-        self.orders.lock().directed = true;
+        self.scripted.lock().directed = true;
     }
 
     pub(crate) fn rule(&self, rule: Rule) {
-        self.orders.lock().rules.push(rule);
+        self.scripted.lock().rules.push(rule);
     }
 
     /// Lets go what is held on its way to a set.
     pub(crate) fn release(&self, set: SetId) {
-        self.orders.lock().rules.retain(|rule| {
+        self.scripted.lock().rules.retain(|rule| {
             if rule.set == set
-                && let Fate::Held(gate) = &rule.fate
+                && let MessageFault::Held(gate) = &rule.fault
             {
                 gate.close();
             }
@@ -138,73 +142,73 @@ impl Network {
     }
 
     pub(crate) fn to_deposed(&self, set: SetId, on: bool) {
-        let mut orders = self.orders.lock();
+        let mut scripted = self.scripted.lock();
         if on {
-            orders.to_deposed.insert(set);
+            scripted.to_deposed.insert(set);
         } else {
-            orders.to_deposed.remove(&set);
+            scripted.to_deposed.remove(&set);
         }
     }
 
     /// Delivers the last message that commits or prepares once more.
-    pub(crate) async fn repeat(self: Arc<Self>) {
-        let last = self.orders.lock().last.clone();
+    pub(crate) async fn redeliver_last(self: Arc<Self>) {
+        let last = self.scripted.lock().last.clone();
         if let Some((set, request)) = last {
             self.execute(set, request).await;
         }
     }
 
     /// What was ordered for a message. A loss happens once.
-    fn fate(&self, set: SetId, operation: &Operation) -> Option<Fate> {
-        let mut orders = self.orders.lock();
-        let at = orders.rules.iter().position(|rule| rule.set == set && rule.kind == kind(operation))?;
-        match orders.rules[at].fate.clone() {
-            held @ Fate::Held(_) => Some(held),
+    fn scripted_fault(&self, set: SetId, operation: &Operation) -> Option<MessageFault> {
+        let mut scripted = self.scripted.lock();
+        let at = scripted.rules.iter().position(|rule| rule.set == set && rule.kind == kind(operation))?;
+        match scripted.rules[at].fault.clone() {
+            held @ MessageFault::Held(_) => Some(held),
             lost => {
-                orders.rules.remove(at);
+                scripted.rules.remove(at);
                 Some(lost)
             }
         }
     }
 
-    async fn travel(&self) {
-        if self.orders.lock().directed {
+    async fn delay(&self) {
+        if self.scripted.lock().directed {
             return;
         }
-        let slow = self.rough(self.weather.slow);
-        let most = if slow { self.weather.slow_ms } else { 2 };
+        let slow = self.injects_fault(self.faults.slow);
+        let most = if slow { self.faults.slow_ms } else { 2 };
         tokio::time::sleep(self.rng.ms(0, most)).await;
     }
 
     /// Whom a message for the leader finds.
     fn receiver(&self, set: &SimSet) -> Process {
         let deposed = set.deposed();
-        let ordered = self.orders.lock().to_deposed.contains(&set.set);
-        let seat = if ordered && !deposed.is_empty() {
+        let ordered = self.scripted.lock().to_deposed.contains(&set.set);
+        let replica = if ordered && !deposed.is_empty() {
             deposed[0]
-        } else if !deposed.is_empty() && self.rough(self.weather.to_deposed) {
+        } else if !deposed.is_empty() && self.injects_fault(self.faults.to_deposed) {
             *self.rng.pick(&deposed)
         } else {
             set.leader()
         };
-        set.process(seat)
+        set.process(replica)
     }
 
     async fn execute(self: Arc<Self>, to: SetId, mut request: Request) -> Option<Response> {
-        if !self.weather.clocks {
+        if !self.faults.clocks {
             request.clock = Timestamp::ZERO;
         }
         let process = self.receiver(&*self.set(to)?);
         let number = self.served.fetch_add(1, Ordering::Relaxed);
-        let beat = request.operation == Operation::Heartbeat;
-        if !beat {
+        let is_heartbeat = request.operation == Operation::Heartbeat;
+        if !is_heartbeat {
             super::trace(|| format!("  > {number} to set {to}: {:?}", request.operation));
         }
         let mut response = process.run(process.element.serve(request)).await?;
-        if !beat {
+        if !is_heartbeat {
             super::trace(|| format!("  < {number} from set {to} in {:?}: {:?}", response.term, response.result));
         }
-        if !self.weather.clocks {
+        if !self.faults.clocks {
             response.clock = Timestamp::ZERO;
         }
         Some(response)
@@ -212,7 +216,7 @@ impl Network {
 }
 
 /// Messages that a network may deliver a second time without anybody having sent them again.
-fn may_come_twice(operation: &Operation) -> bool {
+fn may_be_duplicated(operation: &Operation) -> bool {
     matches!(
         operation,
         Operation::Commit { .. }
@@ -227,48 +231,48 @@ fn may_come_twice(operation: &Operation) -> bool {
             | Operation::UnlockKeys { .. }
             | Operation::LockKeys(_)
             | Operation::ReleaseLocks(..)
-            | Operation::Claiming(_)
+            | Operation::WithRequiredLocks(_)
     )
 }
 
 /// The network as one instance uses it.
-pub(crate) struct Port {
+pub(crate) struct SimRouter {
     pub(crate) network: Arc<Network>,
     /// The replica of every set that this instance's gateway reads at.
-    pub(crate) local_seat: Option<usize>,
+    pub(crate) local_replica: Option<usize>,
     /// The rule that a follower answers only what its leader's index covers is left out.
     pub(crate) ignore_index: bool,
     pub(crate) false_leases: bool,
     /// The rule that a vote is read when its request leaves is left out: these were read for the request before.
     pub(crate) early_vouchers: Option<Mutex<BTreeMap<SetId, Voucher>>>,
     /// It has known of so many successions from the start, and hears of later ones so much later.
-    pub(crate) informed: (usize, Duration),
+    pub(crate) replacement_lag: (usize, Duration),
     /// Its outcomes often take much longer than anything else.
-    pub(crate) tardy: bool,
+    pub(crate) delays_outcomes: bool,
 }
 
-impl Port {
+impl SimRouter {
     /// Of an instance without replicas.
-    pub(crate) fn new(network: &Arc<Network>) -> Port {
-        let late = [0, 400, 30, 3000, 5][network.ports.fetch_add(1, Ordering::Relaxed) % 5];
-        let informed = (network.successions.lock().len(), Duration::from_millis(late));
-        Port {
+    pub(crate) fn new(network: &Arc<Network>) -> SimRouter {
+        let late = [0, 400, 30, 3000, 5][network.router_count.fetch_add(1, Ordering::Relaxed) % 5];
+        let informed = (network.set_replacements.lock().len(), Duration::from_millis(late));
+        SimRouter {
             network: Arc::clone(network),
-            local_seat: None,
+            local_replica: None,
             ignore_index: false,
             false_leases: false,
             early_vouchers: None,
-            informed,
-            tardy: false,
+            replacement_lag: informed,
+            delays_outcomes: false,
         }
     }
 }
 
 #[async_trait]
-impl Sets for Port {
+impl SetRouter for SimRouter {
     fn voucher(&self, id: SetId) -> Option<Voucher> {
         let set = self.network.set(id)?;
-        let now = set.voucher(self.local_seat? % set.replicas());
+        let now = set.voucher(self.local_replica? % set.replicas());
         self.early_vouchers.as_ref().map_or(Some(now), |early| early.lock().insert(id, now))
     }
 
@@ -284,31 +288,32 @@ impl Sets for Port {
 
     async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError> {
         let net = &self.network;
-        if any_ended(&self.successions(), &[set]) {
+        if any_ended(&self.set_replacements(), &[set]) {
             return Err(CallError::Unavailable(set));
         }
-        let fate = net.fate(set, &request.operation);
-        if matches!(request.operation.without_claims(), Operation::Commit { .. } | Operation::Prepare { .. }) {
-            net.orders.lock().last = Some((set, request.clone()));
+        let fault = net.scripted_fault(set, &request.operation);
+        if matches!(request.operation.without_required_locks(), Operation::Commit { .. } | Operation::Prepare { .. }) {
+            net.scripted.lock().last = Some((set, request.clone()));
         }
-        if matches!(fate, Some(Fate::RequestLost)) {
+        if matches!(fault, Some(MessageFault::RequestLost)) {
             return Err(CallError::Lost(set));
         }
-        if self.tardy && matches!(request.operation, Operation::Resolve { .. }) && net.rough(50) {
+        if self.delays_outcomes && matches!(request.operation, Operation::Resolve { .. }) && net.injects_fault(50) {
             tokio::time::sleep(net.rng.ms(0, 1000)).await;
         }
-        net.travel().await;
-        if net.rough(net.weather.not_sent) {
+        net.delay().await;
+        if net.injects_fault(net.faults.not_sent) {
             return Err(CallError::NotSent(set));
         }
-        if net.rough(net.weather.request_lost) {
+        if net.injects_fault(net.faults.request_lost) {
             tokio::time::sleep(net.rng.ms(1, 200)).await;
             return Err(CallError::Lost(set));
         }
-        let again = (may_come_twice(&request.operation) && net.rough(net.weather.twice)).then(|| request.clone());
+        let again = (may_be_duplicated(&request.operation) && net.injects_fault(net.faults.duplicated))
+            .then(|| request.clone());
         // Executed also if the caller stops waiting.
         let first = Arc::clone(net);
-        let held = if let Some(Fate::Held(gate)) = &fate { Some(Arc::clone(gate)) } else { None };
+        let held = if let Some(MessageFault::Held(gate)) = &fault { Some(Arc::clone(gate)) } else { None };
         let executed = tokio::spawn(async move {
             if let Some(gate) = held {
                 // Closed when it is released. What is on its way outlives its sender.
@@ -327,32 +332,32 @@ impl Sets for Port {
             response
         });
         let response = executed.await.ok().flatten().ok_or(CallError::Lost(set))?;
-        if matches!(fate, Some(Fate::AnswerLost)) {
+        if matches!(fault, Some(MessageFault::ResponseLost)) {
             return Err(CallError::Lost(set));
         }
-        net.travel().await;
-        if net.rough(net.weather.answer_lost) {
+        net.delay().await;
+        if net.injects_fault(net.faults.response_lost) {
             tokio::time::sleep(net.rng.ms(1, 200)).await;
             return Err(CallError::Lost(set));
         }
         Ok(response)
     }
 
-    fn successions(&self) -> Vec<Succession> {
-        let ((first, late), all) = (self.informed, self.network.successions.lock());
+    fn set_replacements(&self) -> Vec<SetReplacement> {
+        let ((first, late), all) = (self.replacement_lag, self.network.set_replacements.lock());
         let known = all.iter().enumerate().take_while(|(number, (at, _))| *number < first || at.elapsed() >= late);
         known.map(|(_, (_, ended))| *ended).collect()
     }
 
-    fn local(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {
+    fn local_element(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {
         let set = self.network.set(set)?;
-        let process = set.process(self.local_seat? % set.replicas());
+        let process = set.process(self.local_replica? % set.replicas());
         let committed = if self.false_leases { 0 } else { set.committed() };
-        Some(Arc::new(Local { process, ignore_index: self.ignore_index, committed }))
+        Some(Arc::new(SimLocalElement { process, ignore_index: self.ignore_index, committed }))
     }
 }
 
-struct Local {
+struct SimLocalElement {
     process: Process,
     ignore_index: bool,
     /// What a lease would tell it.
@@ -360,7 +365,7 @@ struct Local {
 }
 
 #[async_trait]
-impl LocalReads for Local {
+impl LocalReads for SimLocalElement {
     fn applied(&self) -> LogIndex {
         if self.ignore_index { LogIndex::MAX } else { LocalReads::applied(&*self.process.element) }
     }
@@ -373,11 +378,11 @@ impl LocalReads for Local {
         self.process.element.applied() >= self.committed
     }
 
-    async fn reached(&self, index: LogIndex, limit: Duration) -> bool {
-        self.process.run(LocalReads::reached(&*self.process.element, index, limit)).await.unwrap_or(false)
+    async fn wait_applied(&self, index: LogIndex, limit: Duration) -> bool {
+        self.process.run(LocalReads::wait_applied(&*self.process.element, index, limit)).await.unwrap_or(false)
     }
 
-    fn read(&self, at: Timestamp, cut: bool, reads: &[ReadOp]) -> Option<ReadAnswer> {
-        LocalReads::read(&*self.process.element, at, cut, reads)
+    fn read(&self, at: Timestamp, is_global: bool, reads: &[ReadOp]) -> Option<ReadResponse> {
+        LocalReads::read(&*self.process.element, at, is_global, reads)
     }
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::history::{Key, Value};
 use super::workload::place;
-use super::world::{KEYS_A_SET, Offset, SimTime, World, writer_of};
+use super::world::{KEYS_PER_SET, Offset, SimTime, World, writer_of};
 use crate::apply::AppliedEntry;
 use crate::clock::Clock;
 use crate::element::{Options, ReplicaSet};
@@ -20,14 +20,14 @@ use crate::store::kv::MemoryDisk;
 fn copy(world: &World, place: usize) -> (Arc<ReplicaSet>, Vec<AppliedEntry>) {
     let (rng, set) = (&world.rng, &world.sets[place]);
     let is_synced = |entry: &AppliedEntry| {
-        entry.commands.is_empty() || !(entry.commands.iter().all(crate::is_relaxable) || world.broken.unsynced_marks)
+        entry.commands.is_empty() || !(entry.commands.iter().all(crate::may_skip_fsync) || world.faults.unsynced_marks)
     };
     let synced = set.copy(0, 0).iter().rposition(is_synced).map_or(0, |last| last + 1);
     let mut log = set.copy(0, usize::MAX);
     log.truncate(if rng.chance(50) { synced } else { rng.within(synced, log.len()) });
     let unapplied = log.split_off(rng.within(0, log.len()));
     let clock = Arc::new(Clock::new(Arc::new(Offset::new(&SimTime::now(), 0))));
-    let options = Options { breaks: world.broken.element.clone(), ..Options::default() };
+    let options = Options { faults: world.faults.element.clone(), ..Options::default() };
     let store = ReplicaSet::open(set.set, &StoreLocation::Memory(MemoryDisk::new()), clock, options).expect("opened");
     store.apply(&log, Bytes::new()).expect("the log breaks no invariant");
     store.flush().expect("flushed");
@@ -35,24 +35,24 @@ fn copy(world: &World, place: usize) -> (Arc<ReplicaSet>, Vec<AppliedEntry>) {
 }
 
 /// The newest epoch that all copies have, and the rows after they have gone back to it.
-pub(crate) fn go_back(world: &World) -> Option<(Epoch, Vec<(Key, Value)>)> {
+pub(crate) fn roll_back_to_epoch(world: &World) -> Option<(Epoch, Vec<(Key, Value)>)> {
     let copies = Vec::from_iter((0..world.sets.len()).map(|place| copy(world, place)));
     let marked = Vec::from_iter(copies.iter().map(|(store, unapplied)| {
-        let mut marked = store.marked();
+        let mut marked = store.rollback_targets();
         unapplied.iter().for_each(|entry| marked.add(entry));
         marked.epochs()
     }));
     let epoch = marked[0].iter().rfind(|epoch| marked.iter().all(|others| others.contains(epoch)))?.clone();
     let mut rows = Vec::new();
-    for ((store, unapplied), keys) in copies.iter().zip(world.keys().chunks(KEYS_A_SET)) {
+    for ((store, unapplied), keys) in copies.iter().zip(world.keys().chunks(KEYS_PER_SET)) {
         store.apply(unapplied, Bytes::new()).expect("the log breaks no invariant");
         store.flush().expect("flushed");
-        if !world.broken.stays {
-            store.go_back(epoch.at).expect("it has said that it can");
+        if !world.faults.skip_epoch_rollback {
+            store.roll_back_to_epoch(epoch.at).expect("it has said that it can");
         }
         store.flush().expect("flushed");
         // With what is prepared, of which nothing may be left.
-        let left = store.remains(Bytes::new()..Bytes::from_static(b"l")).expect("read").rows;
+        let left = store.survivor_state(Bytes::new()..Bytes::from_static(b"l")).expect("read").rows;
         rows.extend(keys.iter().map(|key| (*key, writer_of(left.get(&place(*key).1)))));
     }
     Some((epoch, rows))

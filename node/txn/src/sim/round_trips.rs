@@ -12,31 +12,31 @@ use quorate_async_trait::async_trait;
 use tokio::time::{Instant, sleep};
 
 use super::log::SimSet;
-use super::network::{Network, Port, Weather};
+use super::network::{Network, NetworkFaults, SimRouter};
 use super::rng::Rng;
 use super::script::{REPLICAS, drive};
 use super::world::{Disk, Offset, SimTime};
 use crate::clock::Clock;
 use crate::coordinator::{
-    Config, Coordinator, IfHeld, KeyCheck, Options, ScanRange, SetReads, Transaction, TxnError, View,
+    Config, Coordinator, IfHeld, KeyCheck, Options, ReadView, ScanRange, SetReads, Transaction, TxnError,
 };
 use crate::element;
 use crate::protocol::{GatewayId, LockMode, Operation, Request, Response, SetId, Voucher};
-use crate::traits::{CallError, LocalReads, Sets};
+use crate::traits::{CallError, LocalReads, SetRouter};
 
 const INSTANCES: u32 = 3;
 /// The logs take a millisecond, which is lost in rounding.
 const ROUND_TRIP: Duration = Duration::from_millis(40);
 
 /// A network with a fixed delay that counts the requests which a statement waits for.
-struct Metered {
-    port: Port,
+struct MeteredRouter {
+    router: SimRouter,
     messages: AtomicUsize,
     /// The requests that ask for a leadership check.
     checks: AtomicUsize,
 }
 
-impl Metered {
+impl MeteredRouter {
     async fn delayed<T>(&self, counts: bool, call: impl Future<Output = T>) -> T {
         self.messages.fetch_add(counts.into(), Ordering::Relaxed);
         sleep(ROUND_TRIP / 2).await;
@@ -47,11 +47,11 @@ impl Metered {
 }
 
 #[async_trait]
-impl Sets for Metered {
+impl SetRouter for MeteredRouter {
     async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError> {
         let is_background = matches!(request.operation, Operation::Heartbeat | Operation::Resolve { .. });
-        self.checks.fetch_add(request.operation.asks_for_proof().into(), Ordering::Relaxed);
-        self.delayed(!is_background, self.port.call(set, request)).await
+        self.checks.fetch_add(request.operation.needs_quorum_check().into(), Ordering::Relaxed);
+        self.delayed(!is_background, self.router.call(set, request)).await
     }
 
     fn leader_instance(&self, set: SetId) -> Option<u32> {
@@ -60,21 +60,21 @@ impl Sets for Metered {
 
     async fn call_batch(&self, instance: u32, requests: Vec<(SetId, Request)>) -> Vec<Option<Response>> {
         assert!(requests.iter().all(|(set, _)| self.leader_instance(*set) == Some(instance)));
-        self.delayed(true, self.port.call_batch(instance, requests)).await
+        self.delayed(true, self.router.call_batch(instance, requests)).await
     }
 
     fn voucher(&self, set: SetId) -> Option<Voucher> {
-        self.port.voucher(set)
+        self.router.voucher(set)
     }
 
-    fn local(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {
-        self.port.local(set)
+    fn local_element(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {
+        self.router.local_element(set)
     }
 }
 
 struct Grid {
     sets: Vec<SetId>,
-    network: Arc<Metered>,
+    network: Arc<MeteredRouter>,
     coordinator: Coordinator,
     batches: bool,
 }
@@ -84,21 +84,21 @@ impl Grid {
         Grid::start_at(Some(1), sets, batches).await
     }
 
-    /// Without `local_seat`, the gateway's instance has no element.
-    async fn start_at(local_seat: Option<usize>, sets: SetId, batches: bool) -> Grid {
+    /// Without `local_replica`, the gateway's instance has no element.
+    async fn start_at(local_replica: Option<usize>, sets: SetId, batches: bool) -> Grid {
         let (rng, time) = (Arc::new(Rng::new(1)), SimTime::now());
         let all: Vec<_> = (1..=sets).map(|set| SimSet::new(set, REPLICAS, Arc::clone(&rng), false)).collect();
-        let network = Network::new(rng, Weather { clocks: true, ..Weather::default() }, &all);
+        let network = Network::new(rng, NetworkFaults { clocks: true, ..NetworkFaults::default() }, &all);
         network.directed();
         for set in &all {
-            for seat in 0..REPLICAS {
-                Disk::new(Offset::new(&time, 0)).start(set, seat, &network, &element::Options::default());
+            for replica in 0..REPLICAS {
+                Disk::new(Offset::new(&time, 0)).start(set, replica, &network, &element::Options::default());
             }
             set.change_leader(0, 0);
             tokio::spawn(drive(Arc::clone(set), Arc::new(AtomicBool::new(true))));
         }
-        let port = Port { local_seat, ..Port::new(&network) };
-        let network = Arc::new(Metered { port, messages: AtomicUsize::new(0), checks: AtomicUsize::new(0) });
+        let router = SimRouter { local_replica, ..SimRouter::new(&network) };
+        let network = Arc::new(MeteredRouter { router, messages: AtomicUsize::new(0), checks: AtomicUsize::new(0) });
         let clock = Arc::new(Clock::new(Arc::new(Offset::new(&time, 0))));
         let coordinator = Coordinator::new(GatewayId::new(1, 1), 1, network.clone(), clock, Config::default());
         sleep(ROUND_TRIP).await;
@@ -107,10 +107,10 @@ impl Grid {
 
     /// The round trips and messages of a transaction, with its commit.
     async fn cost(&self, work: impl AsyncFnOnce(&mut Transaction) -> Result<(), TxnError>) -> (u128, usize) {
-        let options = Options { queues: true, batches: self.batches, ..Options::default() };
+        let options = Options { detects_deadlocks: true, batches: self.batches, ..Options::default() };
         // Outcomes arrive, and all leaders have responded recently.
         sleep(2 * ROUND_TRIP).await;
-        self.coordinator.begin(options.clone()).catch_up_with(&self.sets).await.unwrap();
+        self.coordinator.begin(options.clone()).advance_to_latest_in(&self.sets).await.unwrap();
         let (began, mut txn) = (Instant::now(), self.coordinator.begin(options));
         self.network.messages.store(0, Ordering::Relaxed);
         work(&mut txn).await.unwrap();
@@ -125,7 +125,7 @@ impl Grid {
         });
         let serializable = serializable.await;
         let read_committed = self.cost(async |txn| {
-            let mut view = txn.view();
+            let mut view = txn.read_view();
             scan_index(txn, Some(&mut view), &self.sets).await?;
             txn.get_in(&mut view, 2, &[key()]).await?;
             view.validate().await
@@ -139,9 +139,9 @@ fn key() -> Bytes {
     Bytes::from("row")
 }
 
-async fn scan_index(txn: &mut Transaction, view: Option<&mut View>, sets: &[SetId]) -> Result<(), TxnError> {
+async fn scan_index(txn: &mut Transaction, view: Option<&mut ReadView>, sets: &[SetId]) -> Result<(), TxnError> {
     let (start, end) = (Bytes::from("index"), Bytes::from("index~"));
-    let range = ScanRange { start, end, reverse: false, rows_max: 9, bytes_max: 999, program: None, condition: None };
+    let range = ScanRange { start, end, reverse: false, rows_max: 9, bytes_max: 999, pushdown: None, predicate: None };
     let reads = |set: &SetId| SetReads { set: *set, keys: Vec::new(), ranges: vec![range.clone()] };
     txn.read_batch(view, &Vec::from_iter(sets.iter().map(reads))).await.map(drop)
 }
@@ -186,7 +186,7 @@ fn statements_by_key() {
         });
         assert_eq!(upsert.await, (2, 4), "upsert on a unique column");
         let block = grid.cost(async |txn| {
-            let mut view = txn.view();
+            let mut view = txn.read_view();
             txn.get_in(&mut view, 1, &[key()]).await?;
             view.validate().await?;
             lock(txn, &[2], IfHeld::Wait).await?;
@@ -235,7 +235,7 @@ fn a_gateway_without_an_element_has_leadership_checked_once_for_each_view() {
         let grid = Grid::start_at(None, 3, true).await;
         let two_index_reads = grid.cost(async |txn| {
             for _ in 0..2 {
-                let mut view = txn.view();
+                let mut view = txn.read_view();
                 scan_index(txn, Some(&mut view), &[1]).await?;
                 txn.get_in(&mut view, 1, &[key()]).await?;
                 view.validate().await?;
@@ -296,7 +296,7 @@ fn a_key_is_locked_everywhere_in_two_round_trips() {
         super::runtime().block_on(async {
             let grid = Grid::start(sets, true).await;
             let change = grid.cost(async |txn| {
-                txn.lock_everywhere(&grid.sets, &[key()]).await?;
+                txn.lock_in_all_sets(&grid.sets, &[key()]).await?;
                 write(txn, &grid.sets).await
             });
             assert_eq!(change.await, (2 + 1, 2 * sets as usize));
@@ -308,7 +308,7 @@ fn a_key_is_locked_everywhere_in_two_round_trips() {
 fn locking_everywhere_waits_for_a_holder_in_any_set_and_reads_its_value() {
     super::runtime().block_on(async {
         let grid = Grid::start(4, true).await;
-        let begin = || grid.coordinator.begin(Options { queues: true, batches: true, ..Options::default() });
+        let begin = || grid.coordinator.begin(Options { detects_deadlocks: true, batches: true, ..Options::default() });
         let (mut holder, mut txn, keys, value) = (begin(), begin(), [key()], Some(Bytes::from("new")));
         holder.lock_get(3, &keys).await.unwrap();
         holder.put(3, key(), value.clone(), false).await.unwrap();
@@ -316,7 +316,7 @@ fn locking_everywhere_waits_for_a_holder_in_any_set_and_reads_its_value() {
             sleep(5 * ROUND_TRIP).await;
             holder.commit().await.unwrap();
         };
-        let (values, ()) = tokio::join!(txn.lock_everywhere(&grid.sets, &keys), commit);
+        let (values, ()) = tokio::join!(txn.lock_in_all_sets(&grid.sets, &keys), commit);
         assert_eq!(values.unwrap(), [[None], [None], [value], [None]]);
         for set in &grid.sets {
             assert!(lock_one(&mut begin(), &(*set, key()), IfHeld::Abort).await.is_err());
@@ -326,10 +326,10 @@ fn locking_everywhere_waits_for_a_holder_in_any_set_and_reads_its_value() {
 
 /// Otherwise a transaction would wait for a row while it holds later ones, which could cause a deadlock.
 #[test]
-fn rows_behind_a_held_row_are_not_kept_and_earlier_locks_are_not_lost() {
+fn lock_ahead_releases_rows_after_a_miss_and_keeps_earlier_locks() {
     super::runtime().block_on(async {
         let (grid, keys) = (Grid::start(3, true).await, pipeline(9));
-        let begin = || grid.coordinator.begin(Options { queues: true, batches: true, ..Options::default() });
+        let begin = || grid.coordinator.begin(Options { detects_deadlocks: true, batches: true, ..Options::default() });
         let (mut holder, mut pipelined) = (begin(), begin());
         lock_one(&mut holder, &keys[4], IfHeld::Wait).await.unwrap();
         lock_one(&mut pipelined, &keys[6], IfHeld::Wait).await.unwrap();
@@ -351,7 +351,7 @@ fn requests_with_3_12_and_48_sets() {
             let grid = Grid::start(sets, true).await;
             let block = async |used: &[SetId]| {
                 grid.cost(async |txn| {
-                    let mut view = txn.view();
+                    let mut view = txn.read_view();
                     txn.get_in(&mut view, used[0], &[key()]).await?;
                     view.validate().await?;
                     lock(txn, used, IfHeld::Wait).await?;
@@ -360,14 +360,14 @@ fn requests_with_3_12_and_48_sets() {
                 .await
             };
             let index_at_home = grid.cost(async |txn| {
-                let mut view = txn.view();
+                let mut view = txn.read_view();
                 scan_index(txn, Some(&mut view), &[1]).await?;
                 txn.get_in(&mut view, 1, &[key()]).await?;
                 view.validate().await
             });
             let index_at_home = index_at_home.await;
-            let snapshot = grid.cost(async |txn| txn.take_cut(&grid.sets).await.map(drop)).await;
-            let partial = grid.cost(async |txn| txn.take_partial_cut(&[1]).await.map(drop)).await;
+            let snapshot = grid.cost(async |txn| txn.take_global_snapshot(&grid.sets).await.map(drop)).await;
+            let partial = grid.cost(async |txn| txn.take_partial_snapshot(&[1]).await.map(drop)).await;
             [block(&[1]).await, block(&[1, 2]).await, index_at_home, grid.index_read().await, snapshot, partial]
         })
     });

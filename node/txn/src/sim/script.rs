@@ -55,10 +55,10 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
 use super::log::SimSet;
-use super::network::{Network, Port, Rule, Weather};
+use super::network::{Network, NetworkFaults, Rule, SimRouter};
 use super::rng::Rng;
-use super::step::{Done, Step, number_of};
-use super::world::{Broken, Disk, Offset, SimTime};
+use super::step::{Step, StepResult, number_of};
+use super::world::{Disk, Offset, SimFaults, SimTime};
 use crate::clock::{Clock, Timestamp};
 use crate::coordinator::{Config, Coordinator, Options, Transaction};
 use crate::element;
@@ -66,29 +66,29 @@ use crate::protocol::{GatewayId, Outcome, SetId, TxnId, TxnStatus};
 
 pub(super) const REPLICAS: usize = 3;
 
-type Running = JoinHandle<Done>;
+type Running = JoinHandle<StepResult>;
 
 /// A client's transaction at a gateway.
 struct Session {
     gateway: usize,
-    state: Doing,
+    state: SessionState,
 }
 
-enum Doing {
-    Nothing(Box<Transaction>),
+enum SessionState {
+    Idle(Box<Transaction>),
     Step(Running),
 }
 
 /// A grid that does what a script says.
 pub(super) struct Script {
     /// Where gateways that start from now on have their own replicas.
-    local_seat: Option<usize>,
+    local_replica: Option<usize>,
     runtime: Runtime,
     sets: Vec<Arc<SimSet>>,
     /// Which sets commit what is in flight.
-    going: Vec<Arc<AtomicBool>>,
+    is_committing: Vec<Arc<AtomicBool>>,
     network: Arc<Network>,
-    seats: Vec<Vec<Disk>>,
+    disks: Vec<Vec<Disk>>,
     time: Arc<SimTime>,
     gateways: Vec<(u32, Coordinator)>,
     sessions: BTreeMap<String, Session>,
@@ -100,49 +100,54 @@ pub(super) struct Script {
 
 impl Script {
     /// A grid without some rule.
-    fn new(broken: &Broken) -> Script {
+    fn new(faults: &SimFaults) -> Script {
         let runtime = super::runtime();
         let guard = runtime.enter();
         let rng = Arc::new(Rng::new(1));
         let time = SimTime::now();
         let sets: Vec<_> =
-            (1..=2).map(|set| SimSet::new(set, REPLICAS, Arc::clone(&rng), broken.false_proofs)).collect();
-        let network = Network::new(rng, Weather::default(), &sets);
+            (1..=2).map(|set| SimSet::new(set, REPLICAS, Arc::clone(&rng), faults.false_quorum_checks)).collect();
+        let network = Network::new(rng, NetworkFaults::default(), &sets);
         network.directed();
         let options = element::Options {
-            breaks: broken.element.clone(),
+            faults: faults.element.clone(),
             freeze_max: Duration::from_secs(2),
             ..element::Options::default()
         };
-        let mut seats = Vec::new();
+        let mut replica_disks = Vec::new();
         for set in &sets {
             let disks: Vec<Disk> = (0..REPLICAS).map(|_| Disk::new(Offset::new(&time, 0))).collect();
-            for (seat, disk) in disks.iter().enumerate() {
-                disk.start(set, seat, &network, &options);
+            for (replica, disk) in disks.iter().enumerate() {
+                disk.start(set, replica, &network, &options);
             }
-            seats.push(disks);
+            replica_disks.push(disks);
             set.change_leader(0, 0);
         }
-        let going: Vec<_> = sets.iter().map(|_| Arc::new(AtomicBool::new(true))).collect();
-        for (set, going) in sets.iter().zip(&going) {
-            runtime.spawn(drive(Arc::clone(set), Arc::clone(going)));
+        let is_committing: Vec<_> = sets.iter().map(|_| Arc::new(AtomicBool::new(true))).collect();
+        for (set, is_committing) in sets.iter().zip(&is_committing) {
+            runtime.spawn(drive(Arc::clone(set), Arc::clone(is_committing)));
         }
         drop(guard);
-        let breaks = broken.coordinator.clone();
-        let freeze_patience = Duration::from_secs(1);
-        let config =
-            Config { transaction_memory: 4096, staged_batch: 1024, freeze_patience, breaks, ..Config::default() };
+        let coordinator_faults = faults.coordinator.clone();
+        let freeze_timeout = Duration::from_secs(1);
+        let config = Config {
+            transaction_memory: 4096,
+            staged_batch: 1024,
+            freeze_timeout,
+            faults: coordinator_faults,
+            ..Config::default()
+        };
         let mut script = Script {
             runtime,
             sets,
-            going,
+            is_committing,
             network,
-            seats,
+            disks: replica_disks,
             time,
             gateways: Vec::new(),
             sessions: BTreeMap::new(),
             ids: BTreeMap::new(),
-            local_seat: None,
+            local_replica: None,
             committed: BTreeMap::new(),
             options,
             config,
@@ -156,12 +161,12 @@ impl Script {
 
     fn coordinator(&self, number: u32, incarnation: u32) -> Coordinator {
         let _guard = self.runtime.enter();
-        let mut port = Port::new(&self.network);
-        port.local_seat = self.local_seat;
+        let mut router = SimRouter::new(&self.network);
+        router.local_replica = self.local_replica;
         let clock = Arc::new(Clock::new(Arc::new(Offset::new(&self.time, 0))));
         let gateway = GatewayId::new(number, incarnation);
-        let coordinator = Coordinator::new(gateway, 1, Arc::new(port), clock, self.config.clone());
-        coordinator.watch(&[1, 2]);
+        let coordinator = Coordinator::new(gateway, 1, Arc::new(router), clock, self.config.clone());
+        coordinator.register_sets(&[1, 2]);
         coordinator
     }
 
@@ -175,20 +180,22 @@ impl Script {
             let ms: u64 = args.lookup_parse("ms")?.unwrap_or(60_000);
             args.reject_rest()?;
             return match self.sessions.remove(name) {
-                Some(Session { gateway, state: Doing::Step(running) }) => self.answer(name, gateway, running, ms),
+                Some(Session { gateway, state: SessionState::Step(running) }) => {
+                    self.await_response(name, gateway, running, ms)
+                }
                 _ => Err("it does not wait".into()),
             };
         }
         if command.name == "abandon" {
             match self.sessions.remove(name) {
-                Some(Session { state: Doing::Step(running), .. }) => running.abort(),
+                Some(Session { state: SessionState::Step(running), .. }) => running.abort(),
                 _ => return Err("it does nothing".into()),
             }
-            self.pass(1);
+            self.advance_time(1);
             return Ok(String::new());
         }
         if command.name == "id" {
-            let Some(Session { state: Doing::Nothing(txn), .. }) = self.sessions.get_mut(name) else {
+            let Some(Session { state: SessionState::Idle(txn), .. }) = self.sessions.get_mut(name) else {
                 return Err("it is not idle".into());
             };
             self.ids.insert(name.to_owned(), txn.id());
@@ -200,9 +207,9 @@ impl Script {
             args.reject_rest()?;
             let options = Options {
                 shared_locks: manner == Some("locks"),
-                queues: matches!(manner, Some("queues" | "weak")),
+                detects_deadlocks: matches!(manner, Some("queues" | "weak")),
                 batches: matches!(manner, Some("queues" | "weak")),
-                tenures: manner == Some("weak"),
+                lock_sessions: manner == Some("weak"),
                 ..Options::default()
             };
             let _guard = self.runtime.enter();
@@ -210,30 +217,36 @@ impl Script {
             if manner == Some("weak") {
                 txn.scope_reads_to_savepoints();
             }
-            self.sessions.insert(name.to_owned(), Session { gateway, state: Doing::Nothing(Box::new(txn)) });
+            self.sessions.insert(name.to_owned(), Session { gateway, state: SessionState::Idle(Box::new(txn)) });
             return Ok(String::new());
         }
-        let Some(Session { gateway, state: Doing::Nothing(txn) }) = self.sessions.remove(name) else {
+        let Some(Session { gateway, state: SessionState::Idle(txn) }) = self.sessions.remove(name) else {
             return Err("it is not idle".into());
         };
         let step = Step::parse(command)?;
         let running = self.runtime.spawn(step.run(*txn));
-        self.answer(name, gateway, running, 50)
+        self.await_response(name, gateway, running, 50)
     }
 
     /// The answer, if it comes in time.
-    fn answer(&mut self, name: &str, gateway: usize, mut running: Running, ms: u64) -> Result<String, Box<dyn Error>> {
-        let answer =
+    fn await_response(
+        &mut self,
+        name: &str,
+        gateway: usize,
+        mut running: Running,
+        ms: u64,
+    ) -> Result<String, Box<dyn Error>> {
+        let response =
             self.runtime.block_on(async { tokio::time::timeout(Duration::from_millis(ms), &mut running).await });
-        let (state, text) = match answer {
-            Ok(answer) => {
-                let Done { txn, text, committed } = answer?;
+        let (state, text) = match response {
+            Ok(response) => {
+                let StepResult { txn, text, committed } = response?;
                 if let Some(at) = committed {
                     self.committed.insert(name.to_owned(), at);
                 }
-                (txn.map(Box::new).map(Doing::Nothing), text)
+                (txn.map(Box::new).map(SessionState::Idle), text)
             }
-            Err(_) => (Some(Doing::Step(running)), "waits".into()),
+            Err(_) => (Some(SessionState::Step(running)), "waits".into()),
         };
         if let Some(state) = state {
             self.sessions.insert(name.to_owned(), Session { gateway, state });
@@ -241,19 +254,19 @@ impl Script {
         Ok(text)
     }
 
-    fn pass(&self, ms: u64) {
+    fn advance_time(&self, ms: u64) {
         self.runtime.block_on(async { tokio::time::sleep(Duration::from_millis(ms)).await });
     }
 
-    fn world(&mut self, command: &Command) -> Result<String, Box<dyn Error>> {
+    fn grid_command(&mut self, command: &Command) -> Result<String, Box<dyn Error>> {
         let mut args = command.consume_args();
         let mut next = || args.next_pos().map(|arg| arg.value.clone()).ok_or("an argument is missing");
         match command.name.as_str() {
             "ahead" => {
                 let set = number_of(&next()?)? as usize - 1;
                 let only: Option<usize> = args.lookup_parse("seat")?;
-                let disks = self.seats[set].iter().enumerate();
-                let chosen = disks.filter(|(seat, _)| only.is_none_or(|only| only == *seat));
+                let disks = self.disks[set].iter().enumerate();
+                let chosen = disks.filter(|(replica, _)| only.is_none_or(|only| only == *replica));
                 chosen.for_each(|(_, disk)| disk.offset.set(100_000));
             }
             "hold" => self.network.rule(Rule::hold(number_of(&next()?)?, &next()?)),
@@ -264,11 +277,11 @@ impl Script {
             }
             "repeat" => {
                 let network = Arc::clone(&self.network);
-                self.runtime.block_on(async { network.repeat().await });
+                self.runtime.block_on(async { network.redeliver_last().await });
             }
             "log" => {
                 let set = number_of(&next()?)? as usize - 1;
-                self.going[set].store(next()? == "go", Ordering::Relaxed);
+                self.is_committing[set].store(next()? == "go", Ordering::Relaxed);
             }
             "leader" => {
                 let set = Arc::clone(self.set(&next()?)?);
@@ -281,7 +294,7 @@ impl Script {
                 let set = Arc::clone(self.set(&next()?)?);
                 let (from, to) = (set.leader(), args.lookup_parse("to")?.ok_or("to= is missing")?);
                 if let Some(export) = self.runtime.block_on(set.element(from).export_locks()) {
-                    set.element(to).expect_locks(&export);
+                    set.element(to).receive_locks(&export);
                 }
                 let _guard = self.runtime.enter();
                 set.change_leader(to, usize::MAX);
@@ -294,7 +307,7 @@ impl Script {
             "step-down" => {
                 let set = Arc::clone(self.set(&next()?)?);
                 let _guard = self.runtime.enter();
-                set.deposed().into_iter().for_each(|seat| set.step_down(seat));
+                set.deposed().into_iter().for_each(|replica| set.step_down(replica));
             }
             "crash" => {
                 let at: usize = next()?.parse()?;
@@ -303,13 +316,13 @@ impl Script {
                 let (_, old) = std::mem::replace(&mut self.gateways[at - 1], fresh);
                 old.crash();
                 self.sessions.retain(|_, session| {
-                    if let (true, Doing::Step(running)) = (session.gateway == at, &session.state) {
+                    if let (true, SessionState::Step(running)) = (session.gateway == at, &session.state) {
                         running.abort();
                     }
                     session.gateway != at
                 });
             }
-            "beside" => self.local_seat = Some(next()?.parse()?),
+            "beside" => self.local_replica = Some(next()?.parse()?),
             "upgrade" => {
                 let set = self.set(&next()?)?;
                 set.element(set.leader()).raise_level(NEWEST_LEVEL);
@@ -320,14 +333,14 @@ impl Script {
             }
             "restart" => {
                 let set = Arc::clone(self.set(&next()?)?);
-                let seat: usize = args.lookup_parse("seat")?.ok_or("seat= is missing")?;
+                let replica: usize = args.lookup_parse("seat")?.ok_or("seat= is missing")?;
                 let _guard = self.runtime.enter();
-                let disk = &self.seats[set.set as usize - 1][seat];
-                disk.start(&set, seat, &self.network, &self.options);
+                let disk = &self.disks[set.set as usize - 1][replica];
+                disk.start(&set, replica, &self.network, &self.options);
             }
             "pass" => {
                 let ms = args.lookup_parse("ms")?.ok_or("ms= is missing")?;
-                self.pass(ms);
+                self.advance_time(ms);
             }
             "ask" => {
                 let (set, name) = (number_of(&next()?)?, next()?);
@@ -359,7 +372,7 @@ impl Script {
             other => return Err(format!("unknown command {other}").into()),
         }
         // So that what was ordered has its effect before the next command.
-        self.pass(20);
+        self.advance_time(20);
         Ok(String::new())
     }
 
@@ -390,13 +403,13 @@ impl Script {
                 if end.text == "ended" { (true, format!("{} {}", a.text, b.text)) } else { (false, end.text) }
             };
             let limit = Duration::from_secs(60);
-            let (ended, answer) = self.runtime.block_on(async { tokio::time::timeout(limit, running).await })?;
-            text = answer;
+            let (ended, response) = self.runtime.block_on(async { tokio::time::timeout(limit, running).await })?;
+            text = response;
             if ended {
                 break;
             }
         }
-        self.pass(20);
+        self.advance_time(20);
         Ok(text)
     }
 }
@@ -405,7 +418,7 @@ impl Runner for Script {
     fn run(&mut self, command: &Command) -> Result<String, Box<dyn Error>> {
         match &command.prefix {
             Some(name) => self.transaction(&name.clone(), command),
-            None => self.world(command),
+            None => self.grid_command(command),
         }
     }
 
@@ -420,17 +433,17 @@ impl Runner for Script {
 }
 
 /// Commits what comes, and lets followers follow, every millisecond.
-pub(super) async fn drive(set: Arc<SimSet>, going: Arc<AtomicBool>) {
+pub(super) async fn drive(set: Arc<SimSet>, is_committing: Arc<AtomicBool>) {
     loop {
         tokio::time::sleep(Duration::from_millis(1)).await;
-        if going.load(Ordering::Relaxed) {
+        if is_committing.load(Ordering::Relaxed) {
             set.commit(usize::MAX, false);
         }
-        for seat in 0..REPLICAS {
-            if seat != set.leader() && !set.deposed().contains(&seat) {
-                set.catch_up(seat, usize::MAX);
+        for replica in 0..REPLICAS {
+            if replica != set.leader() && !set.deposed().contains(&replica) {
+                set.catch_up(replica, usize::MAX);
             }
-            set.element(seat).tick();
+            set.element(replica).tick();
         }
     }
 }
@@ -453,68 +466,68 @@ fn directed_schedules() {
     }
     for path in paths {
         println!("{}", path.display());
-        goldenscript::run(&mut Script::new(&Broken::default()), &path).expect("a readable script");
+        goldenscript::run(&mut Script::new(&SimFaults::default()), &path).expect("a readable script");
     }
 }
 
 /// A script of a rule shows the rule only if it ends otherwise without it.
 #[test]
-fn a_script_ends_otherwise_without_its_rule() {
-    let element = |set: fn(&mut element::Breaks)| {
-        let mut broken = Broken::default();
-        set(&mut broken.element);
-        broken
+fn script_output_changes_when_its_rule_is_disabled() {
+    let element = |set: fn(&mut element::InjectedFaults)| {
+        let mut faults = SimFaults::default();
+        set(&mut faults.element);
+        faults
     };
-    let coordinator = |set: fn(&mut crate::coordinator::Breaks)| {
-        let mut broken = Broken::default();
-        set(&mut broken.coordinator);
-        broken
+    let coordinator = |set: fn(&mut crate::coordinator::InjectedFaults)| {
+        let mut faults = SimFaults::default();
+        set(&mut faults.coordinator);
+        faults
     };
     let without = [
-        ("rule01_safe_time", element(|b| b.safe_time = true)),
-        ("rule02_outcome_clock", element(|b| b.outcome_clock = true)),
-        ("rule03_uncertain", element(|b| b.uncertain = true)),
-        ("rule03_uncertain", coordinator(|b| b.raise = true)),
-        ("rule04_horizon", element(|b| b.horizon = true)),
-        ("rule05_foreign_snapshot", element(|b| b.foreign_snapshot = true)),
-        ("rule05_unsettled", element(|b| b.at_rest = true)),
-        ("unavailable", coordinator(|b| b.unknown = true)),
-        ("rule07_proof", Broken { false_proofs: true, ..Broken::default() }),
-        ("rule07_proof", element(|b| b.proof = true)),
-        ("rule22_view_without_cut", coordinator(|b| b.view = true)),
-        ("rule08_duplicates", element(|b| b.at_most_once = true)),
-        ("rule09_terms", element(|b| b.validated_term = true)),
-        ("rule10_forgetting", coordinator(|b| b.forget = true)),
-        ("rule11_errors_are_answers", coordinator(|b| b.validation = true)),
-        ("rule11_two_duplicates", coordinator(|b| b.validation = true)),
-        ("rule12_garbage", element(|b| b.garbage = true)),
-        ("rule13_waiting", element(|b| b.wait_intents = true)),
-        ("rule13_lock_order", coordinator(|b| b.lock_order = true)),
-        ("rule17_cut", element(|b| b.freeze = true)),
-        ("rule17_cut", coordinator(|b| b.cut = true)),
-        ("rule17_in_flight", element(|b| b.drain = true)),
-        ("rule17_leader", element(|b| b.thawed = true)),
-        ("rule17_leader", element(|b| b.horizon = true)),
-        ("rule17_leader", Broken { false_proofs: true, ..Broken::default() }),
-        ("rule17_late", element(|b| b.thawed = true)),
-        ("rule17_partial", coordinator(|b| b.partial_cut = true)),
-        ("rule17_partial_late", element(|b| b.late_outcomes = true)),
-        ("rule17_prepared", element(|b| b.wait_intents = true)),
-        ("rule31_guards", element(|b| b.tenure = true)),
-        ("rule33_explicit_locks", coordinator(|b| b.explicit_locks = true)),
-        ("rule33_explicit_locks", element(|b| b.tenure = true)),
-        ("rule33_prepared", element(|b| b.lockless_prepares = true)),
-        ("doubt_gateway", element(|b| b.refusal = true)),
+        ("rule01_safe_time", element(|b| b.unsafe_snapshots = true)),
+        ("rule02_outcome_clock", element(|b| b.skip_outcome_clock = true)),
+        ("rule03_uncertain", element(|b| b.ignore_uncertainty = true)),
+        ("rule03_uncertain", coordinator(|b| b.advance_unvalidated = true)),
+        ("rule04_horizon", element(|b| b.ignore_horizon = true)),
+        ("rule05_foreign_snapshot", element(|b| b.ignore_foreign_snapshots = true)),
+        ("rule05_unsettled", element(|b| b.ignore_in_flight_writes = true)),
+        ("unavailable", coordinator(|b| b.unknown_as_failed = true)),
+        ("rule07_proof", SimFaults { false_quorum_checks: true, ..SimFaults::default() }),
+        ("rule07_proof", element(|b| b.skip_quorum_check = true)),
+        ("rule22_view_without_cut", coordinator(|b| b.skip_view_validation = true)),
+        ("rule08_duplicates", element(|b| b.execute_duplicates = true)),
+        ("rule09_terms", element(|b| b.skip_term_fencing = true)),
+        ("rule10_forgetting", coordinator(|b| b.early_watermark = true)),
+        ("rule11_errors_are_answers", coordinator(|b| b.skip_validation = true)),
+        ("rule11_two_duplicates", coordinator(|b| b.skip_validation = true)),
+        ("rule12_garbage", element(|b| b.ignore_gc_threshold = true)),
+        ("rule13_waiting", element(|b| b.skip_intent_wait = true)),
+        ("rule13_lock_order", coordinator(|b| b.ignore_lock_order = true)),
+        ("rule17_cut", element(|b| b.ignore_freeze = true)),
+        ("rule17_cut", coordinator(|b| b.skip_freeze = true)),
+        ("rule17_in_flight", element(|b| b.skip_freeze_drain = true)),
+        ("rule17_leader", element(|b| b.ignore_lost_freeze = true)),
+        ("rule17_leader", element(|b| b.ignore_horizon = true)),
+        ("rule17_leader", SimFaults { false_quorum_checks: true, ..SimFaults::default() }),
+        ("rule17_late", element(|b| b.ignore_lost_freeze = true)),
+        ("rule17_partial", coordinator(|b| b.skip_participant_freeze = true)),
+        ("rule17_partial_late", element(|b| b.ignore_late_outcomes = true)),
+        ("rule17_prepared", element(|b| b.skip_intent_wait = true)),
+        ("rule31_guards", element(|b| b.ignore_lock_session = true)),
+        ("rule33_explicit_locks", coordinator(|b| b.ignore_explicit_locks = true)),
+        ("rule33_explicit_locks", element(|b| b.ignore_lock_session = true)),
+        ("rule33_prepared", element(|b| b.ignore_lost_locks = true)),
+        ("doubt_gateway", element(|b| b.unlogged_refusal = true)),
         ("doubt_gateway", coordinator(|b| b.early_ack = true)),
     ];
     let mut shown_nothing = Vec::new();
-    for (script, broken) in without {
+    for (script, faults) in without {
         let text = std::fs::read_to_string(path(script)).expect("a readable script");
-        let run = || goldenscript::generate(&mut Script::new(&broken), &text);
+        let run = || goldenscript::generate(&mut Script::new(&faults), &text);
         // An invariant of the product may break, or a command find nothing to do.
         let same = std::panic::catch_unwind(run).is_ok_and(|output| output.is_ok_and(|output| output == text));
         if same {
-            shown_nothing.push((script, broken));
+            shown_nothing.push((script, faults));
         }
     }
     assert!(shown_nothing.is_empty(), "the same without the rule: {shown_nothing:#?}");

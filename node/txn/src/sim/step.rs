@@ -7,11 +7,11 @@ use bytes::Bytes;
 use goldenscript::Command;
 
 use crate::clock::Timestamp;
-use crate::coordinator::{IfHeld, KeyCheck, Locked, Locking, RangeMerge, ScanRange, Transaction, TxnError};
+use crate::coordinator::{IfHeld, KeyCheck, LockParams, LockResult, RangeMerge, ScanRange, Transaction, TxnError};
 use crate::protocol::{LockMode, SetId};
 
 /// What comes of a step. Without the transaction: it has ended.
-pub(super) struct Done {
+pub(super) struct StepResult {
     pub(super) txn: Option<Transaction>,
     pub(super) text: String,
     pub(super) committed: Option<Timestamp>,
@@ -51,9 +51,9 @@ pub(super) enum Step {
     },
     Savepoint(u64),
     Release(u64),
-    Back(u64),
+    RollBackTo(u64),
     /// Through these sets, or through all.
-    Cut(Vec<SetId>),
+    GlobalSnapshot(Vec<SetId>),
     Validate,
     Commit,
     Rollback,
@@ -94,8 +94,8 @@ impl Step {
             "delete" => Step::Put { writes: words.into_iter().map(|key| (key, None)).collect(), insert: false },
             "savepoint" => Step::Savepoint(words.first().ok_or("which number?")?.parse()?),
             "release" => Step::Release(words.first().ok_or("which number?")?.parse()?),
-            "back" => Step::Back(words.first().ok_or("which number?")?.parse()?),
-            "cut" => Step::Cut(words.iter().map(|set| number_of(set)).collect::<Result<_, _>>()?),
+            "back" => Step::RollBackTo(words.first().ok_or("which number?")?.parse()?),
+            "cut" => Step::GlobalSnapshot(words.iter().map(|set| number_of(set)).collect::<Result<_, _>>()?),
             "validate" => Step::Validate,
             "commit" => Step::Commit,
             "rollback" => Step::Rollback,
@@ -103,7 +103,7 @@ impl Step {
         })
     }
 
-    pub(super) async fn run(self, mut txn: Transaction) -> Done {
+    pub(super) async fn run(self, mut txn: Transaction) -> StepResult {
         let result = match self {
             Step::Commit => {
                 let (text, committed) = match txn.commit().await {
@@ -111,16 +111,16 @@ impl Step {
                     Ok(None) => ("ended".into(), None),
                     Err(error) => (describe(&error), None),
                 };
-                return Done { txn: None, text, committed };
+                return StepResult { txn: None, text, committed };
             }
             Step::Rollback => {
                 txn.rollback();
-                return Done { txn: None, text: String::new(), committed: None };
+                return StepResult { txn: None, text: String::new(), committed: None };
             }
             other => other.work(&mut txn).await,
         };
         let text = result.unwrap_or_else(|error| describe(&error));
-        Done { txn: Some(txn), text, committed: None }
+        StepResult { txn: Some(txn), text, committed: None }
     }
 
     async fn work(self, txn: &mut Transaction) -> Result<String, TxnError> {
@@ -146,8 +146,9 @@ impl Step {
             }
             Step::LockRows { keys, mode } => {
                 for key in keys {
-                    let how = Locking { mode, only_rows: true, is_explicit: true, ..Locking::default() };
-                    if let [Locked::Value(value)] = &txn.lock(set_of(&key), &[Bytes::from(key.clone())], how).await?[..]
+                    let params = LockParams { mode, existing_only: true, is_explicit: true, ..LockParams::default() };
+                    if let [LockResult::Value(value)] =
+                        &txn.lock(set_of(&key), &[Bytes::from(key.clone())], params).await?[..]
                     {
                         text.push(row(&key, value.as_ref()));
                     }
@@ -168,14 +169,14 @@ impl Step {
                 txn.unlock_since_savepoint().await?;
             }
             Step::ViewThenLock([seen, locked]) => {
-                let mut view = txn.view();
+                let mut view = txn.read_view();
                 let value = txn.get_in(&mut view, set_of(&seen), &[Bytes::from(seen.clone())]).await?;
                 text.push(row(&seen, value[0].as_ref()));
                 view.validate().await?;
                 tokio::time::sleep(Duration::from_secs(1)).await;
-                let how = Locking { seen_in: Some(&view), ..Locking::default() };
-                if let [Locked::Value(value)] =
-                    &txn.lock(set_of(&locked), &[Bytes::from(locked.clone())], how).await?[..]
+                let params = LockParams { read_view: Some(&view), ..LockParams::default() };
+                if let [LockResult::Value(value)] =
+                    &txn.lock(set_of(&locked), &[Bytes::from(locked.clone())], params).await?[..]
                 {
                     text.push(row(&locked, value.as_ref()));
                 }
@@ -189,8 +190,8 @@ impl Step {
                     reverse,
                     rows_max: rows,
                     bytes_max: 1 << 20,
-                    program: None,
-                    condition: None,
+                    pushdown: None,
+                    predicate: None,
                 };
                 let page = txn.scan(set, &range).await?;
                 let name = |key: &Bytes| String::from_utf8_lossy(key).into_owned();
@@ -236,11 +237,14 @@ impl Step {
             }
             Step::Savepoint(number) => txn.savepoint(number),
             Step::Release(number) => txn.release(number),
-            Step::Back(number) => txn.roll_back_to(number)?,
-            Step::Cut(sets) => {
-                let is_cut =
-                    if sets.is_empty() { txn.take_cut(&[1, 2]).await? } else { txn.take_partial_cut(&sets).await? };
-                text.push(if is_cut { "cut" } else { "no cut" }.into());
+            Step::RollBackTo(number) => txn.roll_back_to(number)?,
+            Step::GlobalSnapshot(sets) => {
+                let is_taken = if sets.is_empty() {
+                    txn.take_global_snapshot(&[1, 2]).await?
+                } else {
+                    txn.take_partial_snapshot(&sets).await?
+                };
+                text.push(if is_taken { "cut" } else { "no cut" }.into());
             }
             Step::Validate => txn.validate().await?,
             Step::Commit | Step::Rollback => unreachable!("these consume the transaction"),

@@ -6,29 +6,29 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::history::{Key, Told, Value, meets};
-use super::world::{Feature, KEYS_A_SET, World, begun, writer_of};
-use super::{batches, levels, mutexes, parents};
+use super::history::{ClientResult, Key, Value, matches_predicate};
+use super::world::{Feature, KEYS_PER_SET, World, new_record, writer_of};
+use super::{batches, guards, isolation, mutexes};
 use crate::coordinator::{Options, RetryCause, ScanRange, Transaction, TxnError};
 use crate::protocol::SetId;
 use crate::protocol::stamped::unstamped_key;
-use crate::traits::{Programs, RowProgram};
+use crate::traits::{PushdownEngine, PushdownRunner};
 
 /// The one program that there is: the condition of searches.
-pub(super) struct Condition;
+pub(super) struct OddWriterPredicate;
 
-impl Programs for Condition {
-    fn begin(&self, _: &[u8]) -> Result<Box<dyn RowProgram>, Bytes> {
-        Ok(Box::new(Condition))
+impl PushdownEngine for OddWriterPredicate {
+    fn begin(&self, _: &[u8]) -> Result<Box<dyn PushdownRunner>, Bytes> {
+        Ok(Box::new(OddWriterPredicate))
     }
 }
 
-impl RowProgram for Condition {
-    fn meets(&mut self, value: &[u8]) -> bool {
-        meets(writer_of(Some(&Bytes::copy_from_slice(value))))
+impl PushdownRunner for OddWriterPredicate {
+    fn matches(&mut self, value: &[u8]) -> bool {
+        matches_predicate(writer_of(Some(&Bytes::copy_from_slice(value))))
     }
 
-    fn row(&mut self, _: &[u8], _: &[u8]) -> Result<bool, Bytes> {
+    fn push_row(&mut self, _: &[u8], _: &[u8]) -> Result<bool, Bytes> {
         Err(Bytes::from_static(b"it is only a condition"))
     }
 
@@ -39,7 +39,7 @@ impl RowProgram for Condition {
 
 /// The first key of each set is one of the system's.
 pub(crate) fn place(key: Key) -> (SetId, Bytes) {
-    let (set, number) = (key / KEYS_A_SET, key % KEYS_A_SET);
+    let (set, number) = (key / KEYS_PER_SET, key % KEYS_PER_SET);
     let bytes = if number == 0 { vec![0, 0, 0, set as u8] } else { vec![b'k', set as u8, number as u8] };
     (set as SetId + 1, bytes.into())
 }
@@ -59,22 +59,22 @@ pub(super) struct Session {
     /// The number of its next savepoint.
     savepoint: u64,
     /// It saw what no single state explains; so it must not commit.
-    torn: Option<String>,
+    inconsistency: Option<String>,
     /// It reads at a cut, so that no writer makes it fail.
-    cut: bool,
+    has_global_snapshot: bool,
 }
 
 pub(crate) async fn client(world: Arc<World>, gateway: usize, transactions: usize) {
     // Old versions are missed only where there are several.
-    let more = usize::from(world.has(Feature::Straddle)) + 2 * usize::from(world.has(Feature::Garbage));
+    let more = usize::from(world.has(Feature::Straddle)) + 2 * usize::from(world.has(Feature::Gc));
     for _ in 0..transactions + more {
         tokio::time::sleep(world.rng.ms(0, 10)).await;
         if world.has(Feature::Mutexes) {
             mutexes::transaction(&world, gateway).await;
-        } else if world.has(Feature::Parents) {
-            parents::transaction(&world, gateway).await;
-        } else if world.has(Feature::Levels) && world.rng.chance(70) {
-            levels::transaction(&world, gateway).await;
+        } else if world.has(Feature::Guards) {
+            guards::transaction(&world, gateway).await;
+        } else if world.has(Feature::IsolationLevels) && world.rng.chance(70) {
+            isolation::transaction(&world, gateway).await;
         } else {
             transaction(&world, gateway).await;
         }
@@ -118,33 +118,34 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
             writes = rng.pick(&[vec![0, 2], vec![0, 2], vec![1], vec![2]]).clone();
         }
     }
-    if world.has(Feature::Garbage) && rng.chance(30) {
+    if world.has(Feature::Gc) && rng.chance(30) {
         // One set only, so that nothing is validated at the end.
-        let first = rng.below(world.sets.len()) * KEYS_A_SET;
-        reads = (first..first + KEYS_A_SET).collect();
+        let first = rng.below(world.sets.len()) * KEYS_PER_SET;
+        reads = (first..first + KEYS_PER_SET).collect();
     }
     if blind {
         reads.clear();
     }
-    let cut = read_only && world.has(Feature::Cuts) && rng.chance(80);
-    if cut {
+    let is_global = read_only && world.has(Feature::GlobalSnapshots) && rng.chance(80);
+    if is_global {
         reads = rng.sample(&world.keys(), world.keys().len());
     }
     let mut sets: Vec<SetId> = world.sets.iter().map(|set| set.set).collect();
-    let is_partial = cut && world.has(Feature::PartialCuts) && rng.chance(80);
+    let is_partial = is_global && world.has(Feature::PartialSnapshots) && rng.chance(80);
     if is_partial {
         sets = rng.sample(&sets, rng.within(1, sets.len().max(2) - 1));
     }
     // Batches choose their own keys.
-    let leaves_cut = is_partial && (world.has(Feature::Batches) || rng.chance(10));
-    reads.retain(|key| leaves_cut || sets.contains(&place(*key).0));
+    let leaves_snapshot = is_partial && (world.has(Feature::Batches) || rng.chance(10));
+    reads.retain(|key| leaves_snapshot || sets.contains(&place(*key).0));
     let locks = world.has(Feature::Locks);
-    let searches = world.has(Feature::Searches);
-    let queues = searches || (world.has(Feature::Levels) && rng.chance(50));
-    let options = Options { shared_locks: locks && !cut && rng.chance(10), queues, ..Options::default() };
+    let predicate_reads = world.has(Feature::PredicateReads);
+    let detects_deadlocks = predicate_reads || (world.has(Feature::IsolationLevels) && rng.chance(50));
+    let options =
+        Options { shared_locks: locks && !is_global && rng.chance(10), detects_deadlocks, ..Options::default() };
     let mut session = Session::begin(world, gateway, options);
-    let mut ended = if cut { session.take_cut(&sets, is_partial).await } else { Ok(()) };
-    session.cut &= !leaves_cut;
+    let mut ended = if is_global { session.take_global_snapshot(&sets, is_partial).await } else { Ok(()) };
+    session.has_global_snapshot &= !leaves_snapshot;
     if let Some((set, _)) = reads.first().copied().map(place).filter(|_| world.has(Feature::Local)) {
         let _ = if rng.chance(60) { session.txn.begin_by_lease(set) } else { session.txn.begin_optimistically(set) };
     }
@@ -152,15 +153,17 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
         if ended.is_err() {
             break;
         }
-        if (world.has(Feature::Slow) || world.has(Feature::Garbage) || cut) && rng.chance(30) {
+        if (world.has(Feature::Slow) || world.has(Feature::Gc) || is_global) && rng.chance(30) {
             tokio::time::sleep(rng.ms(0, 60)).await;
         }
         ended = match rng.below(10) {
             _ if world.has(Feature::Batches) && rng.chance(50) => session.read_batch().await,
             0 | 1 => session.scan(key).await,
-            6..=8 if searches => session.scan(key).await,
-            _ if cut => session.read(key).await,
-            2..=4 if locks && queues && world.has(Feature::Batches) => batches::lock(&mut session).await.map(drop),
+            6..=8 if predicate_reads => session.scan(key).await,
+            _ if is_global => session.read(key).await,
+            2..=4 if locks && detects_deadlocks && world.has(Feature::Batches) => {
+                batches::lock(&mut session).await.map(drop)
+            }
             2..=5 if locks && !read_only => session.lock(key).await,
             2 if locks => session.lock(key).await,
             _ => session.read(key).await,
@@ -187,13 +190,14 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
 impl Session {
     pub(super) fn begin(world: &Arc<World>, gateway: usize, options: Options) -> Session {
         let id = Arc::new(AtomicU64::new(0));
-        let tenures =
-            options.queues && [Feature::Parents, Feature::Mutexes, Feature::NewIds].iter().any(|it| world.has(*it));
-        let options = Options { batches: world.has(Feature::Batches), tenures, id: Some(Arc::clone(&id)), ..options };
+        let lock_sessions = options.detects_deadlocks
+            && [Feature::Guards, Feature::Mutexes, Feature::NewIds].iter().any(|it| world.has(*it));
+        let options =
+            Options { batches: world.has(Feature::Batches), lock_sessions, id: Some(Arc::clone(&id)), ..options };
         let txn = world.coordinator_of(gateway).begin(options);
         let mut history = world.history.lock();
         let number = history.len() as u32 + 1;
-        history.push(begun(number, world.event()));
+        history.push(new_record(number, world.event()));
         world.last_ids.lock().insert(number, id);
         super::trace(|| format!("transaction {number} begins at gateway {gateway}"));
         Session {
@@ -203,60 +207,64 @@ impl Session {
             txn,
             writes: Vec::new(),
             savepoint: 1,
-            torn: None,
-            cut: false,
+            inconsistency: None,
+            has_global_snapshot: false,
         }
     }
 
     /// Notes a value seen. A transaction that commits must have seen the same all along.
-    pub(super) fn saw(&mut self, key: Key, value: Value) {
+    pub(super) fn record_read(&mut self, key: Key, value: Value) {
         if let Some((_, own)) = self.writes.iter().rev().find(|(k, _)| *k == key) {
             if *own != value {
-                self.torn = Some(format!("transaction {} does not see its own write of {key}", self.number));
+                self.inconsistency = Some(format!("transaction {} does not see its own write of {key}", self.number));
             }
             return;
         }
         let before = *self.world.history.lock()[self.at].reads.entry(key).or_insert(value);
         if before != value {
-            self.torn = Some(format!("transaction {} reads {before:?}, then {value:?} at {key}", self.number));
+            self.inconsistency = Some(format!("transaction {} reads {before:?}, then {value:?} at {key}", self.number));
         }
     }
 
     pub(super) async fn read(&mut self, key: Key) -> Result<(), TxnError> {
         let (set, bytes) = place(key);
         let values = self.txn.get(set, &[bytes]).await?;
-        self.saw(key, writer_of(values[0].as_ref()));
+        self.record_read(key, writer_of(values[0].as_ref()));
         Ok(())
     }
 
     pub(super) async fn read_batch(&mut self) -> Result<(), TxnError> {
         for (key, value) in batches::read(&self.world, &mut self.txn, None).await? {
-            self.saw(key, value);
+            self.record_read(key, value);
         }
         Ok(())
     }
 
-    async fn take_cut(&mut self, sets: &[SetId], is_partial: bool) -> Result<(), TxnError> {
-        self.cut = if is_partial { self.txn.take_partial_cut(sets).await? } else { self.txn.take_cut(sets).await? };
+    async fn take_global_snapshot(&mut self, sets: &[SetId], is_partial: bool) -> Result<(), TxnError> {
+        self.has_global_snapshot = if is_partial {
+            self.txn.take_partial_snapshot(sets).await?
+        } else {
+            self.txn.take_global_snapshot(sets).await?
+        };
         Ok(())
     }
 
     async fn lock(&mut self, key: Key) -> Result<(), TxnError> {
         let (set, bytes) = place(key);
         let values = self.txn.lock_get(set, &[bytes]).await?;
-        self.saw(key, writer_of(values[0].as_ref()));
+        self.record_read(key, writer_of(values[0].as_ref()));
         Ok(())
     }
 
     /// Scans the whole set of a key, in pages of one row.
     async fn scan(&mut self, key: Key) -> Result<(), TxnError> {
         let (set, _) = place(key);
-        let first = (set as usize - 1) * KEYS_A_SET;
+        let first = (set as usize - 1) * KEYS_PER_SET;
         let (start, end) = (place(first).1, Bytes::from(vec![b'k', set as u8]));
         let reverse = self.world.rng.chance(50);
         let rows_max = self.world.rng.within(1, 3) as u32;
-        let condition = (self.world.has(Feature::Searches) && self.world.rng.chance(90)).then(Bytes::new);
-        let mut range = ScanRange { start, end, reverse, rows_max, bytes_max: 1 << 20, program: None, condition };
+        let predicate = (self.world.has(Feature::PredicateReads) && self.world.rng.chance(90)).then(Bytes::new);
+        let mut range = ScanRange { start, end, reverse, rows_max, bytes_max: 1 << 20, pushdown: None, predicate };
         let mut rows = Vec::new();
         loop {
             let page = self.txn.scan(set, &range).await?;
@@ -267,12 +275,12 @@ impl Session {
                 Some(resume) => range.start = resume,
             }
         }
-        for key in first..first + KEYS_A_SET {
+        for key in first..first + KEYS_PER_SET {
             let found = writer_of(rows.iter().find(|(k, _)| *k == place(key).1).map(|(_, v)| v));
-            if range.condition.is_some() && !meets(found) {
-                self.world.history.lock()[self.at].unmet.insert(key);
+            if range.predicate.is_some() && !matches_predicate(found) {
+                self.world.history.lock()[self.at].non_matching.insert(key);
             } else {
-                self.saw(key, found);
+                self.record_read(key, found);
             }
         }
         Ok(())
@@ -282,9 +290,9 @@ impl Session {
         let world = Arc::clone(&self.world);
         let (set, bytes) = place(key);
         if world.rng.chance(10) {
-            self.take_back(set, &bytes).await?;
+            self.write_and_roll_back(set, &bytes).await?;
         }
-        let deleted = world.has(Feature::Garbage) && !insert && world.rng.chance(40);
+        let deleted = world.has(Feature::Gc) && !insert && world.rng.chance(40);
         let written = (!deleted).then_some(self.number);
         self.txn.put(set, bytes, written.map(value), insert).await?;
         self.writes.push((key, written));
@@ -298,7 +306,7 @@ impl Session {
     }
 
     /// Writes what nobody may ever see, and goes back to a savepoint from before it.
-    async fn take_back(&mut self, set: SetId, key: &Bytes) -> Result<(), TxnError> {
+    async fn write_and_roll_back(&mut self, set: SetId, key: &Bytes) -> Result<(), TxnError> {
         let savepoint = self.savepoint;
         self.savepoint += 2;
         self.txn.savepoint(savepoint);
@@ -339,33 +347,34 @@ impl Session {
             ended = self.txn.commit().await.map(drop);
         }
         super::trace(|| format!("transaction {} ends: {ended:?}", self.number));
-        if let (true, Err(TxnError::Retry { cause: RetryCause::Conflict | RetryCause::Lock, .. })) = (self.cut, &ended)
+        if let (true, Err(TxnError::Retry { cause: RetryCause::Conflict | RetryCause::Lock, .. })) =
+            (self.has_global_snapshot, &ended)
         {
-            world.complain(format!("transaction {} reads at a cut and loses to a writer", self.number));
+            world.report_failure(format!("transaction {} reads at a cut and loses to a writer", self.number));
         }
         let mut history = world.history.lock();
         let record = &mut history[self.at];
         record.respond = world.event();
-        record.told = match &ended {
-            Ok(()) => Told::Committed,
-            Err(TxnError::Unknown { .. }) => Told::Unknown,
+        record.result = match &ended {
+            Ok(()) => ClientResult::Committed,
+            Err(TxnError::Unknown { .. }) => ClientResult::Unknown,
             Err(TxnError::Duplicate { key }) => {
                 // An answer like any other: the row was there, and all that was read held.
                 let key = world.keys().into_iter().find(|k| place(*k).1 == *key).expect("it is one of the keys");
                 record.writes.clear();
                 record.exists.insert(key);
-                Told::Committed
+                ClientResult::Committed
             }
             Err(TxnError::Fatal(what)) => {
-                world.complain(what.clone());
-                Told::Unknown
+                world.report_failure(what.clone());
+                ClientResult::Unknown
             }
-            Err(_) => Told::Refused,
+            Err(_) => ClientResult::Refused,
         };
-        if record.told == Told::Committed
-            && let Some(torn) = self.torn.take()
+        if record.result == ClientResult::Committed
+            && let Some(inconsistency) = self.inconsistency.take()
         {
-            world.complain(torn);
+            world.report_failure(inconsistency);
         }
         ended.is_ok()
     }

@@ -11,13 +11,13 @@ use quorate_levels::NEWEST_LEVEL;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::history::{Key, Record, Told, Value, strictly_serializable, timestamp_order_is_serial};
+use super::history::{ClientResult, Key, Record, Value, strictly_serializable, timestamp_order_is_serial};
 use super::log::SimSet;
-use super::network::{Network, Port, Weather};
+use super::network::{Network, NetworkFaults, SimRouter};
 use super::rng::Rng;
-use super::{epochs, parents, workload};
+use super::{epochs, guards, workload};
 use crate::clock::{Clock, TimeSource};
-use crate::command::{Applied, Command, Logged};
+use crate::command::{ApplyResult, Command, LoggedCommand};
 use crate::coordinator::{self, Coordinator};
 use crate::element::{self, ReplicaSet};
 use crate::protocol::{GatewayId, Operation, Outcome, Reply, Request, Sender, SetId, TxnId};
@@ -25,7 +25,7 @@ use crate::store::StoreLocation;
 use crate::store::kv::MemoryDisk;
 
 /// Keys of one set.
-pub(crate) const KEYS_A_SET: usize = 2;
+pub(crate) const KEYS_PER_SET: usize = 2;
 
 /// What may disturb a world. Each is drawn afresh for every seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,7 +35,7 @@ pub(crate) enum Feature {
     /// Messages and answers are lost.
     Lossy,
     /// Commit messages arrive twice.
-    Twice,
+    Duplicates,
     /// Gateways read at replicas of their own instance, which vouch for their leaders.
     Follower,
     /// Leaders change, and deposed ones go on believing.
@@ -43,7 +43,7 @@ pub(crate) enum Feature {
     /// Gateways die and come back as new ones.
     Crash,
     /// Garbage is collected at once, and rows are deleted.
-    Garbage,
+    Gc,
     /// One-set readers among blind writers of several sets, and a set whose clock is far ahead.
     Straddle,
     /// Writes are streamed to their sets before the commit.
@@ -57,53 +57,53 @@ pub(crate) enum Feature {
     /// Replicas die and come back with what they had flushed.
     Restart,
     /// Read-only transactions take long, over all sets, at cuts; they lose to no writer.
-    Cuts,
+    GlobalSnapshots,
     /// Epochs are made, held, and read later.
     Epochs,
     /// Transactions queue for their locks, and some read in views.
-    Levels,
+    IsolationLevels,
     /// Scans want the rows of odd transactions only.
-    Searches,
+    PredicateReads,
     /// Transactions begin at their gateway's own replica, by a lease or without.
     Local,
     /// Keys and ranges of several sets are read or locked in one batch.
     Batches,
     /// All clients rely on guards and key shares.
-    Parents,
+    Guards,
     /// Leaders pass their locks to a successor.
     Transfers,
     /// Transactions that queue commit again after a leader change.
     NewIds,
     /// Some of the cuts are partial. Odd seeds have it.
-    PartialCuts,
+    PartialSnapshots,
     /// All clients use an explicit lock as a mutex. Every eighth seed has it.
     Mutexes,
     /// Leaders take gateways for silent between their heartbeats, as if these stalled. Every 16th seed has it.
-    Silence,
+    SilentGateways,
 }
 
 impl Feature {
     pub(crate) const ALL: [Feature; 22] = [
         Feature::Slow,
         Feature::Lossy,
-        Feature::Twice,
+        Feature::Duplicates,
         Feature::Follower,
         Feature::Deposed,
         Feature::Crash,
-        Feature::Garbage,
+        Feature::Gc,
         Feature::Straddle,
         Feature::Staged,
         Feature::Locks,
         Feature::Clocks,
         Feature::Stall,
         Feature::Restart,
-        Feature::Cuts,
+        Feature::GlobalSnapshots,
         Feature::Epochs,
-        Feature::Levels,
-        Feature::Searches,
+        Feature::IsolationLevels,
+        Feature::PredicateReads,
         Feature::Local,
         Feature::Batches,
-        Feature::Parents,
+        Feature::Guards,
         Feature::Transfers,
         Feature::NewIds,
     ];
@@ -111,28 +111,28 @@ impl Feature {
 
 /// Rules left out, to prove that the simulation notices.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Broken {
-    pub(crate) element: element::Breaks,
-    pub(crate) coordinator: coordinator::Breaks,
+pub(crate) struct SimFaults {
+    pub(crate) element: element::InjectedFaults,
+    pub(crate) coordinator: coordinator::InjectedFaults,
     /// A deposed leader's proof succeeds.
-    pub(crate) false_proofs: bool,
+    pub(crate) false_quorum_checks: bool,
     /// A follower answers before it has applied what the leader named.
     pub(crate) ignore_index: bool,
     /// A request carries a vote that was read before its askers came.
     pub(crate) early_vouchers: bool,
     /// A replica takes itself for current, though commits do not wait for it.
     pub(crate) false_leases: bool,
-    pub(crate) mover: crate::distribution::Breaks,
+    pub(crate) mover: crate::distribution::InjectedFaults,
     /// Writers leave out the set that a slot moves to.
     pub(crate) single_writes: bool,
     /// Scans take all rows that a set has.
-    pub(crate) strays: bool,
+    pub(crate) return_moved_rows: bool,
     /// Cuts leave out the sets that are being filled.
-    pub(crate) narrow_cuts: bool,
+    pub(crate) snapshots_skip_filling_sets: bool,
     /// At durability 0 no command is synced.
     pub(crate) unsynced_marks: bool,
     /// After a power cut sets keep what they have.
-    pub(crate) stays: bool,
+    pub(crate) skip_epoch_rollback: bool,
 }
 
 /// How often things happen, per mille and step of a set.
@@ -146,16 +146,16 @@ pub(crate) struct Rates {
 
 pub(crate) struct World {
     pub(crate) rng: Arc<Rng>,
-    pub(crate) on: BTreeSet<Feature>,
+    pub(crate) features: BTreeSet<Feature>,
     pub(crate) sets: Vec<Arc<SimSet>>,
     /// Sets that do not run before they are founded.
     pub(crate) spares: Vec<Arc<SimSet>>,
     pub(crate) network: Arc<Network>,
     pub(crate) gateways: Vec<Mutex<Arc<Coordinator>>>,
-    seats: Vec<Vec<Disk>>,
+    disks: Vec<Vec<Disk>>,
     options: element::Options,
     incarnations: Vec<AtomicU64>,
-    pub(crate) broken: Broken,
+    pub(crate) faults: SimFaults,
     time: Arc<SimTime>,
     events: AtomicU64,
     pub(crate) history: Mutex<Vec<Record>>,
@@ -164,9 +164,9 @@ pub(crate) struct World {
     pub(crate) last_ids: Mutex<BTreeMap<u32, Arc<AtomicU64>>>,
     /// How many lines of the history are those of views.
     pub(crate) views: AtomicU64,
-    pub(crate) chronicle: Mutex<epochs::Chronicle>,
+    pub(crate) epoch_history: Mutex<epochs::EpochHistory>,
     /// What must not happen and did.
-    pub(crate) complaints: Mutex<Vec<String>>,
+    pub(crate) failures: Mutex<Vec<String>>,
     /// Whether the faults were ended early, because they kept a transaction in doubt.
     pub(crate) healed_early: AtomicBool,
 }
@@ -220,13 +220,13 @@ impl Disk {
         Disk { offset, disk: MemoryDisk::new() }
     }
 
-    pub(crate) fn start(&self, set: &Arc<SimSet>, seat: usize, network: &Arc<Network>, options: &element::Options) {
-        set.start(seat, |log| {
+    pub(crate) fn start(&self, set: &Arc<SimSet>, replica: usize, network: &Arc<Network>, options: &element::Options) {
+        set.start(replica, |log| {
             let clock = Arc::new(Clock::new(Arc::new(self.offset.clone())));
             let location = StoreLocation::Memory(self.disk.clone());
             let element =
                 ReplicaSet::open(set.set, &location, clock, options.clone()).expect("a store in memory opens");
-            element.attach(log, Arc::new(Port::new(network)));
+            element.attach(log, Arc::new(SimRouter::new(network)));
             element
         });
     }
@@ -234,16 +234,16 @@ impl Disk {
 
 impl World {
     /// Builds a world. To be called within a runtime whose time is paused.
-    pub(crate) fn new(seed: u64, broken: Broken, features: Option<&[Feature]>) -> Arc<World> {
-        World::with_spares(seed, broken, features, 0)
+    pub(crate) fn new(seed: u64, faults: SimFaults, features: Option<&[Feature]>) -> Arc<World> {
+        World::with_spares(seed, faults, features, 0)
     }
 
     /// The same, with room for so many sets more.
-    pub(crate) fn with_spares(seed: u64, broken: Broken, features: Option<&[Feature]>, spares: usize) -> Arc<World> {
+    pub(crate) fn with_spares(seed: u64, faults: SimFaults, features: Option<&[Feature]>, spares: usize) -> Arc<World> {
         let rng = Arc::new(Rng::new(seed));
         // Parents replace all other clients.
-        let chance = |feature| if feature == Feature::Parents { 15 } else { 40 };
-        let periodic = [(Feature::PartialCuts, 2, 1), (Feature::Mutexes, 8, 4), (Feature::Silence, 16, 4)];
+        let chance = |feature| if feature == Feature::Guards { 15 } else { 40 };
+        let periodic = [(Feature::PartialSnapshots, 2, 1), (Feature::Mutexes, 8, 4), (Feature::SilentGateways, 16, 4)];
         let periodic = periodic.into_iter().filter_map(|(feature, every, at)| (seed % every == at).then_some(feature));
         let drawn = |rng: &Rng| {
             Feature::ALL.into_iter().filter(|feature| rng.chance(chance(*feature))).chain(periodic).collect()
@@ -255,28 +255,28 @@ impl World {
         let set_count = if straddle || rng.chance(60) { 2 } else { 3 };
         let replicas = rng.within(2, 3);
         let mut sets: Vec<_> = (1..=(set_count + spares) as SetId)
-            .map(|set| SimSet::new(set, replicas, Arc::clone(&rng), broken.false_proofs))
+            .map(|set| SimSet::new(set, replicas, Arc::clone(&rng), faults.false_quorum_checks))
             .collect();
-        let weather = Weather {
+        let network_faults = NetworkFaults {
             slow: if has(Feature::Slow) { *rng.pick(&[10, 40]) } else { 0 },
             slow_ms: *rng.pick(&[20, 100, 600]),
             not_sent: if has(Feature::Lossy) { 3 } else { 0 },
             request_lost: if has(Feature::Lossy) { 4 } else { 0 },
-            answer_lost: if has(Feature::Lossy) { 4 } else { 0 },
-            twice: if has(Feature::Twice) { 30 } else { 0 },
+            response_lost: if has(Feature::Lossy) { 4 } else { 0 },
+            duplicated: if has(Feature::Duplicates) { 30 } else { 0 },
             to_deposed: if has(Feature::Deposed) { 50 } else { 10 },
             clocks: has(Feature::Clocks),
         };
-        let network = Network::new(Arc::clone(&rng), weather, &sets);
-        let mut options = element::Options { breaks: broken.element.clone(), ..element::Options::default() };
+        let network = Network::new(Arc::clone(&rng), network_faults, &sets);
+        let mut options = element::Options { faults: faults.element.clone(), ..element::Options::default() };
         options.horizon_ahead = Duration::from_millis(*rng.pick(&[5, 50, 2000]));
-        options.doubt_patience = Duration::from_millis(*rng.pick(&[5, 50, 500]));
+        options.in_doubt_timeout = Duration::from_millis(*rng.pick(&[5, 50, 500]));
         // Far below the default, so that slow messages are enough to lose locks.
-        options.lock_silence_max = Duration::from_millis(if has(Feature::Silence) { 40 } else { 500 });
+        options.lock_silence_max = Duration::from_millis(if has(Feature::SilentGateways) { 40 } else { 500 });
         options.watermark_interval = Duration::from_millis(*rng.pick(&[5, 100, 1000]));
-        if has(Feature::Garbage) {
-            options.garbage_age = Duration::from_millis(*rng.pick(&[0, 5, 100]));
-            options.garbage_interval = Duration::from_millis(*rng.pick(&[5, 50]));
+        if has(Feature::Gc) {
+            options.gc_age = Duration::from_millis(*rng.pick(&[0, 5, 100]));
+            options.gc_interval = Duration::from_millis(*rng.pick(&[5, 50]));
         }
         if has(Feature::Epochs) {
             let (ms, bytes) = *rng.pick(&[(0, u64::MAX), (0, u64::MAX), (10_000, u64::MAX), (u64::MAX, 20)]);
@@ -284,41 +284,41 @@ impl World {
         }
         options.freeze_max = Duration::from_millis(*rng.pick(&[5, 150, 3000]));
         options.recent_commits_max = *rng.pick(&[1, 4, 65_536]);
-        options.programs = Arc::new(workload::Condition);
+        options.pushdown = Arc::new(workload::OddWriterPredicate);
         options.install_writes = (seed % 3) as u32;
-        options.install_rest = Duration::from_millis(seed % 2 * 20);
-        let mut seats = Vec::new();
+        options.install_delay = Duration::from_millis(seed % 2 * 20);
+        let mut replica_disks = Vec::new();
         for (number, set) in sets.iter().enumerate() {
             let ahead = if straddle && number == 0 && rng.chance(70) { 100_000 } else { 0 };
-            let seat = |_| Disk::new(Offset::new(&time, ahead + rng.below(*rng.pick(&[1, 50, 20_000])) as u64));
-            seats.push((0..replicas).map(seat).collect::<Vec<_>>());
+            let replica = |_| Disk::new(Offset::new(&time, ahead + rng.below(*rng.pick(&[1, 50, 20_000])) as u64));
+            replica_disks.push((0..replicas).map(replica).collect::<Vec<_>>());
             if number >= set_count {
                 continue;
             }
-            for (seat, disk) in seats[number].iter().enumerate() {
-                disk.start(set, seat, &network, &options);
+            for (replica, disk) in replica_disks[number].iter().enumerate() {
+                disk.start(set, replica, &network, &options);
             }
             set.change_leader(rng.below(replicas), 0);
         }
         let world = Arc::new(World {
             gateways: Vec::new(),
             spares: sets.split_off(set_count),
-            seats,
+            disks: replica_disks,
             options,
             incarnations: (0..4).map(|_| AtomicU64::new(0)).collect(),
             rng,
-            on,
+            features: on,
             sets,
             network,
-            broken,
+            faults,
             time,
             events: AtomicU64::new(0),
             history: Mutex::new(Vec::new()),
             ids: Mutex::new(BTreeMap::new()),
             last_ids: Mutex::default(),
             views: AtomicU64::new(0),
-            chronicle: Mutex::default(),
-            complaints: Mutex::new(Vec::new()),
+            epoch_history: Mutex::default(),
+            failures: Mutex::new(Vec::new()),
             healed_early: AtomicBool::new(false),
         });
         let gateways = (0..2).map(|at| Mutex::new(world.coordinator(at))).collect();
@@ -328,16 +328,16 @@ impl World {
     }
 
     /// Has a spare set begin with a log.
-    pub(crate) fn found(&self, set: &Arc<SimSet>, log: Vec<crate::AppliedEntry>) {
+    pub(crate) fn bootstrap_set(&self, set: &Arc<SimSet>, log: Vec<crate::AppliedEntry>) {
         set.inherit(log);
-        for (seat, disk) in self.seats[set.set as usize - 1].iter().enumerate() {
-            disk.start(set, seat, &self.network, &self.options);
+        for (replica, disk) in self.disks[set.set as usize - 1].iter().enumerate() {
+            disk.start(set, replica, &self.network, &self.options);
         }
         set.change_leader(0, 0);
     }
 
     pub(crate) fn has(&self, feature: Feature) -> bool {
-        self.on.contains(&feature)
+        self.features.contains(&feature)
     }
 
     /// A number that grows with every event a client sees.
@@ -345,12 +345,12 @@ impl World {
         self.events.fetch_add(1, Ordering::Relaxed)
     }
 
-    pub(crate) fn complain(&self, what: String) {
-        self.complaints.lock().push(what);
+    pub(crate) fn report_failure(&self, what: String) {
+        self.failures.lock().push(what);
     }
 
     pub(crate) fn keys(&self) -> Vec<Key> {
-        (0..self.sets.len() * KEYS_A_SET).collect()
+        (0..self.sets.len() * KEYS_PER_SET).collect()
     }
 
     pub(crate) fn coordinator_of(&self, gateway: usize) -> Arc<Coordinator> {
@@ -360,25 +360,25 @@ impl World {
     /// A new process of a gateway.
     pub(crate) fn coordinator(&self, at: usize) -> Arc<Coordinator> {
         let incarnation = self.incarnations[at].fetch_add(1, Ordering::Relaxed) as u32 + 1;
-        let local_seat = (self.has(Feature::Follower) || self.has(Feature::Local)).then_some(at);
-        let port = Port {
-            local_seat,
-            tardy: at < 2 && self.has(Feature::Lossy) && !self.spares.is_empty(),
-            ignore_index: self.broken.ignore_index,
-            false_leases: self.broken.false_leases,
-            early_vouchers: self.broken.early_vouchers.then(Mutex::default),
-            ..Port::new(&self.network)
+        let local_replica = (self.has(Feature::Follower) || self.has(Feature::Local)).then_some(at);
+        let router = SimRouter {
+            local_replica,
+            delays_outcomes: at < 2 && self.has(Feature::Lossy) && !self.spares.is_empty(),
+            ignore_index: self.faults.ignore_index,
+            false_leases: self.faults.false_leases,
+            early_vouchers: self.faults.early_vouchers.then(Mutex::default),
+            ..SimRouter::new(&self.network)
         };
         let ms = self.rng.below(20_000) as u64;
         let clock = Arc::new(Clock::new(Arc::new(Offset::new(&self.time, ms))));
         let mut config = coordinator::Config {
             follower_lag: Duration::from_millis(*self.rng.pick(&[0, 10, 1000])),
             lock_timeout: Duration::from_secs(2),
-            freeze_patience: Duration::from_millis(*self.rng.pick(&[10, 100, 2000])),
+            freeze_timeout: Duration::from_millis(*self.rng.pick(&[10, 100, 2000])),
             replica_set_timeout: Duration::from_millis(*self.rng.pick(&[300, 5000])),
-            answer_timeout: Duration::from_millis(*self.rng.pick(&[300, 3000])),
+            response_timeout: Duration::from_millis(*self.rng.pick(&[300, 3000])),
             batch_sets_min: 2,
-            breaks: self.broken.coordinator.clone(),
+            faults: self.faults.coordinator.clone(),
             ..coordinator::Config::default()
         };
         if self.has(Feature::Staged) {
@@ -386,8 +386,8 @@ impl World {
             config.staged_batch = 1;
         }
         let gateway = GatewayId::new(at as u32 + 1, incarnation);
-        let coordinator = Coordinator::new(gateway, 1, Arc::new(port), clock, config);
-        coordinator.watch(&self.sets.iter().map(|set| set.set).collect::<Vec<_>>());
+        let coordinator = Coordinator::new(gateway, 1, Arc::new(router), clock, config);
+        coordinator.register_sets(&self.sets.iter().map(|set| set.set).collect::<Vec<_>>());
         Arc::new(coordinator)
     }
 
@@ -401,13 +401,13 @@ impl World {
         });
         let fresh = self.coordinator(at);
         let old = std::mem::replace(&mut *self.gateways[at].lock(), fresh);
-        self.note_violations(&old);
+        self.check_violations(&old);
         old.crash();
     }
 
-    fn note_violations(&self, coordinator: &Coordinator) {
+    fn check_violations(&self, coordinator: &Coordinator) {
         if coordinator.violations() > 0 {
-            self.complain("an outcome was told to a set that has another".into());
+            self.report_failure("an outcome was told to a set that has another".into());
         }
     }
 
@@ -423,15 +423,15 @@ impl World {
 
     /// Lets clients work under disturbances, then heals everything and looks at what is left.
     pub(crate) async fn run(self: &Arc<Self>) -> Result<(), String> {
-        let (mut hands, rates) = (JoinSet::new(), self.rates());
+        let (mut drivers, rates) = (JoinSet::new(), self.rates());
         for set in &self.sets {
-            hands.spawn(Arc::clone(self).drive(Arc::clone(set), rates.clone()));
+            drivers.spawn(Arc::clone(self).drive(Arc::clone(set), rates.clone()));
         }
         tokio::select! {
             biased;
             // A hand never ends, but for a broken invariant.
-            Some(_) = hands.join_next() => Err("a replica broke an invariant".into()),
-            ended = self.work_and_heal() => ended.and_then(|()| self.verdict()),
+            Some(_) = drivers.join_next() => Err("a replica broke an invariant".into()),
+            ended = self.work_and_heal() => ended.and_then(|()| self.check_history()),
         }
     }
 
@@ -447,11 +447,11 @@ impl World {
         }
         let mut transfers = JoinSet::new();
         for set in self.sets.iter().filter(|_| self.has(Feature::Transfers)) {
-            transfers.spawn(parents::transfer(Arc::clone(self), Arc::clone(set)));
+            transfers.spawn(guards::transfer(Arc::clone(self), Arc::clone(set)));
         }
-        let keepers = if self.has(Feature::Epochs) { rng.within(1, 2) } else { 0 };
-        for gateway in 0..keepers {
-            clients.push((gateway, tokio::spawn(epochs::keeper(Arc::clone(self), gateway))));
+        let epoch_clients = if self.has(Feature::Epochs) { rng.within(1, 2) } else { 0 };
+        for gateway in 0..epoch_clients {
+            clients.push((gateway, tokio::spawn(epochs::epoch_client(Arc::clone(self), gateway))));
         }
         if self.has(Feature::Crash) {
             for _ in 0..rng.within(1, 2) {
@@ -468,26 +468,26 @@ impl World {
             let set = rng.pick(&self.sets);
             set.stall(true);
             tokio::time::sleep(rng.ms(1, 1000)).await;
-            set.refuse();
+            set.reject_proposals();
             tokio::time::sleep(rng.ms(10, 6000)).await;
             set.stall(false);
         }
         for (_, mut client) in clients {
             // Far more than all their timeouts together.
-            let patience = Duration::from_secs(600);
-            let mut ended = tokio::time::timeout(patience, &mut client).await;
-            // A transaction in doubt keeps its locks until a leader lasts for `doubt_patience`. Any other wait must end
+            let timeout = Duration::from_secs(600);
+            let mut ended = tokio::time::timeout(timeout, &mut client).await;
+            // A transaction in doubt keeps its locks until a leader lasts for `in_doubt_timeout`. Any other wait must end
             // under faults too.
             if ended.is_err() {
                 if self.elections_keep_a_transaction_in_doubt().await {
                     self.healed_early.store(true, Ordering::Relaxed);
                     self.heal();
                 }
-                ended = tokio::time::timeout(patience, client).await;
+                ended = tokio::time::timeout(timeout, client).await;
             }
             match ended {
                 Err(_) => return Err("a client waits for ever".into()),
-                Ok(Err(error)) if error.is_panic() => self.complain("a client panicked".into()),
+                Ok(Err(error)) if error.is_panic() => self.report_failure("a client panicked".into()),
                 Ok(_) => {}
             }
         }
@@ -498,7 +498,7 @@ impl World {
             return Err("what is there in the end cannot be read".into());
         }
         if self.has(Feature::Epochs) {
-            let kept = tokio::time::timeout(Duration::from_secs(60), epochs::read_what_is_kept(self)).await;
+            let kept = tokio::time::timeout(Duration::from_secs(60), epochs::read_retained_epochs(self)).await;
             kept.map_err(|_| "the last epochs cannot be read in the end")??;
         }
         let told = async {
@@ -518,7 +518,7 @@ impl World {
     async fn elections_keep_a_transaction_in_doubt(&self) -> bool {
         let mut sets: Vec<_> = self.sets.iter().map(|set| (set, set.term())).collect();
         for _ in 0..600 {
-            sets.retain(|(set, _)| (0..set.replicas()).any(|seat| set.element(seat).status().prepared > 0));
+            sets.retain(|(set, _)| (0..set.replicas()).any(|replica| set.element(replica).status().prepared > 0));
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         sets.iter().any(|(set, term)| set.term() >= term + 60)
@@ -528,8 +528,8 @@ impl World {
         self.network.healed.store(true, Ordering::Relaxed);
         for set in self.sets.iter().chain(&self.spares) {
             set.stall(false);
-            for seat in set.deposed() {
-                set.step_down(seat);
+            for replica in set.deposed() {
+                set.step_down(replica);
             }
         }
     }
@@ -544,10 +544,10 @@ impl World {
             if set.in_flight() > 0 && (healed || per_mille(rates.commit)) {
                 set.commit(rng.within(1, 3), !healed && self.has(Feature::Lossy) && rng.chance(3));
             }
-            for seat in 0..set.replicas() {
-                let follows = seat != set.leader() && !set.deposed().contains(&seat);
+            for replica in 0..set.replicas() {
+                let follows = replica != set.leader() && !set.deposed().contains(&replica);
                 if follows && (healed || per_mille(rates.follow)) {
-                    set.catch_up(seat, rng.within(1, 4));
+                    set.catch_up(replica, rng.within(1, 4));
                 }
                 // An upgrade is finalised while everything goes on; who was started anew hears of it again.
                 let wants_backlog = self.has(Feature::Staged) && self.options.install_writes < 2;
@@ -555,9 +555,9 @@ impl World {
                     || self.has(Feature::Transfers)
                     || (self.has(Feature::Locks) && self.has(Feature::Follower));
                 if healed || self.sets[0].in_flight() > 2 || !self.spares.is_empty() || is_new {
-                    set.element(seat).raise_level(NEWEST_LEVEL);
+                    set.element(replica).raise_level(NEWEST_LEVEL);
                 }
-                set.element(seat).tick();
+                set.element(replica).tick();
             }
             if healed {
                 continue;
@@ -565,24 +565,24 @@ impl World {
             if !set.stalled() && per_mille(rates.change) {
                 set.change_leader(rng.below(set.replicas()), rng.below(set.in_flight() + 1));
             }
-            for seat in set.deposed() {
+            for replica in set.deposed() {
                 if per_mille(rates.step_down) {
-                    set.step_down(seat);
+                    set.step_down(replica);
                 }
             }
-            if self.has(Feature::Garbage) && per_mille(100) {
+            if self.has(Feature::Gc) && per_mille(100) {
                 // Versions go once the threshold is on disk.
                 set.flush(rng.below(set.replicas()));
             }
             if self.has(Feature::Restart) && !set.stalled() && per_mille(10) {
-                let seat = rng.below(set.replicas());
+                let replica = rng.below(set.replicas());
                 if rng.chance(50) {
-                    set.flush(seat);
+                    set.flush(replica);
                 } else {
-                    if set.leader() == seat {
-                        set.change_leader((seat + 1) % set.replicas(), rng.below(set.in_flight() + 1));
+                    if set.leader() == replica {
+                        set.change_leader((replica + 1) % set.replicas(), rng.below(set.in_flight() + 1));
                     }
-                    self.seats[set.set as usize - 1][seat].start(&set, seat, &self.network, &self.options);
+                    self.disks[set.set as usize - 1][replica].start(&set, replica, &self.network, &self.options);
                 }
             }
         }
@@ -599,9 +599,9 @@ impl World {
             if response.result != Ok(Reply::Checkpoint) {
                 return Err(format!("no checkpoint: {:?}", response.result));
             }
-            let hashes = (0..set.replicas()).map(|seat| {
-                set.catch_up(seat, usize::MAX);
-                set.element(seat).verify_hash(nonce)
+            let hashes = (0..set.replicas()).map(|replica| {
+                set.catch_up(replica, usize::MAX);
+                set.element(replica).verify_hash(nonce)
             });
             let hashes: Vec<_> = hashes.collect();
             if hashes[0].is_none() || hashes.iter().any(|hash| *hash != hashes[0]) {
@@ -611,15 +611,15 @@ impl World {
         Ok(())
     }
 
-    fn verdict(&self) -> Result<(), String> {
+    fn check_history(&self) -> Result<(), String> {
         for gateway in &self.gateways {
-            self.note_violations(&gateway.lock());
+            self.check_violations(&gateway.lock());
         }
         if self.sets.iter().any(|set| set.violations() > 0) {
-            self.complain("a set was told another outcome than it has".into());
+            self.report_failure("a set was told another outcome than it has".into());
         }
-        if let Some(complaint) = self.complaints.lock().first() {
-            return Err(complaint.clone());
+        if let Some(failure) = self.failures.lock().first() {
+            return Err(failure.clone());
         }
         let history = self.history.lock();
         let keys = self.keys().len();
@@ -629,7 +629,7 @@ impl World {
         if !timestamp_order_is_serial(&history, &self.committed(), keys) {
             return Err("the order of timestamps is no serial order".into());
         }
-        self.chronicle.lock().verdict(&history, &self.committed())
+        self.epoch_history.lock().check(&history, &self.committed())
     }
 
     /// Commit timestamps by transaction, as the logs have them.
@@ -639,11 +639,11 @@ impl World {
         ids.extend(self.last_ids.lock().iter().map(|(number, id)| (TxnId(id.load(Ordering::Relaxed)), *number)));
         for set in &self.sets {
             for (command, applied) in set.applied() {
-                let logged = Logged::decode(command).expect("the log holds commands");
-                let applied = Applied::decode(applied).expect("apply answers");
+                let logged = LoggedCommand::decode(command).expect("the log holds commands");
+                let applied = ApplyResult::decode(applied).expect("apply answers");
                 let (txn, at) = match (logged.command, applied) {
-                    (Command::Commit { txn, .. }, Applied::Ended(Outcome::Committed(at))) => (txn, at),
-                    (Command::Resolve { txn, .. }, Applied::Ended(Outcome::Committed(at))) => (txn, at),
+                    (Command::Commit { txn, .. }, ApplyResult::Ended(Outcome::Committed(at))) => (txn, at),
+                    (Command::Resolve { txn, .. }, ApplyResult::Ended(Outcome::Committed(at))) => (txn, at),
                     _ => continue,
                 };
                 if let Some(number) = ids.get(&txn) {
@@ -657,13 +657,14 @@ impl World {
     /// How many transactions were committed, refused, unknown.
     pub(crate) fn tally(&self) -> [usize; 3] {
         let history = self.history.lock();
-        [Told::Committed, Told::Refused, Told::Unknown].map(|told| history.iter().filter(|r| r.told == told).count())
+        [ClientResult::Committed, ClientResult::Refused, ClientResult::Unknown]
+            .map(|told| history.iter().filter(|r| r.result == told).count())
     }
 
     /// The history, for the report of a failure.
-    pub(crate) fn story(&self) -> String {
+    pub(crate) fn failure_report(&self) -> String {
         let mut lines: Vec<String> = self.history.lock().iter().map(|record| format!("{record:?}")).collect();
-        lines.insert(0, format!("features {:?}", self.on));
+        lines.insert(0, format!("features {:?}", self.features));
         lines.join("\n")
     }
 }
@@ -674,15 +675,15 @@ pub(crate) fn writer_of(value: Option<&bytes::Bytes>) -> Value {
 }
 
 /// A new record of a transaction.
-pub(crate) fn begun(txn: u32, invoke: u64) -> Record {
+pub(crate) fn new_record(txn: u32, invoke: u64) -> Record {
     Record {
         txn,
         invoke,
         respond: u64::MAX,
-        told: Told::Unknown,
+        result: ClientResult::Unknown,
         reads: BTreeMap::new(),
         exists: BTreeSet::new(),
-        unmet: BTreeSet::new(),
+        non_matching: BTreeSet::new(),
         writes: BTreeMap::new(),
     }
 }

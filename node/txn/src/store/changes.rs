@@ -18,10 +18,10 @@ const PAGE_BYTES: usize = 1 << 20;
 /// And when so much work was done for it, lest a thread be held: one for a row that is passed over.
 const PAGE_WORK: usize = 1 << 16;
 /// The work of a row whose older versions are looked up.
-const LOOK_UP: usize = 32;
+const LOOKUP_COST: usize = 32;
 
 /// A page while it is being filled.
-pub(crate) struct Comparison<'a> {
+pub(crate) struct EpochDiff<'a> {
     store: &'a Store,
     since: Option<Timestamp>,
     at: Timestamp,
@@ -37,10 +37,10 @@ pub fn compared_rows() -> u64 {
     COMPARED_ROWS.load(Ordering::Relaxed)
 }
 
-impl<'a> Comparison<'a> {
+impl<'a> EpochDiff<'a> {
     /// Of the cut `at` with the one before it, or with nothing.
     pub(crate) fn new(store: &'a Store, since: Option<Timestamp>, at: Timestamp) -> Self {
-        Comparison { store, since, at, page: ChangePage::default(), bytes: 0, work: 0 }
+        EpochDiff { store, since, at, page: ChangePage::default(), bytes: 0, work: 0 }
     }
 
     /// Goes through all rows of `[start, end)`.
@@ -53,27 +53,27 @@ impl<'a> Comparison<'a> {
                 Some(since) if head.commit <= since => {}
                 None if head.commit <= self.at && head.deleted => {}
                 None if head.commit <= self.at => self.push(key, Bytes::copy_from_slice(value), false),
-                _ => self.look_up(key)?,
+                _ => self.compare_key(key)?,
             }
-            Ok(self.went_past(key))
+            Ok(self.count_row(key))
         })?;
         Ok(self.page)
     }
 
     /// Goes through these rows, which are in order; `rest` is where to go on after that.
-    pub(crate) fn pick(mut self, keys: &[Bytes], rest: Option<Bytes>) -> Result<ChangePage, StoreError> {
+    pub(crate) fn compare_keys(mut self, keys: &[Bytes], rest: Option<Bytes>) -> Result<ChangePage, StoreError> {
         for key in keys {
-            self.look_up(key)?;
-            if self.went_past(key).is_break() {
+            self.compare_key(key)?;
+            if self.count_row(key).is_break() {
                 break;
             }
         }
         Ok(ChangePage { changes: self.page.changes, resume: self.page.resume.or(rest) })
     }
 
-    fn look_up(&mut self, key: &[u8]) -> Result<(), StoreError> {
-        self.work += LOOK_UP;
-        let value_at = |snapshot| match self.store.row_at(ReadAt { snapshot, own: None, cut: true }, key)? {
+    fn compare_key(&mut self, key: &[u8]) -> Result<(), StoreError> {
+        self.work += LOOKUP_COST;
+        let value_at = |snapshot| match self.store.row_at(ReadAt { snapshot, own_txn: None, is_global: true }, key)? {
             RowAt::Value(value) => Ok(Some(value)),
             RowAt::Absent | RowAt::Uncertain(_) => Ok(None),
         };
@@ -90,7 +90,7 @@ impl<'a> Comparison<'a> {
         self.page.changes.push(Change { key: Bytes::copy_from_slice(key), value, deleted });
     }
 
-    fn went_past(&mut self, key: &[u8]) -> ControlFlow<()> {
+    fn count_row(&mut self, key: &[u8]) -> ControlFlow<()> {
         self.work += 1;
         COMPARED_ROWS.fetch_add(1, Ordering::Relaxed);
         if self.bytes < PAGE_BYTES && self.work < PAGE_WORK {

@@ -18,31 +18,31 @@ use parking_lot::Mutex;
 
 use super::StoreError;
 use super::kv::{Batch, Change, Cursor, Family, KeyRange, Kv, SeparateScans, Visitor};
-use super::page::after;
+use super::page::resume_after;
 use super::record::VersionHead;
 use crate::apply::next_key;
 use crate::clock::Timestamp;
 
 /// Fewer deletions are walked as quickly as they are jumped over.
-const DELETIONS_LEAST: usize = 64;
+const DELETIONS_MIN: usize = 64;
 /// Looking up a row costs about as much as walking this many deletions. A new gap needs twice as many for each row.
 const LOOKUP_COST: usize = 8;
 /// One scan reads no more entries again; the next one goes on from there.
-const PROVEN_MAX: usize = 1 << 16;
+const VERIFIED_MAX: usize = 1 << 16;
 /// Beyond so many gaps the smallest is forgotten.
 const GAPS_MAX: usize = 1024;
 /// The memory for the exceptions of all gaps of a store, and what one needs besides its key.
 const EXCEPTION_BYTES_MAX: usize = 2 << 20;
 const EXCEPTION_OVERHEAD: usize = 64;
 /// A scan fetches this many exceptions under one lock.
-const EXCEPTIONS_AT_ONCE: usize = 16;
+const EXCEPTIONS_PER_FETCH: usize = 16;
 /// A gap serves no snapshot below its last deletion, so it absorbs only exceptions and neighbours of this age.
-const JOINED_AFTER: Duration = Duration::from_secs(1);
+const MERGE_AGE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 struct Gap {
     end: Bytes,
-    state: State,
+    state: GapState,
     /// About how many it has.
     deletions: usize,
     exceptions: Exceptions,
@@ -57,17 +57,17 @@ struct Exceptions {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum GapState {
     /// By the scan with this number.
-    Claimed(u64),
+    Reserved(u64),
     /// All entries but the exceptions are deletions that are visible from this timestamp on.
-    Proven(Timestamp),
+    Verified(Timestamp),
 }
 
 /// The part of a scan that comes next.
-struct Piece {
+struct ScanSegment {
     /// Where it ends, unless it is all of the scan.
-    border: Option<Bytes>,
+    boundary: Option<Bytes>,
     access: Access,
 }
 
@@ -80,7 +80,7 @@ enum Access {
 
 /// Consecutive entries of a walk. Deletions add to the score, and other entries take from it.
 #[derive(Default)]
-struct Run {
+struct TombstoneRun {
     first: Vec<u8>,
     last: Vec<u8>,
     score: usize,
@@ -90,16 +90,16 @@ struct Run {
 /// Of one store, all of whose writes go through it, one at a time.
 #[derive(Default)]
 pub(super) struct Gaps {
-    any: AtomicBool,
+    is_non_empty: AtomicBool,
     is_writing: AtomicBool,
-    known: Mutex<Known>,
+    index: Mutex<GapIndex>,
 }
 
 #[derive(Default)]
-struct Known {
+struct GapIndex {
     /// By their starts; none overlaps another.
     gaps: BTreeMap<Bytes, Gap>,
-    claims: u64,
+    reservations: u64,
     /// The sum of all [`Exceptions::bytes`].
     exception_bytes: usize,
     newest_deletion: Timestamp,
@@ -107,12 +107,12 @@ struct Known {
 
 impl Gaps {
     /// Has `write` write the batch.
-    pub(super) fn around<T>(&self, batch: Batch, write: impl FnOnce(Batch) -> T) -> T {
+    pub(super) fn wrap_write<T>(&self, batch: Batch, write: impl FnOnce(Batch) -> T) -> T {
         self.is_writing.store(true, Ordering::SeqCst);
-        if self.any.load(Ordering::SeqCst) {
-            let mut known = self.known.lock();
+        if self.is_non_empty.load(Ordering::SeqCst) {
+            let mut index = self.index.lock();
             let puts = batch.changes().filter(|change| matches!(change, (Change::Put, Family::Rows, ..)));
-            puts.for_each(|(_, _, key, version)| known.note_write(key, version));
+            puts.for_each(|(_, _, key, version)| index.note_write(key, version));
         }
         let written = write(batch);
         self.is_writing.store(false, Ordering::SeqCst);
@@ -149,40 +149,40 @@ impl Gaps {
             if rest.is_empty() {
                 return Ok(());
             }
-            let Piece { border, access } = match self.any.load(Ordering::SeqCst) {
-                true => self.known.lock().first_piece(rest.clone(), range.reverse, snapshot),
-                false => Piece { border: None, access: Access::Walk { is_between_gaps: false } },
+            let ScanSegment { boundary, access } = match self.is_non_empty.load(Ordering::SeqCst) {
+                true => self.index.lock().first_segment(rest.clone(), range.reverse, snapshot),
+                false => ScanSegment { boundary: None, access: Access::Walk { is_between_gaps: false } },
             };
             let flow = match access {
                 Access::LookUp(keys) => look_up(kv, &keys, visit)?,
                 Access::Walk { is_between_gaps } => {
                     let rest = KeyRange { start: Some(rest.start), end: Some(rest.end), ..range };
-                    let piece = border.as_deref().map_or(rest, |border| rest.split(border).0);
-                    let (flow, candidate) = walk(rows, piece, is_between_gaps, snapshot, visit)?;
-                    candidate.map_or(Ok(()), |keys| self.prove(kv, keys, range.reverse))?;
+                    let segment = boundary.as_deref().map_or(rest, |boundary| rest.split(boundary).0);
+                    let (flow, candidate) = walk(rows, segment, is_between_gaps, snapshot, visit)?;
+                    candidate.map_or(Ok(()), |keys| self.verify(kv, keys, range.reverse))?;
                     flow
                 }
             };
-            if flow.is_break() || border.is_none() {
+            if flow.is_break() || boundary.is_none() {
                 return Ok(());
             }
-            from = border;
+            from = boundary;
         }
     }
 
     /// Makes a gap of the range, or of its first part in the direction of the scan.
-    fn prove(&self, kv: &dyn Kv, keys: Range<Bytes>, reverse: bool) -> Result<(), StoreError> {
-        let Some(claim) = self.known.lock().claim(&keys) else { return Ok(()) };
-        self.any.store(true, Ordering::SeqCst);
-        let (mut proven, mut since, mut deletions) = (keys.clone(), Timestamp::ZERO, 0);
+    fn verify(&self, kv: &dyn Kv, keys: Range<Bytes>, reverse: bool) -> Result<(), StoreError> {
+        let Some(reservation) = self.index.lock().reserve(&keys) else { return Ok(()) };
+        self.is_non_empty.store(true, Ordering::SeqCst);
+        let (mut verified, mut since, mut deletions) = (keys.clone(), Timestamp::ZERO, 0);
         let mut exceptions = Exceptions::default();
         let range = KeyRange { start: Some(&keys.start), end: Some(&keys.end), reverse };
         let scanned = (!self.is_writing.load(Ordering::SeqCst)).then(|| {
             kv.scan(Family::Rows, range, &mut |key, version| {
-                if deletions >= PROVEN_MAX || exceptions.bytes >= EXCEPTION_BYTES_MAX / 4 {
+                if deletions >= VERIFIED_MAX || exceptions.bytes >= EXCEPTION_BYTES_MAX / 4 {
                     match reverse {
-                        true => proven.start = next_key(key),
-                        false => proven.end = Bytes::copy_from_slice(key),
+                        true => verified.start = next_key(key),
+                        false => verified.end = Bytes::copy_from_slice(key),
                     }
                     return Ok(ControlFlow::Break(()));
                 }
@@ -193,15 +193,15 @@ impl Gaps {
                 Ok(ControlFlow::Continue(()))
             })
         });
-        let mut known = self.known.lock();
-        if known.gaps.get(&keys.start).is_some_and(|gap| gap.state == claim) {
-            known.remove(&keys.start);
-            if matches!(scanned, Some(Ok(()))) && known.exception_bytes + exceptions.bytes <= EXCEPTION_BYTES_MAX {
-                known.exception_bytes += exceptions.bytes;
-                known.newest_deletion = known.newest_deletion.max(since);
-                let gap = Gap { end: proven.end, state: State::Proven(since), deletions, exceptions };
-                known.gaps.insert(proven.start, gap);
-                known.tidy();
+        let mut index = self.index.lock();
+        if index.gaps.get(&keys.start).is_some_and(|gap| gap.state == reservation) {
+            index.remove(&keys.start);
+            if matches!(scanned, Some(Ok(()))) && index.exception_bytes + exceptions.bytes <= EXCEPTION_BYTES_MAX {
+                index.exception_bytes += exceptions.bytes;
+                index.newest_deletion = index.newest_deletion.max(since);
+                let gap = Gap { end: verified.end, state: GapState::Verified(since), deletions, exceptions };
+                index.gaps.insert(verified.start, gap);
+                index.merge_and_trim();
             }
         }
         scanned.unwrap_or(Ok(()))
@@ -227,17 +227,17 @@ fn walk(
     snapshot: Timestamp,
     visit: Visitor<'_>,
 ) -> Result<(ControlFlow<()>, Option<Range<Bytes>>), StoreError> {
-    let (mut run, mut best) = (Run::default(), Run::default());
-    let (mut met, mut deletions, mut flow) = (0, 0, ControlFlow::Continue(()));
+    let (mut run, mut best) = (TombstoneRun::default(), TombstoneRun::default());
+    let (mut visited, mut deletions, mut flow) = (0, 0, ControlFlow::Continue(()));
     rows.scan(range, &mut |key, version| {
-        met += 1;
+        visited += 1;
         if deleted_at(version).is_some_and(|at| at <= snapshot) {
             if run.score == 0 {
                 key.clone_into(&mut run.first);
-                run.begins_walk = met == 1;
+                run.begins_walk = visited == 1;
             }
             (run.score, deletions) = (run.score + 1, deletions + 1);
-            if run.score > best.score && run.score >= DELETIONS_LEAST {
+            if run.score > best.score && run.score >= DELETIONS_MIN {
                 best.first.clone_from(&run.first);
                 key.clone_into(&mut best.last);
                 (best.score, best.begins_walk) = (run.score, run.begins_walk);
@@ -252,7 +252,7 @@ fn walk(
         return Ok((flow, None));
     };
     // Else each such remainder would cost all later scans an iterator.
-    if is_between_gaps && flow.is_continue() && met - deletions <= 1 + deletions / (2 * LOOKUP_COST) {
+    if is_between_gaps && flow.is_continue() && visited - deletions <= 1 + deletions / (2 * LOOKUP_COST) {
         return Ok((flow, Some(copy(start)..copy(end))));
     }
     // From the very beginning if it can, so that it touches the gap before it.
@@ -265,14 +265,14 @@ fn walk(
 
 /// From when on a version is visible, if it is a deletion.
 fn deleted_at(version: &[u8]) -> Option<Timestamp> {
-    VersionHead::decode(version).filter(|head| head.deleted).map(|head| head.changed())
+    VersionHead::decode(version).filter(|head| head.deleted).map(|head| head.changed_at())
 }
 
 impl Exceptions {
     fn insert(&mut self, key: &[u8], deleted: Option<Timestamp>) {
         self.live += usize::from(deleted.is_none());
         match self.keys.get_mut(key) {
-            Some(known) => self.live -= usize::from(std::mem::replace(known, deleted).is_none()),
+            Some(index) => self.live -= usize::from(std::mem::replace(index, deleted).is_none()),
             None => {
                 self.keys.insert(Bytes::copy_from_slice(key), deleted);
                 self.bytes += key.len() + EXCEPTION_OVERHEAD;
@@ -292,7 +292,7 @@ impl Gap {
     fn exceptions_in(&mut self, keys: Range<&[u8]>, reverse: bool, [snapshot, old]: [Timestamp; 2]) -> Vec<Bytes> {
         let (mut found, mut absorbed) = (Vec::new(), Vec::new());
         let mut range = self.exceptions.keys.range::<[u8], _>((Bound::Included(keys.start), Bound::Excluded(keys.end)));
-        while found.len() < EXCEPTIONS_AT_ONCE
+        while found.len() < EXCEPTIONS_PER_FETCH
             && let Some((key, deleted)) = if reverse { range.next_back() } else { range.next() }
         {
             match deleted.filter(|at| *at <= snapshot) {
@@ -301,7 +301,7 @@ impl Gap {
                 None => found.push(key.clone()),
             }
         }
-        if let State::Proven(since) = &mut self.state {
+        if let GapState::Verified(since) = &mut self.state {
             for (key, at) in absorbed {
                 self.exceptions.keys.remove(&key);
                 self.exceptions.bytes -= key.len() + EXCEPTION_OVERHEAD;
@@ -312,48 +312,48 @@ impl Gap {
     }
 }
 
-impl Known {
+impl GapIndex {
     /// The last gap that starts within the bound.
     fn last(&self, bound: Bound<&[u8]>) -> Option<(&Bytes, &Gap)> {
         self.gaps.range::<[u8], _>((Bound::Unbounded, bound)).next_back()
     }
 
-    fn first_piece(&mut self, keys: Range<&[u8]>, reverse: bool, snapshot: Timestamp) -> Piece {
-        let inside = |border: &Bytes| (*keys.start < **border && **border < *keys.end).then(|| border.clone());
+    fn first_segment(&mut self, keys: Range<&[u8]>, reverse: bool, snapshot: Timestamp) -> ScanSegment {
+        let inside = |boundary: &Bytes| (*keys.start < **boundary && **boundary < *keys.end).then(|| boundary.clone());
         let bound = if reverse { Bound::Excluded(keys.end) } else { Bound::Included(keys.start) };
-        let old = self.newest_deletion.minus(JOINED_AFTER);
+        let old = self.newest_deletion.minus(MERGE_AGE);
         let before = self.gaps.range_mut::<[u8], _>((Bound::Unbounded, bound)).next_back();
         let covers = |gap: &Gap| if reverse { *gap.end >= *keys.end } else { *gap.end > *keys.start };
         let end_before = match before {
             Some((start, gap)) if covers(gap) => {
-                let border = inside(if reverse { start } else { &gap.end });
-                if !matches!(gap.state, State::Proven(since) if since <= snapshot) {
-                    return Piece { border, access: Access::Walk { is_between_gaps: false } };
+                let boundary = inside(if reverse { start } else { &gap.end });
+                if !matches!(gap.state, GapState::Verified(since) if since <= snapshot) {
+                    return ScanSegment { boundary, access: Access::Walk { is_between_gaps: false } };
                 }
                 let bytes = gap.exceptions.bytes;
                 let found = gap.exceptions_in(keys.clone(), reverse, [snapshot, old]);
                 self.exception_bytes -= bytes - gap.exceptions.bytes;
-                let border = found.get(EXCEPTIONS_AT_ONCE - 1).map(|last| after(last, reverse)).or(border);
-                return Piece { border, access: Access::LookUp(found) };
+                let boundary = found.get(EXCEPTIONS_PER_FETCH - 1).map(|last| resume_after(last, reverse)).or(boundary);
+                return ScanSegment { boundary, access: Access::LookUp(found) };
             }
             before => before.map(|(_, gap)| gap.end.clone()),
         };
-        let (border, follows_gap) = if reverse {
+        let (boundary, follows_gap) = if reverse {
             (end_before.as_ref().and_then(inside), self.gaps.contains_key(keys.end))
         } else {
             let next = self.gaps.range::<[u8], _>((Bound::Excluded(keys.start), Bound::Unbounded)).next();
             (next.and_then(|(start, _)| inside(start)), end_before.as_deref() == Some(keys.start))
         };
-        Piece { access: Access::Walk { is_between_gaps: follows_gap && border.is_some() }, border }
+        ScanSegment { access: Access::Walk { is_between_gaps: follows_gap && boundary.is_some() }, boundary }
     }
 
     /// `None` if a part of the range is taken.
-    fn claim(&mut self, keys: &Range<Bytes>) -> Option<State> {
+    fn reserve(&mut self, keys: &Range<Bytes>) -> Option<GapState> {
         if self.last(Bound::Excluded(&keys.end)).is_some_and(|(_, gap)| gap.end > keys.start) {
             return None;
         }
-        self.claims += 1;
-        let state = State::Claimed(self.claims);
+        self.reservations += 1;
+        let state = GapState::Reserved(self.reservations);
         let gap = Gap { end: keys.end.clone(), state, deletions: 0, exceptions: Exceptions::default() };
         self.gaps.insert(keys.start.clone(), gap);
         Some(state)
@@ -371,22 +371,22 @@ impl Known {
         self.exception_bytes += gap.exceptions.bytes - bytes;
         self.newest_deletion = self.newest_deletion.max(deleted.unwrap_or(Timestamp::ZERO));
         let is_dense = gap.exceptions.live > 1 + gap.deletions / LOOKUP_COST;
-        if is_dense || matches!(gap.state, State::Claimed(_)) || self.exception_bytes > EXCEPTION_BYTES_MAX {
+        if is_dense || matches!(gap.state, GapState::Reserved(_)) || self.exception_bytes > EXCEPTION_BYTES_MAX {
             let start = start.clone();
             self.remove(&start);
         }
     }
 
     /// Joins old neighbours, and keeps to the bound.
-    fn tidy(&mut self) {
-        let old = self.newest_deletion.minus(JOINED_AFTER);
+    fn merge_and_trim(&mut self) {
+        let old = self.newest_deletion.minus(MERGE_AGE);
         let mut kept: Vec<(Bytes, Gap)> = Vec::with_capacity(self.gaps.len());
         for (start, gap) in std::mem::take(&mut self.gaps) {
             if let Some((_, before)) = kept.last_mut().filter(|(_, before)| before.end == start)
-                && let (State::Proven(one), State::Proven(other)) = (before.state, gap.state)
+                && let (GapState::Verified(one), GapState::Verified(other)) = (before.state, gap.state)
                 && one.max(other) <= old
             {
-                (before.end, before.state) = (gap.end, State::Proven(one.max(other)));
+                (before.end, before.state) = (gap.end, GapState::Verified(one.max(other)));
                 before.deletions += gap.deletions;
                 before.exceptions.append(gap.exceptions);
             } else {

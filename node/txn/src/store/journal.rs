@@ -12,7 +12,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::kv::{Batch, Family, KeyRange};
-use super::{Replicated, Store, StoreError, prefixed};
+use super::{ReplicatedState, Store, StoreError, prefixed};
 use crate::clock::Timestamp;
 use crate::protocol::ChangePage;
 
@@ -29,7 +29,7 @@ const WINDOW_BYTES: usize = if cfg!(test) { 1 << 12 } else { 32 << 20 };
 const KEY_OVERHEAD: usize = 48;
 /// So many backups can page through a store at once without repeating their passes.
 const WINDOWS_MAX: usize = 3;
-const KEYS_AT_ONCE: usize = if cfg!(test) { 32 } else { 2048 };
+const KEYS_PER_PAGE: usize = if cfg!(test) { 32 } else { 2048 };
 
 /// The state of a journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ fn entry_prefix(commit: Timestamp) -> Vec<u8> {
     prefixed(PREFIX_JOURNAL, &commit.0.to_be_bytes())
 }
 
-impl Replicated {
+impl ReplicatedState {
     /// Adds an installed version to the journal, if there is one.
     pub(crate) fn add_to_journal(&mut self, batch: &mut Batch, key: &[u8], commit: Timestamp) {
         let Some(journal) = self.journal.as_mut().filter(|journal| commit > journal.since) else { return };
@@ -71,7 +71,7 @@ impl Replicated {
 
     /// Starts, trims or ends the journal as the holds require. To be called between commands.
     pub(crate) fn adjust_journal(&mut self, batch: &mut Batch) {
-        match (&mut self.journal, self.ledger.held_from()) {
+        match (&mut self.journal, self.ledger.oldest_held()) {
             (None, None) => {}
             (Some(journal), Some(held)) if journal.bytes >= TRIM_BYTES && held > journal.since => {
                 batch.delete_range(Family::Meta, [PREFIX_JOURNAL], entry_prefix(held.next()));
@@ -80,7 +80,7 @@ impl Replicated {
             (Some(journal), Some(_)) if journal.bytes <= BYTES_MAX => {}
             (journal, held) => {
                 batch.delete_range(Family::Meta, [PREFIX_JOURNAL], [PREFIX_JOURNAL + 1]);
-                *journal = held.map(|_| Journal { since: self.logged, bytes: 0 });
+                *journal = held.map(|_| Journal { since: self.max_timestamp, bytes: 0 });
             }
         }
     }
@@ -119,12 +119,12 @@ impl Store {
         };
         let window = match kept {
             Some(window) => Some(window),
-            None => quorate_budget::aside(|| self.read_window(epochs, range.clone()))?,
+            None => quorate_budget::run_blocking(|| self.read_window(epochs, range.clone()))?,
         };
         let Some(window) = window else { return Ok(None) };
         let end = (&range.end).min(&window.range.end);
         let mut rest = window.keys.range::<Bytes, _>(&range.start..end).cloned();
-        let keys = Vec::from_iter(rest.by_ref().take(KEYS_AT_ONCE));
+        let keys = Vec::from_iter(rest.by_ref().take(KEYS_PER_PAGE));
         let page = compare(&keys, rest.next().or_else(|| (*end < range.end).then(|| end.clone())))?;
         if page.resume.as_ref().is_some_and(|resume| window.range.contains(resume)) {
             let mut windows = self.windows.0.lock();
@@ -157,7 +157,7 @@ impl Store {
 
     fn read_window(&self, [since, at]: [Timestamp; 2], range: Range<Bytes>) -> Result<Option<Window>, StoreError> {
         let is_complete = || -> Result<bool, StoreError> {
-            let mut stored = Replicated::default();
+            let mut stored = ReplicatedState::default();
             self.load_position(&mut stored)?;
             Ok(stored.journal.is_some_and(|journal| journal.since <= since))
         };
@@ -166,9 +166,9 @@ impl Store {
         }
         let mut window = Window { epochs: [since, at], range, keys: BTreeSet::new(), bytes: 0 };
         // First, since a write moves from there to the journal.
-        for left in self.backlog().iter().flat_map(|backlog| backlog.values()) {
-            let (start, end) = ((&left.start).max(&window.range.start).clone(), &left.end);
-            if start < end && left.committed.is_some_and(|[_, commit, _]| since < commit && commit <= at) {
+        for backlog_entry in self.backlog().iter().flat_map(|backlog| backlog.values()) {
+            let (start, end) = ((&backlog_entry.start).max(&window.range.start).clone(), &backlog_entry.end);
+            if start < end && backlog_entry.committed.is_some_and(|[_, commit, _]| since < commit && commit <= at) {
                 let staged = KeyRange { start: Some(&start), end: Some(end), reverse: false };
                 self.kv.scan(Family::Staged, staged, &mut |key, _| {
                     window.add(key);

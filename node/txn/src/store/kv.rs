@@ -69,11 +69,11 @@ pub(crate) struct Batch {
 
 /// Names a value in its [`Batch`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Put(usize);
+pub(crate) struct PutHandle(usize);
 
 impl Batch {
     /// With room for some small transactions.
-    pub(crate) fn roomy() -> Self {
+    pub(crate) fn preallocated() -> Self {
         Batch { changes: Vec::with_capacity(40), bytes: Vec::with_capacity(2048) }
     }
 
@@ -87,12 +87,12 @@ impl Batch {
         family: Family,
         key: impl FnOnce(&mut Vec<u8>),
         value: impl FnOnce(&mut Vec<u8>),
-    ) -> Put {
+    ) -> PutHandle {
         key(&mut self.bytes);
         let key_end = self.bytes.len();
         value(&mut self.bytes);
         self.changes.push((Change::Put, family, key_end, self.bytes.len()));
-        Put(self.changes.len() - 1)
+        PutHandle(self.changes.len() - 1)
     }
 
     pub(crate) fn delete(&mut self, family: Family, key: impl AsRef<[u8]>) {
@@ -109,7 +109,7 @@ impl Batch {
         self.changes.push((change, family, self.bytes.len() - rest.len(), self.bytes.len()));
     }
 
-    pub(crate) fn value(&self, put: Put) -> &[u8] {
+    pub(crate) fn value(&self, put: PutHandle) -> &[u8] {
         let (_, _, key_end, end) = self.changes[put.0];
         &self.bytes[key_end..end]
     }
@@ -139,8 +139,8 @@ pub(crate) struct KeyRange<'a> {
 
 impl<'a> KeyRange<'a> {
     /// What a scan of it meets before it comes to a border, and what afterwards.
-    pub(crate) fn split(self, border: &'a [u8]) -> (Self, Self) {
-        let (low, high) = (KeyRange { end: Some(border), ..self }, KeyRange { start: Some(border), ..self });
+    pub(crate) fn split(self, boundary: &'a [u8]) -> (Self, Self) {
+        let (low, high) = (KeyRange { end: Some(boundary), ..self }, KeyRange { start: Some(boundary), ..self });
         if self.reverse { (high, low) } else { (low, high) }
     }
 
@@ -153,7 +153,7 @@ impl<'a> KeyRange<'a> {
 pub(crate) type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StoreError>;
 
 /// What [`Kv::get_many`] calls.
-pub(crate) type Found<'a> = &'a mut dyn FnMut(usize, &[u8]);
+pub(crate) type FoundCallback<'a> = &'a mut dyn FnMut(usize, &[u8]);
 
 /// Sees every entry of a snapshot, unless it ends that.
 pub(crate) type EntryVisitor = Box<dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + Send>;
@@ -162,10 +162,10 @@ pub(crate) type EntryVisitor = Box<dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 
 pub(crate) type Completion = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
 /// Fills a new store.
-pub(crate) type Fill<'a> = &'a dyn Fn(&dyn Kv) -> Result<(), StoreError>;
+pub(crate) type InitStore<'a> = &'a dyn Fn(&dyn Kv) -> Result<(), StoreError>;
 
 /// What is to be compacted for the sake of room.
-pub(crate) struct Reclaim<'a> {
+pub(crate) struct ReclaimRequest<'a> {
     pub(crate) family: Family,
     /// Only these keys, start inclusive, end exclusive, of which nothing will be left.
     pub(crate) dead: Option<(&'a [u8], &'a [u8])>,
@@ -194,7 +194,7 @@ pub(crate) trait Kv: Send + Sync {
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError>;
 
     /// [`Kv::get`] for many keys: `found` gets the place and the value of each that exists, in their order. Quicker where they ascend and lie close together.
-    fn get_many(&self, family: Family, keys: &[&[u8]], found: Found<'_>) -> Result<(), StoreError> {
+    fn get_many(&self, family: Family, keys: &[&[u8]], found: FoundCallback<'_>) -> Result<(), StoreError> {
         let mut places = keys.iter().enumerate();
         places.try_for_each(|(at, key)| self.get(family, key, &mut |value| found(at, value)).map(drop))
     }
@@ -223,7 +223,7 @@ pub(crate) trait Kv: Send + Sync {
     fn compact(&self) -> Result<(), StoreError>;
 
     /// As [`Kv::compact`] for what is flushed, in steps that need little room.
-    fn reclaim(&self, _what: Reclaim<'_>) -> Result<(), StoreError> {
+    fn reclaim(&self, _what: ReclaimRequest<'_>) -> Result<(), StoreError> {
         self.compact()
     }
 
@@ -286,7 +286,7 @@ impl MemoryDisk {
 /// The twin of RocksDB in memory.
 pub(crate) struct MemoryKv {
     disk: MemoryDisk,
-    now: RwLock<Families>,
+    current: RwLock<Families>,
     thresholds: Arc<DurableThresholds>,
 }
 
@@ -297,12 +297,12 @@ impl MemoryKv {
         for family in Family::ALL {
             now.entry(family).or_default();
         }
-        MemoryKv { disk: disk.clone(), now: RwLock::new(now), thresholds: thresholds.clone() }
+        MemoryKv { disk: disk.clone(), current: RwLock::new(now), thresholds: thresholds.clone() }
     }
 
     /// The first entry beyond a position, in the direction of the range.
     fn step(&self, family: Family, range: &KeyRange<'_>, last: Option<&Bytes>) -> Option<(Bytes, Bytes)> {
-        let now = self.now.read();
+        let now = self.current.read();
         let map = now.get(&family).expect("all families are there from the start");
         let start = range.start.map_or(Bound::Unbounded, Bound::Included);
         let end = range.end.map_or(Bound::Unbounded, Bound::Excluded);
@@ -324,7 +324,7 @@ impl MemoryKv {
 
 impl Kv for MemoryKv {
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError> {
-        let now = self.now.read();
+        let now = self.current.read();
         let value = now.get(&family).expect("all families are there from the start").get(key);
         if let Some(value) = value {
             found(value);
@@ -344,7 +344,7 @@ impl Kv for MemoryKv {
     }
 
     fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        let mut now = self.now.write();
+        let mut now = self.current.write();
         for (change, family, key, rest) in batch.changes() {
             let entries = now.entry(family).or_default();
             match change {
@@ -358,7 +358,7 @@ impl Kv for MemoryKv {
 
     fn compact(&self) -> Result<(), StoreError> {
         let thresholds = self.thresholds.get();
-        for (family, entries) in self.now.write().iter_mut() {
+        for (family, entries) in self.current.write().iter_mut() {
             entries.retain(|key, value| !thresholds.is_garbage(*family, key, value));
         }
         Ok(())
@@ -367,7 +367,7 @@ impl Kv for MemoryKv {
     fn flush(&self) -> Result<(), StoreError> {
         // As often as anything, so that simulations meet what compaction leaves.
         self.compact()?;
-        *self.disk.0.lock() = self.now.read().clone();
+        *self.disk.0.lock() = self.current.read().clone();
         Ok(())
     }
 
@@ -376,7 +376,7 @@ impl Kv for MemoryKv {
     }
 
     fn visit_snapshot(self: Arc<Self>, family: Family, mut visit: EntryVisitor, done: Completion) {
-        for (key, value) in self.now.read().get(&family).expect("all families are there from the start") {
+        for (key, value) in self.current.read().get(&family).expect("all families are there from the start") {
             if visit(key, value).is_break() {
                 break;
             }

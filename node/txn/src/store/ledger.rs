@@ -3,7 +3,7 @@
 //! Pinned are the last two complete epochs, whatever was marked after the earlier of them, the newest complete one at or below the threshold (it is what
 //! the database was for a while above it), and what holds name. Only what is readable becomes pinned, so a version that a pin needs was never dropped.
 //!
-//! Complete epochs above the threshold are entries of `meta`, by timestamp; all else is one record, the [`Ledger`].
+//! Complete epochs above the threshold are entries of `meta`, by timestamp; all else is one record, the [`EpochLedger`].
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -19,35 +19,35 @@ const KEY_LEDGER: &[u8] = b"ledger";
 const PREFIX_EPOCH: u8 = b'E';
 
 /// Complete epochs that are always kept.
-const LAST: usize = 2;
+const KEPT_EPOCHS: usize = 2;
 
 /// See the module's text.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ledger {
+pub(crate) struct EpochLedger {
     /// Ascending: the last complete ones, and all that were marked after the first of those.
-    recent: Vec<Marked>,
+    recent: Vec<MarkedEpoch>,
     /// The newest complete one at or below the garbage threshold.
     floor: Option<Epoch>,
     holds: BTreeMap<u64, Hold>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Marked {
+struct MarkedEpoch {
     epoch: Epoch,
     complete: bool,
 }
 
 /// A complete epoch above the garbage threshold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Listed {
+pub(crate) struct EpochRecord {
     pub(crate) epoch: Epoch,
-    /// [`Replicated::superseded`](super::Replicated::superseded) when it was completed.
-    pub(crate) superseded: u64,
+    /// [`ReplicatedState::superseded_bytes`](super::Replicated::superseded) when it was completed.
+    pub(crate) superseded_bytes: u64,
 }
 
-impl Ledger {
+impl EpochLedger {
     /// The highest number that was marked; 0 if none was.
-    pub(crate) fn marked(&self) -> u64 {
+    pub(crate) fn last_marked(&self) -> u64 {
         self.recent.last().map_or(0, |marked| marked.epoch.number)
     }
 
@@ -72,59 +72,59 @@ impl Ledger {
     }
 
     /// Whether a cut can be read, with this garbage threshold.
-    pub(crate) fn keeps(&self, at: Timestamp, garbage: Timestamp) -> bool {
-        at >= garbage || self.pinned().contains(&at)
+    pub(crate) fn is_readable(&self, at: Timestamp, gc_threshold: Timestamp) -> bool {
+        at >= gc_threshold || self.pinned().contains(&at)
     }
 
     /// The oldest moment that can be read, with this garbage threshold.
-    pub(crate) fn readable_from(&self, garbage: Timestamp) -> Timestamp {
-        self.pinned().into_iter().fold(garbage, Timestamp::min)
+    pub(crate) fn readable_from(&self, gc_threshold: Timestamp) -> Timestamp {
+        self.pinned().into_iter().fold(gc_threshold, Timestamp::min)
     }
 
     /// Whether the epochs that are always kept are all at or above a moment. One that was marked and never completed takes no other's place.
-    pub(crate) fn has_last_since(&self, since: Timestamp) -> bool {
-        self.complete().filter(|epoch| epoch.at >= since).count() >= LAST
+    pub(crate) fn kept_epochs_are_since(&self, since: Timestamp) -> bool {
+        self.complete().filter(|epoch| epoch.at >= since).count() >= KEPT_EPOCHS
     }
 
     /// The oldest epoch that is held.
-    pub(crate) fn held_from(&self) -> Option<Timestamp> {
+    pub(crate) fn oldest_held(&self) -> Option<Timestamp> {
         self.holds.values().flat_map(|hold| &hold.epochs).min().copied()
     }
 
     /// How far the garbage threshold has to rise for all pins to end that could `now`: to the last epoch, which takes the place of the floor, and past holds that are over.
-    pub(crate) fn unpins_at(&self, now: Timestamp) -> Timestamp {
+    pub(crate) fn unpin_threshold(&self, now: Timestamp) -> Timestamp {
         let over = self.holds.values().filter(|hold| hold.until < now).map(|hold| hold.until.next());
         over.chain(self.complete().next_back().map(|epoch| epoch.at)).max().unwrap_or(Timestamp::ZERO)
     }
 
     /// Whether it is marked now. Numbers and timestamps rise together, so that no two epochs that are complete disagree about either.
-    pub(crate) fn mark(&mut self, epoch: Epoch, garbage: Timestamp) -> bool {
+    pub(crate) fn mark(&mut self, epoch: Epoch, gc_threshold: Timestamp) -> bool {
         if self.recent.iter().any(|marked| marked.epoch == epoch) {
             return true;
         }
-        let follows = |last: &Marked| epoch.number > last.epoch.number && epoch.at > last.epoch.at;
-        let accepted = epoch.at >= garbage && self.recent.last().is_none_or(follows);
+        let follows = |last: &MarkedEpoch| epoch.number > last.epoch.number && epoch.at > last.epoch.at;
+        let accepted = epoch.at >= gc_threshold && self.recent.last().is_none_or(follows);
         if accepted {
-            self.recent.push(Marked { epoch, complete: false });
+            self.recent.push(MarkedEpoch { epoch, complete: false });
         }
         accepted
     }
 
     /// Notes that an epoch is complete. The news may come late, when others have taken its place.
-    pub(crate) fn note_complete(&mut self, epoch: &Epoch, garbage: Timestamp) {
-        if epoch.at <= garbage && self.keeps(epoch.at, garbage) {
+    pub(crate) fn record_complete(&mut self, epoch: &Epoch, gc_threshold: Timestamp) {
+        if epoch.at <= gc_threshold && self.is_readable(epoch.at, gc_threshold) {
             self.raise_floor(epoch.clone());
         }
         self.recent.iter_mut().for_each(|marked| marked.complete |= marked.epoch == *epoch);
         let complete = self.recent.iter().enumerate().filter(|(_, marked)| marked.complete);
-        if let Some((first, _)) = complete.rev().nth(LAST - 1) {
+        if let Some((first, _)) = complete.rev().nth(KEPT_EPOCHS - 1) {
             self.recent.drain(..first);
         }
     }
 
     /// Whether it is in place now.
-    pub(crate) fn hold(&mut self, name: u64, hold: Hold, garbage: Timestamp) -> bool {
-        let accepted = hold.epochs.iter().all(|at| self.keeps(*at, garbage));
+    pub(crate) fn hold(&mut self, name: u64, hold: Hold, gc_threshold: Timestamp) -> bool {
+        let accepted = hold.epochs.iter().all(|at| self.is_readable(*at, gc_threshold));
         if hold.epochs.is_empty() {
             self.holds.remove(&name);
         } else if accepted {
@@ -134,9 +134,9 @@ impl Ledger {
     }
 
     /// The threshold rises; `passed` is the newest complete epoch that was above it and is no more.
-    pub(crate) fn collect(&mut self, garbage: Timestamp, passed: Option<Epoch>) {
+    pub(crate) fn advance_gc_threshold(&mut self, gc_threshold: Timestamp, passed: Option<Epoch>) {
         passed.into_iter().for_each(|epoch| self.raise_floor(epoch));
-        self.holds.retain(|_, hold| hold.until >= garbage);
+        self.holds.retain(|_, hold| hold.until >= gc_threshold);
     }
 
     fn raise_floor(&mut self, epoch: Epoch) {
@@ -155,17 +155,17 @@ fn encode(value: &impl Serialize) -> Vec<u8> {
 }
 
 impl Store {
-    pub(crate) fn ledger(&self) -> Result<Ledger, StoreError> {
+    pub(crate) fn ledger(&self) -> Result<EpochLedger, StoreError> {
         let stored = self.get(Family::Meta, KEY_LEDGER)?.map(|value| postcard::from_bytes(&value));
         Ok(stored.transpose().map_err(|_| self.malformed(Family::Meta))?.unwrap_or_default())
     }
 
     /// Goes through the listed epochs up to a timestamp, until `visit` has had enough.
-    pub(crate) fn listed(
+    pub(crate) fn scan_epoch_records(
         &self,
         up_to: Timestamp,
         newest_first: bool,
-        mut visit: impl FnMut(Listed) -> ControlFlow<()>,
+        mut visit: impl FnMut(EpochRecord) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
         let end = crate::apply::next_key(&epoch_key(up_to));
         let range = KeyRange { start: Some(&[PREFIX_EPOCH]), end: Some(&end), reverse: newest_first };
@@ -176,15 +176,15 @@ impl Store {
 }
 
 impl Batch {
-    pub(crate) fn put_ledger(&mut self, ledger: &Ledger) {
+    pub(crate) fn put_ledger(&mut self, ledger: &EpochLedger) {
         self.put(Family::Meta, KEY_LEDGER, encode(ledger));
     }
 
-    pub(crate) fn put_listed(&mut self, listed: &Listed) {
+    pub(crate) fn put_epoch_record(&mut self, listed: &EpochRecord) {
         self.put(Family::Meta, epoch_key(listed.epoch.at), encode(listed));
     }
 
-    pub(crate) fn delete_listed(&mut self, up_to: Timestamp) {
+    pub(crate) fn delete_epoch_records(&mut self, up_to: Timestamp) {
         self.delete_range(Family::Meta, [PREFIX_EPOCH], crate::apply::next_key(&epoch_key(up_to)));
     }
 }
@@ -197,43 +197,43 @@ mod tests {
         Epoch { number, at: Timestamp(number * 10), time_ms: number, sets: vec![1] }
     }
 
-    fn pinned(ledger: &Ledger) -> Vec<u64> {
+    fn pinned(ledger: &EpochLedger) -> Vec<u64> {
         ledger.pinned().iter().map(|at| at.0 / 10).collect()
     }
 
     #[test]
-    fn what_may_be_one_of_the_last_two_elsewhere_stays_pinned() {
-        let mut ledger = Ledger::default();
+    fn marks_after_the_second_last_complete_epoch_stay_pinned() {
+        let mut ledger = EpochLedger::default();
         assert!((1..=5).all(|number| ledger.mark(epoch(number), Timestamp::ZERO)));
         for (complete, left) in [(2, &[1, 2, 3, 4, 5][..]), (5, &[2, 3, 4, 5]), (1, &[2, 3, 4, 5]), (4, &[4, 5])] {
-            ledger.note_complete(&epoch(complete), Timestamp::ZERO);
+            ledger.record_complete(&epoch(complete), Timestamp::ZERO);
             assert_eq!(pinned(&ledger), left, "after {complete}");
         }
     }
 
     #[test]
-    fn a_mark_comes_after_all_others_and_is_readable() {
-        let mut ledger = Ledger::default();
+    fn mark_is_rejected_if_out_of_order_or_below_the_gc_threshold() {
+        let mut ledger = EpochLedger::default();
         assert!(ledger.mark(epoch(2), Timestamp::ZERO) && ledger.mark(epoch(2), Timestamp(99)));
         assert!(!ledger.mark(Epoch { number: 2, ..epoch(3) }, Timestamp::ZERO));
         assert!(!ledger.mark(Epoch { number: 3, ..epoch(2) }, Timestamp::ZERO));
         assert!(!ledger.mark(epoch(3), Timestamp(31)));
-        assert_eq!(ledger.marked(), 2);
+        assert_eq!(ledger.last_marked(), 2);
     }
 
     #[test]
-    fn a_hold_takes_only_what_is_readable_and_ends_by_itself() {
-        let mut ledger = Ledger::default();
+    fn hold_accepts_only_readable_epochs_and_expires() {
+        let mut ledger = EpochLedger::default();
         let hold = |epochs: &[u64]| Hold {
             epochs: epochs.iter().map(|number| epoch(*number).at).collect(),
             until: Timestamp(100),
-            followed: false,
+            tracks_changes: false,
         };
         assert!(ledger.hold(7, hold(&[2]), Timestamp(15)) && ledger.hold(7, hold(&[2, 6]), Timestamp(50)));
         assert!(!ledger.hold(7, hold(&[3, 6]), Timestamp(50)));
-        ledger.collect(Timestamp(100), Some(epoch(9)));
+        ledger.advance_gc_threshold(Timestamp(100), Some(epoch(9)));
         assert_eq!(pinned(&ledger), [2, 6, 9]);
-        ledger.collect(Timestamp(101), None);
+        ledger.advance_gc_threshold(Timestamp(101), None);
         assert_eq!(pinned(&ledger), [9]);
     }
 }

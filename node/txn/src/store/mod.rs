@@ -2,7 +2,7 @@
 //!
 //! It keeps what a replica set's log says, and the position in the log up to which it says so; both change in one atomic batch, so a
 //! store is always some prefix of the log. The log is replayed from the last flushed position after a restart; commands
-//! at or below the position that the store itself carries are skipped (see [`Replicated::applied`]).
+//! at or below the position that the store itself carries are skipped (see [`ReplicatedState::applied`]).
 //!
 //! [`record`] describes what is written, [`versions`] how rows are read, [`thresholds`] what compaction drops, [`ledger`] which epochs there are,
 //! [`backlog`] what is committed and not installed, [`gaps`] what scans may jump over, [`journal`] which keys have
@@ -10,13 +10,13 @@
 
 pub(crate) mod backlog;
 pub(crate) mod changes;
-pub(crate) mod conditions;
 mod gaps;
 pub(crate) mod journal;
 pub(crate) mod kv;
 pub(crate) mod ledger;
 mod outcome_filter;
 mod page;
+pub(crate) mod predicates;
 pub(crate) mod record;
 pub(crate) mod rocks;
 mod system_rows;
@@ -32,19 +32,19 @@ use bytes::Bytes;
 use quorate_levels::{FIRST_LEVEL, NEWEST_LEVEL};
 
 use crate::clock::Timestamp;
-use crate::codec::{self, Malformed, Reader};
-use crate::protocol::{GatewayId, LogIndex, Outcome, Succession, TxnId};
+use crate::codec::{self, DecodeError, Reader};
+use crate::protocol::{GatewayId, LogIndex, Outcome, SetReplacement, TxnId};
 use backlog::{Backlog, PREFIX_BACKLOG, SharedBacklog};
 pub use changes::compared_rows;
 use gaps::Gaps;
 use journal::{Journal, PREFIX_JOURNAL, Windows};
-use kv::{Batch, Family, Fill, KeyRange, Kv, MemoryDisk, MemoryKv};
-use ledger::Ledger;
+use kv::{Batch, Family, InitStore, KeyRange, Kv, MemoryDisk, MemoryKv};
+use ledger::EpochLedger;
 use outcome_filter::OutcomeFilter;
-use record::{Decided, PrepareRecord, StagedRecord};
+use record::{OutcomeKind, PrepareRecord, StagedRecord};
 use rocks::RocksKv;
 pub use rocks::StoreMemory;
-use system_rows::SystemRows;
+use system_rows::SystemRowCache;
 use thresholds::{DurableThresholds, Thresholds};
 
 /// First bytes of the value of `format` in `meta`.
@@ -54,11 +54,11 @@ const KEY_FORMAT: &[u8] = b"format";
 const KEY_RAFT_STATE: &[u8] = b"raft_state";
 const KEY_POSITION: &[u8] = b"position";
 const KEY_THRESHOLDS: &[u8] = b"thresholds";
-const KEY_SUCCESSIONS: &[u8] = b"successions";
+const KEY_SET_REPLACEMENTS: &[u8] = b"successions";
 const KEY_RELEASED: &[u8] = b"released";
 const KEY_REVOKED: &[u8] = b"revoked";
-const PREFIX_FINISHED: u8 = b'F';
-const PREFIX_STARTED: u8 = b'S';
+const PREFIX_WATERMARK: u8 = b'F';
+const PREFIX_INCARNATION: u8 = b'S';
 const PREFIX_STAGED: u8 = b'T';
 
 /// Why a store cannot be used. The element is rebuilt from its peers; it never goes on with what is left.
@@ -122,24 +122,24 @@ pub enum StoreLocation {
 
 /// What the log has said so far, apart from rows, records and outcomes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Replicated {
+pub(crate) struct ReplicatedState {
     /// Position of the last entry in the store. May be ahead of the raft state: large transactions are installed in several
     /// batches, and what is behind the position is skipped when the log is replayed.
     pub(crate) applied: LogIndex,
     /// How many commands of the entry after it are in the store too.
-    pub(crate) partial: u32,
+    pub(crate) partial_commands: u32,
     /// The highest timestamp in the log, outcomes included.
-    pub(crate) logged: Timestamp,
+    pub(crate) max_timestamp: Timestamp,
     /// The feature level at which the log is applied. What apply does may depend on it, and on nothing else that changes with the program.
     pub(crate) level: u32,
     /// Everything that leaders have promised is at or below.
     pub(crate) horizon: Timestamp,
     /// Nobody reads or validates below.
-    pub(crate) garbage: Timestamp,
+    pub(crate) gc_threshold: Timestamp,
     /// Low watermarks of gateways.
-    pub(crate) finished_below: BTreeMap<GatewayId, TxnId>,
+    pub(crate) watermarks: BTreeMap<GatewayId, TxnId>,
     /// The highest incarnation heard of, by instance number; lower ones have ended.
-    pub(crate) started: BTreeMap<u32, u32>,
+    pub(crate) incarnations: BTreeMap<u32, u32>,
     /// Transactions that stage writes here, prepared ones included.
     pub(crate) staged: BTreeMap<TxnId, StagedRecord>,
     /// Those that have ended since, and left some.
@@ -147,42 +147,42 @@ pub(crate) struct Replicated {
     /// Prepare timestamps of prepared transactions.
     pub(crate) prepared: BTreeMap<TxnId, Timestamp>,
     /// The sets that have ended.
-    pub(crate) successions: Vec<Succession>,
+    pub(crate) set_replacements: Vec<SetReplacement>,
     /// Commits in several sets above this are kept for copies that lag.
-    pub(crate) released: Timestamp,
+    pub(crate) outcomes_released: Timestamp,
     /// When an orphan was last aborted. Its writes may have been read at any lower snapshot (rule 28).
-    pub(crate) revoked: Timestamp,
+    pub(crate) last_orphan_abort: Timestamp,
     /// Its epochs.
-    pub(crate) ledger: Ledger,
+    pub(crate) ledger: EpochLedger,
     /// About how many bytes of rows have become older versions since the first epoch was marked. Only leaders' choices rest on it: after a crash within a
     /// large transaction it differs between elements.
-    pub(crate) superseded: u64,
+    pub(crate) superseded_bytes: u64,
     /// Kept while an epoch is held. It may differ between elements, and decides no result.
     pub(crate) journal: Option<Journal>,
 }
 
-impl Replicated {
+impl ReplicatedState {
     /// Position that covers everything in the store: of an entry that is there in part, the entry itself.
-    pub(crate) fn covering(&self) -> LogIndex {
-        self.applied + u64::from(self.partial > 0)
+    pub(crate) fn covering_index(&self) -> LogIndex {
+        self.applied + u64::from(self.partial_commands > 0)
     }
 
     /// Whether the outcome may be forgotten here.
     pub(crate) fn is_forgotten(&self, txn: TxnId) -> bool {
-        self.finished_below.get(&txn.gateway()).is_some_and(|below| txn < *below)
+        self.watermarks.get(&txn.gateway()).is_some_and(|below| txn < *below)
     }
 
     /// Whether the gateway process is known to have ended.
-    pub(crate) fn has_ended(&self, gateway: GatewayId) -> bool {
-        self.started.get(&gateway.instance()).is_some_and(|running| gateway.incarnation() < *running)
+    pub(crate) fn is_gateway_dead(&self, gateway: GatewayId) -> bool {
+        self.incarnations.get(&gateway.instance()).is_some_and(|running| gateway.incarnation() < *running)
     }
 
     pub(crate) fn thresholds(&self) -> Thresholds {
         Thresholds {
-            garbage: self.garbage,
+            gc_threshold: self.gc_threshold,
             pinned: self.ledger.pinned(),
-            finished_below: self.finished_below.clone(),
-            released: self.released,
+            watermarks: self.watermarks.clone(),
+            outcomes_released: self.outcomes_released,
         }
     }
 }
@@ -191,8 +191,8 @@ impl Replicated {
 pub(crate) struct Store {
     kv: Arc<dyn Kv>,
     path: PathBuf,
-    durable: Arc<DurableThresholds>,
-    system_rows: SystemRows,
+    durable_thresholds: Arc<DurableThresholds>,
+    system_rows: SystemRowCache,
     outcome_filter: OutcomeFilter,
     gaps: Gaps,
     backlog: SharedBacklog,
@@ -200,19 +200,19 @@ pub(crate) struct Store {
 }
 
 /// A store as opened.
-pub(crate) struct Opened {
+pub(crate) struct OpenedStore {
     pub(crate) store: Store,
-    pub(crate) replicated: Replicated,
+    pub(crate) replicated: ReplicatedState,
     pub(crate) prepared: Vec<(TxnId, PrepareRecord)>,
     pub(crate) raft_state: Option<Bytes>,
 }
 
 impl Store {
-    pub(crate) fn open(location: &StoreLocation) -> Result<Opened, StoreError> {
+    pub(crate) fn open(location: &StoreLocation) -> Result<OpenedStore, StoreError> {
         let durable = Arc::new(DurableThresholds::default());
         let (kv, path): (Arc<dyn Kv>, PathBuf) = match location {
             StoreLocation::Directory { path, memory, create } => {
-                let fill: Option<Fill<'_>> = if *create { Some(&|kv| kv.write(new_store())) } else { None };
+                let fill: Option<InitStore<'_>> = if *create { Some(&|kv| kv.write(new_store())) } else { None };
                 (Arc::new(RocksKv::open(path, memory, &durable, fill)?), path.clone())
             }
             StoreLocation::Memory(disk) => {
@@ -226,17 +226,18 @@ impl Store {
             }
         };
         let (system_rows, outcome_filter, gaps, backlog, windows) = Default::default();
-        let store = Store { kv, path, durable, system_rows, outcome_filter, gaps, backlog, windows };
+        let store =
+            Store { kv, path, durable_thresholds: durable, system_rows, outcome_filter, gaps, backlog, windows };
         let level = store.read_format()?;
         let (replicated, prepared) = store.load(level)?;
-        store.durable.set(replicated.thresholds());
+        store.durable_thresholds.set(replicated.thresholds());
         store.load_outcome_filter()?;
         if replicated.journal.is_none() {
             store.remove_ended_journal()?;
         }
         store.set_backlog(&replicated.backlog);
         let raft_state = store.get(Family::Meta, KEY_RAFT_STATE)?;
-        Ok(Opened { store, replicated, prepared, raft_state })
+        Ok(OpenedStore { store, replicated, prepared, raft_state })
     }
 
     fn read_format(&self) -> Result<u32, StoreError> {
@@ -254,14 +255,14 @@ impl Store {
         Ok(version)
     }
 
-    fn load_position(&self, replicated: &mut Replicated) -> Result<(), StoreError> {
-        let meta = |_: Malformed| self.malformed(Family::Meta);
+    fn load_position(&self, replicated: &mut ReplicatedState) -> Result<(), StoreError> {
+        let meta = |_: DecodeError| self.malformed(Family::Meta);
         let Some(mut reader) = self.get(Family::Meta, KEY_POSITION)?.map(Reader::new) else { return Ok(()) };
         replicated.applied = reader.u64().map_err(meta)?;
-        replicated.partial = reader.u32().map_err(meta)?;
-        replicated.logged = reader.timestamp().map_err(meta)?;
+        replicated.partial_commands = reader.u32().map_err(meta)?;
+        replicated.max_timestamp = reader.timestamp().map_err(meta)?;
         if !reader.is_empty() {
-            replicated.superseded = reader.varint().map_err(meta)?;
+            replicated.superseded_bytes = reader.varint().map_err(meta)?;
         }
         if !reader.is_empty() {
             let since = reader.timestamp().map_err(meta)?;
@@ -270,36 +271,36 @@ impl Store {
         Ok(())
     }
 
-    fn load(&self, level: u32) -> Result<(Replicated, Vec<(TxnId, PrepareRecord)>), StoreError> {
-        let meta = |_: Malformed| self.malformed(Family::Meta);
-        let mut replicated = Replicated { level, ledger: self.ledger()?, ..Replicated::default() };
+    fn load(&self, level: u32) -> Result<(ReplicatedState, Vec<(TxnId, PrepareRecord)>), StoreError> {
+        let meta = |_: DecodeError| self.malformed(Family::Meta);
+        let mut replicated = ReplicatedState { level, ledger: self.ledger()?, ..ReplicatedState::default() };
         self.load_position(&mut replicated)?;
         if let Some(value) = self.get(Family::Meta, KEY_THRESHOLDS)? {
             let mut reader = Reader::new(value);
             replicated.horizon = reader.timestamp().map_err(meta)?;
-            replicated.garbage = reader.timestamp().map_err(meta)?;
+            replicated.gc_threshold = reader.timestamp().map_err(meta)?;
         }
-        if let Some(value) = self.get(Family::Meta, KEY_SUCCESSIONS)? {
-            replicated.successions = record::read_successions(&mut Reader::new(value)).map_err(meta)?;
+        if let Some(value) = self.get(Family::Meta, KEY_SET_REPLACEMENTS)? {
+            replicated.set_replacements = record::read_set_replacements(&mut Reader::new(value)).map_err(meta)?;
         }
         if let Some(value) = self.get(Family::Meta, KEY_REVOKED)? {
-            replicated.revoked = Reader::new(value).timestamp().map_err(meta)?;
+            replicated.last_orphan_abort = Reader::new(value).timestamp().map_err(meta)?;
         }
         if let Some(value) = self.get(Family::Meta, KEY_RELEASED)? {
-            replicated.released = Reader::new(value).timestamp().map_err(meta)?;
+            replicated.outcomes_released = Reader::new(value).timestamp().map_err(meta)?;
         }
         let mut visit = |key: &[u8], value: &[u8]| {
             let damaged = || self.malformed(Family::Meta);
             match key.split_first() {
-                Some((&PREFIX_FINISHED, rest)) => {
+                Some((&PREFIX_WATERMARK, rest)) => {
                     let gateway = GatewayId(u32::from_be_bytes(rest.try_into().map_err(|_| damaged())?));
                     let below = record::decode_txn(value).ok_or_else(damaged)?;
-                    replicated.finished_below.insert(gateway, below);
+                    replicated.watermarks.insert(gateway, below);
                 }
-                Some((&PREFIX_STARTED, rest)) => {
+                Some((&PREFIX_INCARNATION, rest)) => {
                     let instance = u32::from_be_bytes(rest.try_into().map_err(|_| damaged())?);
                     let incarnation = u32::from_be_bytes(value.try_into().map_err(|_| damaged())?);
-                    replicated.started.insert(instance, incarnation);
+                    replicated.incarnations.insert(instance, incarnation);
                 }
                 Some((&PREFIX_STAGED, rest)) => {
                     let txn = record::decode_txn(rest).ok_or_else(damaged)?;
@@ -329,9 +330,9 @@ impl Store {
     }
 
     /// Makes durable all that was written before the call; `replicated` is what was written by then.
-    pub(crate) fn flush(&self, replicated: &Replicated) -> Result<(), StoreError> {
+    pub(crate) fn flush(&self, replicated: &ReplicatedState) -> Result<(), StoreError> {
         self.kv.flush()?;
-        self.durable.set(replicated.thresholds());
+        self.durable_thresholds.set(replicated.thresholds());
         Ok(())
     }
 
@@ -344,14 +345,14 @@ impl Store {
     }
 
     pub(crate) fn write(&self, batch: Batch) -> Result<(), StoreError> {
-        self.outcome_filter.note(&batch);
-        self.system_rows.around(batch, |batch| self.gaps.around(batch, |batch| self.kv.write(batch)))
+        self.outcome_filter.record(&batch);
+        self.system_rows.wrap_write(batch, |batch| self.gaps.wrap_write(batch, |batch| self.kv.write(batch)))
     }
 
     /// Hands the newest version of a row to a closure. Whether there is one.
     fn version(&self, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError> {
         if let Some(backlog) = self.backlog()
-            && let Some(version) = self.uninstalled(&backlog, key)?
+            && let Some(version) = self.backlog_version(&backlog, key)?
         {
             found(&version);
             return Ok(true);
@@ -366,16 +367,16 @@ impl Store {
     }
 
     pub(crate) fn outcome(&self, txn: TxnId) -> Result<Option<Outcome>, StoreError> {
-        Ok(self.decision(txn)?.map(|(outcome, _)| outcome))
+        Ok(self.outcome_with_kind(txn)?.map(|(outcome, _)| outcome))
     }
 
-    pub(crate) fn decision(&self, txn: TxnId) -> Result<Option<(Outcome, Decided)>, StoreError> {
-        if !self.outcome_filter.may_have(txn) {
+    pub(crate) fn outcome_with_kind(&self, txn: TxnId) -> Result<Option<(Outcome, OutcomeKind)>, StoreError> {
+        if !self.outcome_filter.may_contain(txn) {
             return Ok(None);
         }
         let mut outcome = None;
         self.kv.get(Family::Outcomes, &record::txn_key(txn), &mut |value| {
-            outcome = Some(record::decode_decision(value))
+            outcome = Some(record::decode_stored_outcome(value))
         })?;
         outcome.transpose().map_err(|_| self.malformed(Family::Outcomes))
     }
@@ -413,13 +414,13 @@ impl Batch {
         self.put(Family::Meta, KEY_RAFT_STATE, raft_state);
     }
 
-    pub(crate) fn put_position(&mut self, replicated: &Replicated) {
+    pub(crate) fn put_position(&mut self, replicated: &ReplicatedState) {
         let mut value = Vec::with_capacity(32);
         value.extend_from_slice(&replicated.applied.to_be_bytes());
-        codec::put_varint(&mut value, u64::from(replicated.partial));
-        codec::put_timestamp(&mut value, replicated.logged);
-        if replicated.superseded > 0 || replicated.journal.is_some() {
-            codec::put_varint(&mut value, replicated.superseded);
+        codec::put_varint(&mut value, u64::from(replicated.partial_commands));
+        codec::put_timestamp(&mut value, replicated.max_timestamp);
+        if replicated.superseded_bytes > 0 || replicated.journal.is_some() {
+            codec::put_varint(&mut value, replicated.superseded_bytes);
         }
         if let Some(Journal { since, bytes }) = replicated.journal {
             codec::put_timestamp(&mut value, since);
@@ -428,33 +429,33 @@ impl Batch {
         self.put(Family::Meta, KEY_POSITION, value);
     }
 
-    pub(crate) fn put_thresholds(&mut self, replicated: &Replicated) {
+    pub(crate) fn put_thresholds(&mut self, replicated: &ReplicatedState) {
         let mut value = Vec::with_capacity(16);
         codec::put_timestamp(&mut value, replicated.horizon);
-        codec::put_timestamp(&mut value, replicated.garbage);
+        codec::put_timestamp(&mut value, replicated.gc_threshold);
         self.put(Family::Meta, KEY_THRESHOLDS, value);
     }
 
-    pub(crate) fn put_finished_below(&mut self, gateway: GatewayId, below: TxnId) {
-        self.put(Family::Meta, prefixed(PREFIX_FINISHED, &gateway.0.to_be_bytes()), record::txn_key(below));
+    pub(crate) fn put_watermark(&mut self, gateway: GatewayId, below: TxnId) {
+        self.put(Family::Meta, prefixed(PREFIX_WATERMARK, &gateway.0.to_be_bytes()), record::txn_key(below));
     }
 
-    pub(crate) fn put_successions(&mut self, successions: &[Succession]) {
+    pub(crate) fn put_set_replacements(&mut self, set_replacements: &[SetReplacement]) {
         let mut value = Vec::new();
-        record::put_successions(&mut value, successions);
-        self.put(Family::Meta, KEY_SUCCESSIONS, value);
+        record::put_set_replacements(&mut value, set_replacements);
+        self.put(Family::Meta, KEY_SET_REPLACEMENTS, value);
     }
 
-    pub(crate) fn put_released(&mut self, up_to: Timestamp) {
+    pub(crate) fn put_outcomes_released(&mut self, up_to: Timestamp) {
         self.put(Family::Meta, KEY_RELEASED, up_to.0.to_be_bytes());
     }
 
-    pub(crate) fn put_revoked(&mut self, at: Timestamp) {
+    pub(crate) fn put_last_orphan_abort(&mut self, at: Timestamp) {
         self.put(Family::Meta, KEY_REVOKED, at.0.to_be_bytes());
     }
 
-    pub(crate) fn put_started(&mut self, instance: u32, incarnation: u32) {
-        self.put(Family::Meta, prefixed(PREFIX_STARTED, &instance.to_be_bytes()), incarnation.to_be_bytes());
+    pub(crate) fn put_incarnation(&mut self, instance: u32, incarnation: u32) {
+        self.put(Family::Meta, prefixed(PREFIX_INCARNATION, &instance.to_be_bytes()), incarnation.to_be_bytes());
     }
 
     pub(crate) fn put_staged_record(&mut self, txn: TxnId, staged: &StagedRecord) {

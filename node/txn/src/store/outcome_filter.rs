@@ -13,30 +13,30 @@ use super::{Store, StoreError, record};
 use crate::protocol::{GatewayId, TxnId};
 
 /// By fewer later ones a transaction may be overtaken without that costing a look-up.
-const REMAINDERS: usize = 256;
+const BUCKETS: usize = 256;
 
 /// Of one store, all of whose writes it is shown.
 #[derive(Default)]
-pub(super) struct OutcomeFilter(RwLock<BTreeMap<GatewayId, Box<[TxnId; REMAINDERS]>>>);
+pub(super) struct OutcomeFilter(RwLock<BTreeMap<GatewayId, Box<[TxnId; BUCKETS]>>>);
 
 impl OutcomeFilter {
-    pub(super) fn may_have(&self, txn: TxnId) -> bool {
-        self.0.read().get(&txn.gateway()).is_some_and(|highest| txn <= highest[remainder(txn)])
+    pub(super) fn may_contain(&self, txn: TxnId) -> bool {
+        self.0.read().get(&txn.gateway()).is_some_and(|highest| txn <= highest[bucket(txn)])
     }
 
     /// To be called before the batch is written.
-    pub(super) fn note(&self, batch: &Batch) {
+    pub(super) fn record(&self, batch: &Batch) {
         let outcomes = batch.changes().filter(|(_, family, ..)| *family == Family::Outcomes);
         let mut gateways = self.0.write();
         for txn in outcomes.filter_map(|(_, _, key, _)| record::decode_txn(key)) {
-            let highest = gateways.entry(txn.gateway()).or_insert_with(|| Box::new([TxnId(0); REMAINDERS]));
-            highest[remainder(txn)] = highest[remainder(txn)].max(txn);
+            let highest = gateways.entry(txn.gateway()).or_insert_with(|| Box::new([TxnId(0); BUCKETS]));
+            highest[bucket(txn)] = highest[bucket(txn)].max(txn);
         }
     }
 }
 
-fn remainder(txn: TxnId) -> usize {
-    txn.0 as usize % REMAINDERS
+fn bucket(txn: TxnId) -> usize {
+    txn.0 as usize % BUCKETS
 }
 
 impl Store {
@@ -44,7 +44,7 @@ impl Store {
     pub(super) fn load_outcome_filter(&self) -> Result<(), StoreError> {
         let mut below = None;
         while let Some(last) = self.last_with_outcome(below)? {
-            self.outcome_filter.0.write().insert(last.gateway(), Box::new([last; REMAINDERS]));
+            self.outcome_filter.0.write().insert(last.gateway(), Box::new([last; BUCKETS]));
             below = Some(TxnId::new(last.gateway(), 0));
         }
         Ok(())
@@ -65,11 +65,11 @@ impl Store {
 mod tests {
     use super::*;
     use crate::protocol::Outcome;
-    use crate::store::record::Decided;
+    use crate::store::record::OutcomeKind;
     use crate::store::{StoreLocation, StoreMemory};
 
     #[test]
-    fn every_outcome_is_found_also_after_a_restart_and_new_transactions_are_not_looked_up() {
+    fn filter_has_no_false_negatives_and_skips_new_transactions() {
         let folder = tempfile::tempdir().unwrap();
         let location = StoreLocation::Directory {
             path: folder.path().join("store"),
@@ -83,7 +83,7 @@ mod tests {
         let check = |store: &Store| {
             for txn in (1..=4).flat_map(|instance| (0..1300).map(move |counter| id(instance, counter))) {
                 assert_eq!(store.outcome(txn).unwrap().is_some(), ended.contains(&txn), "{txn:?}");
-                assert!(txn.counter() < 1000 || !store.outcome_filter.may_have(txn), "{txn:?}");
+                assert!(txn.counter() < 1000 || !store.outcome_filter.may_contain(txn), "{txn:?}");
             }
         };
         let (opened, mut batch) = (Store::open(&location).unwrap(), Batch::default());
@@ -91,7 +91,7 @@ mod tests {
             batch.put(
                 Family::Outcomes,
                 record::txn_key(*txn),
-                record::encode_decision(Outcome::Aborted, Decided::Alone),
+                record::encode_stored_outcome(Outcome::Aborted, OutcomeKind::Local),
             );
         }
         opened.store.write(batch).unwrap();

@@ -12,10 +12,10 @@ use bytes::Bytes;
 
 use crate::apply::next_key;
 use crate::protocol::ReadResult;
-use crate::traits::RowProgram;
+use crate::traits::PushdownRunner;
 
 /// How long a program may work on one page.
-const PROGRAM_TIME: Duration = Duration::from_millis(10);
+const PUSHDOWN_TIME_MAX: Duration = Duration::from_millis(10);
 /// The clock is read after so many entries. It costs as much as a cheap row, so it is read less often while the entries
 /// between two readings take less than [`FAST_ENTRIES`].
 const CLOCK_EVERY: (u32, u32) = (4, 32);
@@ -25,7 +25,7 @@ const FAST_ENTRIES: Duration = Duration::from_micros(50);
 const YIELD_EVERY: Duration = Duration::from_micros(250);
 
 /// Where a scan goes on after a key.
-pub(super) fn after(key: &[u8], reverse: bool) -> Bytes {
+pub(super) fn resume_after(key: &[u8], reverse: bool) -> Bytes {
     if reverse {
         return Bytes::copy_from_slice(key);
     }
@@ -33,9 +33,9 @@ pub(super) fn after(key: &[u8], reverse: bool) -> Bytes {
 }
 
 /// Where a scan goes on before a key.
-fn before(key: &[u8], reverse: bool) -> Bytes {
+fn resume_before(key: &[u8], reverse: bool) -> Bytes {
     // Ascending scans begin with a key, descending ones end behind it.
-    after(key, !reverse)
+    resume_after(key, !reverse)
 }
 
 /// The page.
@@ -46,17 +46,17 @@ pub(super) struct Page {
     bytes: usize,
     rows: Vec<(Bytes, Bytes)>,
     /// Where the next page goes on, once this one is full.
-    full: Option<Bytes>,
-    program: Option<Running>,
+    resume: Option<Bytes>,
+    pushdown: Option<RunningPushdown>,
 }
 
 /// The program of a page.
-struct Running {
-    program: Box<dyn RowProgram>,
+struct RunningPushdown {
+    runner: Box<dyn PushdownRunner>,
     /// Rows that it has taken in.
     rows: usize,
     timer: Timer,
-    wrong: Option<Bytes>,
+    error: Option<Bytes>,
 }
 
 /// Measures how long a program has worked on its page.
@@ -78,7 +78,7 @@ impl Timer {
     #[inline]
     fn has_expired(&mut self) -> bool {
         self.countdown -= 1;
-        self.countdown == 0 && self.read_clock() >= PROGRAM_TIME
+        self.countdown == 0 && self.read_clock() >= PUSHDOWN_TIME_MAX
     }
 
     #[cold]
@@ -96,30 +96,34 @@ impl Timer {
 
 impl Page {
     /// An empty page: whether it goes backwards, its most rows and bytes, and its program.
-    pub(super) fn new((reverse, rows_max, bytes_max): (bool, u32, u32), program: Option<Box<dyn RowProgram>>) -> Self {
+    pub(super) fn new(
+        (reverse, rows_max, bytes_max): (bool, u32, u32),
+        pushdown: Option<Box<dyn PushdownRunner>>,
+    ) -> Self {
         let (rows_max, bytes_max) = (rows_max.max(1) as usize, bytes_max.max(1) as usize);
-        let program = program.map(|program| Running { program, rows: 0, timer: Timer::start(), wrong: None });
-        Page { reverse, rows_max, bytes_max, bytes: 0, rows: Vec::new(), full: None, program }
+        let pushdown =
+            pushdown.map(|pushdown| RunningPushdown { runner: pushdown, rows: 0, timer: Timer::start(), error: None });
+        Page { reverse, rows_max, bytes_max, bytes: 0, rows: Vec::new(), resume: None, pushdown }
     }
 
     /// Whether nothing more may be added.
     pub(super) fn is_full(&self) -> bool {
-        self.full.is_some()
+        self.resume.is_some()
     }
 
     /// Whether a key comes before another in the page's order.
-    pub(super) fn before(&self, key: &[u8], other: &[u8]) -> bool {
+    pub(super) fn precedes(&self, key: &[u8], other: &[u8]) -> bool {
         if self.reverse { key > other } else { key < other }
     }
 
     /// Ends the page before an entry, deleted or not, if its program has worked long enough. A page always comes beyond its first entry.
     #[inline]
-    pub(super) fn is_late(&mut self, key: &[u8]) -> bool {
-        let Some(running) = &mut self.program else { return false };
+    pub(super) fn end_if_timed_out(&mut self, key: &[u8]) -> bool {
+        let Some(running) = &mut self.pushdown else { return false };
         if !running.timer.has_expired() {
             return false;
         }
-        self.full = Some(before(key, self.reverse));
+        self.resume = Some(resume_before(key, self.reverse));
         true
     }
 
@@ -128,28 +132,28 @@ impl Page {
     pub(super) fn push(&mut self, key: &[u8], value: Option<&[u8]>) -> ControlFlow<()> {
         let Some(value) = value else { return ControlFlow::Continue(()) };
         self.bytes += key.len() + value.len();
-        let (rows, full) = match &mut self.program {
+        let (rows, full) = match &mut self.pushdown {
             None => {
                 self.rows.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
                 (self.rows.len(), false)
             }
-            Some(running) => match running.program.row(key, value) {
+            Some(running) => match running.runner.push_row(key, value) {
                 Ok(full) => {
                     running.rows += 1;
                     (running.rows, full)
                 }
-                Err(wrong) if running.rows == 0 => {
-                    running.wrong = Some(wrong);
+                Err(error) if running.rows == 0 => {
+                    running.error = Some(error);
                     (1, true)
                 }
                 Err(_) => {
-                    self.full = Some(before(key, self.reverse));
+                    self.resume = Some(resume_before(key, self.reverse));
                     return ControlFlow::Break(());
                 }
             },
         };
         if full || rows >= self.rows_max || self.bytes >= self.bytes_max {
-            self.full = Some(after(key, self.reverse));
+            self.resume = Some(resume_after(key, self.reverse));
             return ControlFlow::Break(());
         }
         ControlFlow::Continue(())
@@ -157,11 +161,11 @@ impl Page {
 
     /// The result; `beyond` is where the scan was cut short for another reason than a full page.
     pub(super) fn finish(self, beyond: Option<Bytes>) -> ReadResult {
-        let resume = self.full.or(beyond);
-        let Some(Running { program, rows, wrong, .. }) = self.program else {
+        let resume = self.resume.or(beyond);
+        let Some(RunningPushdown { runner: pushdown, rows, error, .. }) = self.pushdown else {
             return ReadResult::Page { rows: self.rows, resume };
         };
-        let result = wrong.map_or_else(|| program.finish(), Err);
+        let result = error.map_or_else(|| pushdown.finish(), Err);
         ReadResult::Output { result, resume, examined: u32::try_from(rows).unwrap_or(u32::MAX) }
     }
 }

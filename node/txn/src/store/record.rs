@@ -31,8 +31,8 @@
 use bytes::Bytes;
 
 use crate::clock::Timestamp;
-use crate::codec::{self, Malformed, Reader};
-use crate::protocol::{Outcome, SetId, Span, Succession, TxnId};
+use crate::codec::{self, DecodeError, Reader};
+use crate::protocol::{Outcome, SetId, SetReplacement, Span, TxnId};
 
 const DELETED: u8 = 1;
 const THREE_TIMESTAMPS: u8 = 2;
@@ -55,7 +55,7 @@ impl VersionHead {
     }
 
     /// The timestamp from which the version is certainly visible.
-    pub(crate) fn changed(&self) -> Timestamp {
+    pub(crate) fn changed_at(&self) -> Timestamp {
         self.commit.max(self.outcome)
     }
 
@@ -139,7 +139,7 @@ pub(crate) fn put_history_value(out: &mut Vec<u8>, superseded: Timestamp, versio
 }
 
 /// When the successor of an older version was committed.
-pub(crate) fn superseded(value: &[u8]) -> Option<Timestamp> {
+pub(crate) fn superseded_at(value: &[u8]) -> Option<Timestamp> {
     Some(Timestamp(u64::from_be_bytes(value.get(..8)?.try_into().ok()?)))
 }
 
@@ -171,49 +171,51 @@ pub(crate) fn encode_outcome(outcome: Outcome) -> Vec<u8> {
 }
 
 /// Decodes an outcome.
-pub(crate) fn decode_outcome(value: &[u8]) -> Result<Outcome, Malformed> {
-    decode_decision(value).map(|(outcome, _)| outcome)
+pub(crate) fn decode_outcome(value: &[u8]) -> Result<Outcome, DecodeError> {
+    decode_stored_outcome(value).map(|(outcome, _)| outcome)
 }
 
 /// How a transaction came by its outcome, which says how long that is kept and what it may be compared with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Decided {
+pub(crate) enum OutcomeKind {
     /// Nobody else needs it once its gateway has finished it.
-    Alone = 0,
+    Local = 0,
     /// It was committed in other sets too, whose copies may lag.
-    Together = 2,
+    Distributed = 2,
     /// Without a participant, which may have heard or said otherwise.
-    AfterLoss = 4,
+    Orphan = 4,
 }
 
 /// Encodes an outcome for the store.
-pub(crate) fn encode_decision(outcome: Outcome, decided: Decided) -> Vec<u8> {
+pub(crate) fn encode_stored_outcome(outcome: Outcome, kind: OutcomeKind) -> Vec<u8> {
     let mut out = encode_outcome(outcome);
-    out[0] |= decided as u8;
+    out[0] |= kind as u8;
     out
 }
 
 /// Decodes a stored outcome.
-pub(crate) fn decode_decision(value: &[u8]) -> Result<(Outcome, Decided), Malformed> {
-    let (first, at) = value.split_first().ok_or(Malformed)?;
-    let all = [Decided::Alone, Decided::Together, Decided::AfterLoss];
-    let decided = all.into_iter().find(|decided| *decided as u8 == first & !1).ok_or(Malformed)?;
+pub(crate) fn decode_stored_outcome(value: &[u8]) -> Result<(Outcome, OutcomeKind), DecodeError> {
+    let (first, at) = value.split_first().ok_or(DecodeError)?;
+    let all = [OutcomeKind::Local, OutcomeKind::Distributed, OutcomeKind::Orphan];
+    let kind = all.into_iter().find(|kind| *kind as u8 == first & !1).ok_or(DecodeError)?;
     match (first & 1, at.try_into()) {
-        (0, _) if at.is_empty() => Ok((Outcome::Aborted, decided)),
-        (1, Ok(at)) => Ok((Outcome::Committed(Timestamp(u64::from_be_bytes(at))), decided)),
-        _ => Err(Malformed),
+        (0, _) if at.is_empty() => Ok((Outcome::Aborted, kind)),
+        (1, Ok(at)) => Ok((Outcome::Committed(Timestamp(u64::from_be_bytes(at))), kind)),
+        _ => Err(DecodeError),
     }
 }
 
-pub(crate) fn put_successions(out: &mut Vec<u8>, successions: &[Succession]) {
-    codec::put_list(out, successions, |out, ended| {
+pub(crate) fn put_set_replacements(out: &mut Vec<u8>, set_replacements: &[SetReplacement]) {
+    codec::put_list(out, set_replacements, |out, ended| {
         codec::put_varint(out, ended.set.into());
-        codec::put_varint(out, ended.successor.unwrap_or(0).into());
+        codec::put_varint(out, ended.replacement.unwrap_or(0).into());
     });
 }
 
-pub(crate) fn read_successions(reader: &mut Reader) -> Result<Vec<Succession>, Malformed> {
-    reader.list(|reader| Ok(Succession { set: reader.u32()?, successor: Some(reader.u32()?).filter(|set| *set > 0) }))
+pub(crate) fn read_set_replacements(reader: &mut Reader) -> Result<Vec<SetReplacement>, DecodeError> {
+    reader.list(|reader| {
+        Ok(SetReplacement { set: reader.u32()?, replacement: Some(reader.u32()?).filter(|set| *set > 0) })
+    })
 }
 
 /// One write as it enters the log and the store.
@@ -230,7 +232,7 @@ pub(crate) fn put_writes(out: &mut Vec<u8>, writes: &[LoggedWrite]) {
     });
 }
 
-pub(crate) fn read_writes(reader: &mut Reader) -> Result<Vec<LoggedWrite>, Malformed> {
+pub(crate) fn read_writes(reader: &mut Reader) -> Result<Vec<LoggedWrite>, DecodeError> {
     reader.list(|reader| Ok(LoggedWrite { key: reader.bytes()?, value: reader.option()? }))
 }
 
@@ -258,7 +260,7 @@ impl PrepareRecord {
         codec::put_varint(out, u64::from(self.staged));
     }
 
-    pub(crate) fn decode_from(reader: &mut Reader) -> Result<Self, Malformed> {
+    pub(crate) fn decode_from(reader: &mut Reader) -> Result<Self, DecodeError> {
         Ok(PrepareRecord {
             at: reader.timestamp()?,
             participants: reader.list(Reader::u32)?,
@@ -277,13 +279,13 @@ pub(crate) fn put_staged(out: &mut Vec<u8>, txn: TxnId, value: Option<&[u8]>) {
 }
 
 /// Decodes a staged write.
-pub(crate) fn decode_staged(entry: &[u8]) -> Result<(TxnId, Option<&[u8]>), Malformed> {
-    let (txn, rest) = entry.split_at_checked(8).ok_or(Malformed)?;
-    let txn = decode_txn(txn).ok_or(Malformed)?;
+pub(crate) fn decode_staged(entry: &[u8]) -> Result<(TxnId, Option<&[u8]>), DecodeError> {
+    let (txn, rest) = entry.split_at_checked(8).ok_or(DecodeError)?;
+    let txn = decode_txn(txn).ok_or(DecodeError)?;
     match rest.split_first() {
         Some((0, [])) => Ok((txn, None)),
         Some((1, value)) => Ok((txn, Some(value))),
-        _ => Err(Malformed),
+        _ => Err(DecodeError),
     }
 }
 
@@ -306,7 +308,7 @@ impl StagedRecord {
         out
     }
 
-    pub(crate) fn decode(value: Bytes) -> Result<Self, Malformed> {
+    pub(crate) fn decode(value: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(value);
         Ok(StagedRecord { batches: reader.u32()?, first: reader.bytes()?, last: reader.bytes()? })
     }
@@ -317,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_come_back_as_written() {
+    fn versions_round_trip() {
         let single = VersionHead::single(Timestamp(9), TxnId(4), false);
         let encoded = single.encode(Some(b"v"));
         assert_eq!(encoded.len(), 18);
@@ -351,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn prepare_records_come_back_as_written() {
+    fn prepare_records_round_trip() {
         let record = PrepareRecord {
             at: Timestamp(7),
             participants: vec![1, 300],

@@ -32,7 +32,10 @@ use self::overhead::{Overhead, Reservation};
 use self::row_cache::{CachedRows, RowCache};
 use self::sweep::Sweep;
 use super::StoreError;
-use super::kv::{Batch, Change, Completion, Cursor, EntryVisitor, Family, Fill, Found, KeyRange, Kv, Reclaim, Visitor};
+use super::kv::{
+    Batch, Change, Completion, Cursor, EntryVisitor, Family, FoundCallback, InitStore, KeyRange, Kv, ReclaimRequest,
+    Visitor,
+};
 use super::record;
 use super::thresholds::{DurableThresholds, Thresholds};
 
@@ -56,11 +59,11 @@ const STAGED_FILES: i32 = 10;
 
 /// Most look-ups in these are for keys that are not there: inserts, and transactions never heard of. So their write
 /// buffers have Bloom filters, of this share of a full buffer.
-const FILTERED: [Family; 3] = [Family::Rows, Family::Outcomes, Family::Prepared];
+const FILTERED_FAMILIES: [Family; 3] = [Family::Rows, Family::Outcomes, Family::Prepared];
 const FILTER_SHARE: f64 = 0.025;
 /// A filter takes all its memory at once. Until a store gets so many bytes between two flushes, its filters are sized
 /// for only that much.
-const QUIET_BYTES: usize = 1 << 20;
+const SMALL_FILTER_BYTES: usize = 1 << 20;
 
 /// The disk space that a MANIFEST takes at a time. RocksDB's default is most of what an empty store needs.
 const MANIFEST_STEP_BYTES: usize = 64 << 10;
@@ -78,9 +81,9 @@ const ARENA_BLOCK_BYTES: usize = 32 << 10;
 /// Removes all cached blocks of a file when it is deleted. Otherwise a small, busy store fills the cache with them.
 const UNCACHE: &str = "uncache_aggressiveness=10000";
 
-/// So many keys are worth an iterator. It may pass as many that nobody has asked for, and [`WALK_SPARSE`] more for each that was.
-const WALK_LEAST: usize = 32;
-const WALK_SPARSE: usize = 4;
+/// So many keys are worth an iterator. It may pass as many that nobody has asked for, and [`WALK_SKIPS_PER_KEY`] more for each that was.
+const WALK_KEYS_MIN: usize = 32;
+const WALK_SKIPS_PER_KEY: usize = 4;
 
 /// Memory that all element stores of a process share, how many files each may keep open, and how large those are.
 #[derive(Clone)]
@@ -124,13 +127,13 @@ impl StoreMemory {
 
     /// The same, with stores that keep so many files open each instead of 256.
     #[must_use]
-    pub fn with_open_files(self, most: usize) -> Self {
-        StoreMemory { open_files: i32::try_from(most).unwrap_or(i32::MAX), ..self }
+    pub fn with_open_files(self, limit: usize) -> Self {
+        StoreMemory { open_files: i32::try_from(limit).unwrap_or(i32::MAX), ..self }
     }
 
     /// The same, with files so small that a compaction, which writes a dozen of them before it removes any, mostly does with so many bytes.
     #[must_use]
-    pub fn with_room_to_compact(self, bytes: u64) -> Self {
+    pub fn with_compaction_space(self, bytes: u64) -> Self {
         StoreMemory { file_bytes: (bytes / 16).clamp(FILE_BYTES.0, FILE_BYTES.1), ..self }
     }
 }
@@ -145,10 +148,10 @@ impl Default for StoreMemory {
 pub(crate) struct RocksKv {
     db: DB,
     memory: StoreMemory,
-    cached: CachedRows,
+    row_cache: CachedRows,
     /// For look-ups and writes, each of which would allocate its own.
-    reading: ReadOptions,
-    writing: WriteOptions,
+    read_options: ReadOptions,
+    write_options: WriteOptions,
     path: PathBuf,
     thresholds: Arc<DurableThresholds>,
     sweep: Sweep,
@@ -165,14 +168,14 @@ impl RocksKv {
         path: &Path,
         memory: &StoreMemory,
         thresholds: &Arc<DurableThresholds>,
-        create: Option<Fill<'_>>,
+        create: Option<InitStore<'_>>,
     ) -> Result<Self, StoreError> {
         let current = path.join("CURRENT");
-        let there = current.try_exists().map_err(unusable(&current))?;
+        let there = current.try_exists().map_err(io_error(&current))?;
         if !there {
             let empty = match fs::read_dir(path) {
                 Err(error) if error.kind() == ErrorKind::NotFound => true,
-                entries => entries.map_err(unusable(path))?.next().is_none(),
+                entries => entries.map_err(io_error(path))?.next().is_none(),
             };
             let Some(fill) = create else { return Err(StoreError::Missing(path.to_owned())) };
             if !empty {
@@ -191,23 +194,23 @@ impl RocksKv {
         path: &Path,
         memory: &StoreMemory,
         thresholds: &Arc<DurableThresholds>,
-        fill: Fill<'_>,
+        fill: InitStore<'_>,
     ) -> Result<(), StoreError> {
         let mut name = path.file_name().unwrap_or_default().to_owned();
         name.push(".new");
         let new = path.with_file_name(name);
-        unless_missing(fs::remove_dir_all(&new)).map_err(unusable(&new))?;
+        ignore_not_found(fs::remove_dir_all(&new)).map_err(io_error(&new))?;
         if let Some(parent) = path.parent() {
-            fs::create_dir_all(parent).map_err(unusable(parent))?;
+            fs::create_dir_all(parent).map_err(io_error(parent))?;
         }
         let kv = Self::open_existing(&new, memory, thresholds, true)?;
         fill(&kv)?;
         kv.flush()?;
         drop(kv);
-        unless_missing(fs::remove_dir(path)).map_err(unusable(path))?;
-        fs::rename(&new, path).map_err(unusable(path))?;
+        ignore_not_found(fs::remove_dir(path)).map_err(io_error(path))?;
+        fs::rename(&new, path).map_err(io_error(path))?;
         if let Some(parent) = path.parent() {
-            fs::File::open(parent).and_then(|dir| dir.sync_all()).map_err(unusable(parent))?;
+            fs::File::open(parent).and_then(|dir| dir.sync_all()).map_err(io_error(parent))?;
         }
         Ok(())
     }
@@ -272,9 +275,9 @@ impl RocksKv {
         Ok(RocksKv {
             db,
             memory: memory.clone(),
-            cached,
-            reading,
-            writing,
+            row_cache: cached,
+            read_options: reading,
+            write_options: writing,
             path: path.to_owned(),
             thresholds: thresholds.clone(),
             sweep: Sweep::default(),
@@ -290,11 +293,11 @@ impl RocksKv {
     }
 
     /// Walks along ascending keys as long as that is quicker than looking each up, and says how many it has come past.
-    fn walk(&self, family: Family, keys: &[&[u8]], found: Found<'_>) -> usize {
+    fn walk(&self, family: Family, keys: &[&[u8]], found: FoundCallback<'_>) -> usize {
         let [first, .., last] = keys else { return 0 };
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(crate::apply::next_key(last));
-        options.set_max_skippable_internal_keys((WALK_SPARSE * keys.len()) as u64);
+        options.set_max_skippable_internal_keys((WALK_SKIPS_PER_KEY * keys.len()) as u64);
         let mut iterator = self.db.raw_iterator_cf_opt(self.family(family), options);
         let (mut done, mut steps) = (0, 0);
         iterator.seek(first);
@@ -305,7 +308,7 @@ impl RocksKv {
                 done += 1;
             }
             steps += 1;
-            if steps > WALK_LEAST + WALK_SPARSE * done {
+            if steps > WALK_KEYS_MIN + WALK_SKIPS_PER_KEY * done {
                 return done;
             }
             iterator.next();
@@ -331,12 +334,12 @@ fn logger(path: &Path) -> InfoLogger {
 }
 
 /// An error of the file system itself.
-fn unusable(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
+fn io_error(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     let path = path.to_owned();
     move |error| StoreError::Damaged { path, cause: error.to_string() }
 }
 
-fn unless_missing(removed: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
     removed.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
 
@@ -373,8 +376,8 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
     options.set_max_write_buffer_number(5);
     options.set_target_file_size_base(memory.file_bytes);
     options.set_max_bytes_for_level_base(4 * memory.file_bytes);
-    if FILTERED.contains(&family) {
-        let share = QUIET_BYTES as f64 / memory.write_buffer_bytes.max(QUIET_BYTES) as f64;
+    if FILTERED_FAMILIES.contains(&family) {
+        let share = SMALL_FILTER_BYTES as f64 / memory.write_buffer_bytes.max(SMALL_FILTER_BYTES) as f64;
         options.set_memtable_prefix_bloom_ratio(FILTER_SHARE * share);
         options.set_memtable_whole_key_filtering(true);
     }
@@ -450,13 +453,13 @@ impl Kv for RocksKv {
     }
 
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError> {
-        self.cached.get(family, key, found, || {
-            self.db.get_pinned_cf_opt(self.family(family), key, &self.reading).map_err(|e| self.damaged(&e))
+        self.row_cache.get(family, key, found, || {
+            self.db.get_pinned_cf_opt(self.family(family), key, &self.read_options).map_err(|e| self.damaged(&e))
         })
     }
 
-    fn get_many(&self, family: Family, keys: &[&[u8]], found: Found<'_>) -> Result<(), StoreError> {
-        let may_walk = keys.len() >= WALK_LEAST && keys.is_sorted_by(|a, b| a < b);
+    fn get_many(&self, family: Family, keys: &[&[u8]], found: FoundCallback<'_>) -> Result<(), StoreError> {
+        let may_walk = keys.len() >= WALK_KEYS_MIN && keys.is_sorted_by(|a, b| a < b);
         let done = if may_walk { self.walk(family, keys, found) } else { 0 };
         (done..keys.len()).try_for_each(|at| self.get(family, keys[at], &mut |value| found(at, value)).map(drop))
     }
@@ -483,7 +486,7 @@ impl Kv for RocksKv {
                 Change::DeleteRange => out.delete_range_cf(family, key, rest),
             }
         }
-        self.cached.around(&batch, || self.db.write_opt(out, &self.writing).map_err(|e| self.damaged(&e)))
+        self.row_cache.wrap_write(&batch, || self.db.write_opt(out, &self.write_options).map_err(|e| self.damaged(&e)))
     }
 
     fn flush(&self) -> Result<(), StoreError> {
@@ -491,7 +494,7 @@ impl Kv for RocksKv {
         if self.is_flush_due() {
             self.has_full_filters.store(true, Ordering::Relaxed);
             let share = FILTER_SHARE.to_string();
-            for family in FILTERED {
+            for family in FILTERED_FAMILIES {
                 // Small filters are only slower, and an error of the disk shows in the flush.
                 drop(self.db.set_options_cf(self.family(family), &[("memtable_prefix_bloom_size_ratio", &share)]));
             }
@@ -504,7 +507,8 @@ impl Kv for RocksKv {
     }
 
     fn is_flush_due(&self) -> bool {
-        !self.has_full_filters.load(Ordering::Relaxed) && self.bytes_since_flush.load(Ordering::Relaxed) > QUIET_BYTES
+        !self.has_full_filters.load(Ordering::Relaxed)
+            && self.bytes_since_flush.load(Ordering::Relaxed) > SMALL_FILTER_BYTES
     }
 
     fn compact(&self) -> Result<(), StoreError> {
@@ -516,7 +520,7 @@ impl Kv for RocksKv {
         Ok(())
     }
 
-    fn reclaim(&self, what: Reclaim<'_>) -> Result<(), StoreError> {
+    fn reclaim(&self, what: ReclaimRequest<'_>) -> Result<(), StoreError> {
         self.compact_in_steps(what)
     }
 
@@ -586,7 +590,7 @@ mod tests {
     const FLUSHES: u8 = 40;
 
     /// A store that was flushed after each of some ascending keys.
-    fn flushed_often(folder: &Path, family: Family) -> RocksKv {
+    fn store_with_many_files(folder: &Path, family: Family) -> RocksKv {
         let memory = StoreMemory::default().with_open_files(64);
         let kv = RocksKv::open(&folder.join("store"), &memory, &Arc::default(), Some(&|_| Ok(()))).unwrap();
         for key in 0..FLUSHES {
@@ -600,9 +604,9 @@ mod tests {
     }
 
     #[test]
-    fn no_file_is_opened_again_while_there_are_fewer_than_may_be_open() {
+    fn files_stay_open_below_the_open_file_limit() {
         let folder = tempfile::tempdir().unwrap();
-        let kv = flushed_often(folder.path(), Family::Rows);
+        let kv = store_with_many_files(folder.path(), Family::Rows);
         set_perf_stats(PerfStatsLevel::EnableCount);
         let mut counters = PerfContext::default();
         let [cold, warm] = [(); 2].map(|()| {
@@ -616,7 +620,7 @@ mod tests {
     #[test]
     fn older_versions_of_a_row_are_found_in_order_in_write_buffers_and_files() {
         let folder = tempfile::tempdir().unwrap();
-        let kv = flushed_often(folder.path(), Family::Rows);
+        let kv = store_with_many_files(folder.path(), Family::Rows);
         // Buckets are shared, and that of the first row outgrows a plain list.
         let versions = |row: u32| if row == 0 { 1200 } else { 3 };
         let rows = 0..2 * HISTORY_BUCKETS as u32;
@@ -644,12 +648,12 @@ mod tests {
     }
 
     #[test]
-    fn many_keys_are_found_as_each_is_however_they_lie() {
+    fn get_many_agrees_with_get() {
         let (folder, random) = (tempfile::tempdir().unwrap(), crate::sim::rng::Rng::new(5));
-        let kv = flushed_often(folder.path(), Family::Staged);
-        let some = |most: usize| {
+        let kv = store_with_many_files(folder.path(), Family::Staged);
+        let some = |limit: usize| {
             let (first, step) = (random.below(20_000), *random.pick(&[1, 1, 3, 50]));
-            Vec::from_iter((first..).step_by(step).take(random.below(most)).map(usize::to_be_bytes))
+            Vec::from_iter((first..).step_by(step).take(random.below(limit)).map(usize::to_be_bytes))
         };
         for round in 0..200 {
             let mut batch = Batch::default();
@@ -676,7 +680,7 @@ mod tests {
             let mut batch = Batch::default();
             batch.put(Family::Rows, [1], vec![0; bytes]);
             kv.write(batch).unwrap();
-            assert_eq!(kv.is_flush_due(), bytes > QUIET_BYTES);
+            assert_eq!(kv.is_flush_due(), bytes > SMALL_FILTER_BYTES);
             kv.flush().unwrap();
             // The property changes only with a write.
             let mut batch = Batch::default();
@@ -685,12 +689,12 @@ mod tests {
             let property = rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE;
             kv.db.property_int_value_cf(kv.family(Family::Rows), property).unwrap().unwrap()
         };
-        let (quiet, busy) = (buffer_after(1000), buffer_after(2 * QUIET_BYTES));
+        let (quiet, busy) = (buffer_after(1000), buffer_after(2 * SMALL_FILTER_BYTES));
         assert!(quiet < 200 << 10 && busy > 1 << 20 && !kv.is_flush_due(), "{quiet} and {busy} bytes");
     }
 
     #[test]
-    fn the_write_buffers_of_an_idle_store_are_small_and_the_cache_gives_way_to_it() {
+    fn idle_store_has_small_write_buffers_and_shrinks_the_block_cache() {
         let (folder, memory) = (tempfile::tempdir().unwrap(), StoreMemory::new(4 << 20, 64 << 20));
         let open =
             |name| RocksKv::open(&folder.path().join(name), &memory, &Arc::default(), Some(&|_| Ok(()))).unwrap();
@@ -715,7 +719,7 @@ mod tests {
     #[test]
     fn the_cache_keeps_no_block_of_a_deleted_file() {
         let folder = tempfile::tempdir().unwrap();
-        let kv = flushed_often(folder.path(), Family::Rows);
+        let kv = store_with_many_files(folder.path(), Family::Rows);
         let keys = || (0..2000u32).map(u32::to_be_bytes);
         let cached = [(); 5].map(|()| {
             let mut batch = Batch::default();
@@ -731,10 +735,10 @@ mod tests {
     }
 
     #[test]
-    fn files_of_transactions_do_not_pile_up() {
+    fn prepared_and_outcome_files_do_not_accumulate() {
         for family in [Family::Prepared, Family::Outcomes] {
             let folder = tempfile::tempdir().unwrap();
-            let files = flushed_often(folder.path(), family).db.live_files().unwrap().len();
+            let files = store_with_many_files(folder.path(), family).db.live_files().unwrap().len();
             assert!(files < 8, "{files} files of {family:?}");
         }
     }

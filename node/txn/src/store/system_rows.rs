@@ -20,65 +20,65 @@ const OVERHEAD: usize = 128;
 
 /// Of one store, all of whose writes go through it, one at a time.
 #[derive(Default)]
-pub(super) struct SystemRows(RwLock<Kept>);
+pub(super) struct SystemRowCache(RwLock<CachedVersions>);
 
 #[derive(Default)]
-struct Kept {
+struct CachedVersions {
     /// `None`: there is no such row.
     versions: BTreeMap<Bytes, Option<Bytes>>,
     /// Of all that was put there since it was empty.
     bytes: usize,
     /// Counts beginnings and ends of writes, so it is odd during one.
-    turn: u64,
+    write_seq: u64,
 }
 
-impl SystemRows {
+impl SystemRowCache {
     /// [`Kv::get`] in [`Family::Rows`], for any key.
     pub(super) fn get(&self, kv: &dyn Kv, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError> {
         if !is_system_key(key) {
             return kv.get(Family::Rows, key, found);
         }
-        let turn = {
-            let kept = self.0.read();
-            if let Some(version) = kept.versions.get(key) {
+        let write_seq = {
+            let cache = self.0.read();
+            if let Some(version) = cache.versions.get(key) {
                 return Ok(version.as_deref().map(found).is_some());
             }
-            kept.turn
+            cache.write_seq
         };
         let mut version = None;
         kv.get(Family::Rows, key, &mut |stored| version = Some(Bytes::copy_from_slice(stored)))?;
         let exists = version.as_deref().map(found).is_some();
-        self.keep(turn, key, version);
+        self.insert(write_seq, key, version);
         Ok(exists)
     }
 
-    fn keep(&self, read_in: u64, key: &[u8], version: Option<Bytes>) {
-        let mut kept = self.0.write();
-        if kept.turn != read_in || !read_in.is_multiple_of(2) {
+    fn insert(&self, read_in: u64, key: &[u8], version: Option<Bytes>) {
+        let mut cache = self.0.write();
+        if cache.write_seq != read_in || !read_in.is_multiple_of(2) {
             return;
         }
-        if kept.bytes > BYTES_MAX {
-            kept.versions.clear();
-            kept.bytes = 0;
+        if cache.bytes > BYTES_MAX {
+            cache.versions.clear();
+            cache.bytes = 0;
         }
-        kept.bytes += OVERHEAD + key.len() + version.as_ref().map_or(0, Bytes::len);
-        kept.versions.insert(Bytes::copy_from_slice(key), version);
+        cache.bytes += OVERHEAD + key.len() + version.as_ref().map_or(0, Bytes::len);
+        cache.versions.insert(Bytes::copy_from_slice(key), version);
     }
 
     /// Has `write` write the batch.
-    pub(super) fn around<T>(&self, batch: Batch, write: impl FnOnce(Batch) -> T) -> T {
-        let mut kept = None;
+    pub(super) fn wrap_write<T>(&self, batch: Batch, write: impl FnOnce(Batch) -> T) -> T {
+        let mut cache = None;
         for (change, _, key, _) in batch.changes().filter(|(_, family, ..)| *family == Family::Rows) {
             let is_range = matches!(change, Change::DeleteRange);
             assert!(!is_range || (key >= &[0; 3][..] && !is_system_key(key)), "the system's rows go key by key");
             if is_system_key(key) {
-                kept.get_or_insert_with(|| self.0.write()).versions.remove(key);
+                cache.get_or_insert_with(|| self.0.write()).versions.remove(key);
             }
         }
-        let is_touched = kept.map(|mut kept| kept.turn += 1).is_some();
+        let is_touched = cache.map(|mut cache| cache.write_seq += 1).is_some();
         let written = write(batch);
         if is_touched {
-            self.0.write().turn += 1;
+            self.0.write().write_seq += 1;
         }
         written
     }
@@ -93,8 +93,8 @@ mod tests {
 
     const KEY: &[u8] = b"\0\0\0table";
 
-    fn empty() -> (SystemRows, MemoryKv) {
-        (SystemRows::default(), MemoryKv::open(&MemoryDisk::new(), &Arc::default()))
+    fn empty() -> (SystemRowCache, MemoryKv) {
+        (SystemRowCache::default(), MemoryKv::open(&MemoryDisk::new(), &Arc::default()))
     }
 
     fn put(version: &str) -> Batch {
@@ -103,7 +103,7 @@ mod tests {
         batch
     }
 
-    fn read(rows: &SystemRows, kv: &MemoryKv) -> Option<String> {
+    fn read(rows: &SystemRowCache, kv: &MemoryKv) -> Option<String> {
         let mut version = None;
         let exists = rows.get(kv, KEY, &mut |found| version = String::from_utf8(found.to_vec()).ok()).unwrap();
         assert_eq!(exists, version.is_some());
@@ -115,23 +115,23 @@ mod tests {
         let (rows, kv) = empty();
         assert_eq!(read(&rows, &kv), None);
         for version in ["one", "two"] {
-            rows.around(put(version), |batch| kv.write(batch)).unwrap();
+            rows.wrap_write(put(version), |batch| kv.write(batch)).unwrap();
             assert_eq!(read(&rows, &kv).as_deref(), Some(version));
             assert_eq!(read(&rows, &empty().1).as_deref(), Some(version));
         }
     }
 
     #[test]
-    fn what_was_read_beside_a_write_is_not_kept() {
+    fn read_concurrent_with_a_write_is_not_cached() {
         let (rows, kv) = empty();
         let write_after_a_read = |batch| {
             assert_eq!(read(&rows, &kv), None);
             kv.write(batch)
         };
-        rows.around(put("one"), write_after_a_read).unwrap();
+        rows.wrap_write(put("one"), write_after_a_read).unwrap();
         let mut overtaken = |version: &[u8]| {
             assert_eq!(version, b"one");
-            rows.around(put("two"), |batch| kv.write(batch)).unwrap();
+            rows.wrap_write(put("two"), |batch| kv.write(batch)).unwrap();
         };
         assert!(rows.get(&kv, KEY, &mut overtaken).unwrap());
         assert_eq!(read(&rows, &kv).as_deref(), Some("two"));

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::kv::Family;
-use super::record::{self, Decided, VersionHead};
+use super::record::{self, OutcomeKind, VersionHead};
 use crate::clock::Timestamp;
 use crate::protocol::{GatewayId, Outcome, TxnId};
 
@@ -18,13 +18,13 @@ use crate::protocol::{GatewayId, Outcome, TxnId};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Thresholds {
     /// Nobody reads or validates below this.
-    pub(crate) garbage: Timestamp,
+    pub(crate) gc_threshold: Timestamp,
     /// But at these cuts, ascending (rule 20).
     pub(crate) pinned: Vec<Timestamp>,
     /// Outcomes of a gateway below its watermark are forgotten.
-    pub(crate) finished_below: BTreeMap<GatewayId, TxnId>,
+    pub(crate) watermarks: BTreeMap<GatewayId, TxnId>,
     /// But for commits above this that other sets took part in.
-    pub(crate) released: Timestamp,
+    pub(crate) outcomes_released: Timestamp,
 }
 
 impl Thresholds {
@@ -35,19 +35,23 @@ impl Thresholds {
             // versions are found by way of it.
             Family::Rows => VersionHead::decode(value).is_some_and(|version| {
                 version.deleted
-                    && version.changed() <= self.garbage
+                    && version.changed_at() <= self.gc_threshold
                     && self.pinned.first().is_none_or(|oldest| version.commit <= *oldest)
             }),
             // Who reads at or above the threshold sees the successor, or finds it uncertain: it was committed at or below the threshold.
-            Family::History => record::superseded(value).is_some_and(|superseded| {
+            Family::History => record::superseded_at(value).is_some_and(|superseded| {
                 let version = record::history_version(value).and_then(VersionHead::decode);
-                let is_seen_at = |cut| version.is_none_or(|version| (version.commit..superseded).contains(cut));
-                superseded <= self.garbage && !self.pinned.iter().any(is_seen_at)
+                let is_seen_at = |epoch| version.is_none_or(|version| (version.commit..superseded).contains(epoch));
+                superseded <= self.gc_threshold && !self.pinned.iter().any(is_seen_at)
             }),
-            Family::Outcomes => match record::decode_decision(value) {
-                Ok((Outcome::Committed(at), Decided::Together | Decided::AfterLoss)) if at > self.released => false,
+            Family::Outcomes => match record::decode_stored_outcome(value) {
+                Ok((Outcome::Committed(at), OutcomeKind::Distributed | OutcomeKind::Orphan))
+                    if at > self.outcomes_released =>
+                {
+                    false
+                }
                 _ => record::decode_txn(key)
-                    .is_some_and(|txn| self.finished_below.get(&txn.gateway()).is_some_and(|below| txn < *below)),
+                    .is_some_and(|txn| self.watermarks.get(&txn.gateway()).is_some_and(|below| txn < *below)),
             },
             Family::Prepared | Family::Staged | Family::Meta => false,
         }

@@ -12,12 +12,12 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::kv::{Cursor, Family, KeyRange};
-use super::page::{Page, after};
+use super::page::{Page, resume_after};
 use super::record::{self, VersionHead};
 use super::{Store, StoreError};
 use crate::clock::Timestamp;
-use crate::protocol::{ANSWER_BYTES, LockedRow, ReadAnswer, ReadOp, ReadResult, Span, TxnId};
-use crate::traits::Programs;
+use crate::protocol::{LockedRow, RESPONSE_BYTES_MAX, ReadOp, ReadResponse, ReadResult, Span, TxnId};
+use crate::traits::PushdownEngine;
 
 /// A page ends behind so many staged writes of others: else each would go through all that are left.
 pub(crate) const FOREIGN_STAGED_MAX: usize = 2048;
@@ -30,9 +30,9 @@ const SHARED_CURSOR_SCANS: usize = 2;
 pub(crate) struct ReadAt {
     pub(crate) snapshot: Timestamp,
     /// Merge staged writes of this transaction.
-    pub(crate) own: Option<TxnId>,
+    pub(crate) own_txn: Option<TxnId>,
     /// The snapshot is a cut (rule 17): a version is visible if its commit is at or below it, and nothing is uncertain.
-    pub(crate) cut: bool,
+    pub(crate) is_global: bool,
 }
 
 /// One row at a snapshot.
@@ -44,7 +44,7 @@ pub(crate) enum RowAt {
 }
 
 /// What a snapshot sees in a version.
-enum Sight<'v> {
+enum Visibility<'v> {
     Absent,
     Value(&'v [u8]),
     Uncertain(Timestamp),
@@ -52,21 +52,26 @@ enum Sight<'v> {
     TooNew,
 }
 
-impl Sight<'_> {
+impl Visibility<'_> {
     /// The row, unless older versions have to be looked at.
     fn row(&self) -> Option<RowAt> {
         match self {
-            Sight::Absent => Some(RowAt::Absent),
-            Sight::Value(value) => Some(RowAt::Value(Bytes::copy_from_slice(value))),
-            Sight::Uncertain(outcome) => Some(RowAt::Uncertain(*outcome)),
-            Sight::TooNew => None,
+            Visibility::Absent => Some(RowAt::Absent),
+            Visibility::Value(value) => Some(RowAt::Value(Bytes::copy_from_slice(value))),
+            Visibility::Uncertain(outcome) => Some(RowAt::Uncertain(*outcome)),
+            Visibility::TooNew => None,
         }
     }
 }
 
 impl Store {
     /// Answers reads at a snapshot. Intents are the caller's business.
-    pub(crate) fn read(&self, at: ReadAt, reads: &[ReadOp], programs: &dyn Programs) -> Result<ReadAnswer, StoreError> {
+    pub(crate) fn read(
+        &self,
+        at: ReadAt,
+        reads: &[ReadOp],
+        engine: &dyn PushdownEngine,
+    ) -> Result<ReadResponse, StoreError> {
         let mut results = Vec::with_capacity(reads.len());
         let mut bytes = 0;
         // A cursor may not see later writes, so it would miss rows that move from the backlog to `rows` meanwhile.
@@ -74,48 +79,48 @@ impl Store {
         let mut cursor =
             (scans >= SHARED_CURSOR_SCANS && self.backlog().is_none()).then(|| self.kv.cursor(Family::Rows));
         for read in reads {
-            if bytes >= ANSWER_BYTES {
+            if bytes >= RESPONSE_BYTES_MAX {
                 break;
             }
             let result = match read {
                 ReadOp::Get { key } => match self.row_at(at, key)? {
                     RowAt::Absent => ReadResult::Value(None),
                     RowAt::Value(value) => ReadResult::Value(Some(value)),
-                    RowAt::Uncertain(outcome) => return Ok(ReadAnswer::Uncertain(outcome)),
+                    RowAt::Uncertain(outcome) => return Ok(ReadResponse::Uncertain(outcome)),
                 },
-                ReadOp::Scan { start, end, reverse, rows_max, bytes_max, program } => {
+                ReadOp::Scan { start, end, reverse, rows_max, bytes_max, pushdown } => {
                     let bounds = (*reverse, *rows_max, *bytes_max);
-                    let page = match program.as_ref().map(|program| programs.begin(program)) {
+                    let page = match pushdown.as_ref().map(|pushdown| engine.begin(pushdown)) {
                         None => Page::new(bounds, None),
-                        Some(Ok(program)) => Page::new(bounds, Some(program)),
-                        Some(Err(wrong)) => {
-                            results.push(ReadResult::Output { result: Err(wrong), resume: None, examined: 0 });
+                        Some(Ok(pushdown)) => Page::new(bounds, Some(pushdown)),
+                        Some(Err(error)) => {
+                            results.push(ReadResult::Output { result: Err(error), resume: None, examined: 0 });
                             continue;
                         }
                     };
                     match self.scan_at(at, start, end, page, cursor.as_deref_mut())? {
                         Ok(result) => result,
-                        Err(outcome) => return Ok(ReadAnswer::Uncertain(outcome)),
+                        Err(outcome) => return Ok(ReadResponse::Uncertain(outcome)),
                     }
                 }
             };
             bytes += result.bytes();
             results.push(result);
         }
-        Ok(ReadAnswer::Rows(results))
+        Ok(ReadResponse::Rows(results))
     }
 
     /// One row at a snapshot.
     pub(crate) fn row_at(&self, at: ReadAt, key: &[u8]) -> Result<RowAt, StoreError> {
-        if let Some(own) = at.own
+        if let Some(own) = at.own_txn
             && let Some((txn, value)) = self.staged(key)?
             && txn == own
         {
             return Ok(value.map_or(RowAt::Absent, RowAt::Value));
         }
         if let Some(backlog) = self.backlog()
-            && let Some(version) = self.uninstalled(&backlog, key)?
-            && let Some(row) = see(at, &version).and_then(|sight| sight.row())
+            && let Some(version) = self.backlog_version(&backlog, key)?
+            && let Some(row) = visibility(at, &version).and_then(|visible| visible.row())
         {
             return Ok(row);
         }
@@ -123,11 +128,12 @@ impl Store {
     }
 
     fn installed_row_at(&self, at: ReadAt, key: &[u8]) -> Result<RowAt, StoreError> {
-        let mut sight = None;
-        self.system_rows.get(&*self.kv, key, &mut |version| sight = Some(see(at, version).map(|sight| sight.row())))?;
-        match sight {
+        let mut visible = None;
+        self.system_rows
+            .get(&*self.kv, key, &mut |version| visible = Some(visibility(at, version).map(|visible| visible.row())))?;
+        match visible {
             None => Ok(RowAt::Absent),
-            Some(sight) => match sight.ok_or_else(|| self.malformed(Family::Rows))? {
+            Some(visible) => match visible.ok_or_else(|| self.malformed(Family::Rows))? {
                 Some(row) => Ok(row),
                 None => self.older_row_at(at, key),
             },
@@ -143,12 +149,12 @@ impl Store {
             if !entry.starts_with(prefix) {
                 return Ok(ControlFlow::Break(()));
             }
-            if record::superseded(value).ok_or_else(|| self.malformed(Family::History))? <= at.snapshot {
+            if record::superseded_at(value).ok_or_else(|| self.malformed(Family::History))? <= at.snapshot {
                 // Its successor would have been met first. It was a deletion, and compaction has dropped it already.
                 return Ok(ControlFlow::Break(()));
             }
-            let sight = record::history_version(value).and_then(|version| see(at, version));
-            match sight.ok_or_else(|| self.malformed(Family::History))?.row() {
+            let visible = record::history_version(value).and_then(|version| visibility(at, version));
+            match visible.ok_or_else(|| self.malformed(Family::History))?.row() {
                 Some(found) => {
                     row = found;
                     Ok(ControlFlow::Break(()))
@@ -168,7 +174,7 @@ impl Store {
         mut page: Page,
         cursor: Option<&mut (dyn Cursor + '_)>,
     ) -> Result<Result<ReadResult, Timestamp>, StoreError> {
-        let own = match at.own {
+        let own = match at.own_txn {
             Some(own) if start < end => self.staged_page(own, start, end, &page)?,
             _ => StagedPage::default(),
         };
@@ -187,7 +193,7 @@ impl Store {
             // The version before one that is not installed has not moved to history yet.
             let older = if backlog.is_some() { Self::installed_row_at } else { Self::older_row_at };
             let mut visit = |key: &[u8], version: &[u8]| {
-                while let Some((own_key, value)) = own_rows.next_if(|(k, _)| page.before(k, key)) {
+                while let Some((own_key, value)) = own_rows.next_if(|(k, _)| page.precedes(k, key)) {
                     if page.push(&own_key, value.as_deref()).is_break() {
                         return Ok(ControlFlow::Break(()));
                     }
@@ -195,17 +201,17 @@ impl Store {
                 if let Some((own_key, value)) = own_rows.next_if(|(k, _)| k == key) {
                     return Ok(page.push(&own_key, value.as_deref()));
                 }
-                if page.is_late(key) {
+                if page.end_if_timed_out(key) {
                     return Ok(ControlFlow::Break(()));
                 }
-                match see(at, version).ok_or_else(|| self.malformed(Family::Rows))? {
-                    Sight::Absent => Ok(ControlFlow::Continue(())),
-                    Sight::Value(value) => Ok(page.push(key, Some(value))),
-                    Sight::Uncertain(outcome) => {
+                match visibility(at, version).ok_or_else(|| self.malformed(Family::Rows))? {
+                    Visibility::Absent => Ok(ControlFlow::Continue(())),
+                    Visibility::Value(value) => Ok(page.push(key, Some(value))),
+                    Visibility::Uncertain(outcome) => {
                         uncertain = Some(outcome);
                         Ok(ControlFlow::Break(()))
                     }
-                    Sight::TooNew => match older(self, at, key)? {
+                    Visibility::TooNew => match older(self, at, key)? {
                         RowAt::Absent => Ok(ControlFlow::Continue(())),
                         RowAt::Value(value) => Ok(page.push(key, Some(&value))),
                         RowAt::Uncertain(outcome) => {
@@ -246,7 +252,7 @@ impl Store {
                 foreign += 1;
             }
             if staged.rows.len() >= page.rows_max || bytes >= page.bytes_max || foreign >= FOREIGN_STAGED_MAX {
-                staged.resume = Some(after(key, page.reverse));
+                staged.resume = Some(resume_after(key, page.reverse));
                 return Ok(ControlFlow::Break(()));
             }
             Ok(ControlFlow::Continue(()))
@@ -260,13 +266,15 @@ impl Store {
         self.version(key, &mut |version| {
             found = Some(VersionHead::split(version).map(|(head, value)| LockedRow {
                 value: (!head.deleted).then(|| Bytes::copy_from_slice(value)),
-                changed: head.changed(),
-                committed: head.commit,
-                by: Some(head.txn),
+                changed_at: head.changed_at(),
+                committed_at: head.commit,
+                writer: Some(head.txn),
             }));
         })?;
         match found {
-            None => Ok(LockedRow { value: None, changed: Timestamp::ZERO, committed: Timestamp::ZERO, by: None }),
+            None => {
+                Ok(LockedRow { value: None, changed_at: Timestamp::ZERO, committed_at: Timestamp::ZERO, writer: None })
+            }
             Some(row) => row.ok_or_else(|| self.malformed(Family::Rows)),
         }
     }
@@ -280,7 +288,7 @@ impl Store {
 
     /// Whether there is a row under each of the keys.
     pub(crate) fn exist(&self, keys: &[&[u8]]) -> Result<Vec<bool>, StoreError> {
-        let uninstalled = self.backlog().map_or(Ok(Vec::new()), |backlog| self.uninstalled_among(&backlog, keys))?;
+        let uninstalled = self.backlog().map_or(Ok(Vec::new()), |backlog| self.backlog_versions(&backlog, keys))?;
         let mut exist = vec![Some(false); keys.len()];
         let mut note = |at: usize, version: &[u8]| exist[at] = VersionHead::decode(version).map(|head| !head.deleted);
         self.kv.get_many(Family::Rows, keys, &mut note)?;
@@ -292,14 +300,14 @@ impl Store {
     pub(crate) fn changed_since(&self, span: &Span, snapshot: Timestamp) -> Result<Option<(Bytes, TxnId)>, StoreError> {
         let Some(end) = &span.end else {
             let head = self.newest_head(&span.start)?;
-            return Ok(head.filter(|head| head.changed() > snapshot).map(|head| (span.start.clone(), head.txn)));
+            return Ok(head.filter(|head| head.changed_at() > snapshot).map(|head| (span.start.clone(), head.txn)));
         };
         let mut found = None;
         if span.start < *end {
             let range = KeyRange { start: Some(&span.start), end: Some(end), reverse: false };
             self.scan_newest(self.backlog().as_deref(), range, snapshot, &mut |key, version| {
                 let head = VersionHead::decode(version).ok_or_else(|| self.malformed(Family::Rows))?;
-                if head.changed() > snapshot {
+                if head.changed_at() > snapshot {
                     found = Some((Bytes::copy_from_slice(key), head.txn));
                     return Ok(ControlFlow::Break(()));
                 }
@@ -357,20 +365,20 @@ impl Store {
 
 /// What a snapshot sees in an encoded version; `None` if that is malformed.
 #[inline]
-fn see(at: ReadAt, version: &[u8]) -> Option<Sight<'_>> {
+fn visibility(at: ReadAt, version: &[u8]) -> Option<Visibility<'_>> {
     let (head, value) = VersionHead::split(version)?;
     if head.prepare > at.snapshot {
-        return Some(Sight::TooNew);
+        return Some(Visibility::TooNew);
     }
-    if head.changed() > at.snapshot {
-        if !at.cut {
-            return Some(Sight::Uncertain(head.changed()));
+    if head.changed_at() > at.snapshot {
+        if !at.is_global {
+            return Some(Visibility::Uncertain(head.changed_at()));
         }
         if head.commit > at.snapshot {
-            return Some(Sight::TooNew);
+            return Some(Visibility::TooNew);
         }
     }
-    Some(if head.deleted { Sight::Absent } else { Sight::Value(value) })
+    Some(if head.deleted { Visibility::Absent } else { Visibility::Value(value) })
 }
 
 #[derive(Default)]

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
-use quorate_raft::{Committed, MachineFailed, StateMachine};
+use quorate_raft::{CommittedEntry, StateMachine, StateMachineError};
 
 /// A numbered command with some ballast.
-pub fn command(number: u64, ballast: &[u8]) -> Bytes {
-    let mut out = BytesMut::with_capacity(8 + ballast.len());
+pub fn command(number: u64, payload: &[u8]) -> Bytes {
+    let mut out = BytesMut::with_capacity(8 + payload.len());
     out.put_u64(number);
-    out.put_slice(ballast);
+    out.put_slice(payload);
     out.freeze()
 }
 
@@ -24,11 +24,11 @@ struct State {
     commands: Vec<u64>,
     known: HashSet<u64>,
     /// Ballast of all commands.
-    ballast: Vec<u8>,
+    payload: Vec<u8>,
 }
 
 /// See the module.
-pub struct Ledger {
+pub struct RecordingMachine {
     directory: PathBuf,
     state: Mutex<State>,
     /// Terms in which it was told that it leads; 0 for a loss.
@@ -39,7 +39,7 @@ pub struct Ledger {
     pub is_witness: AtomicBool,
 }
 
-impl Ledger {
+impl RecordingMachine {
     /// Opens what was flushed there, or begins empty.
     pub fn open(directory: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(directory)?;
@@ -63,8 +63,8 @@ impl Ledger {
         self.state.lock().known.contains(&number)
     }
 
-    pub fn ballast(&self) -> Vec<u8> {
-        self.state.lock().ballast.clone()
+    pub fn payload(&self) -> Vec<u8> {
+        self.state.lock().payload.clone()
     }
 
     pub fn leaderships(&self) -> Vec<u64> {
@@ -87,7 +87,7 @@ fn read(directory: &Path) -> io::Result<State> {
         .collect();
     let known = commands.iter().copied().collect();
     let raft = Some(std::fs::read(directory.join("raft"))?.into());
-    Ok(State { raft, known, commands, ballast: std::fs::read(directory.join("ballast"))? })
+    Ok(State { raft, known, commands, payload: std::fs::read(directory.join("ballast"))? })
 }
 
 /// Writes the state; `raft` last, by renaming, since its presence makes the rest valid.
@@ -95,26 +95,26 @@ fn write(directory: &Path, state: &State) -> io::Result<()> {
     std::fs::create_dir_all(directory)?;
     let commands: Vec<u8> = state.commands.iter().flat_map(|c| c.to_be_bytes()).collect();
     std::fs::write(directory.join("commands"), commands)?;
-    std::fs::write(directory.join("ballast"), &state.ballast)?;
+    std::fs::write(directory.join("ballast"), &state.payload)?;
     std::fs::write(directory.join("empty"), b"")?;
     std::fs::write(directory.join("new"), state.raft.as_ref().expect("something was applied"))?;
     std::fs::rename(directory.join("new"), directory.join("raft"))
 }
 
-fn failed(error: io::Error) -> MachineFailed {
-    MachineFailed(error.to_string())
+fn failed(error: io::Error) -> StateMachineError {
+    StateMachineError(error.to_string())
 }
 
-impl StateMachine for Ledger {
+impl StateMachine for RecordingMachine {
     fn is_witness(&self) -> bool {
         self.is_witness.load(Ordering::Relaxed)
     }
 
-    fn raft_state(&self) -> Result<Option<Bytes>, MachineFailed> {
+    fn raft_state(&self) -> Result<Option<Bytes>, StateMachineError> {
         Ok(self.state.lock().raft.clone())
     }
 
-    fn apply(&self, entries: &[Committed], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, MachineFailed> {
+    fn apply(&self, entries: &[CommittedEntry], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, StateMachineError> {
         let mut state = self.state.lock();
         state.raft = Some(raft_state);
         let mut replies = Vec::with_capacity(entries.len());
@@ -124,7 +124,7 @@ impl StateMachine for Ledger {
                 let number = u64::from_be_bytes(command[..8].try_into().expect("commands begin with a number"));
                 state.commands.push(number);
                 state.known.insert(number);
-                state.ballast.extend_from_slice(&command[8..]);
+                state.payload.extend_from_slice(&command[8..]);
                 of_entry.push(Bytes::from((state.commands.len() as u64).to_be_bytes().to_vec()));
             }
             replies.push(of_entry);
@@ -132,7 +132,7 @@ impl StateMachine for Ledger {
         Ok(replies)
     }
 
-    fn flush(&self) -> Result<Option<Bytes>, MachineFailed> {
+    fn flush(&self) -> Result<Option<Bytes>, StateMachineError> {
         let state = self.state.lock().clone();
         if state.raft.is_some() {
             write(&self.directory, &state).map_err(failed)?;
@@ -140,15 +140,15 @@ impl StateMachine for Ledger {
         Ok(state.raft)
     }
 
-    fn checkpoint(&self, directory: &Path) -> Result<Bytes, MachineFailed> {
+    fn checkpoint(&self, directory: &Path) -> Result<Bytes, StateMachineError> {
         assert!(!directory.exists());
         *self.checkpoints.lock() += 1;
         let state = self.state.lock().clone();
         write(directory, &state).map_err(failed)?;
-        state.raft.ok_or_else(|| MachineFailed("nothing to copy".into()))
+        state.raft.ok_or_else(|| StateMachineError("nothing to copy".into()))
     }
 
-    fn install(&self, directory: &Path) -> Result<(), MachineFailed> {
+    fn install(&self, directory: &Path) -> Result<(), StateMachineError> {
         let state = read(directory).map_err(failed)?;
         write(&self.directory, &state).map_err(failed)?;
         *self.state.lock() = state;

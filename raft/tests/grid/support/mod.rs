@@ -14,46 +14,46 @@ use bytes::Bytes;
 use quorate_platform::Listener;
 use quorate_raft::log::{LogOptions, LogStore};
 use quorate_raft::peers::{Identity, Peers};
-use quorate_raft::{ElementId, Group, GroupId, GroupOptions, InstanceId, Member, RaftHost, RaftTimes};
+use quorate_raft::{ElementId, Group, GroupId, GroupOptions, InstanceId, Member, RaftHost, RaftTimeouts};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-pub use machine::{Ledger, command};
+pub use machine::{RecordingMachine, command};
 pub use proxy::{Mode, Proxy};
 
 /// Numbers of the services in frames, as the wire fixes them.
 pub const APPEND: u8 = 1;
 pub const VOTE: u8 = 2;
 pub const TRANSFER: u8 = 4;
-pub const PROBE: u8 = 5;
+pub const QUORUM_CHECK: u8 = 5;
 pub const SNAPSHOT: u8 = 6;
 
 /// How long a test waits for what must happen; far more than it takes on an idle machine.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub const SET: GroupId = GroupId { database: 1, set: 1 };
 
-pub fn times() -> RaftTimes {
-    RaftTimes {
+pub fn times() -> RaftTimeouts {
+    RaftTimeouts {
         heartbeat: Duration::from_millis(100),
         election_min: Duration::from_millis(500),
         election_max: Duration::from_millis(1000),
     }
 }
 
-/// Waits until `look` finds something.
-pub async fn eventually<T, F>(what: &str, mut look: impl FnMut() -> F) -> T
+/// Waits until `check` finds something.
+pub async fn eventually<T, F>(what: &str, mut check: impl FnMut() -> F) -> T
 where
     F: Future<Output = Option<T>>,
 {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = check().await {
             return found;
         }
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < deadline, "not within {TIMEOUT:?}: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -67,7 +67,7 @@ pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 pub struct Running {
     pub raft: RaftHost,
     pub peers: Peers,
-    pub groups: BTreeMap<GroupId, (Group, Arc<Ledger>)>,
+    pub groups: BTreeMap<GroupId, (Group, Arc<RecordingMachine>)>,
     address: SocketAddr,
     acceptor: JoinHandle<()>,
 }
@@ -88,7 +88,7 @@ pub struct Grid {
     pub hosts: Vec<Host>,
     /// By caller and called.
     pub links: BTreeMap<(InstanceId, InstanceId), Proxy>,
-    times: RaftTimes,
+    times: RaftTimeouts,
     leases: bool,
     _directory: TempDir,
 }
@@ -98,7 +98,7 @@ impl Grid {
         Self::start_with(hosts, times(), false).await
     }
 
-    async fn start_with(hosts: u32, times: RaftTimes, leases: bool) -> Self {
+    async fn start_with(hosts: u32, times: RaftTimeouts, leases: bool) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let mut links = BTreeMap::new();
         for from in 1..=hosts {
@@ -127,16 +127,16 @@ impl Grid {
     }
 
     /// The same with other times.
-    pub async fn with_sets_and_times(sets: u32, times: RaftTimes) -> Self {
-        Self::start_with(3, times, false).await.found(sets).await
+    pub async fn with_sets_and_times(sets: u32, times: RaftTimeouts) -> Self {
+        Self::start_with(3, times, false).await.bootstrap(sets).await
     }
 
     /// Three hosts with leases, and an element of [`SET`] on each.
     pub async fn with_leases() -> Self {
-        Self::start_with(3, times(), true).await.found(1).await
+        Self::start_with(3, times(), true).await.bootstrap(1).await
     }
 
-    async fn found(self, sets: u32) -> Self {
+    async fn bootstrap(self, sets: u32) -> Self {
         let mut grid = self;
         for set in 1..=sets {
             let id = GroupId { database: 1, set };
@@ -177,7 +177,7 @@ impl Grid {
         self.running(instance).groups[&id].0.clone()
     }
 
-    pub fn ledger(&self, instance: InstanceId, id: GroupId) -> Arc<Ledger> {
+    pub fn machine(&self, instance: InstanceId, id: GroupId) -> Arc<RecordingMachine> {
         self.running(instance).groups[&id].1.clone()
     }
 
@@ -195,7 +195,7 @@ impl Grid {
                 peers.set_address(*to, &link.address);
             }
             if *to == instance {
-                link.lead_to(Some(address));
+                link.set_target(Some(address));
             }
         }
         // Nobody holds the log of the last run any more, but closing it takes a moment, in which its directory is still locked.
@@ -212,7 +212,7 @@ impl Grid {
         .await;
         // Proofs go another way then.
         if peers.identity().instance % 2 == 1 {
-            peers.call_bulk_from(tokio::runtime::Handle::current());
+            peers.set_bulk_runtime(tokio::runtime::Handle::current());
         }
         let raft = RaftHost::new(log, peers.clone(), &self.times).unwrap();
         let accepting = peers.clone();
@@ -229,7 +229,7 @@ impl Grid {
     pub async fn start_element(&mut self, instance: InstanceId, id: GroupId, element: ElementId) -> Group {
         let host = &mut self.hosts[instance as usize - 1];
         let directory = host.directory.join(format!("element{element}"));
-        let machine = Arc::new(Ledger::open(&directory.join("store")).unwrap());
+        let machine = Arc::new(RecordingMachine::open(&directory.join("store")).unwrap());
         let running = host.running.as_mut().expect("the host runs");
         let options = GroupOptions { id, element, scratch: directory.join("scratch"), machine: machine.clone() };
         let group = running.raft.start_group(options).await.unwrap();
@@ -242,7 +242,7 @@ impl Grid {
     pub async fn kill(&mut self, instance: InstanceId) {
         for ((_, to), link) in &self.links {
             if *to == instance {
-                link.lead_to(None);
+                link.set_target(None);
             }
         }
         let running = self.hosts[instance as usize - 1].running.take().expect("the host runs");
@@ -263,7 +263,7 @@ impl Grid {
     }
 
     /// Waits for a leader of a group among the running hosts other than `not`; answers its instance and term.
-    pub async fn leader_but(&self, id: GroupId, not: Option<InstanceId>) -> (InstanceId, u64) {
+    pub async fn leader_other_than(&self, id: GroupId, not: Option<InstanceId>) -> (InstanceId, u64) {
         eventually("a leader", async || {
             let found = self.hosts.iter().filter(|h| Some(h.instance) != not).find_map(|host| {
                 let term = host.running.as_ref()?.groups.get(&id)?.0.term()?;
@@ -271,13 +271,13 @@ impl Grid {
             });
             // A hint that can be outdated, unless it proves itself.
             let (instance, term) = found?;
-            self.group(instance, id).prove(term).await.then_some((instance, term))
+            self.group(instance, id).confirm_leadership(term).await.then_some((instance, term))
         })
         .await
     }
 
     pub async fn leader(&self, id: GroupId) -> (InstanceId, u64) {
-        self.leader_but(id, None).await
+        self.leader_other_than(id, None).await
     }
 
     /// Moves the leadership of a group; answers the new term.
@@ -300,7 +300,7 @@ impl Grid {
 
     /// Proposes until it is acknowledged, wherever the leader is.
     pub async fn propose(&self, id: GroupId, number: u64) -> Bytes {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let (instance, term) = self.leader(id).await;
             let reply = self.group(instance, id).propose(term, command(number, b""));
@@ -312,19 +312,19 @@ impl Grid {
     }
 
     /// Waits until all running elements of a group hold the same, and answers it.
-    pub async fn agreed(&self, id: GroupId) -> Vec<u64> {
+    pub async fn converged_commands(&self, id: GroupId) -> Vec<u64> {
         // Another one each time: one whose answer is lost may be there all the same.
         let number = eventually("a last command is applied", async || {
-            let number = u64::MAX - rand_like();
+            let number = u64::MAX - unique_number();
             let (instance, term) = self.leader(id).await;
             let reply = self.group(instance, id).propose(term, command(number, b""));
             tokio::time::timeout(Duration::from_secs(2), reply).await.ok()?.ok().map(|_| number)
         })
         .await;
-        let ledgers: Vec<Arc<Ledger>> =
+        let machines: Vec<Arc<RecordingMachine>> =
             self.hosts.iter().filter_map(|h| Some(h.running.as_ref()?.groups.get(&id)?.1.clone())).collect();
-        until("everybody has applied the last command", || ledgers.iter().all(|l| l.contains(number))).await;
-        let contents: Vec<Vec<u64>> = ledgers.iter().map(|l| l.commands()).collect();
+        until("everybody has applied the last command", || machines.iter().all(|l| l.contains(number))).await;
+        let contents: Vec<Vec<u64>> = machines.iter().map(|l| l.commands()).collect();
         for content in &contents {
             assert_eq!(content, &contents[0], "all elements applied the same in the same order");
         }
@@ -347,6 +347,6 @@ pub fn element(set: u32, instance: InstanceId) -> ElementId {
 }
 
 /// Some number that is not used twice.
-fn rand_like() -> u64 {
+fn unique_number() -> u64 {
     Uuid::new_v4().as_u64_pair().0 >> 16
 }

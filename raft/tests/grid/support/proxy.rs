@@ -18,7 +18,7 @@ pub enum Mode {
     /// Connections stay and take bytes, but nothing comes through.
     Frozen,
     /// As with a wrong MTU: a connection stalls for good at its first request that is larger than a packet.
-    LargeLoss,
+    LargePacketLoss,
     /// Everything takes at least 100 ms.
     Slow,
 }
@@ -70,7 +70,7 @@ impl Proxy {
     }
 
     /// Where connections lead; without a target they break.
-    pub fn lead_to(&self, target: Option<SocketAddr>) {
+    pub fn set_target(&self, target: Option<SocketAddr>) {
         *self.shared.target.lock() = target;
     }
 
@@ -89,7 +89,7 @@ impl Proxy {
     }
 
     /// Changes the call number of the next request of `service`, so that its answer reaches nobody.
-    pub fn lose_next_answer(&self, service: u8) {
+    pub fn lose_next_response(&self, service: u8) {
         *self.shared.unanswered.lock() = Some(service);
     }
 
@@ -146,7 +146,7 @@ async fn forward(mut from: ReadHalf<Socket>, mut to: WriteHalf<Socket>, shared: 
         if *mode.borrow() == Mode::Slow {
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
-        if counts && length > PACKET_BYTES && *mode.borrow() == Mode::LargeLoss {
+        if counts && length > PACKET_BYTES && *mode.borrow() == Mode::LargePacketLoss {
             return std::future::pending().await;
         }
         if counts && !frames.take(&mut buffer[..length], shared) {

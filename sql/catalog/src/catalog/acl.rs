@@ -14,7 +14,7 @@ pub struct Acl {
     /// `None`: it is the superusers'.
     pub owner: Option<String>,
     /// None is empty, and none is there twice.
-    pub grants: Vec<Granted>,
+    pub grants: Vec<AclItem>,
     /// The privileges that the owner has revoked from itself.
     #[serde(skip)]
     pub withheld: Privileges,
@@ -22,9 +22,9 @@ pub struct Acl {
 
 /// The privileges that one role has granted to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Granted {
+pub struct AclItem {
     /// `None` for PUBLIC.
-    pub to: Option<String>,
+    pub grantee: Option<String>,
     /// The id of a column; `None` for the whole.
     pub column: Option<usize>,
     pub privileges: Privileges,
@@ -33,12 +33,12 @@ pub struct Granted {
     pub grantable: Privileges,
     /// The grantor; `None` for the owner.
     #[serde(skip)]
-    pub by: Option<String>,
+    pub grantor: Option<String>,
 }
 
 impl Acl {
-    pub fn for_all(privileges: Privileges) -> Acl {
-        Acl { grants: vec![Granted { privileges, ..Granted::default() }], ..Acl::default() }
+    pub fn granted_to_public(privileges: Privileges) -> Acl {
+        Acl { grants: vec![AclItem { privileges, ..AclItem::default() }], ..Acl::default() }
     }
 
     pub fn owned_by(owner: Option<String>) -> Acl {
@@ -46,8 +46,12 @@ impl Acl {
     }
 
     /// Applies a GRANT or REVOKE to the owner's own privileges, if it names the owner and the whole object.
-    pub fn change_own(&mut self, change: &Granted, gives: bool) {
-        if change.to.is_some() && change.to == self.owner && change.column.is_none() && change.by.is_none() {
+    pub fn change_owner_privileges(&mut self, change: &AclItem, gives: bool) {
+        if change.grantee.is_some()
+            && change.grantee == self.owner
+            && change.column.is_none()
+            && change.grantor.is_none()
+        {
             self.withheld =
                 if gives { self.withheld.without(change.privileges) } else { self.withheld | change.privileges };
         }
@@ -57,8 +61,10 @@ impl Acl {
         self.owner.is_none() && self.grants.is_empty()
     }
 
-    pub fn grant(&mut self, new: Granted) {
-        let is_same = |known: &&mut Granted| (&known.to, known.column, &known.by) == (&new.to, new.column, &new.by);
+    pub fn grant(&mut self, new: AclItem) {
+        let is_same = |known: &&mut AclItem| {
+            (&known.grantee, known.column, &known.grantor) == (&new.grantee, new.column, &new.grantor)
+        };
         match self.grants.iter_mut().find(is_same) {
             Some(known) => {
                 known.privileges = known.privileges | new.privileges;
@@ -69,10 +75,11 @@ impl Acl {
     }
 
     /// Takes away the privileges and the grant options of `gone`, on the whole also from each column. The grants
-    /// that depend on those stay until [`Acl::drop_unsupported`].
-    pub fn revoke(&mut self, gone: &Granted) {
+    /// that depend on those stay until [`Acl::drop_abandoned_grants`].
+    pub fn revoke(&mut self, gone: &AclItem) {
         for known in &mut self.grants {
-            if (&known.to, &known.by) == (&gone.to, &gone.by) && (gone.column.is_none() || known.column == gone.column)
+            if (&known.grantee, &known.grantor) == (&gone.grantee, &gone.grantor)
+                && (gone.column.is_none() || known.column == gone.column)
             {
                 known.privileges = known.privileges.without(gone.privileges);
                 known.grantable = known.grantable.without(gone.privileges | gone.grantable);
@@ -86,25 +93,26 @@ impl Acl {
         let own = self
             .grants
             .iter()
-            .filter(|it| it.to.as_deref() == Some(role) && (it.column.is_none() || it.column == column));
+            .filter(|it| it.grantee.as_deref() == Some(role) && (it.column.is_none() || it.column == column));
         own.fold(Privileges::default(), |all, granted| all | granted.grantable)
     }
 
     /// Removes the privileges whose grantors have lost the grant option. Returns whether there were any.
-    pub fn drop_unsupported(&mut self) -> bool {
+    pub fn drop_abandoned_grants(&mut self) -> bool {
         // Starting from the owner's grants, so that roles cannot keep an option by granting it to each other.
         let mut supported = self.clone();
         supported
             .grants
             .iter_mut()
-            .filter(|it| it.by.is_some())
+            .filter(|it| it.grantor.is_some())
             .for_each(|it| (it.privileges, it.grantable) = Default::default());
         loop {
             let before = supported.clone();
             for (new, old) in supported.grants.iter_mut().zip(&self.grants) {
-                if let Some(by) = &old.by {
+                if let Some(by) = &old.grantor {
                     let allowed = before.grantable_by(by, old.column);
-                    (new.privileges, new.grantable) = (old.privileges.among(allowed), old.grantable.among(allowed));
+                    (new.privileges, new.grantable) =
+                        (old.privileges.intersection(allowed), old.grantable.intersection(allowed));
                 }
             }
             if supported == before {
@@ -119,31 +127,35 @@ impl Acl {
 
     /// Whether it has a part that the formats below feature level 4 lack.
     pub fn needs_level_4(&self) -> bool {
-        let is_new =
-            |it: &Granted| it.by.is_some() || !it.grantable.is_empty() || it.privileges.has_any(Privileges::MAINTAIN);
+        let is_new = |it: &AclItem| {
+            it.grantor.is_some() || !it.grantable.is_empty() || it.privileges.has_any(Privileges::MAINTAIN)
+        };
         !self.withheld.is_empty() || self.grants.iter().any(is_new)
     }
 
     /// Whether somebody may have a privilege on the whole by this one, and not by `other`.
-    pub fn gives_more(&self, other: &Acl, privilege: Privileges) -> bool {
+    pub fn grants_more_than(&self, other: &Acl, privilege: Privileges) -> bool {
         let holders = |acl: &Acl| -> Vec<Option<String>> {
             let granted = acl.grants.iter().filter(|known| known.privileges.has_any(privilege));
             let owner = acl.owner.clone().filter(|_| !privilege.without(acl.withheld).is_empty());
-            granted.map(|known| known.to.clone()).chain(owner.map(Some)).collect()
+            granted.map(|known| known.grantee.clone()).chain(owner.map(Some)).collect()
         };
         let left = holders(other);
         !left.contains(&None) && holders(self).iter().any(|holder| !left.contains(holder))
     }
 
     /// The former owner keeps nothing. The new one gets its privileges, in addition to those granted to it.
-    pub fn give_to(&mut self, owner: Option<String>) {
+    pub fn change_owner(&mut self, owner: Option<String>) {
         let former = std::mem::replace(&mut self.owner, owner);
         for granted in std::mem::take(&mut self.grants) {
-            if former.is_none() || granted.to != former {
-                self.grant(Granted { by: granted.by.clone().filter(|by| Some(by) != self.owner.as_ref()), ..granted });
+            if former.is_none() || granted.grantee != former {
+                self.grant(AclItem {
+                    grantor: granted.grantor.clone().filter(|by| Some(by) != self.owner.as_ref()),
+                    ..granted
+                });
             }
         }
-        self.grants.clone().iter().for_each(|granted| self.change_own(granted, true));
+        self.grants.clone().iter().for_each(|granted| self.change_owner_privileges(granted, true));
     }
 
     pub fn is_owned_by(&self, roles: &[String]) -> bool {
@@ -151,12 +163,12 @@ impl Acl {
     }
 
     pub fn revoke_all(&mut self, roles: &[String]) {
-        self.grants.retain(|known| known.to.as_ref().is_none_or(|to| !roles.contains(to)));
-        self.drop_unsupported();
+        self.grants.retain(|known| known.grantee.as_ref().is_none_or(|to| !roles.contains(to)));
+        self.drop_abandoned_grants();
     }
 
     pub fn names(&self, role: &str) -> bool {
-        self.owner.as_deref() == Some(role) || self.grants.iter().any(|known| known.to.as_deref() == Some(role))
+        self.owner.as_deref() == Some(role) || self.grants.iter().any(|known| known.grantee.as_deref() == Some(role))
     }
 
     /// As PostgreSQL's `aclitem`s, of the whole, where the owner has all of a kind, or of a column.
@@ -167,13 +179,20 @@ impl Acl {
             let letters = String::from_iter(privileges.names().map(|(_, letter)| mark(letter)));
             format!("{}={letters}/{}", to.map(quote_ident).unwrap_or_default(), quote_ident(by))
         };
-        let is_listed = |known: &&Granted| {
-            known.to.as_deref() != Some(owner) || known.by.is_some() || (of.is_err() && !self.withheld.is_empty())
+        let is_listed = |known: &&AclItem| {
+            known.grantee.as_deref() != Some(owner)
+                || known.grantor.is_some()
+                || (of.is_err() && !self.withheld.is_empty())
         };
         let granted = self.grants.iter().filter(|known| known.column == of.err()).filter(is_listed);
         let granted: Vec<String> = granted
             .map(|known| {
-                item(known.to.as_deref(), known.privileges, known.grantable, known.by.as_deref().unwrap_or(owner))
+                item(
+                    known.grantee.as_deref(),
+                    known.privileges,
+                    known.grantable,
+                    known.grantor.as_deref().unwrap_or(owner),
+                )
             })
             .collect();
         let own = of.ok().filter(|_| !granted.is_empty() || !self.withheld.is_empty());
@@ -186,7 +205,7 @@ impl Acl {
 pub fn system_table_acl(name: &str) -> Acl {
     match name {
         "pg_authid" | "pg_shadow" | "pg_user_mapping" => Acl::default(),
-        _ => Acl::for_all(Privileges::SELECT),
+        _ => Acl::granted_to_public(Privileges::SELECT),
     }
 }
 
@@ -213,8 +232,8 @@ impl Default for DatabaseAcl {
     /// As PostgreSQL 15: everybody may connect and look for tables, and nobody may make one.
     fn default() -> DatabaseAcl {
         DatabaseAcl {
-            database: Acl::for_all(Privileges::CONNECT | Privileges::TEMPORARY),
-            schema: Acl::for_all(Privileges::USAGE),
+            database: Acl::granted_to_public(Privileges::CONNECT | Privileges::TEMPORARY),
+            schema: Acl::granted_to_public(Privileges::USAGE),
             defaults: Vec::new(),
             comment: None,
             captures_changes: false,
@@ -239,7 +258,7 @@ impl DatabaseAcl {
     pub(super) fn extension(&self) -> Option<Vec<AclExtension>> {
         let all =
             Vec::from_iter([&self.database, &self.schema].into_iter().chain(self.defaults.iter().map(|(_, acl)| acl)));
-        let of = |acl: &&Acl| (acl.withheld, acl.grants.iter().map(|it| (it.grantable, it.by.clone())).collect());
+        let of = |acl: &&Acl| (acl.withheld, acl.grants.iter().map(|it| (it.grantable, it.grantor.clone())).collect());
         (self.comment.is_some() || self.captures_changes || all.iter().any(|acl| acl.needs_level_4()))
             .then(|| all.iter().map(of).collect())
     }
@@ -248,13 +267,13 @@ impl DatabaseAcl {
     pub(super) fn extended(mut self, extension: Vec<AclExtension>) -> DatabaseAcl {
         for (acl, (withheld, grants)) in self.all_mut().zip(extension) {
             acl.withheld = withheld;
-            acl.grants.iter_mut().zip(grants).for_each(|(it, stored)| (it.grantable, it.by) = stored);
+            acl.grants.iter_mut().zip(grants).for_each(|(it, stored)| (it.grantable, it.grantor) = stored);
         }
         self
     }
 
     /// That of a new relation.
-    pub fn of_new(&self, kind: ObjectKind, owner: Option<String>) -> Acl {
+    pub fn for_new_relation(&self, kind: ObjectKind, owner: Option<String>) -> Acl {
         let default = self.defaults.iter().find(|(of, acl)| *of == kind && acl.owner == owner);
         default.map_or(Acl::initial(kind, owner), |(_, acl)| acl.clone())
     }

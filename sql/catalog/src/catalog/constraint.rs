@@ -205,7 +205,7 @@ impl Table {
                 && index.predicate.is_none()
                 && !index.building
                 && index.keys.len() == columns.len()
-                && columns.iter().all(|id| index.part_of(*id).is_some())
+                && columns.iter().all(|id| index.key_position(*id).is_some())
         };
         self.indexes.iter().find(fits)
     }

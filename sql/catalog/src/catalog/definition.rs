@@ -6,7 +6,7 @@ use crate::parse::ddl::{Action, Indexed, Timing, option_list};
 use crate::parse::stored;
 
 /// Prints a stored expression over the table at hand.
-pub type Show<'a> = &'a dyn Fn(&str) -> String;
+pub type Deparse<'a> = &'a dyn Fn(&str) -> String;
 
 /// The names of columns as SQL writes them, by their ids: `a, "B"`.
 pub fn column_list(table: &Table, ids: &[usize]) -> String {
@@ -14,7 +14,7 @@ pub fn column_list(table: &Table, ids: &[usize]) -> String {
 }
 
 /// Each part of an index's key, without its order, then each column of INCLUDE.
-pub fn index_columns(table: &Table, index: &Index, show: Show<'_>) -> Vec<String> {
+pub fn index_columns(table: &Table, index: &Index, show: Deparse<'_>) -> Vec<String> {
     let parts = index.keys.iter().map(|part| match &part.indexed {
         Indexed::Column(id) => column_list(table, &[*id]),
         Indexed::Expression(text) => match show(text) {
@@ -30,7 +30,7 @@ fn word(there: bool, word: &str) -> &str {
 }
 
 /// `before (a, b)`, or nothing without columns.
-fn listed(before: &str, table: &Table, ids: &[usize]) -> String {
+fn column_clause(before: &str, table: &Table, ids: &[usize]) -> String {
     if ids.is_empty() { String::new() } else { format!("{before} ({})", column_list(table, ids)) }
 }
 
@@ -45,7 +45,7 @@ fn table_name(table: &Table, is_visible: bool) -> String {
 }
 
 /// `USING method (…)` and the clauses before WHERE. `operator` gives the text after the key at an index.
-fn index_body(table: &Table, index: &Index, show: Show<'_>, operator: &dyn Fn(usize) -> String) -> String {
+fn index_body(table: &Table, index: &Index, show: Deparse<'_>, operator: &dyn Fn(usize) -> String) -> String {
     let shown = index_columns(table, index, show);
     let parts = index.written_order().into_iter().map(|at| {
         let part = &index.keys[at];
@@ -62,14 +62,14 @@ fn index_body(table: &Table, index: &Index, show: Show<'_>, operator: &dyn Fn(us
         "USING {} ({}){}{}{}",
         index.method.kind.name(),
         parts.collect::<Vec<_>>().join(", "),
-        listed(" INCLUDE", table, &index.include),
+        column_clause(" INCLUDE", table, &index.include),
         word(index.nulls_not_distinct, " NULLS NOT DISTINCT"),
         word(!index.method.options.is_empty(), &format!(" WITH {}", option_list(&index.method.options))),
     )
 }
 
 /// `CREATE INDEX …`
-pub fn index_definition(table: &Table, index: &Index, omits_schema: bool, show: Show<'_>) -> String {
+pub fn index_definition(table: &Table, index: &Index, omits_schema: bool, show: Deparse<'_>) -> String {
     format!(
         "CREATE {}INDEX {} ON {}{} {}{}",
         word(index.is_declared_unique(), "UNIQUE "),
@@ -86,14 +86,14 @@ pub fn constraint_definition(
     catalog: &Catalog,
     table: &Table,
     constraint: &Constraint<'_>,
-    show: Show<'_>,
+    show: Deparse<'_>,
     is_visible: &dyn Fn(u32) -> bool,
 ) -> String {
     let mut text = constraint.kind().to_owned();
     match constraint {
         Constraint::Key(index) if index.temporal_role.is_some() => {
             text += &format!(" ({} WITHOUT OVERLAPS)", column_list(table, &constraint.columns(table)));
-            text += &listed(" INCLUDE", table, &index.include);
+            text += &column_clause(" INCLUDE", table, &index.include);
         }
         Constraint::Key(index) if index.role == Role::Exclusion => {
             text +=
@@ -101,8 +101,12 @@ pub fn constraint_definition(
             text.extend(index.predicate.as_ref().map(|predicate| format!(" WHERE ({})", show(predicate))));
         }
         Constraint::Key(index) => {
-            text += &listed(word(index.nulls_not_distinct, " NULLS NOT DISTINCT"), table, &constraint.columns(table));
-            text += &listed(" INCLUDE", table, &index.include);
+            text += &column_clause(
+                word(index.nulls_not_distinct, " NULLS NOT DISTINCT"),
+                table,
+                &constraint.columns(table),
+            );
+            text += &column_clause(" INCLUDE", table, &index.include);
         }
         Constraint::Trigger(_) => {}
         Constraint::NotNull { column, .. } => text += &format!(" {}", column_list(table, &[*column])),
@@ -111,16 +115,16 @@ pub fn constraint_definition(
             text += word(table.inheritance.private_checks.contains(&check.id), " NO INHERIT");
         }
         Constraint::Foreign(key) => {
-            text += &listed("", table, &key.columns);
+            text += &column_clause("", table, &key.columns);
             if let Some(parent) = catalog.table_by_id(key.parent) {
                 let name = table_name(parent, is_visible(parent.id));
                 text += &format!(" REFERENCES {name}({})", column_list(parent, &key.referenced));
             }
             text += word(key.match_full, " MATCH FULL");
             for (event, action) in [("UPDATE", key.on_update), ("DELETE", key.on_delete)] {
-                text += word(action != Action::Refuse, &format!(" ON {event} {}", action.words()));
+                text += word(action != Action::NoAction, &format!(" ON {event} {}", action.words()));
             }
-            text += &listed("", table, &key.set_on_delete);
+            text += &column_clause("", table, &key.set_on_delete);
         }
     }
     text += word(constraint.timing() != Timing::NotDeferrable, " DEFERRABLE");

@@ -113,7 +113,7 @@ impl Catalog {
     fn shape_references(&self, shape: &Table, is_domain: bool, mut add: impl FnMut(Part, Address, DependencyKind)) {
         shape.uses.iter().for_each(|(part, used)| add(*part, *used, Normal));
         let types = shape.columns.iter().map(|column| (column, column.domain.or_else(|| self.provider_of(&column.ty))));
-        let converting = shape.successor.iter().filter(|new| new.placement.is_none());
+        let converting = shape.shadow_table.iter().filter(|new| new.placement.is_none());
         let new_type = converting.map(|new| (&shape.columns[new.column], self.provider_of(&new.ty)));
         for (column, provider) in types.chain(new_type) {
             let part = if is_domain { Part::Whole } else { Part::Column(column.id) };

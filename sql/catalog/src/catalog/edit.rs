@@ -40,7 +40,7 @@ impl Table {
             checks: Vec::new(),
             foreign_keys: Vec::new(),
             references: Vec::new(),
-            successor: None,
+            shadow_table: None,
             acl: Default::default(),
             schema: Default::default(),
             comments: Default::default(),
@@ -160,7 +160,7 @@ impl Table {
     /// # Errors
     /// 42P16 if there is one already, 42703 and 42701 for its columns.
     pub fn set_primary_key(&mut self, name: String, names: &Names) -> Result<(), Error> {
-        self.admit_primary_key()?;
+        self.require_no_primary_key()?;
         let mut columns = Vec::with_capacity(names.len());
         for (name, position) in names {
             let column = self.column(name).ok_or_else(|| missing_key_column(name, "key").located(*position))?;
@@ -173,7 +173,7 @@ impl Table {
             }
             columns.push(column);
         }
-        admit_key("a primary key", columns.iter().map(|column| &self.columns[*column].ty))?;
+        check_key_types("a primary key", columns.iter().map(|column| &self.columns[*column].ty))?;
         for column in &columns {
             self.columns[*column].not_null = true;
         }
@@ -205,7 +205,7 @@ fn missing_key_column(name: &str, what: &str) -> Error {
 }
 
 /// 54011 or 0A000 unless values of these types can make up a key.
-pub fn admit_key<'t>(what: &str, mut types: impl ExactSizeIterator<Item = &'t Type>) -> Result<(), Error> {
+pub fn check_key_types<'t>(what: &str, mut types: impl ExactSizeIterator<Item = &'t Type>) -> Result<(), Error> {
     if types.len() > KEY_COLUMNS_MAX {
         return Err(Error::new(
             SqlState::TOO_MANY_COLUMNS,

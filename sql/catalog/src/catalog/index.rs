@@ -189,23 +189,23 @@ impl Index {
     }
 
     /// Whether these are values for all parts, and equal to those of any other row that has them.
-    pub fn is_whole(&self, values: &[Value]) -> bool {
+    pub fn is_full_key(&self, values: &[Value]) -> bool {
         values.len() == self.keys.len() && (self.nulls_not_distinct || !values.iter().any(Value::is_null))
     }
 
     /// Whether the entry of these values has no more than them in its key.
     pub fn is_exclusive(&self, values: &[Value]) -> bool {
-        self.unique && self.timing == Timing::NotDeferrable && self.is_whole(values)
+        self.unique && self.timing == Timing::NotDeferrable && self.is_full_key(values)
     }
 
     /// The place of a column among the parts, by its id.
-    pub fn part_of(&self, column: usize) -> Option<usize> {
+    pub fn key_position(&self, column: usize) -> Option<usize> {
         self.keys.iter().position(|part| part.column() == Some(column))
     }
 
     /// Whether entries lie in the slot of their own values, not beside their rows: as they must where equal ones could else lie apart.
     pub fn is_global(&self, table: &Table) -> bool {
-        let has_all = |hash: &[usize]| hash.iter().all(|column| self.part_of(table.columns[*column].id).is_some());
+        let has_all = |hash: &[usize]| hash.iter().all(|column| self.key_position(table.columns[*column].id).is_some());
         match &table.distribution {
             _ if table.home.is_some() => false,
             Distribution::Duplicate => false,
@@ -216,7 +216,7 @@ impl Index {
     }
 
     /// The values that decide the slot of an entry of a global index, if `values` has them all.
-    pub fn hashed<'v>(&self, values: &'v [Value]) -> Option<&'v [Value]> {
+    pub fn hashed_values<'v>(&self, values: &'v [Value]) -> Option<&'v [Value]> {
         let parts = if let Some(IndexPlacement::Hash(parts)) = self.placement { parts } else { self.keys.len() };
         values.get(..parts).filter(|hashed| self.nulls_not_distinct || !hashed.iter().any(Value::is_null))
     }
@@ -227,7 +227,7 @@ impl Index {
     }
 
     /// Whether it stands for the keys of the rows themselves ([`Table::row_index`]).
-    pub fn is_of_rows(&self) -> bool {
+    pub fn is_row_index(&self) -> bool {
         oids::table_of_index(self.id).is_some()
     }
 
@@ -299,7 +299,7 @@ impl Index {
     pub fn uses(&self, table: &Table, column: usize) -> bool {
         let column = &table.columns[column];
         let mut texts = self.keys.iter().filter_map(IndexKey::expression).chain(self.predicate.as_deref());
-        self.part_of(column.id).is_some()
+        self.key_position(column.id).is_some()
             || self.include.contains(&column.id)
             || texts.any(|text| table.columns_in(text).contains(&column.name))
     }
@@ -382,7 +382,7 @@ impl Table {
     }
 
     /// 42P16 if the table has a primary key of either kind.
-    pub fn admit_primary_key(&self) -> Result<(), Error> {
+    pub fn require_no_primary_key(&self) -> Result<(), Error> {
         if self.primary_key.is_none() && self.temporal_primary_key().is_none() {
             return Ok(());
         }
@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_entries_are_ordered_as_their_values_and_give_them_back() {
+    fn entry_keys_preserve_order_and_round_trip() {
         let mut rng = StdRng::seed_from_u64(16);
         let mut index = super::super::testing::table(7, "t").row_index().expect("it has a key");
         for _ in 0..20_000 {

@@ -74,23 +74,23 @@ impl Catalog {
     }
 
     /// The tables that inherit from `table` at any level, each once, breadth first.
-    pub fn heirs_of(&self, table: &Table) -> Vec<&Arc<Table>> {
+    pub fn child_tables_of(&self, table: &Table) -> Vec<&Arc<Table>> {
         let (mut ids, mut done) = (table.inheritance.children.clone(), 0);
         let mut seen = std::collections::HashSet::<u32>::from_iter(ids.iter().copied());
-        let mut heirs = Vec::new();
+        let mut child_tables = Vec::new();
         while let Some(id) = ids.get(done).copied() {
-            if let Some(heir) = self.table_by_id(id) {
-                ids.extend(heir.inheritance.children.iter().filter(|child| seen.insert(**child)));
-                heirs.push(heir);
+            if let Some(child_table) = self.table_by_id(id) {
+                ids.extend(child_table.inheritance.children.iter().filter(|child| seen.insert(**child)));
+                child_tables.push(child_table);
             }
             done += 1;
         }
-        heirs
+        child_tables
     }
 
     /// The partitions or heirs of a table, at all levels.
     pub fn tables_below(&self, table: &Table) -> Vec<&Arc<Table>> {
-        if table.has_children() { self.heirs_of(table) } else { self.descendants_of(table) }
+        if table.has_children() { self.child_tables_of(table) } else { self.descendants_of(table) }
     }
 
     /// A table as a statement without ONLY sees it. With children, that is a partitioned table without a key, whose
@@ -99,7 +99,8 @@ impl Catalog {
         if !table.has_children() || table.is_union_of_children() {
             return table;
         }
-        let ids = [table.id].into_iter().chain(self.heirs_of(&table).into_iter().map(|heir| heir.id));
+        let ids =
+            [table.id].into_iter().chain(self.child_tables_of(&table).into_iter().map(|child_table| child_table.id));
         let partitions = ids.map(|table| Partition { table, bound: PartitionBound::Default }).collect();
         Arc::new(Table {
             partitioning: Some(Arc::new(Partitioning {
@@ -110,7 +111,7 @@ impl Catalog {
             primary_key: None,
             distribution: Distribution::RowId,
             indexes: Vec::new(),
-            successor: None,
+            shadow_table: None,
             columns: table.columns.iter().map(|column| Column { not_null: false, ..column.clone() }).collect(),
             ..Table::clone(&table)
         })

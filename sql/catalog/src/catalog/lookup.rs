@@ -159,7 +159,7 @@ impl Catalog {
     /// The sequence that a column owns; of several, the one that it draws from.
     pub fn sequence_of(&self, table: &Table, column: &Column) -> Option<&Arc<Sequence>> {
         let owned = self.owned_sequences(table.id).filter(|sequence| sequence.owner == Some((table.id, column.id)));
-        owned.max_by_key(|sequence| column.draws_from(sequence))
+        owned.max_by_key(|sequence| column.uses_sequence(sequence))
     }
 
     /// The table and column whose identity a sequence is.
@@ -167,7 +167,7 @@ impl Catalog {
         let (table, column) = sequence.owner?;
         let table = self.table_by_id(table)?;
         let column = table.columns.iter().find(|own| own.id == column)?;
-        (column.is_identity() && column.draws_from(sequence)).then_some((table, column))
+        (column.is_identity() && column.uses_sequence(sequence)).then_some((table, column))
     }
 
     /// All indexes that users know of, with their tables.

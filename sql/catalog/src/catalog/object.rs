@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Acl, Description, Extension, Publication, Routine, Schema, SchemaName, Sequence, Table, TypeDefinition};
+use super::{
+    Acl, Extension, ObjectDescriptor, Publication, Routine, Schema, SchemaName, Sequence, Table, TypeDefinition,
+};
 use crate::parse::privileges::ObjectKind;
 
 /// An object of any kind.
@@ -142,15 +144,15 @@ impl Object {
     }
 
     /// A copy to edit or to store.
-    pub fn description(&self) -> Description {
+    pub fn to_descriptor(&self) -> ObjectDescriptor {
         match self {
-            Object::Schema(schema) => Description::Schema((**schema).clone()),
-            Object::Table(table) => Description::Table((**table).clone()),
-            Object::Sequence(sequence) => Description::Sequence((**sequence).clone()),
-            Object::Type(definition) => Description::Type((**definition).clone()),
-            Object::Extension(extension) => Description::Extension((**extension).clone()),
-            Object::Routine(routine) => Description::Routine(Box::new((**routine).clone())),
-            Object::Publication(publication) => Description::Publication((**publication).clone()),
+            Object::Schema(schema) => ObjectDescriptor::Schema((**schema).clone()),
+            Object::Table(table) => ObjectDescriptor::Table((**table).clone()),
+            Object::Sequence(sequence) => ObjectDescriptor::Sequence((**sequence).clone()),
+            Object::Type(definition) => ObjectDescriptor::Type((**definition).clone()),
+            Object::Extension(extension) => ObjectDescriptor::Extension((**extension).clone()),
+            Object::Routine(routine) => ObjectDescriptor::Routine(Box::new((**routine).clone())),
+            Object::Publication(publication) => ObjectDescriptor::Publication((**publication).clone()),
         }
     }
 }

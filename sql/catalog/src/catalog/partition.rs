@@ -189,7 +189,7 @@ impl Table {
     }
 
     /// The id of its part that is inherited from the parent's part with this id.
-    pub fn inheritor_of(&self, source: u32) -> Option<u32> {
+    pub fn inherited_part_of(&self, source: u32) -> Option<u32> {
         self.parent.as_ref()?.inherited.iter().find(|(_, known)| *known == source).map(|(own, _)| *own)
     }
 
@@ -233,13 +233,13 @@ impl Catalog {
     /// The id of a deferrable constraint, and those of its copies in partitions at all levels.
     pub fn with_inherited_constraints(&self, id: u32) -> Vec<u32> {
         let partitions = self.constraint(oids::constraint(id)).map(|(table, _)| self.partitions_of(table));
-        let copies = partitions.into_iter().flatten().filter_map(|partition| partition.inheritor_of(id));
+        let copies = partitions.into_iter().flatten().filter_map(|partition| partition.inherited_part_of(id));
         copies.flat_map(|copy| self.with_inherited_constraints(copy)).chain([id]).collect()
     }
 
     /// The indexes that are attached to an index of a partitioned table, with their tables.
     pub fn index_partitions(&self, table: &Table, index: u32) -> Vec<(&Table, Cow<'_, Index>)> {
-        self.partitions_of(table).into_iter().filter_map(|child| self.index(child.inheritor_of(index)?)).collect()
+        self.partitions_of(table).into_iter().filter_map(|child| self.index(child.inherited_part_of(index)?)).collect()
     }
 
     /// Whether every partition, at every level, has an index attached to this one. True for other tables.

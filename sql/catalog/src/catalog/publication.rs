@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Acl, Catalog, Comments, DatabaseAcl, Description, Index, IndexKey, Object, Role, Table};
+use super::{Acl, Catalog, Comments, DatabaseAcl, Index, IndexKey, Object, ObjectDescriptor, Role, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{ReplicaIdentity, Timing};
 
@@ -148,11 +148,11 @@ impl Catalog {
     /// The catalog in which changes are captured, or are not; `None` if nothing needs to change for that.
     pub fn with_capture(&self, captures_changes: bool) -> Option<Catalog> {
         let database = (self.captures_changes() != captures_changes)
-            .then(|| Description::Acl(DatabaseAcl { captures_changes, ..self.acl().clone() }));
+            .then(|| ObjectDescriptor::Acl(DatabaseAcl { captures_changes, ..self.acl().clone() }));
         let tables = self.tables().filter_map(|table| {
             let is_captured = captures_changes && table.is_publishable();
             let changed = || Table { is_captured, version: table.version + 1, ..Table::clone(table) };
-            (table.is_captured != is_captured).then(|| Description::Table(changed()))
+            (table.is_captured != is_captured).then(|| ObjectDescriptor::Table(changed()))
         });
         database.into_iter().chain(tables).fold(None, |new, row| Some(new.as_ref().unwrap_or(self).with(row)))
     }

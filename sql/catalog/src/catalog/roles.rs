@@ -64,11 +64,11 @@ pub struct RolesChange {
     pub by: String,
 }
 
-pub fn denied(message: impl Into<String>) -> Error {
+pub fn permission_denied(message: impl Into<String>) -> Error {
     Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
 }
 
-pub fn no_role(name: &str) -> Error {
+pub fn undefined_role(name: &str) -> Error {
     Error::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
 }
 
@@ -86,16 +86,16 @@ impl Roles {
     /// Whether a role, or one that it is a member of, has ADMIN OPTION on `role`.
     pub fn administers(&self, name: &str, role: &str) -> bool {
         let has_option = |own: &GridRole| own.member_of.get(role) == Some(&true);
-        self.above(name, false).iter().any(|own| self.get(own).is_some_and(has_option))
+        self.memberships_of(name, false).iter().any(|own| self.get(own).is_some_and(has_option))
     }
 
     /// Errors: 42704.
     pub fn find(&self, name: &str) -> Result<&GridRole, Error> {
-        self.get(name).ok_or_else(|| no_role(name))
+        self.get(name).ok_or_else(|| undefined_role(name))
     }
 
     /// A role and those that it is a member of, by any steps; `inherited`: only those whose privileges it has without SET ROLE.
-    pub fn above(&self, name: &str, inherited: bool) -> BTreeSet<String> {
+    pub fn memberships_of(&self, name: &str, inherited: bool) -> BTreeSet<String> {
         let (mut found, mut next) = (BTreeSet::new(), vec![name]);
         while let Some(name) = next.pop() {
             if let Some(role) = self.get(name).filter(|_| found.insert(name.to_owned()))
@@ -126,23 +126,28 @@ impl Rights {
     fn new(roles: Arc<Roles>, user: &str, session_user: &str) -> Rights {
         Rights {
             is_superuser: roles.all.get(user).is_some_and(|role| role.superuser),
-            inherited: roles.above(user, true),
+            inherited: roles.memberships_of(user, true),
             user: user.to_owned(),
             session_user: session_user.to_owned(),
             roles,
         }
     }
 
-    /// Those of a session that has `proved` to be the role with this OID, and has SET ROLE to `role`.
+    /// Those of a session that has `authenticated` to be the role with this OID, and has SET ROLE to `role`.
     ///
     /// # Errors
     /// 28000 if it has not proved what it has to; 42501 and 22023 for a role that it cannot be.
-    pub fn of_session(roles: Arc<Roles>, user: &str, proved: Option<u32>, role: Option<&str>) -> Result<Rights, Error> {
+    pub fn of_session(
+        roles: Arc<Roles>,
+        user: &str,
+        authenticated: Option<u32>,
+        role: Option<&str>,
+    ) -> Result<Rights, Error> {
         let mut own = Rights::new(roles.clone(), user, user);
         // No client can prove to be the first superuser: that is a session of the instance itself.
-        if (roles.seed.is_none() && proved.is_none()) || proved == Some(oids::USER) {
+        if (roles.seed.is_none() && authenticated.is_none()) || authenticated == Some(oids::USER) {
             own.is_superuser = true;
-        } else if proved.is_none() || roles.all.get(user).map(|role| role.oid) != proved {
+        } else if authenticated.is_none() || roles.all.get(user).map(|role| role.oid) != authenticated {
             let message =
                 format!("this session is not authenticated as role \"{user}\", or the role has since been dropped");
             return Err(Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, message).with_hint("Connect again."));
@@ -156,10 +161,10 @@ impl Rights {
             None => Ok(self),
             Some(role) if role == self.user && !self.roles.all.contains_key(role) => Ok(self),
             Some(role) if self.roles.get(role).is_none() => {
-                Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, no_role(role).message.clone()))
+                Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, undefined_role(role).message.clone()))
             }
             Some(role) if self.is_member_of(role) => Ok(Rights::new(self.roles, role, &self.user)),
-            Some(role) => Err(denied(format!("permission denied to set role \"{role}\""))),
+            Some(role) => Err(permission_denied(format!("permission denied to set role \"{role}\""))),
         }
     }
 
@@ -167,17 +172,17 @@ impl Rights {
     pub fn with_authorization(self, user: Option<&str>) -> Result<Rights, Error> {
         let Some(user) = user.filter(|user| *user != self.user) else { return Ok(self) };
         if !self.roles.all.contains_key(user) {
-            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, no_role(user).message.clone()));
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, undefined_role(user).message.clone()));
         }
         if self.is_superuser {
             Ok(Rights::new(self.roles, user, user))
         } else {
-            Err(denied("permission denied to set session authorization"))
+            Err(permission_denied("permission denied to set session authorization"))
         }
     }
 
     /// The same user's rights in another state of the roles.
-    pub fn seeing(&self, roles: Arc<Roles>) -> Rights {
+    pub fn with_roles(&self, roles: Arc<Roles>) -> Rights {
         Rights { is_superuser: self.is_superuser, ..Rights::new(roles, &self.user, &self.session_user) }
     }
 
@@ -192,17 +197,17 @@ impl Rights {
     }
 
     /// Those of another role; PUBLIC's for `public`. In an open grid anybody may be asked about. Errors: 42704.
-    pub fn of(&self, name: &str) -> Result<Rights, Error> {
+    pub fn for_role(&self, name: &str) -> Result<Rights, Error> {
         let mut other = Rights::new(self.roles.clone(), name, &self.session_user);
         if name != "public" && self.roles.get(name).is_none() {
             other.is_superuser = self.roles.seed.is_none() || name == SUPERUSERS;
-            return if other.is_superuser { Ok(other) } else { Err(no_role(name)) };
+            return if other.is_superuser { Ok(other) } else { Err(undefined_role(name)) };
         }
         Ok(other)
     }
 
     pub(crate) fn is_member_of(&self, role: &str) -> bool {
-        self.is_superuser || self.roles.above(&self.user, false).contains(role)
+        self.is_superuser || self.roles.memberships_of(&self.user, false).contains(role)
     }
 
     pub fn creates_roles(&self) -> bool {
@@ -218,7 +223,7 @@ impl Rights {
         // Otherwise CREATEROLE would lead to a superuser's rights, or to the data of all roles.
         let is_privileged =
             |name: &String| self.roles.all.get(name).is_none_or(|role| role.superuser || role.replicates);
-        self.is_superuser || (self.creates_roles() && !self.roles.above(role, false).iter().any(is_privileged))
+        self.is_superuser || (self.creates_roles() && !self.roles.memberships_of(role, false).iter().any(is_privileged))
     }
 
     pub fn owns(&self, acl: &Acl) -> bool {
@@ -235,7 +240,7 @@ impl Rights {
             || acl.grants.iter().any(|granted| {
                 granted.privileges.has_any(privileges)
                     && granted.column.is_none_or(&counts)
-                    && granted.to.as_ref().is_none_or(|to| self.inherited.contains(to))
+                    && granted.grantee.as_ref().is_none_or(|to| self.inherited.contains(to))
             })
     }
 
@@ -245,7 +250,7 @@ impl Rights {
             || acl.grants.iter().any(|granted| {
                 granted.grantable.has_any(privileges)
                     && granted.column.is_none_or(&counts)
-                    && granted.to.as_ref().is_some_and(|to| self.inherited.contains(to))
+                    && granted.grantee.as_ref().is_some_and(|to| self.inherited.contains(to))
             })
     }
 
@@ -266,11 +271,11 @@ impl Rights {
             ObjectKind::Schema => self.has_on_schema(acl, privileges),
             _ => self.has(acl, privileges, |_| false),
         };
-        if has { Ok(()) } else { Err(Rights::refusal(kind, name)) }
+        if has { Ok(()) } else { Err(Rights::permission_error(kind, name)) }
     }
 
-    pub fn refusal(kind: ObjectKind, name: &str) -> Error {
-        denied(format!("permission denied for {} {name}", kind.word()))
+    pub fn permission_error(kind: ObjectKind, name: &str) -> Error {
+        permission_denied(format!("permission denied for {} {name}", kind.word()))
     }
 
     /// 42501 unless it [maintains](Rights::maintains) a relation.
@@ -280,7 +285,7 @@ impl Rights {
 
     /// 42501 unless it owns an object.
     pub fn require_owner(&self, acl: &Acl, kind: &str, name: &str) -> Result<(), Error> {
-        if self.owns(acl) { Ok(()) } else { Err(denied(format!("must be owner of {kind} {name}"))) }
+        if self.owns(acl) { Ok(()) } else { Err(permission_denied(format!("must be owner of {kind} {name}"))) }
     }
 
     /// The name that stands for what has no owner, and for the OID of PostgreSQL's first superuser.
@@ -290,7 +295,7 @@ impl Rights {
     }
 
     /// OID and name of an owner; that of the first superuser for one that is no role here.
-    pub fn shown(&self, owner: Option<&str>) -> (u32, &str) {
+    pub fn displayed_owner(&self, owner: Option<&str>) -> (u32, &str) {
         let role = owner.and_then(|owner| {
             self.roles.all.get_key_value(owner).or_else(|| predefined_roles::ROLES.get_key_value(owner))
         });
@@ -313,14 +318,19 @@ impl Rights {
     }
 
     /// A role that exists. Errors: 42704.
-    pub fn existing(&self, role: &RoleName) -> Result<String, Error> {
+    pub fn existing_role(&self, role: &RoleName) -> Result<String, Error> {
         self.roles.find(self.name(role)).map(|_| self.name(role).to_owned())
     }
 
     /// The same as an owner, which has to be a role that this one could be. Errors: 42704, 42501.
     pub fn as_owner(&self, role: &RoleName) -> Result<Option<String>, Error> {
         let name = self.name(role);
-        let owner = (name != self.first_superuser() && name != SUPERUSERS).then(|| self.existing(role)).transpose()?;
-        if self.is_member_of(name) { Ok(owner) } else { Err(denied(format!("must be member of role \"{name}\""))) }
+        let owner =
+            (name != self.first_superuser() && name != SUPERUSERS).then(|| self.existing_role(role)).transpose()?;
+        if self.is_member_of(name) {
+            Ok(owner)
+        } else {
+            Err(permission_denied(format!("must be member of role \"{name}\"")))
+        }
     }
 }

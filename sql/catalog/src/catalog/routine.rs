@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Acl, Address, Catalog, CatalogType, Comments, Object, PinnedNames, SchemaName, SearchPath, no_schema, oids,
+    Acl, Address, Catalog, CatalogType, Comments, Object, PinnedNames, SchemaName, SearchPath, oids, undefined_schema,
 };
 use crate::error::Error;
 use crate::parse::ddl::{
@@ -186,7 +186,9 @@ impl Acl {
     /// The privileges of a new object when no default privileges are set. Every role may execute a routine.
     pub fn initial(kind: ObjectKind, owner: Option<String>) -> Acl {
         match kind {
-            ObjectKind::Function | ObjectKind::Procedure => Acl { owner, ..Acl::for_all(Privileges::EXECUTE) },
+            ObjectKind::Function | ObjectKind::Procedure => {
+                Acl { owner, ..Acl::granted_to_public(Privileges::EXECUTE) }
+            }
             _ => Acl::owned_by(owner),
         }
     }
@@ -225,7 +227,7 @@ impl Catalog {
     ) -> Result<Vec<&Arc<Routine>>, Error> {
         let searched = match schema {
             Some(schema) => {
-                self.schema_oid(schema).ok_or_else(|| no_schema(schema))?;
+                self.schema_oid(schema).ok_or_else(|| undefined_schema(schema))?;
                 path.require_usage(self, Some(schema))?;
                 vec![schema.to_owned()]
             }

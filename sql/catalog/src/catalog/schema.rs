@@ -72,6 +72,6 @@ pub fn system_schema(name: &str) -> Option<u32> {
 }
 
 /// 3F000.
-pub fn no_schema(name: &str) -> Error {
+pub fn undefined_schema(name: &str) -> Error {
     Error::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist"))
 }

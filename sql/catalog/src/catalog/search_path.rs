@@ -74,7 +74,7 @@ impl SearchPath<'_> {
     /// 42501 if a name is qualified with a schema on which the role lacks USAGE.
     pub fn require_usage(&self, catalog: &Catalog, schema: Option<&str>) -> Result<(), Error> {
         match schema.and_then(|name| catalog.schema(name)) {
-            Some(schema) if !self.may_use(schema) => Err(Rights::refusal(ObjectKind::Schema, &schema.name)),
+            Some(schema) if !self.may_use(schema) => Err(Rights::permission_error(ObjectKind::Schema, &schema.name)),
             _ => Ok(()),
         }
     }

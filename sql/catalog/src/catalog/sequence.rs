@@ -14,7 +14,7 @@ pub struct Sequence {
     pub name: String,
     pub ty: Type,
     pub start: i64,
-    pub steps: Steps,
+    pub params: SequenceParams,
     /// Counts the changes of its options.
     pub version: u32,
     /// The ids of the table and the column with which it is dropped.
@@ -37,7 +37,7 @@ pub struct Sequence {
 
 /// How one number follows another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Steps {
+pub struct SequenceParams {
     pub increment: i64,
     pub min: i64,
     pub max: i64,
@@ -62,13 +62,13 @@ fn bounds(ty: &Type) -> Result<(i64, i64), Error> {
 impl Sequence {
     /// Without an owner. Errors: 22023.
     pub fn new(id: u32, name: String, options: &SequenceOptions) -> Result<Sequence, Error> {
-        let steps = Steps { increment: 1, min: 1, max: i64::MAX, cycle: false, cache: 1 };
+        let steps = SequenceParams { increment: 1, min: 1, max: i64::MAX, cycle: false, cache: 1 };
         let mut sequence = Sequence {
             id,
             name,
             ty: Type::Int64,
             start: 1,
-            steps,
+            params: steps,
             version: 0,
             owner: None,
             is_unlogged: false,
@@ -96,7 +96,7 @@ impl Sequence {
         self.ty = options.ty.clone().unwrap_or(self.ty.clone());
         let (least, most) = bounds(&self.ty)?;
         self.version += 1;
-        let old = self.steps;
+        let old = self.params;
         let increment = options.increment.unwrap_or(old.increment);
         let (no_min, no_max) = if increment > 0 { (1, most) } else { (least, -1) };
         // Bounds that were the type's own go with the type.
@@ -117,22 +117,22 @@ impl Sequence {
         if cache < 1 {
             return Err(invalid(format!("CACHE ({cache}) must be greater than zero")));
         }
-        self.steps = Steps { increment, min, max, cycle: options.cycle.unwrap_or(old.cycle), cache };
-        self.start = self.admit("START", options.start.unwrap_or(self.start))?;
+        self.params = SequenceParams { increment, min, max, cycle: options.cycle.unwrap_or(old.cycle), cache };
+        self.start = self.check_bounds("START", options.start.unwrap_or(self.start))?;
         if let Some(restart) = options.restart {
-            self.first = (self.admit("RESTART", restart.unwrap_or(self.start))?, false);
+            self.first = (self.check_bounds("RESTART", restart.unwrap_or(self.start))?, false);
             self.counter = rand::random();
         }
         Ok(())
     }
 
     /// `value`, or 22023 if it is out of bounds.
-    pub fn admit(&self, word: &str, value: i64) -> Result<i64, Error> {
-        match self.steps {
-            Steps { min, .. } if value < min => {
+    pub fn check_bounds(&self, word: &str, value: i64) -> Result<i64, Error> {
+        match self.params {
+            SequenceParams { min, .. } if value < min => {
                 Err(invalid(format!("{word} value ({value}) cannot be less than MINVALUE ({min})")))
             }
-            Steps { max, .. } if value > max => {
+            SequenceParams { max, .. } if value > max => {
                 Err(invalid(format!("{word} value ({value}) cannot be greater than MAXVALUE ({max})")))
             }
             _ => Ok(value),

@@ -14,7 +14,7 @@ pub struct StagedRoles(BTreeMap<String, [Option<GridRole>; 2]>);
 
 impl StagedRoles {
     /// The roles of the grid as the transaction sees them.
-    pub fn over(&self, roles: &Roles) -> Roles {
+    pub fn applied_to(&self, roles: &Roles) -> Roles {
         let mut seen = roles.clone();
         for (oid, (name, [_, new])) in (FIRST_PROVISIONAL_OID..).zip(&self.0) {
             match new {
@@ -41,17 +41,19 @@ impl StagedRoles {
     /// # Errors
     /// 40001 if another session has changed one of them, or a role that a membership names.
     pub fn to_store(&self, current: &Roles) -> Result<BTreeMap<String, Option<GridRole>>, Error> {
-        let result = self.over(current);
+        let result = self.applied_to(current);
         let is_unchanged = self.0.iter().all(|(name, [old, _])| current.all.get(name) == old.as_ref());
         let is_dropped = |name: &String| result.get(name).is_none();
         let is_in_cycle = |name: &String| {
-            result.get(name).is_some_and(|role| role.member_of.keys().any(|of| result.above(of, false).contains(name)))
+            result
+                .get(name)
+                .is_some_and(|role| role.member_of.keys().any(|of| result.memberships_of(of, false).contains(name)))
         };
         if !is_unchanged
             || self.0.keys().any(is_in_cycle)
             || result.all.values().any(|role| role.member_of.keys().any(is_dropped))
         {
-            return Err(Error::retry("a role was changed by a concurrent transaction"));
+            return Err(Error::serialization_failure("a role was changed by a concurrent transaction"));
         }
         let changed = self.0.iter().filter(|(_, [old, new])| old != new);
         Ok(changed.map(|(name, [_, new])| (name.clone(), new.clone())).collect())

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 
-use super::{Acl, Catalog, DatabaseAcl, Description, Object, Schema, Sequence, Table, TypeDefinition};
+use super::{Acl, Catalog, DatabaseAcl, Object, ObjectDescriptor, Schema, Sequence, Table, TypeDefinition};
 use crate::error::Error;
 use crate::parse::ddl::TEMPORARY_SCHEMA;
 use crate::parse::privileges::Privileges;
@@ -24,7 +24,7 @@ pub type Overlay = RedBlackTreeMapSync<u32, Object>;
 
 /// The temporary schema. The TEMPORARY privilege on the database decides who may create in it.
 pub fn schema() -> Object {
-    let (acl, name) = (Acl::for_all(Privileges::USAGE | Privileges::CREATE), TEMPORARY_SCHEMA.into());
+    let (acl, name) = (Acl::granted_to_public(Privileges::USAGE | Privileges::CREATE), TEMPORARY_SCHEMA.into());
     Object::Schema(Arc::new(Schema { id: SCHEMA_ID, name, acl, defaults: Vec::new(), comments: Default::default() }))
 }
 
@@ -51,12 +51,14 @@ impl Catalog {
     /// This stored catalog with a session's temporary objects.
     pub fn merged(&self, overlay: &Overlay) -> Catalog {
         let current = |object: &Object| {
-            let mut description = object.description();
+            let mut descriptor = object.to_descriptor();
             // Another session may have changed a type, and cannot rewrite this session's objects.
-            if let Description::Table(shape) | Description::Type(TypeDefinition { shape, .. }) = &mut description {
+            if let ObjectDescriptor::Table(shape) | ObjectDescriptor::Type(TypeDefinition { shape, .. }) =
+                &mut descriptor
+            {
                 shape.refresh_types(self);
             }
-            description
+            descriptor
         };
         self.refreshed(self.version(), &[], overlay.values().map(current))
     }
@@ -74,13 +76,13 @@ impl Catalog {
                 return Err(Error::unsupported("changing the temporary schema", "To empty it, use DISCARD TEMP."));
             }
             if object.and_then(Object::schema).is_some_and(|schema| (schema.id == SCHEMA_ID) != is_temporary) {
-                return Err(moved_across());
+                return Err(cross_schema_move_error());
             }
             match object {
                 Some(object) if is_temporary => overlay.insert_mut(id, object.clone()),
                 None if is_temporary => drop(overlay.remove_mut(&id)),
                 _ if id == DatabaseAcl::ID && self.acl() != stored.acl() => {
-                    *stored = Arc::new(stored.with(Description::Acl(self.acl().clone())));
+                    *stored = Arc::new(stored.with(ObjectDescriptor::Acl(self.acl().clone())));
                 }
                 // This also skips name rows and statistics, which follow from the objects.
                 _ if object == stored.object(id) => {}
@@ -96,14 +98,14 @@ impl Catalog {
         }
         // The second pass records the dependencies on objects that the first pass added or renamed later.
         for object in written.iter().chain(&written) {
-            *stored = Arc::new(stored.with(object.description()));
+            *stored = Arc::new(stored.with(object.to_descriptor()));
         }
         Ok(())
     }
 }
 
 /// 0A000 for SET SCHEMA between the temporary schema and another.
-pub fn moved_across() -> Error {
+pub fn cross_schema_move_error() -> Error {
     let message = "cannot move objects into or out of temporary schemas";
     Error::new(crate::error::SqlState::FEATURE_NOT_SUPPORTED, message)
 }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::definition::qualified_name;
-use super::{Acl, Catalog, Column, Extension, Labels, Object, SearchPath, Table, no_schema, oids};
+use super::{Acl, Catalog, Column, Extension, Labels, Object, SearchPath, Table, oids, undefined_schema};
 use crate::error::{Error, SqlState};
 use crate::format::{FormatSettings, decode_text, parse_type_name, to_text};
 use crate::keywords::quote_ident;
@@ -40,7 +40,7 @@ pub enum TypeKind {
 impl TypeDefinition {
     /// The privileges of a new type, which every role may use.
     pub fn initial_acl(owner: Option<String>) -> Acl {
-        Acl { owner, ..Acl::for_all(Privileges::USAGE) }
+        Acl { owner, ..Acl::granted_to_public(Privileges::USAGE) }
     }
 
     /// The column of a domain; `None` for other types.
@@ -219,7 +219,7 @@ impl<'c> CatalogType<'c> {
 }
 
 /// 42704.
-pub fn no_type(schema: Option<&str>, name: &str) -> Error {
+pub fn undefined_type(schema: Option<&str>, name: &str) -> Error {
     let qualifier = schema.map(|schema| format!("{schema}.")).unwrap_or_default();
     Error::new(SqlState::UNDEFINED_OBJECT, format!("type \"{qualifier}{name}\" does not exist"))
 }
@@ -290,7 +290,7 @@ impl Catalog {
         skipped: &mut Vec<u32>,
     ) -> Result<CatalogType<'_>, Error> {
         if let Some(schema) = schema {
-            self.schema_oid(schema).ok_or_else(|| no_schema(schema))?;
+            self.schema_oid(schema).ok_or_else(|| undefined_schema(schema))?;
             path.require_usage(self, Some(schema))?;
         } else {
             for schema in path.searched(self) {
@@ -303,7 +303,7 @@ impl Catalog {
                 }
             }
         }
-        self.stored_type(schema, name).ok_or_else(|| no_type(schema, name))
+        self.stored_type(schema, name).ok_or_else(|| undefined_type(schema, name))
     }
 
     /// Resolves a reference from the parser, or finds the present version of a user-defined type. `None` for a

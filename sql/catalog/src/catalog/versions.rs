@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use quorate_levels::Feature;
 
-use super::{Catalog, DatabaseAcl, Description, NameRow, Object, Schema, Table, TableStatistics, oids};
+use super::{Catalog, DatabaseAcl, NameRow, Object, ObjectDescriptor, Schema, Table, TableStatistics, oids};
 use crate::parse::ddl::RelationKind;
 
 static STAMPS: AtomicU64 = AtomicU64::new(1);
@@ -55,7 +55,7 @@ fn rows_of(object: &Object) -> impl Iterator<Item = u32> + use<> {
 
 impl Catalog {
     /// Builds a catalog from all its stored rows, in the order of their ids.
-    pub fn new(version: u64, descriptions: impl IntoIterator<Item = Description>) -> Catalog {
+    pub fn new(version: u64, descriptors: impl IntoIterator<Item = ObjectDescriptor>) -> Catalog {
         let mut empty = Catalog {
             version,
             stamp: 0,
@@ -76,24 +76,24 @@ impl Catalog {
             edits: Default::default(),
         };
         empty.set_acl(DatabaseAcl::default());
-        empty.refreshed(version, &[], descriptions)
+        empty.refreshed(version, &[], descriptors)
     }
 
     /// The catalog after committed changes. `changed` has the ids of the rows that were written or deleted, and
-    /// `descriptions` those of them that still exist, in the order of their ids. Both must include the
+    /// `descriptors` those of them that still exist, in the order of their ids. Both must include the
     /// [companion](Description::companion) of each row.
     pub fn refreshed(
         &self,
         version: u64,
         changed: &[u32],
-        descriptions: impl IntoIterator<Item = Description>,
+        descriptors: impl IntoIterator<Item = ObjectDescriptor>,
     ) -> Catalog {
         let mut new = Catalog { version, stamp: new_stamp(), edits: Default::default(), ..self.clone() };
         changed.iter().for_each(|id| new.remove(*id));
         let mut inserted = Vec::new();
-        for description in descriptions {
-            inserted.push(description.id());
-            new.insert(description);
+        for descriptor in descriptors {
+            inserted.push(descriptor.id());
+            new.insert(descriptor);
         }
         // Expressions name other objects, which must all be there first.
         inserted.into_iter().for_each(|id| new.link_dependencies(id));
@@ -111,10 +111,10 @@ impl Catalog {
     }
 
     /// The catalog with a row added or replaced. The objects that it depends on must exist under their final names.
-    pub fn with(&self, description: Description) -> Catalog {
-        let id = description.id();
+    pub fn with(&self, descriptor: ObjectDescriptor) -> Catalog {
+        let id = descriptor.id();
         self.edited(id, |new| {
-            new.insert(description);
+            new.insert(descriptor);
             new.link_dependencies(id);
         })
     }
@@ -154,51 +154,54 @@ impl Catalog {
 
     /// The ids of the stored rows that differ from those of `older`.
     pub fn changed_since<'a>(&'a self, older: &'a Catalog) -> impl Iterator<Item = u32> + 'a {
-        let stored =
-            |catalog: &Catalog, id| catalog.description(id).map(|row| row.encode(Feature::Descriptors.level()));
+        let stored = |catalog: &Catalog, id| catalog.descriptor(id).map(|row| row.encode(Feature::Descriptors.level()));
         self.edited_since(older).into_iter().filter(move |id| stored(self, *id) != stored(older, *id))
     }
 
     /// The row that is stored under an id.
-    pub fn description(&self, id: u32) -> Option<Description> {
+    pub fn descriptor(&self, id: u32) -> Option<ObjectDescriptor> {
         if let Some(table) = oids::table_of_index(id) {
             let indexes = self.table_by_id(table)?.indexes.iter();
             let by_index: Vec<_> = indexes.filter_map(|index| Some((index.id, index.statistics.clone()?))).collect();
-            return (!by_index.is_empty()).then_some(Description::Statistics(TableStatistics { table, by_index }));
+            return (!by_index.is_empty()).then_some(ObjectDescriptor::Statistics(TableStatistics { table, by_index }));
         }
         if oids::is_name_row(id) {
             let objects: Vec<_> = self.name_rows.range((id, 0)..=(id, u32::MAX)).map(|(_, object)| *object).collect();
-            return (!objects.is_empty()).then_some(Description::Names(NameRow { id, objects }));
+            return (!objects.is_empty()).then_some(ObjectDescriptor::Names(NameRow { id, objects }));
         }
         match (id, self.object(id)) {
-            (DatabaseAcl::ID, _) => (*self.acl != DatabaseAcl::default()).then(|| Description::Acl(self.acl().clone())),
-            (Schema::INITIAL, None) => Some(Description::InitialSchemaDropped),
+            (DatabaseAcl::ID, _) => {
+                (*self.acl != DatabaseAcl::default()).then(|| ObjectDescriptor::Acl(self.acl().clone()))
+            }
+            (Schema::INITIAL, None) => Some(ObjectDescriptor::InitialSchemaDropped),
             (Schema::INITIAL, _) if self.has_implicit_schema => None,
-            (_, object) => object.map(Object::description),
+            (_, object) => object.map(Object::to_descriptor),
         }
     }
 
-    fn insert(&mut self, description: Description) {
-        self.has_implicit_schema &= description.id() != Schema::INITIAL;
-        match description {
-            Description::Schema(schema) => self.insert_object(Object::Schema(Arc::new(schema))),
-            Description::Table(table) => self.insert_object(Object::Table(Arc::new(table))),
-            Description::Sequence(sequence) => self.insert_object(Object::Sequence(Arc::new(sequence))),
-            Description::Type(definition) => self.insert_object(Object::Type(Arc::new(definition))),
-            Description::Extension(extension) => self.insert_object(Object::Extension(Arc::new(extension))),
-            Description::Routine(routine) => self.insert_object(Object::Routine(routine.into())),
-            Description::Publication(publication) => self.insert_object(Object::Publication(Arc::new(publication))),
-            Description::Statistics(TableStatistics { table, by_index }) => {
+    fn insert(&mut self, descriptor: ObjectDescriptor) {
+        self.has_implicit_schema &= descriptor.id() != Schema::INITIAL;
+        match descriptor {
+            ObjectDescriptor::Schema(schema) => self.insert_object(Object::Schema(Arc::new(schema))),
+            ObjectDescriptor::Table(table) => self.insert_object(Object::Table(Arc::new(table))),
+            ObjectDescriptor::Sequence(sequence) => self.insert_object(Object::Sequence(Arc::new(sequence))),
+            ObjectDescriptor::Type(definition) => self.insert_object(Object::Type(Arc::new(definition))),
+            ObjectDescriptor::Extension(extension) => self.insert_object(Object::Extension(Arc::new(extension))),
+            ObjectDescriptor::Routine(routine) => self.insert_object(Object::Routine(routine.into())),
+            ObjectDescriptor::Publication(publication) => {
+                self.insert_object(Object::Publication(Arc::new(publication)))
+            }
+            ObjectDescriptor::Statistics(TableStatistics { table, by_index }) => {
                 let Some(mut table) = self.table_by_id(table).map(|table| Table::clone(table)) else { return };
                 for index in &mut table.indexes {
                     index.statistics = by_index.iter().find(|(id, _)| *id == index.id).map(|(_, found)| found.clone());
                 }
                 self.objects.insert_mut(table.id, Object::Table(Arc::new(table)));
             }
-            Description::Acl(acl) => self.set_acl(acl),
-            Description::InitialSchemaDropped => self.remove_object(Schema::INITIAL),
+            ObjectDescriptor::Acl(acl) => self.set_acl(acl),
+            ObjectDescriptor::InitialSchemaDropped => self.remove_object(Schema::INITIAL),
             // Their content follows from the objects.
-            Description::Names(_) => {}
+            ObjectDescriptor::Names(_) => {}
         }
     }
 
@@ -347,21 +350,21 @@ mod tests {
                 acl.schema.owner = rng.random_bool(0.5).then(|| "ann".to_owned());
                 edited = match rng.random_range(0..100) {
                     0..20 => edited.without(id),
-                    20..35 => edited.with(Description::Acl(acl)),
+                    20..35 => edited.with(ObjectDescriptor::Acl(acl)),
                     35..40 if version > 200 => edited.without(Schema::INITIAL),
-                    40..45 if version > 150 => edited.with(Description::Schema(Schema::implicit(acl.schema))),
-                    _ => edited.with(Description::Table(random_table(id, &mut rng))),
+                    40..45 if version > 150 => edited.with(ObjectDescriptor::Schema(Schema::implicit(acl.schema))),
+                    _ => edited.with(ObjectDescriptor::Table(random_table(id, &mut rng))),
                 };
             }
             for id in edited.changed_since(&gateway) {
-                match edited.description(id) {
+                match edited.descriptor(id) {
                     Some(row) => rows.insert(id, row.encode(Feature::Descriptors.level())),
                     None => rows.remove(&id),
                 };
             }
             let mut changed = edited.edited_since(&gateway);
-            changed.extend(changed.clone().into_iter().filter_map(Description::companion));
-            let decode = |row: &Vec<u8>| Description::decode(row).unwrap();
+            changed.extend(changed.clone().into_iter().filter_map(ObjectDescriptor::companion));
+            let decode = |row: &Vec<u8>| ObjectDescriptor::decode(row).unwrap();
             let changed = Vec::from_iter(changed);
             gateway = gateway.refreshed(version, &changed, changed.iter().filter_map(|id| rows.get(id)).map(decode));
             assert_eq!(content(&gateway), content(&edited), "version {version}");
@@ -371,8 +374,8 @@ mod tests {
 
     #[test]
     fn an_edit_touches_only_its_own_rows_and_shares_the_other_tables() {
-        let old = Catalog::new(1, (1000..1500).map(|id| Description::Table(table(id, &format!("t{id}")))));
-        let new = old.with(Description::Table(table(2000, "new"))).without(1001);
+        let old = Catalog::new(1, (1000..1500).map(|id| ObjectDescriptor::Table(table(id, &format!("t{id}")))));
+        let new = old.with(ObjectDescriptor::Table(table(2000, "new"))).without(1001);
         let names = ["new", "new_pkey", "t1001", "t1001_pkey"].map(|name| oids::name_row("public", Some(name)));
         assert_eq!(BTreeSet::from_iter(new.changed_since(&old)), names.into_iter().chain([1001, 2000]).collect());
         assert_eq!(new.edited_since(&old).len(), 8);

@@ -47,7 +47,7 @@ pub enum Updatability {
 
 impl Updatability {
     /// The reason why a command cannot write through the view, as the detail of an error.
-    pub fn obstacle(&self, assigns_columns: bool) -> Option<&'static str> {
+    pub fn not_updatable_reason(&self, assigns_columns: bool) -> Option<&'static str> {
         Some(match self {
             Self::Through { columns, .. } if !assigns_columns || columns.iter().any(Option::is_some) => return None,
             Self::Through { .. } => "Views that have no updatable columns are not automatically updatable.",

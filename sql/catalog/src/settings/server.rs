@@ -3,7 +3,7 @@
 //! A read-only one has the value that is true of Quorate. Where nothing corresponds, as for a size in PostgreSQL's
 //! storage, it is 0, `off` or empty. Settings that would change results if they were ignored are not listed.
 
-use super::known::{ACCEPTED, Kind, Known, known};
+use super::definitions::{ACCEPTED, Kind, SettingDefinition, setting};
 use crate::value::TIME_ZONE_VERSION;
 
 const NOT_APPLICABLE: &str = "Read-only, and has no counterpart in Quorate.";
@@ -11,47 +11,57 @@ const NOT_APPLICABLE: &str = "Read-only, and has no counterpart in Quorate.";
 /// The version of Unicode that case mappings and character classes follow. A test compares the compiler's with it.
 const UNICODE_VERSION: &str = "17.0";
 
-const fn absent(name: &'static str, value: &'static str) -> Known {
-    known(name, value, Kind::Fixed, NOT_APPLICABLE)
+const fn absent(name: &'static str, value: &'static str) -> SettingDefinition {
+    setting(name, value, Kind::ReadOnly, NOT_APPLICABLE)
 }
 
-const fn ignored(name: &'static str, default: &'static str, kind: Kind) -> Known {
-    known(name, default, kind, ACCEPTED)
+const fn ignored(name: &'static str, default: &'static str, kind: Kind) -> SettingDefinition {
+    setting(name, default, kind, ACCEPTED)
 }
 
 const COUNT: Kind = Kind::Int(0, i32::MAX as i64);
 
-pub(super) static SERVER: &[Known] = &[
-    known("block_size", "8192", Kind::Fixed, "The unit of relpages and of block counts, in bytes."),
-    known("data_checksums", "on", Kind::Fixed, "Stored data always has checksums."),
-    known("fsync", "on", Kind::Fixed, "The log is always synced; see the database's durability."),
-    known("max_connections", "0", Kind::Fixed, "The number of sessions that this instance admits."),
-    known("max_prepared_transactions", "0", Kind::Fixed, "PREPARE TRANSACTION is not supported."),
-    known("port", "0", Kind::Fixed, "The port that the session is connected to."),
-    known("quorate.time_zone_version", TIME_ZONE_VERSION, Kind::Fixed, "The release of the IANA time zone database."),
-    known("quorate.unicode_version", UNICODE_VERSION, Kind::Fixed, "The version of Unicode's character tables."),
-    known("ssl", "off", Kind::Fixed, "Whether this instance offers TLS to clients."),
-    known("timezone_abbreviations", "Default", Kind::Fixed, "The set of time zone abbreviations."),
-    known("track_activities", "on", Kind::Fixed, "Sessions always report their statements."),
-    known("track_counts", "on", Kind::Fixed, "Scans and row changes are always counted."),
-    known("wal_level", "logical", Kind::Fixed, "Logical replication needs no configuration."),
-    known("data_directory_mode", "0700", Kind::Fixed, "The permissions of the data directory."),
-    known("max_replication_slots", "100", Kind::Fixed, "The number of replication slots that a database may have."),
-    known("max_wal_senders", "100", Kind::Fixed, "Each replication slot may have one consumer."),
-    known(
+pub(super) static SERVER: &[SettingDefinition] = &[
+    setting("block_size", "8192", Kind::ReadOnly, "The unit of relpages and of block counts, in bytes."),
+    setting("data_checksums", "on", Kind::ReadOnly, "Stored data always has checksums."),
+    setting("fsync", "on", Kind::ReadOnly, "The log is always synced; see the database's durability."),
+    setting("max_connections", "0", Kind::ReadOnly, "The number of sessions that this instance admits."),
+    setting("max_prepared_transactions", "0", Kind::ReadOnly, "PREPARE TRANSACTION is not supported."),
+    setting("port", "0", Kind::ReadOnly, "The port that the session is connected to."),
+    setting(
+        "quorate.time_zone_version",
+        TIME_ZONE_VERSION,
+        Kind::ReadOnly,
+        "The release of the IANA time zone database.",
+    ),
+    setting("quorate.unicode_version", UNICODE_VERSION, Kind::ReadOnly, "The version of Unicode's character tables."),
+    setting("ssl", "off", Kind::ReadOnly, "Whether this instance offers TLS to clients."),
+    setting("timezone_abbreviations", "Default", Kind::ReadOnly, "The set of time zone abbreviations."),
+    setting("track_activities", "on", Kind::ReadOnly, "Sessions always report their statements."),
+    setting("track_counts", "on", Kind::ReadOnly, "Scans and row changes are always counted."),
+    setting("wal_level", "logical", Kind::ReadOnly, "Logical replication needs no configuration."),
+    setting("data_directory_mode", "0700", Kind::ReadOnly, "The permissions of the data directory."),
+    setting(
+        "max_replication_slots",
+        "100",
+        Kind::ReadOnly,
+        "The number of replication slots that a database may have.",
+    ),
+    setting("max_wal_senders", "100", Kind::ReadOnly, "Each replication slot may have one consumer."),
+    setting(
         "max_slot_wal_keep_size",
         "10GB",
         Kind::Megabytes,
         "The size of the changes that a replication slot may retain; -1 for no limit. Set it with ALTER DATABASE.",
     ),
-    known(
+    setting(
         "wal_sender_timeout",
         "1min",
         Kind::Milliseconds,
         "The time after which a replication connection is closed if its consumer is silent; 0 for never.",
     ),
-    known("array_nulls", "on", Kind::Fixed, "NULL in an array literal always means a null value."),
-    known("transform_null_equals", "off", Kind::Fixed, "A comparison with NULL is never turned into IS NULL."),
+    setting("array_nulls", "on", Kind::ReadOnly, "NULL in an array literal always means a null value."),
+    setting("transform_null_equals", "off", Kind::ReadOnly, "A comparison with NULL is never turned into IS NULL."),
     absent("archive_mode", "off"),
     absent("autovacuum", "off"),
     absent("bonjour", "off"),

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use super::{Mark, Settings, View};
-use crate::board::locked;
+use super::{Mark, Settings, SettingsSnapshot};
 use crate::error::{Error, SqlState};
+use crate::session_registry::locked;
 
 /// The settings of one top-level statement.
 #[derive(Debug)]
@@ -39,8 +39,8 @@ impl SharedSettings {
     }
 
     /// The present settings; `None` if the statement has changed none.
-    pub fn changed_view(&self) -> Option<View> {
-        self.is_changed.load(Ordering::Relaxed).then(|| View(locked(&self.mark).current.clone()))
+    pub fn changed_snapshot(&self) -> Option<SettingsSnapshot> {
+        self.is_changed.load(Ordering::Relaxed).then(|| SettingsSnapshot(locked(&self.mark).current.clone()))
     }
 
     /// The present state, for [`SharedSettings::restore`].
@@ -68,16 +68,23 @@ impl SharedSettings {
     pub fn change(
         &self,
         change: impl FnOnce(&mut Settings) -> Result<(), Error>,
-        admit: impl FnOnce(&View, &View) -> Result<(), Error>,
-    ) -> Result<View, Error> {
+        admit: impl FnOnce(&SettingsSnapshot, &SettingsSnapshot) -> Result<(), Error>,
+    ) -> Result<SettingsSnapshot, Error> {
         let Mark { initial, pending, current } = self.mark();
-        let (before, committed, told_of) = (View(current.clone()), pending.clone(), current.clone());
-        let mut settings = Settings { initial, committed, pending, current, told: BTreeMap::new(), told_of };
+        let (before, committed, told_of) = (SettingsSnapshot(current.clone()), pending.clone(), current.clone());
+        let mut settings = Settings {
+            initial,
+            committed,
+            pending,
+            current,
+            last_reported: BTreeMap::new(),
+            last_reported_values: told_of,
+        };
         // New defaults apply from the next transaction on.
         let modes = settings.modes();
         settings.set_modes(modes);
         change(&mut settings)?;
-        let after = settings.view();
+        let after = settings.snapshot();
         let too_late = |message| Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         if after.isolation() != before.isolation() {
             return too_late("SET TRANSACTION ISOLATION LEVEL must be called before any query");
@@ -126,7 +133,14 @@ impl SharedSettings {
     pub fn commit(&self) {
         let Mark { initial, pending, current } = self.mark();
         let (committed, told_of) = (pending.clone(), current.clone());
-        let mut settings = Settings { initial, committed, pending, current, told: BTreeMap::new(), told_of };
+        let mut settings = Settings {
+            initial,
+            committed,
+            pending,
+            current,
+            last_reported: BTreeMap::new(),
+            last_reported_values: told_of,
+        };
         let modes = settings.modes();
         settings.end_transaction(true);
         settings.set_modes(modes);

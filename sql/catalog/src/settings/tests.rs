@@ -11,7 +11,7 @@ fn value(text: &str) -> SetValue {
 }
 
 #[test]
-fn a_rollback_takes_settings_back_and_local_ones_end_anyway() {
+fn rollback_undoes_set_and_set_local_ends_with_the_transaction() {
     let mut s = settings();
     s.set(SetScope::Session, "statement_timeout", &value("5s")).expect("set");
     s.set(SetScope::Local, "timezone", &value("+2")).expect("set");
@@ -27,7 +27,7 @@ fn a_rollback_takes_settings_back_and_local_ones_end_anyway() {
 }
 
 #[test]
-fn reset_goes_back_to_the_startup_value() {
+fn reset_restores_the_startup_value() {
     let mut s = settings();
     s.set(SetScope::Session, "application_name", &value("x")).expect("set");
     s.reset(Some("application_name")).expect("reset");
@@ -39,7 +39,7 @@ fn reset_goes_back_to_the_startup_value() {
 }
 
 #[test]
-fn the_client_is_told_of_what_changed_once() {
+fn a_changed_setting_is_reported_once() {
     let mut s = settings();
     assert_eq!(s.changes(), []);
     s.set(SetScope::Session, "application_name", &value("y")).expect("set");
@@ -59,7 +59,7 @@ fn an_application_name_is_short_and_printable() {
     for (given, kept) in cases {
         let mut s = Settings::new("ann", &[("Application_Name".to_owned(), given.to_owned())]).expect("valid");
         assert_eq!(s.get("application_name").as_ref(), Some(&kept));
-        assert_eq!(s.view().changed("application_name", given).as_ref(), Ok(&kept));
+        assert_eq!(s.snapshot().value_after_change("application_name", given).as_ref(), Ok(&kept));
         s.set(SetScope::Session, "application_name", &value("other")).expect("set");
         s.set(SetScope::Session, "application_name", &value(given)).expect("set");
         assert_eq!(s.get("application_name").as_ref(), Some(&kept));
@@ -67,7 +67,7 @@ fn an_application_name_is_short_and_printable() {
 }
 
 #[test]
-fn nonsense_is_refused() {
+fn invalid_settings_are_refused() {
     let mut s = settings();
     let mut code = |name: &str, text: &str| {
         s.set(SetScope::Session, name, &value(text)).map_err(|error| error.code.as_str().to_owned())
@@ -87,7 +87,7 @@ fn nonsense_is_refused() {
 #[test]
 fn the_role_and_the_search_path_follow_every_way_to_change_them() {
     let mut s = settings();
-    let both = |s: &Settings| (s.view().role().map(str::to_owned), s.view().search_path().to_owned());
+    let both = |s: &Settings| (s.snapshot().role().map(str::to_owned), s.snapshot().search_path().to_owned());
     let set_both = |s: &mut Settings| {
         s.set(SetScope::Session, "role", &value("bob")).expect("set");
         s.set(SetScope::Session, "search_path", &value("app")).expect("set");

@@ -1,6 +1,6 @@
 //! Reads and prints the values of settings that have units, as PostgreSQL does.
 
-use super::known;
+use super::definitions;
 
 /// `64kB`, `100`, `1.5MB` in kilobytes, rounded.
 pub(super) fn kilobytes(text: &str) -> Option<i64> {
@@ -52,7 +52,7 @@ pub(super) fn milliseconds(text: &str) -> Option<u64> {
 pub(super) fn seconds(text: &str) -> Option<u32> {
     let factor = if text.contains(|c: char| c.is_ascii_alphabetic()) { 1.0 } else { 1000.0 };
     let seconds = (milliseconds(text)? as f64 * factor / 1000.0).round_ties_even();
-    (seconds <= known::SECONDS_MAX.into()).then_some(seconds as u32)
+    (seconds <= definitions::SECONDS_MAX.into()).then_some(seconds as u32)
 }
 
 /// As PostgreSQL prints times: in the largest unit that fits.

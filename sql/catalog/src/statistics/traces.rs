@@ -19,7 +19,7 @@ const TRACE_ACCESSES_MAX: usize = 512;
 pub const ACCESSES_MAX: usize = 32_768;
 const AGE_MAX: Duration = Duration::from_secs(3600);
 /// The sampling interval doubles if this many traces come in less than [`ROUND_MIN`], and halves if they take longer
-/// than [`ROUND_MAX`].
+/// than [`ROUND_TIMEOUT`].
 const ROUND_TRACES: u32 = 128;
 const ROUND_MIN: Duration = Duration::from_secs(4);
 const ROUND_MAX: Duration = Duration::from_secs(16);
@@ -145,11 +145,11 @@ impl Tracer {
 pub struct Traces {
     /// One transaction in 2 to this power is sampled.
     doublings: AtomicU32,
-    kept: Mutex<Kept>,
+    buffer: Mutex<TraceBuffer>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct TraceBuffer {
     /// The oldest first.
     traces: VecDeque<(Instant, Trace)>,
     accesses: usize,
@@ -159,15 +159,15 @@ struct Kept {
 
 impl Traces {
     fn add(&self, trace: Trace, now: Instant) {
-        let kept = &mut *locked(&self.kept);
-        kept.accesses += trace.accesses.len();
-        kept.traces.push_back((now, trace));
-        while kept.accesses > ACCESSES_MAX
-            && let Some((_, oldest)) = kept.traces.pop_front()
+        let buffer = &mut *locked(&self.buffer);
+        buffer.accesses += trace.accesses.len();
+        buffer.traces.push_back((now, trace));
+        while buffer.accesses > ACCESSES_MAX
+            && let Some((_, oldest)) = buffer.traces.pop_front()
         {
-            kept.accesses -= oldest.accesses.len();
+            buffer.accesses -= oldest.accesses.len();
         }
-        let (began, count) = kept.round.get_or_insert((now, 0));
+        let (began, count) = buffer.round.get_or_insert((now, 0));
         *count += 1;
         let (took, doublings) = (now.saturating_duration_since(*began), self.doublings.load(Relaxed));
         let doublings = match took {
@@ -177,17 +177,17 @@ impl Traces {
             _ => doublings,
         };
         self.doublings.store(doublings, Relaxed);
-        kept.round = Some((now, 0));
+        buffer.round = Some((now, 0));
     }
 
     /// The traces of the last hour.
     pub fn recent(&self) -> Vec<Trace> {
-        let kept = locked(&self.kept);
-        kept.traces.iter().filter(|(at, _)| at.elapsed() < AGE_MAX).map(|(_, trace)| trace.clone()).collect()
+        let buffer = locked(&self.buffer);
+        buffer.traces.iter().filter(|(at, _)| at.elapsed() < AGE_MAX).map(|(_, trace)| trace.clone()).collect()
     }
 
     pub fn reset(&self) {
-        *locked(&self.kept) = Kept::default();
+        *locked(&self.buffer) = TraceBuffer::default();
         self.doublings.store(0, Relaxed);
     }
 }

@@ -27,7 +27,7 @@ pub const CHUNKS: u32 = 257;
 pub const HISTORY: u32 = 258;
 /// All storage ids of the change feed. They are no part of a backup.
 pub const STORAGE_IDS: Range<u32> = RECORDS..HISTORY + 1;
-pub const PLACE_OF_HISTORY: Placement = Placement::Slot(0);
+pub const HISTORY_PLACEMENT: Placement = Placement::Slot(0);
 pub const CHUNK_BYTES: usize = 64 << 10;
 const FORMAT: u8 = 1;
 
@@ -93,7 +93,7 @@ impl RecordKey {
     }
 
     /// The keys of all later records.
-    pub fn following(self) -> Range<Bytes> {
+    pub fn keys_after(self) -> Range<Bytes> {
         [&self.encode()[..], &[0]].concat().into()..Bytes::copy_from_slice(&key::storage_prefix(RECORDS + 1))
     }
 }
@@ -139,7 +139,7 @@ impl Entry {
     }
 }
 
-pub fn place_of(id: RecordId) -> Placement {
+pub fn placement_of(id: RecordId) -> Placement {
     Placement::Slot(u16::from_be_bytes([id[0], id[1]]))
 }
 
@@ -154,7 +154,7 @@ pub fn history_key(version: u64, object: u32) -> Bytes {
 /// The place of a record or a chunk. Errors: XX001.
 pub(super) fn placement(key: &[u8]) -> Result<Placement, Error> {
     match key.strip_prefix(&key::storage_prefix(CHUNKS)[..]) {
-        Some(rest) => rest.first_chunk().copied().map(place_of).ok_or_else(damaged),
-        None => RecordKey::decode(key).map(|key| place_of(key.id)),
+        Some(rest) => rest.first_chunk().copied().map(placement_of).ok_or_else(damaged),
+        None => RecordKey::decode(key).map(|key| placement_of(key.id)),
     }
 }

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Placement;
-use super::changes::{self, CHUNKS, HISTORY, PLACE_OF_HISTORY, RECORDS};
+use super::changes::{self, CHUNKS, HISTORY, HISTORY_PLACEMENT, RECORDS};
 use super::system_rows::{
-    BUILDS, COUNTERS, DEFAULTS, EPOCHS, FEED_HEAD, LOCK_NAME_BYTES, LOCKS, NOTIFICATIONS, PLACE_OF_BUILDS,
-    PLACE_OF_NOTIFICATIONS, REPLICATION_SLOTS, SEQUENCE_BOUNDS,
+    BUILDS_PLACEMENT, COUNTERS, DEFAULTS, FEED_HEAD, INDEX_BUILDS, LOCK_NAME_BYTES, LOCKS, NOTIFICATIONS,
+    NOTIFICATIONS_PLACEMENT, REPLICATION_SLOTS, SEQUENCE_BOUNDS, SEQUENCE_EPOCHS,
 };
 use crate::catalog::{Catalog, Index, Table, split_entry_value};
 use crate::error::Error;
@@ -77,7 +77,7 @@ impl Placement {
 }
 
 /// A table whose keys are read as they are stored. Its numbers may get more digits without a new storage id, and would be rounded to the old ones.
-fn widest(mut table: Table) -> Arc<Table> {
+fn without_numeric_modifiers(mut table: Table) -> Arc<Table> {
     let parts = table.indexes.iter_mut().flat_map(|index| &mut index.keys).map(|part| &mut part.ty);
     for ty in table.columns.iter_mut().map(|column| &mut column.ty).chain(parts) {
         if let Type::Numeric(modifier) = ty {
@@ -96,21 +96,21 @@ impl Extents {
     pub fn of(catalog: &Catalog) -> Extents {
         let mut kinds = vec![
             (COUNTERS, Kind::Counters),
-            (EPOCHS, Kind::Fixed(Placement::Duplicate)),
-            (BUILDS, Kind::Fixed(PLACE_OF_BUILDS)),
+            (SEQUENCE_EPOCHS, Kind::Fixed(Placement::Duplicate)),
+            (INDEX_BUILDS, Kind::Fixed(BUILDS_PLACEMENT)),
             (LOCKS, Kind::Locks),
-            (NOTIFICATIONS, Kind::Fixed(PLACE_OF_NOTIFICATIONS)),
+            (NOTIFICATIONS, Kind::Fixed(NOTIFICATIONS_PLACEMENT)),
             (DEFAULTS, Kind::Fixed(Placement::Duplicate)),
             (REPLICATION_SLOTS, Kind::Fixed(Placement::Duplicate)),
             (FEED_HEAD, Kind::Fixed(Placement::Duplicate)),
             (SEQUENCE_BOUNDS, Kind::Fixed(Placement::Duplicate)),
             (RECORDS, Kind::Changes),
             (CHUNKS, Kind::Changes),
-            (HISTORY, Kind::Fixed(PLACE_OF_HISTORY)),
+            (HISTORY, Kind::Fixed(HISTORY_PLACEMENT)),
         ];
         for old in catalog.tables() {
-            let twins = old.successor.as_ref().map(|successor| successor.table(old));
-            for table in [Table::clone(old)].into_iter().chain(twins).map(widest) {
+            let shadow = old.shadow_table.as_ref().map(|shadow_table| shadow_table.table(old));
+            for table in [Table::clone(old)].into_iter().chain(shadow).map(without_numeric_modifiers) {
                 kinds.push((table.storage_id, Kind::Rows(table.clone())));
                 let entries = |index: &Index| (index.storage_id, Kind::Entries(table.clone(), Box::new(index.clone())));
                 kinds.extend(table.indexes.iter().map(entries));

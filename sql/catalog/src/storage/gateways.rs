@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
 
-use crate::board::Board;
+use crate::session_registry::SessionRegistry;
 
 /// A table lock that a transaction holds or waits for.
 #[derive(Clone, Copy, Debug)]
-pub struct HeldTable {
+pub struct TableLockInfo {
     /// The transaction's id.
     pub transaction: u64,
     /// The OID of the table or sequence.
@@ -33,24 +33,24 @@ pub struct LockWait {
 #[async_trait]
 pub trait Gateways: Send + Sync {
     /// The sessions of this one.
-    fn board(&self) -> &Board;
+    fn session_registry(&self) -> &SessionRegistry;
     /// The number of this one.
-    fn own(&self) -> u32;
+    fn own_number(&self) -> u32;
     /// Those of all, this one included.
-    fn numbers(&self) -> Vec<u32>;
-    /// What [`Board::answer`] says at a gateway; `None` if that does not come within seconds.
-    async fn ask(&self, gateway: u32, question: Bytes) -> Option<Bytes>;
+    fn all_numbers(&self) -> Vec<u32>;
+    /// What [`SessionRegistry::handle_request`] says at a gateway; `None` if that does not come within seconds.
+    async fn send_request(&self, gateway: u32, request: Bytes) -> Option<Bytes>;
     /// Whether the database has not heard from a gateway for so long that what its sessions hold may be taken away.
-    async fn is_gone(&self, gateway: u32) -> bool;
+    async fn is_presumed_dead(&self, gateway: u32) -> bool;
     /// The waits for row and table locks.
-    async fn waits(&self) -> Vec<LockWait>;
+    async fn lock_waits(&self) -> Vec<LockWait>;
     /// The table locks of all gateways that respond.
-    async fn table_locks(&self) -> Vec<HeldTable> {
+    async fn table_locks(&self) -> Vec<TableLockInfo> {
         Vec::new()
     }
     /// Sends a request about an ordered sequence to the gateway beside the leader of the counter's slot. `None` if that
     /// is this gateway or the request fails. The caller then serves the request itself.
-    async fn ask_sequence_server(&self, slot: u16, request: &[u8]) -> Option<Bytes> {
+    async fn request_sequence_server(&self, slot: u16, request: &[u8]) -> Option<Bytes> {
         let _ = (slot, request);
         None
     }

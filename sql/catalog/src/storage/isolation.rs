@@ -9,13 +9,13 @@ use super::Isolation;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadMode {
     /// The commit relies on them at every level: for constraints and for the system's own rows. Below serializable they are the newest.
-    Snapshot,
+    Validated,
     /// They are for the statement's client: below serializable at the moment that it sees, and not validated at the commit.
     Client,
-    /// Keys that have to be free. As `Snapshot`, but locked where the transaction should wait for a rival rather than lose to it.
-    Claim,
-    /// As `Claim`, for unique keys that the transaction has just removed.
-    Vacate,
+    /// Keys that have to be free. As `Validated`, but locked where the transaction should wait for a rival rather than lose to it.
+    UniqueCheck,
+    /// As `UniqueCheck`, for unique keys that the transaction has just removed.
+    UniqueRemoval,
     /// Lock the keys at their leaders first and read the newest values. At REPEATABLE READ one that is newer than the snapshot is 40001.
     Lock(RowLock),
 }
@@ -60,7 +60,7 @@ pub struct RowLock {
     /// What becomes of a row that another transaction holds.
     pub if_locked: IfLocked,
     /// Below SERIALIZABLE, a key without a row need not be waited for or locked.
-    pub only_rows: bool,
+    pub only_existing_rows: bool,
     /// A locking clause or LOCK TABLE asks for it, so the commit must fail if it is lost.
     pub is_explicit: bool,
 }
@@ -70,13 +70,13 @@ impl RowLock {
     pub const EXCLUSIVE: RowLock = RowLock {
         strength: LockStrength::NoKeyUpdate,
         if_locked: IfLocked::Wait,
-        only_rows: false,
+        only_existing_rows: false,
         is_explicit: false,
     };
 
     /// For rows that a statement has named or found.
     pub const fn of_rows(strength: LockStrength) -> RowLock {
-        RowLock { strength, if_locked: IfLocked::Wait, only_rows: true, is_explicit: false }
+        RowLock { strength, if_locked: IfLocked::Wait, only_existing_rows: true, is_explicit: false }
     }
 
     /// As UPDATE or DELETE locks its rows.
@@ -103,7 +103,7 @@ pub enum IfLocked {
 
 /// The strongest thing that a statement does with its tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TableUse {
+pub enum TableAccess {
     /// The statement only reads.
     Read,
     /// The statement has a locking clause, and changes no rows.
@@ -135,9 +135,9 @@ pub struct StatementOptions {
     /// After so long a wait for a lock is 55P03.
     pub lock_timeout: Option<Duration>,
     /// It is the whole transaction.
-    pub alone: bool,
+    pub single_statement: bool,
     /// It has lost a race before.
-    pub repeated: bool,
+    pub is_retry: bool,
     /// It only locks tables, and does not fix the moment that a transaction sees.
     pub locks_tables: bool,
     /// `quorate.row_locks` is `strict`.
@@ -147,4 +147,4 @@ pub struct StatementOptions {
 }
 
 /// The moment that a statement under way sees; only its transaction can look into it.
-pub type DetachedView = Box<dyn Any + Send + Sync>;
+pub type DetachedReadView = Box<dyn Any + Send + Sync>;

@@ -15,7 +15,7 @@ impl Scan {
             ordered: false,
             reverse: false,
             limit: None,
-            program: None,
+            pushdown: None,
             condition: None,
             short: false,
             client: false,

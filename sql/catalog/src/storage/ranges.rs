@@ -46,7 +46,10 @@ pub struct ReadCounters {
 
 impl RangeScan {
     /// Reads the first page of each range in turn, for storage that has no batched form.
-    pub async fn one_by_one(&self, transaction: &mut (impl Transaction + ?Sized)) -> Result<Vec<RangeRows>, Error> {
+    pub async fn scan_sequentially(
+        &self,
+        transaction: &mut (impl Transaction + ?Sized),
+    ) -> Result<Vec<RangeRows>, Error> {
         let mut results = Vec::with_capacity(self.ranges.len());
         for (placement, range) in &self.ranges {
             let scan = Scan {
@@ -55,7 +58,7 @@ impl RangeScan {
                 ordered: true,
                 reverse: self.reverse,
                 limit: Some(self.rows_max.into()),
-                program: None,
+                pushdown: None,
                 condition: None,
                 short: self.short,
                 client: self.client,

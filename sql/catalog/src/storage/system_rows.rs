@@ -9,11 +9,11 @@ use crate::error::Error;
 use crate::key;
 
 pub(super) const COUNTERS: u32 = 16;
-pub(super) const EPOCHS: u32 = 17;
-/// The storage id of [`SystemRow::build`].
-pub const BUILDS: u32 = 18;
+pub(super) const SEQUENCE_EPOCHS: u32 = 17;
+/// The storage id of [`SystemRow::index_build`].
+pub const INDEX_BUILDS: u32 = 18;
 /// All builds are in one slot, so that one read finds them.
-pub const PLACE_OF_BUILDS: Placement = Placement::Slot(0);
+pub const BUILDS_PLACEMENT: Placement = Placement::Slot(0);
 
 pub(super) const LOCKS: u32 = 19;
 /// Bytes that name what is locked; they decide the slot of the keys that begin with them.
@@ -21,7 +21,7 @@ pub const LOCK_NAME_BYTES: usize = 9;
 /// The first byte of a gate's name. The names of advisory locks begin with 0 or 1.
 const GATE: u8 = 2;
 pub(super) const NOTIFICATIONS: u32 = 20;
-pub(super) const PLACE_OF_NOTIFICATIONS: Placement = Placement::Slot(0);
+pub(super) const NOTIFICATIONS_PLACEMENT: Placement = Placement::Slot(0);
 pub(super) const DEFAULTS: u32 = 21;
 /// The storage id of [`SystemRow::replication_slot`].
 pub const REPLICATION_SLOTS: u32 = 22;
@@ -45,8 +45,8 @@ impl SystemRow {
     }
 
     /// How often a counter was set; absent for never. In every replica set, like the catalog.
-    pub fn epoch(counter: u128) -> SystemRow {
-        SystemRow::new(Placement::Duplicate, EPOCHS, &counter.to_be_bytes())
+    pub fn sequence_epoch(counter: u128) -> SystemRow {
+        SystemRow::new(Placement::Duplicate, SEQUENCE_EPOCHS, &counter.to_be_bytes())
     }
 
     /// A bound on the values that a counter has given out. Every replica set has its own, and they may differ.
@@ -55,8 +55,8 @@ impl SystemRow {
     }
 
     /// How far the build of an index has come.
-    pub fn build(index: u32) -> SystemRow {
-        SystemRow::new(PLACE_OF_BUILDS, BUILDS, &index.to_be_bytes())
+    pub fn index_build(index: u32) -> SystemRow {
+        SystemRow::new(BUILDS_PLACEMENT, INDEX_BUILDS, &index.to_be_bytes())
     }
 
     /// What is locked under a name, or with `rest` one of its holders.
@@ -77,12 +77,12 @@ impl SystemRow {
 
     /// How many batches of notifications there have been.
     pub fn notifications_sent() -> SystemRow {
-        SystemRow::new(PLACE_OF_NOTIFICATIONS, NOTIFICATIONS, &[])
+        SystemRow::new(NOTIFICATIONS_PLACEMENT, NOTIFICATIONS, &[])
     }
 
     /// A place in the ring of those batches.
     pub fn notifications(place: u16) -> SystemRow {
-        SystemRow::new(PLACE_OF_NOTIFICATIONS, NOTIFICATIONS, &place.to_be_bytes())
+        SystemRow::new(NOTIFICATIONS_PLACEMENT, NOTIFICATIONS, &place.to_be_bytes())
     }
 
     /// The settings that sessions begin with.

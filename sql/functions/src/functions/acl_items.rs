@@ -90,7 +90,7 @@ fn parse_item(item: &str) -> Option<(String, &str, String)> {
 /// `aclexplode(acl)`: a row for each privilege of each item. Grantee 0 is PUBLIC.
 fn explode(context: &dyn EvalContext, function: &FunctionSig, arguments: &[Value]) -> Result<Value, Error> {
     let rights = context.rights()?;
-    let role = |name: &str| match rights.shown(Some(name)) {
+    let role = |name: &str| match rights.displayed_owner(Some(name)) {
         _ if name.is_empty() => Ok(Value::Oid(0)),
         _ if name == oids::DATABASE_OWNER_NAME => Ok(Value::Oid(oids::DATABASE_OWNER)),
         (oid, shown) if shown == name => Ok(Value::Oid(oid)),

@@ -49,11 +49,11 @@ pub(super) fn integer_modulo(_: Context<'_>, a: &Value, b: &Value) -> Result {
         return Err(Error::division_by_zero());
     }
     // The remainder of the least integer by -1 is 0 and does not overflow.
-    Ok(like(a, b, x.checked_rem(y).unwrap_or(0)))
+    Ok(as_wider_type(a, b, x.checked_rem(y).unwrap_or(0)))
 }
 
 /// A number that fits the wider of two integer operands, as that type.
-fn like(a: &Value, b: &Value, number: i64) -> Value {
+fn as_wider_type(a: &Value, b: &Value, number: i64) -> Value {
     match (a, b) {
         (Value::Int64(_), _) | (_, Value::Int64(_)) => Value::Int64(number),
         (Value::Int32(_), _) | (_, Value::Int32(_)) => Value::Int32(number as i32),
@@ -65,7 +65,7 @@ macro_rules! bit_op {
     ($name:ident, $op:tt) => {
         pub(super) fn $name(_: Context<'_>, a: &Value, b: &Value) -> Result {
             match (a.as_i64(), b.as_i64()) {
-                (Some(x), Some(y)) => Ok(like(a, b, x $op y)),
+                (Some(x), Some(y)) => Ok(as_wider_type(a, b, x $op y)),
                 _ => Err(mismatch("integer", a)),
             }
         }

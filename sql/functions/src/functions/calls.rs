@@ -71,7 +71,7 @@ pub fn resolve_call(
     let function = FunctionSig {
         volatility: procedure.volatility(),
         strict: procedure.is_strict(),
-        waits: may_wait(name),
+        may_wait: may_wait(name),
         spreads_array,
         feature_level,
         ..FunctionSig::new(name, arguments, result, body)

@@ -25,7 +25,7 @@ fn table<'a>(context: Context<'a>, oid: Option<u32>) -> Option<&'a Arc<Table>> {
 }
 
 /// The answer about things that do not exist here, or of which nothing is known.
-pub(super) fn nothing(_: Context<'_>, _: &[Value]) -> Result<Value> {
+pub(super) fn always_null(_: Context<'_>, _: &[Value]) -> Result<Value> {
     Ok(Value::Null)
 }
 
@@ -43,7 +43,7 @@ pub(super) fn scans(context: Context<'_>, a: &[Value]) -> Result<Value> {
 }
 
 /// Whether a name or OID is among the `known` objects of a kind. An unknown name is an error, 42704.
-pub(super) fn is_among(kind: &str, known: &[(u32, &str)], object: &Value) -> Result<bool> {
+pub(super) fn object_exists(kind: &str, known: &[(u32, &str)], object: &Value) -> Result<bool> {
     match object.as_str() {
         Some(name) if known.iter().any(|(_, own)| *own == name) => Ok(true),
         Some(name) => Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("{kind} \"{name}\" does not exist"))),
@@ -51,9 +51,9 @@ pub(super) fn is_among(kind: &str, known: &[(u32, &str)], object: &Value) -> Res
     }
 }
 
-/// As [`is_among`], for the only tablespace.
+/// As [`object_exists`], for the only tablespace.
 pub(super) fn is_tablespace(object: &Value) -> Result<bool> {
-    is_among("tablespace", &[(crate::catalog::oids::TABLESPACE, "pg_default")], object)
+    object_exists("tablespace", &[(crate::catalog::oids::TABLESPACE, "pg_default")], object)
 }
 
 /// `pg_get_userbyid(oid)`

@@ -7,8 +7,8 @@ use crate::extended::timetz::TimeTz;
 use crate::functions::dates::{infinite_date, named_zone};
 use crate::types::{Extended, Type};
 use crate::value::{
-    Civil, DATE_INFINITY, DATE_NEG_INFINITY, Interval, Numeric, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, TimeZone,
-    Timed, UNIX_EPOCH_DAYS, USECS_PER_DAY, USECS_PER_SEC, Value, check_timestamp, civil_from_days, days_from_civil,
+    Civil, DATE_INFINITY, DATE_NEG_INFINITY, Interval, Numeric, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, TimeOfDay,
+    TimeZone, UNIX_EPOCH_DAYS, USECS_PER_DAY, USECS_PER_SEC, Value, check_timestamp, civil_from_days, days_from_civil,
     is_infinite, mismatch, split_timestamp, timestamp_from_parts,
 };
 
@@ -183,7 +183,7 @@ pub(super) fn iso_week(days: i32) -> (i64, i64) {
 }
 
 fn extract_time(unit: &str, micros: i64) -> Option<Value> {
-    let Timed { hour, minute, second, micro } = Timed::new(micros);
+    let TimeOfDay { hour, minute, second, micro } = TimeOfDay::new(micros);
     let seconds = second * USECS_PER_SEC + micro;
     Some(match unit {
         "microseconds" => numeric(seconds, 0),

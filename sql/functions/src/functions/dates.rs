@@ -10,7 +10,7 @@ use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::functions::date_parts::day_of_week;
 use crate::value::{
-    Civil, DATE_INFINITY, DATE_NEG_INFINITY, Interval, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, TimeZone, Timed,
+    Civil, DATE_INFINITY, DATE_NEG_INFINITY, Interval, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, TimeOfDay, TimeZone,
     USECS_PER_DAY, USECS_PER_SEC, Value, check_date, check_timestamp, civil_from_days, days_in_month, is_infinite,
     mismatch, split_timestamp,
 };
@@ -340,7 +340,7 @@ pub(super) fn time_of_day(context: Context<'_>, _: &[Value]) -> Result<Value> {
     let zone = &context.format().time_zone;
     let (days, time) = split_timestamp(zone.to_local(utc));
     let Civil { year, month, day } = civil_from_days(days);
-    let Timed { hour, minute, second, micro } = Timed::new(time);
+    let TimeOfDay { hour, minute, second, micro } = TimeOfDay::new(time);
     let weekday = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"][day_of_week(days) as usize];
     let month =
         ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"][month as usize - 1];

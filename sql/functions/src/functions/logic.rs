@@ -8,7 +8,7 @@ use crate::functions::{BinaryFn, BinaryOp};
 use crate::value::{Array, Value};
 
 /// From so many elements on, equal ones are looked up.
-const LOOKUP_LEAST: usize = 16;
+const HASH_LOOKUP_MIN: usize = 16;
 
 /// `a AND b`
 #[inline]
@@ -43,15 +43,15 @@ pub fn not_distinct(a: &Value, b: &Value) -> bool {
 
 /// GREATEST of values of one type, NULLs left aside; NULL if there is nothing else.
 pub fn greatest<'a>(values: impl IntoIterator<Item = &'a Value>) -> Value {
-    extreme(values, Ordering::Greater)
+    min_max(values, Ordering::Greater)
 }
 
 /// LEAST of values of one type, NULLs left aside; NULL if there is nothing else.
 pub fn least<'a>(values: impl IntoIterator<Item = &'a Value>) -> Value {
-    extreme(values, Ordering::Less)
+    min_max(values, Ordering::Less)
 }
 
-fn extreme<'a>(values: impl IntoIterator<Item = &'a Value>, wanted: Ordering) -> Value {
+fn min_max<'a>(values: impl IntoIterator<Item = &'a Value>, wanted: Ordering) -> Value {
     let mut best: Option<&Value> = None;
     for value in values.into_iter().filter(|value| !value.is_null()) {
         if best.is_none_or(|best| value.cmp(best) == wanted) {
@@ -67,7 +67,7 @@ fn extreme<'a>(values: impl IntoIterator<Item = &'a Value>, wanted: Ordering) ->
 /// What the operator reports.
 pub fn any(context: &dyn EvalContext, op: &BinaryFn, left: &Value, array: &Array) -> Result<Option<bool>, Error> {
     // What IN (SELECT ...) has found may be long, and is asked for each row.
-    if op.op == BinaryOp::Equal && op.left.same_base(&op.right) && array.values().len() >= LOOKUP_LEAST {
+    if op.op == BinaryOp::Equal && op.left.same_base(&op.right) && array.values().len() >= HASH_LOOKUP_MIN {
         return Ok(array.has(left));
     }
     let mut result = Some(false);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn greatest_and_least_leave_nulls_aside() {
+    fn greatest_and_least_ignore_nulls() {
         let values = [Value::Null, Value::Int32(3), Value::Int32(-1), Value::Null];
         assert_eq!(greatest(&values), Value::Int32(3));
         assert_eq!(least(&values), Value::Int32(-1));

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::catalog::{is_among, is_tablespace, oid};
-use crate::catalog::{Acl, Catalog, Rights, no_schema, oids, system_table_acl};
+use super::catalog::{is_tablespace, object_exists, oid};
+use crate::catalog::{Acl, Catalog, Rights, oids, system_table_acl, undefined_schema};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::undefined_relation;
@@ -14,18 +14,18 @@ use crate::value::Value;
 type Context<'a> = &'a dyn EvalContext;
 
 /// The answer for the role that is asked about, by the other arguments, of which there are `N`.
-fn ask<const N: usize>(
+fn check_for_role<const N: usize>(
     context: Context<'_>,
     arguments: &[Value],
-    answer: impl FnOnce(&Rights, &Catalog, &[Value; N]) -> Result<Option<bool>, Error>,
+    check: impl FnOnce(&Rights, &Catalog, &[Value; N]) -> Result<Option<bool>, Error>,
 ) -> Result<Value, Error> {
     let (role, rest) = arguments.split_last_chunk().ok_or_else(|| Error::internal("arguments were counted wrong"))?;
     let mut rights = context.rights()?;
     if let [role] = role {
-        rights = Arc::new(rights.of(name_of_role(&rights, role))?);
+        rights = Arc::new(rights.for_role(name_of_role(&rights, role))?);
     }
-    let answer = context.catalog().map_or(Ok(Some(true)), |catalog| answer(&rights, catalog, rest))?;
-    Ok(if rights.is_superuser { Value::Bool(true) } else { answer.into() })
+    let check = context.catalog().map_or(Ok(Some(true)), |catalog| check(&rights, catalog, rest))?;
+    Ok(if rights.is_superuser { Value::Bool(true) } else { check.into() })
 }
 
 fn name_of_role<'a>(rights: &'a Rights, role: &'a Value) -> &'a str {
@@ -84,7 +84,7 @@ fn on_relation(
 }
 
 pub(super) fn on_table(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
-    ask(context, a, |rights, catalog, [table, list]| {
+    check_for_role(context, a, |rights, catalog, [table, list]| {
         on_relation((context, rights, catalog), (ObjectKind::Table, table), list, |_| false)
     })
 }
@@ -97,19 +97,19 @@ pub(super) fn row_security_active(context: Context<'_>, a: &[Value]) -> Result<V
 }
 
 pub(super) fn on_sequence(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
-    ask(context, a, |rights, catalog, [name, list]| {
+    check_for_role(context, a, |rights, catalog, [name, list]| {
         on_relation((context, rights, catalog), (ObjectKind::Sequence, name), list, |_| false)
     })
 }
 
 pub(super) fn on_any_column(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
-    ask(context, a, |rights, catalog, [table, list]| {
+    check_for_role(context, a, |rights, catalog, [table, list]| {
         on_relation((context, rights, catalog), (ObjectKind::Column, table), list, |_| true)
     })
 }
 
 pub(super) fn on_column(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
-    ask(context, a, |rights, catalog, [relation, column, list]| {
+    check_for_role(context, a, |rights, catalog, [relation, column, list]| {
         let id = match (catalog.table_by_id(relation_oid(context, relation)?), column.as_str()) {
             (Some(table), Some(name)) => Some(table.columns[table.find_column(name)?].id),
             (Some(table), None) => table.columns.iter().map(|own| own.id).find(|id| id + 1 == oid(column) as usize),
@@ -120,43 +120,44 @@ pub(super) fn on_column(context: Context<'_>, a: &[Value]) -> Result<Value, Erro
 }
 
 pub(super) fn on_schema(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
-    ask(context, a, |rights, catalog, [schema, list]| {
-        let oid =
-            schema.as_str().map_or(Ok(oid(schema)), |name| catalog.schema_oid(name).ok_or_else(|| no_schema(name)))?;
-        let of_system = Acl::for_all(Privileges::USAGE);
+    check_for_role(context, a, |rights, catalog, [schema, list]| {
+        let oid = schema
+            .as_str()
+            .map_or(Ok(oid(schema)), |name| catalog.schema_oid(name).ok_or_else(|| undefined_schema(name)))?;
+        let of_system = Acl::granted_to_public(Privileges::USAGE);
         let acl = catalog.schema_by_oid(oid).map_or(&of_system, |schema| &schema.acl);
         catalog.schema_name(oid).map_or(Ok(None), |_| has(rights, acl, ObjectKind::Schema, list, |_| false))
     })
 }
 
 pub(super) fn on_function(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
-    ask(context, a, |rights, catalog, [function, list]| {
+    check_for_role(context, a, |rights, catalog, [function, list]| {
         let oid = function.as_str().map_or(Ok(oid(function)), |name| super::reg::function_oid(context, name, true))?;
-        let of_built_in = Acl::for_all(Privileges::EXECUTE);
+        let of_built_in = Acl::granted_to_public(Privileges::EXECUTE);
         has(rights, catalog.routine(oid).map_or(&of_built_in, |it| &it.acl), ObjectKind::Function, list, |_| false)
     })
 }
 
 pub(super) fn on_type(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
-    ask(context, a, |rights, catalog, [ty, list]| {
+    check_for_role(context, a, |rights, catalog, [ty, list]| {
         let oid = ty.as_str().map_or(Ok(oid(ty)), |name| super::user_types::type_oid(context, name))?;
         let definition = catalog.type_by_oid(oid).and_then(|found| found.definition());
-        let of_others = Acl::for_all(Privileges::USAGE);
+        let of_others = Acl::granted_to_public(Privileges::USAGE);
         has(rights, definition.map_or(&of_others, |it| &it.shape.acl), ObjectKind::Type, list, |_| false)
     })
 }
 
 pub(super) fn on_language(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
-    ask(context, a, |_, _, [language, list]| {
+    check_for_role(context, a, |_, _, [language, list]| {
         let known = [(oids::INTERNAL, "internal"), (Language::Sql.oid(), "sql"), (Language::Plpgsql.oid(), "plpgsql")];
-        let exists = is_among("language", &known, language)?;
+        let exists = object_exists("language", &known, language)?;
         Ok(has_among(Privileges::USAGE, list, |_, to_grant| !to_grant)?.filter(|_| exists))
     })
 }
 
 /// As in PostgreSQL, only superusers have CREATE on the default tablespace, and nobody needs it.
 pub(super) fn on_tablespace(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
-    ask(context, a, |_, _, [tablespace, list]| {
+    check_for_role(context, a, |_, _, [tablespace, list]| {
         let exists = is_tablespace(tablespace)?;
         Ok(has_among(Privileges::CREATE, list, |_, _| false)?.filter(|_| exists))
     })
@@ -164,7 +165,7 @@ pub(super) fn on_tablespace(context: Context<'_>, a: &[Value]) -> Result<Value, 
 
 /// NULL for another database, whose privileges lie there.
 pub(super) fn on_database(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
-    ask(context, a, |rights, catalog, [database, list]| {
+    check_for_role(context, a, |rights, catalog, [database, list]| {
         let is_own =
             database.as_str().map_or(oid(database) == context.database_oid(), |name| name == context.database());
         if is_own { has(rights, &catalog.acl().database, ObjectKind::Database, list, |_| false) } else { Ok(None) }
@@ -173,9 +174,9 @@ pub(super) fn on_database(context: Context<'_>, a: &[Value]) -> Result<Value, Er
 
 /// `pg_has_role([user,] role, 'MEMBER' | 'USAGE')`
 pub(super) fn of_role(context: Context<'_>, a: &[Value]) -> Result<Value, Error> {
-    ask(context, a, |rights, _, [role, list]| {
+    check_for_role(context, a, |rights, _, [role, list]| {
         let (role, list) = (name_of_role(rights, role), list.as_str().unwrap_or_default().to_uppercase());
-        let above = rights.roles.above(&rights.user, false);
+        let above = rights.roles.memberships_of(&rights.user, false);
         let holds = |word: &str| match word.trim() {
             "MEMBER" => above.contains(role),
             "USAGE" => rights.inherited.contains(role),

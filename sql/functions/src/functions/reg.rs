@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use super::cast::CastContext::{Assignment, Explicit, Implicit};
 use super::registry::definition::{Definition, cast, function, typed};
 use super::{Declared, FunctionSig, ListedOperator, Procedure, Pseudo, listed_operators, overloads, procedure_by_oid};
-use crate::catalog::{no_schema, oids};
+use crate::catalog::{oids, undefined_schema};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::extended::reg::{NamedOid, Vector};
@@ -213,7 +213,7 @@ fn from_name(context: Context<'_>, value: &Value, to: &Type) -> Result<Value, Er
         _ if written == "-" => 0,
         (_, Some(Extended::Regnamespace)) => {
             let name = unquoted(written);
-            context.catalog().and_then(|catalog| catalog.schema_oid(&name)).ok_or_else(|| no_schema(&name))?
+            context.catalog().and_then(|catalog| catalog.schema_oid(&name)).ok_or_else(|| undefined_schema(&name))?
         }
         (_, Some(Extended::Regdictionary)) if super::unaccent::is_dictionary(context, &unquoted(written)) => {
             super::unaccent::DICTIONARY
@@ -223,7 +223,7 @@ fn from_name(context: Context<'_>, value: &Value, to: &Type) -> Result<Value, Er
         (_, Some(Extended::Regrole)) if unquoted(written) == oids::DATABASE_OWNER_NAME => oids::DATABASE_OWNER,
         (_, Some(Extended::Regrole)) => {
             let (rights, name) = (context.rights()?, unquoted(written));
-            let (oid, shown) = rights.shown(Some(&name));
+            let (oid, shown) = rights.displayed_owner(Some(&name));
             let undefined = || Error::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"));
             (shown == name).then_some(oid).ok_or_else(undefined)?
         }

@@ -19,7 +19,7 @@ mod tree;
 
 use std::ops::Range;
 
-use self::engine::{Matcher, is_released, with_matcher};
+use self::engine::{Matcher, uses_old_semantics, with_matcher};
 use self::search::Match;
 use crate::cancel::check_interrupt;
 use crate::context::EvalContext;
@@ -167,7 +167,7 @@ pub(super) fn substring_pattern(context: Context<'_>, a: &[Value]) -> Result<Val
 /// `substring(text SIMILAR pattern ESCAPE escape)`
 pub(super) fn substring_similar(context: Context<'_>, a: &[Value]) -> Result<Value> {
     // Level 2 lacked this overload, so there the literals in `substring(text, '1', '2')` were integers.
-    if is_released() {
+    if uses_old_semantics() {
         let number = |literal| crate::format::decode_text(text(literal)?, &Type::Int32, context.format());
         return strings::substring(context, &[a[0].clone(), number(&a[1])?, number(&a[2])?]);
     }
@@ -251,7 +251,7 @@ fn replace(context: Context<'_>, a: &[Value], start: usize, nth: usize, flags: &
 }
 
 pub(super) fn regexp_match(context: Context<'_>, a: &[Value]) -> Result<Value> {
-    let ignores_global = is_released() || text(&a[1])?.starts_with(rust::PREFIX);
+    let ignores_global = uses_old_semantics() || text(&a[1])?.starts_with(rust::PREFIX);
     let flags = if ignores_global { flags(a.get(2))? } else { flags_without_global("regexp_match", a.get(2))? };
     search(context, a, flags, |subject, matcher| {
         matcher.next_match(true)?.map_or(Ok(Value::Null), |found| found.to_array(subject))

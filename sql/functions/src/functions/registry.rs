@@ -14,7 +14,7 @@ use std::sync::LazyLock;
 pub(super) use overloads::NoMatch;
 pub use polymorphism::Bindings;
 pub use signature::{Declared, Parameter, Procedure, Pseudo};
-pub use user_routines::{Chosen, Overload, OverloadParameter, choose_routine, undefined_function};
+pub use user_routines::{ChosenOverload, Overload, OverloadParameter, choose_routine, undefined_function};
 
 use self::definition::Implementation;
 use self::overloads::{Candidate, choose};

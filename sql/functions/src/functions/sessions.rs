@@ -1,8 +1,8 @@
 //! Advisory locks, notifications and signals as functions. The session does the work.
 
-use crate::board::{AdvisoryLock, Signal};
 use crate::context::{EvalContext, GridCall, SessionCall};
 use crate::error::Error;
+use crate::session_registry::{AdvisoryLock, Signal};
 use crate::value::Value;
 
 pub(super) const SESSION: bool = false;
@@ -11,7 +11,7 @@ pub(super) const EXCLUSIVE: bool = false;
 pub(super) const SHARED: bool = true;
 
 /// By one `bigint`, or by two `integer`s.
-fn named(a: &[Value], shared: bool) -> AdvisoryLock {
+fn advisory_lock(a: &[Value], shared: bool) -> AdvisoryLock {
     let number = a.iter().filter_map(Value::as_i64).reduce(|high, low| high << 32 | (low & 0xffff_ffff));
     AdvisoryLock { number: number.unwrap_or_default(), is_pair: a.len() == 2, shared }
 }
@@ -24,26 +24,26 @@ pub(super) fn lock<const SCOPE: bool, const MODE: bool>(
     context: &dyn EvalContext,
     a: &[Value],
 ) -> Result<Value, Error> {
-    context.call_grid(GridCall::Lock { lock: named(a, MODE), for_transaction: SCOPE, waits: true })
+    context.call_grid(GridCall::Lock { lock: advisory_lock(a, MODE), for_transaction: SCOPE, waits: true })
 }
 
 pub(super) fn try_lock<const SCOPE: bool, const MODE: bool>(
     context: &dyn EvalContext,
     a: &[Value],
 ) -> Result<Value, Error> {
-    context.call_grid(GridCall::Lock { lock: named(a, MODE), for_transaction: SCOPE, waits: false })
+    context.call_grid(GridCall::Lock { lock: advisory_lock(a, MODE), for_transaction: SCOPE, waits: false })
 }
 
 pub(super) fn unlock<const MODE: bool>(context: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {
-    context.coordinate(SessionCall::Unlock(named(a, MODE)))
+    context.call_session(SessionCall::Unlock(advisory_lock(a, MODE)))
 }
 
 pub(super) fn unlock_all(context: &dyn EvalContext, _: &[Value]) -> Result<Value, Error> {
-    context.coordinate(SessionCall::UnlockAll)
+    context.call_session(SessionCall::UnlockAll)
 }
 
 pub(super) fn notify(context: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {
-    context.coordinate(SessionCall::Notify(a[0].as_str().unwrap_or_default(), a[1].as_str().unwrap_or_default()))
+    context.call_session(SessionCall::Notify(a[0].as_str().unwrap_or_default(), a[1].as_str().unwrap_or_default()))
 }
 
 pub(super) fn cancel(context: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {

@@ -74,7 +74,7 @@ pub(super) fn concat_bytes(_: Context<'_>, a: &Value, b: &Value) -> Result<Value
 }
 
 /// What counts of a string: `character(n)` has no trailing blanks here.
-fn significant(value: &Value) -> Result<&str> {
+fn without_padding(value: &Value) -> Result<&str> {
     match value {
         Value::Char(text) => Ok(text.trim_end_matches(' ')),
         other => text(other),
@@ -84,7 +84,7 @@ fn significant(value: &Value) -> Result<&str> {
 pub(super) fn length(_: Context<'_>, a: &[Value]) -> Result<Value> {
     match &a[0] {
         Value::Bytes(bytes) => Ok(count(bytes.len())),
-        other => Ok(count(significant(other)?.chars().count())),
+        other => Ok(count(without_padding(other)?.chars().count())),
     }
 }
 
@@ -342,7 +342,7 @@ pub(super) fn overlay(_: Context<'_>, a: &[Value]) -> Result<Value> {
 pub(super) fn concat_all(context: Context<'_>, a: &[Value]) -> Result<Value> {
     bounded(row_memory(a))?;
     a.iter().try_for_each(Value::admit_text)?;
-    Ok(Value::text(a.iter().map(|value| shown(context, value)).collect::<String>()))
+    Ok(Value::text(a.iter().map(|value| output_text(context, value)).collect::<String>()))
 }
 
 /// `concat_ws(separator, ...)`: NULLs are left out.
@@ -353,11 +353,11 @@ pub(super) fn concat_ws(context: Context<'_>, a: &[Value]) -> Result<Value> {
     bounded(row_memory(a) + a.len() * a[0].memory())?;
     a.iter().try_for_each(Value::admit_text)?;
     let parts: Vec<String> =
-        a[1..].iter().filter(|value| !value.is_null()).map(|value| shown(context, value)).collect();
+        a[1..].iter().filter(|value| !value.is_null()).map(|value| output_text(context, value)).collect();
     Ok(Value::text(parts.join(text(&a[0])?)))
 }
 
-fn shown(context: Context<'_>, value: &Value) -> String {
+fn output_text(context: Context<'_>, value: &Value) -> String {
     if value.is_null() { String::new() } else { to_text(value, context.format()) }
 }
 

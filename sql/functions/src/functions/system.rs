@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quoting_is_that_of_postgres() {
+    fn quoting_matches_postgres() {
         assert_eq!(quote_ident("foo_1"), "foo_1");
         assert_eq!(quote_ident("Foo"), "\"Foo\"");
         assert_eq!(quote_ident("a\"b"), "\"a\"\"b\"");

@@ -192,7 +192,7 @@ fn comparisons_cross_types() {
 }
 
 #[test]
-fn strings_join_and_match() {
+fn string_concatenation_and_pattern_operators() {
     operators(
         "
         'a' ; || ; 'b' ; ab
@@ -215,7 +215,7 @@ fn strings_join_and_match() {
 }
 
 #[test]
-fn dates_and_intervals_add_up() {
+fn date_and_interval_arithmetic() {
     operators(
         "
         '2001-09-28'::date ; + ; 7 ; 2001-10-05
@@ -513,7 +513,7 @@ fn session_functions() {
 }
 
 #[test]
-fn volatilities_let_plans_fold() {
+fn functions_have_the_expected_volatility() {
     let of = |name: &str, types: &[Type]| resolve_function(name, types).expect("exists").volatility;
     assert_eq!(of("abs", &[Type::Int32]), Volatility::Immutable);
     assert_eq!(of("now", &[]), Volatility::Stable);
@@ -524,7 +524,7 @@ fn volatilities_let_plans_fold() {
 }
 
 #[test]
-fn any_and_all_know_nulls() {
+fn any_and_all_handle_nulls() {
     let context = test_context();
     let equal = resolve_binary(BinaryOp::Equal, &Type::Int32, &Type::Int32).expect("exists");
     let array = |values: Vec<Value>| crate::value::Array::new(Type::Int32, values);

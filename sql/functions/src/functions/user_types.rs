@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::catalog::oid;
 use super::{Body, FunctionSig, Volatility};
-use crate::catalog::{CatalogType, Extension, no_type};
+use crate::catalog::{CatalogType, Extension, undefined_type};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::format::parse_type_name;
@@ -21,7 +21,7 @@ pub(super) fn type_oid(context: &dyn EvalContext, written: &str) -> Result<u32, 
     }
     let error = match parse_type_name(written) {
         Ok(ty) if Extension::of_type(&ty).is_none() => return Ok(ty.oid()),
-        Ok(_) => no_type(None, written),
+        Ok(_) => undefined_type(None, written),
         Err(error) if is_undefined(&error) => error,
         Err(error) => return Err(error),
     };

@@ -8,7 +8,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 
-use crate::support::{PATIENCE, Server};
+use crate::support::{Server, TEST_TIMEOUT};
 
 #[tokio::test]
 async fn simple_queries_give_text() {
@@ -46,7 +46,7 @@ async fn parameters_and_results_travel_in_binary() {
 }
 
 #[tokio::test]
-async fn an_error_names_its_place_and_the_session_goes_on() {
+async fn an_error_has_a_position_and_the_session_continues() {
     let server = Server::start().await;
     let client = server.client().await;
     let error = client.simple_query("SELECT , 1").await.expect_err("a syntax error");
@@ -83,7 +83,7 @@ async fn a_failed_block_refuses_all_but_its_end() {
 }
 
 #[tokio::test]
-async fn copy_in_takes_many_pieces_and_copy_out_gives_them_back() {
+async fn chunked_copy_in_round_trips_through_copy_out() {
     let server = Server::start().await;
     let client = server.client().await;
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY, v text)").await.expect("made");
@@ -105,7 +105,7 @@ async fn copy_in_takes_many_pieces_and_copy_out_gives_them_back() {
 }
 
 #[tokio::test]
-async fn a_copy_that_is_given_up_leaves_nothing() {
+async fn an_aborted_copy_inserts_nothing() {
     let server = Server::start().await;
     let client = server.client().await;
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY)").await.expect("made");
@@ -147,14 +147,15 @@ async fn a_cancel_request_ends_the_running_statement_only() {
             server.busy().await;
             token.cancel_query(NoTls).await.expect("sent");
         };
-        let (result, ()) = tokio::time::timeout(PATIENCE, futures::future::join(query, cancel)).await.expect("ends");
+        let (result, ()) =
+            tokio::time::timeout(TEST_TIMEOUT, futures::future::join(query, cancel)).await.expect("ends");
         assert_eq!(result.expect_err("cancelled").code(), Some(&SqlState::QUERY_CANCELED), "{sql}");
         client.query("SELECT 1", &[]).await.expect("goes on");
     }
 }
 
 #[tokio::test]
-async fn a_portal_gives_its_rows_in_portions() {
+async fn a_portal_returns_rows_in_batches() {
     let server = Server::start().await;
     let mut client = server.client().await;
     let transaction = client.transaction().await.expect("begins");

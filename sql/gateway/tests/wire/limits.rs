@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use quorate_gateway::{Config, Farewell};
+use quorate_gateway::{Config, TerminationReason};
 use tokio_postgres::NoTls;
 use tokio_postgres::error::SqlState;
 
-use crate::support::{PATIENCE, Raw, Server, message, query};
+use crate::support::{Raw, Server, TEST_TIMEOUT, message, query};
 
 #[tokio::test]
-async fn one_session_too_many_is_refused_and_leaving_makes_room() {
+async fn a_session_beyond_the_limit_is_refused_until_another_ends() {
     let server = Server::with(Config { max_connections: 2, ..Config::default() }).await;
     let first = server.client().await;
     let _second = server.client().await;
@@ -30,12 +30,12 @@ async fn a_message_at_the_limit_passes_and_one_beyond_ends_the_session() {
     let message = query(&text(1000));
     assert_eq!(message.len(), 1001);
     raw.send(&message).await;
-    let kinds: String = raw.until_ready().await.iter().map(|answer| answer.kind).collect();
+    let kinds: String = raw.until_ready().await.iter().map(|response| response.kind).collect();
     assert_eq!(kinds, "TDCZ");
     raw.send(&query(&text(1001))).await;
-    let answers = raw.until_ready().await;
-    assert_eq!(answers[0].field('C').as_deref(), Some("54000"));
-    assert_eq!(answers[0].field('S').as_deref(), Some("FATAL"));
+    let responses = raw.until_ready().await;
+    assert_eq!(responses[0].field('C').as_deref(), Some("54000"));
+    assert_eq!(responses[0].field('S').as_deref(), Some("FATAL"));
     assert!(raw.next().await.is_none());
     // More than sockets hold: drivers read nothing before all is sent.
     let error = server.client().await.batch_execute(&text(16 << 20)).await.expect_err("too long");
@@ -43,7 +43,7 @@ async fn a_message_at_the_limit_passes_and_one_beyond_ends_the_session() {
 }
 
 #[tokio::test]
-async fn a_row_that_no_message_holds_is_an_error_and_the_session_goes_on() {
+async fn an_oversized_row_is_an_error_and_the_session_continues() {
     let server = Server::start().await;
     let client = server.client().await;
     let sql = format!("SELECT {} FROM repeat('x', 8 << 20) x", ["x"; 260].join(", "));
@@ -55,16 +55,16 @@ async fn a_row_that_no_message_holds_is_an_error_and_the_session_goes_on() {
 }
 
 #[tokio::test]
-async fn a_connection_that_says_nothing_is_closed() {
+async fn a_connection_without_a_startup_message_times_out() {
     let server = Server::with(Config { startup_timeout: Duration::from_millis(50), ..Config::default() }).await;
     let mut raw = Raw::connect(server.address).await;
-    let answers = raw.until_ready().await;
-    assert_eq!(answers[0].field('C').as_deref(), Some("08P01"));
+    let responses = raw.until_ready().await;
+    assert_eq!(responses[0].field('C').as_deref(), Some("08P01"));
 }
 
 #[tokio::test]
-async fn connections_that_say_nothing_keep_nobody_out() {
-    let server = Server::with(Config { startup_timeout: 10 * PATIENCE, ..Config::default() }).await;
+async fn stalled_startups_do_not_block_new_sessions() {
+    let server = Server::with(Config { startup_timeout: 10 * TEST_TIMEOUT, ..Config::default() }).await;
     let mut silent = Vec::new();
     for _ in 0..320 {
         silent.push(Raw::connect(server.address).await);
@@ -74,7 +74,7 @@ async fn connections_that_say_nothing_keep_nobody_out() {
 }
 
 #[tokio::test]
-async fn a_session_that_does_nothing_is_ended_where_that_is_wished() {
+async fn idle_timeouts_end_a_session() {
     let server = Server::start().await;
     for (texts, code) in [
         (&["SET idle_session_timeout = 50"][..], "57P05"),
@@ -96,7 +96,7 @@ async fn a_session_that_does_nothing_is_ended_where_that_is_wished() {
 }
 
 #[tokio::test]
-async fn a_client_that_leaves_takes_its_transaction_with_it() {
+async fn a_disconnect_rolls_back_the_transaction() {
     let server = Server::start().await;
     let witness = server.client().await;
     witness.batch_execute("CREATE TABLE t (id int PRIMARY KEY)").await.expect("made");
@@ -115,7 +115,7 @@ async fn a_client_that_leaves_takes_its_transaction_with_it() {
 }
 
 #[tokio::test]
-async fn a_statement_without_its_client_is_cancelled() {
+async fn a_disconnect_cancels_the_running_statement() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
     raw.send(&query("SELECT count(*) FROM generate_series(1, 100000000000)")).await;
@@ -125,7 +125,7 @@ async fn a_statement_without_its_client_is_cancelled() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_holds_up_nobody_when_the_gateway_stops() {
+async fn a_client_that_does_not_read_does_not_block_shutdown() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
     raw.send(&query("SELECT * FROM generate_series(1, 100000000)")).await;
@@ -134,7 +134,7 @@ async fn a_client_that_does_not_read_holds_up_nobody_when_the_gateway_stops() {
 }
 
 #[tokio::test]
-async fn sessions_are_told_when_the_gateway_stops() {
+async fn sessions_get_an_error_when_the_gateway_stops() {
     let server = Server::start().await;
     let (mut idle, mut working) = (server.raw().await, server.raw().await);
     working.send(&query("SELECT count(*) FROM generate_series(1, 100000000000)")).await;
@@ -142,8 +142,8 @@ async fn sessions_are_told_when_the_gateway_stops() {
     let address = server.address;
     server.stop().await;
     for raw in [&mut idle, &mut working] {
-        let answers = raw.until_ready().await;
-        let last = answers.last().expect("a farewell");
+        let responses = raw.until_ready().await;
+        let last = responses.last().expect("a farewell");
         assert_eq!((last.field('C').as_deref(), last.field('S').as_deref()), (Some("57P01"), Some("FATAL")));
     }
     assert!(tokio::net::TcpStream::connect(address).await.is_err(), "nobody listens any more");
@@ -153,9 +153,9 @@ async fn sessions_are_told_when_the_gateway_stops() {
 async fn a_databases_sessions_can_be_disconnected() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
-    assert_eq!(server.gateway.disconnect_all("other", Farewell::Told).await, 0);
-    let gone = server.gateway.disconnect_all("demo", Farewell::Told);
-    let count = tokio::time::timeout(PATIENCE, gone).await.expect("they go");
+    assert_eq!(server.gateway.disconnect_all("other", TerminationReason::AdminShutdown).await, 0);
+    let gone = server.gateway.disconnect_all("demo", TerminationReason::AdminShutdown);
+    let count = tokio::time::timeout(TEST_TIMEOUT, gone).await.expect("they go");
     assert_eq!(count, 1);
     assert_eq!(server.gateway.connection_count(), 0);
     assert_eq!(raw.until_ready().await[0].field('C').as_deref(), Some("57P01"));
@@ -179,18 +179,18 @@ async fn sessions_can_be_disconnected_after_their_transactions() {
     working.send(&query("SELECT 1")).await;
     assert_eq!(working.until_ready().await.last().expect("an answer").kind, 'Z', "its transaction goes on");
     working.send(&query("COMMIT")).await;
-    let answers = working.until_ready().await;
-    assert_eq!(answers[0].kind, 'C', "the commit is answered before the end");
+    let responses = working.until_ready().await;
+    assert_eq!(responses[0].kind, 'C', "the commit is answered before the end");
     let farewell = working.until_ready().await;
     assert_eq!(farewell.last().and_then(|last| last.field('C')).as_deref(), Some("57P01"));
-    let count = tokio::time::timeout(PATIENCE, leaving).await.expect("it goes").expect("no panic");
+    let count = tokio::time::timeout(TEST_TIMEOUT, leaving).await.expect("it goes").expect("no panic");
     assert_eq!((count, server.gateway.connection_count()), (1, 1));
     idle.send(&query("SELECT 1")).await;
     assert_eq!(idle.until_ready().await.last().expect("an answer").kind, 'Z', "a session without a transaction stays");
 }
 
 #[tokio::test]
-async fn what_is_left_of_a_failed_copy_begins_nothing() {
+async fn leftover_data_of_a_failed_copy_starts_no_transaction() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
     for text in ["CREATE TABLE t (id int PRIMARY KEY)", "SET idle_session_timeout = 1000"] {
@@ -198,7 +198,7 @@ async fn what_is_left_of_a_failed_copy_begins_nothing() {
         raw.until_ready().await;
     }
     raw.send(&[query("COPY t FROM STDIN"), message('d', b"x\n")].concat()).await;
-    assert!(raw.until_ready().await.iter().any(|answer| answer.kind == 'E'));
+    assert!(raw.until_ready().await.iter().any(|response| response.kind == 'E'));
     // Sent by clients that have not heard of the error yet.
     raw.send(&[message('d', b"2\n"), message('c', b"")].concat()).await;
     let end = raw.until_ready().await;
@@ -206,11 +206,11 @@ async fn what_is_left_of_a_failed_copy_begins_nothing() {
 }
 
 #[tokio::test]
-async fn a_client_that_takes_nothing_can_be_cut_off() {
+async fn a_client_that_does_not_read_can_be_disconnected() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
-    let gone = server.gateway.disconnect_all("demo", Farewell::Cut);
-    assert_eq!(tokio::time::timeout(PATIENCE, gone).await.expect("they go"), 1);
+    let gone = server.gateway.disconnect_all("demo", TerminationReason::ConnectionCut);
+    assert_eq!(tokio::time::timeout(TEST_TIMEOUT, gone).await.expect("they go"), 1);
     assert!(raw.next().await.is_none(), "not a word");
 }
 
@@ -224,9 +224,9 @@ async fn an_operator_can_end_one_transaction() {
     assert!(!server.gateway.end_transaction("demo", process_id, 2).await, "not this one");
     assert!(!server.gateway.end_transaction("other", process_id, 1).await, "not in this database");
     assert!(server.gateway.end_transaction("demo", process_id, 1).await);
-    let answers = raw.until_ready().await;
-    assert_eq!(answers[0].field('C').as_deref(), Some("57P01"));
-    assert_eq!(answers[0].field('D').as_deref(), Some("An operator rolled its transaction back."));
+    let responses = raw.until_ready().await;
+    assert_eq!(responses[0].field('C').as_deref(), Some("57P01"));
+    assert_eq!(responses[0].field('D').as_deref(), Some("An operator rolled its transaction back."));
 }
 
 #[tokio::test]
@@ -266,5 +266,5 @@ async fn draining_ends_sessions_between_their_transactions_and_takes_no_new_ones
         assert_eq!(working.until_ready().await[0].kind, 'C');
         assert_eq!(working.until_ready().await[0].field('C').as_deref(), Some("57P01"), "nothing more is begun");
     };
-    tokio::time::timeout(PATIENCE, async { tokio::join!(draining, clients) }).await.expect("all leave");
+    tokio::time::timeout(TEST_TIMEOUT, async { tokio::join!(draining, clients) }).await.expect("all leave");
 }

@@ -1,23 +1,23 @@
 //! Message sequences that drivers do not send, and bytes that nobody should.
 
-use crate::support::{Answer, Raw, Server, bind, describe_portal, execute, kinds, message, parse, query, sync};
+use crate::support::{Raw, Response, Server, bind, describe_portal, execute, kinds, message, parse, query, sync};
 
-fn error(answers: &[Answer]) -> (String, String) {
-    let answer = answers.iter().find(|answer| answer.kind == 'E').expect("an error");
-    (answer.field('C').expect("a code"), answer.field('S').expect("a severity"))
+fn error(responses: &[Response]) -> (String, String) {
+    let response = responses.iter().find(|response| response.kind == 'E').expect("an error");
+    (response.field('C').expect("a code"), response.field('S').expect("a severity"))
 }
 
 #[tokio::test]
-async fn encryption_is_refused_and_the_session_goes_on_in_clear() {
+async fn encryption_is_refused_and_the_session_continues_in_cleartext() {
     use tokio::io::AsyncReadExt;
     let server = Server::start().await;
     let mut raw = Raw::connect(server.address).await;
     for code in [80877104u32, 80877103] {
         raw.send(&8u32.to_be_bytes()).await;
         raw.send(&code.to_be_bytes()).await;
-        let mut answer = [0];
-        raw.stream.read_exact(&mut answer).await.expect("answered");
-        assert_eq!(&answer, b"N");
+        let mut response = [0];
+        raw.stream.read_exact(&mut response).await.expect("answered");
+        assert_eq!(&response, b"N");
     }
     raw.start(&[("user", "tester"), ("database", "demo")]).await;
     let greeting = raw.until_ready().await;
@@ -57,10 +57,10 @@ async fn statements_of_one_query_run_up_to_the_first_error() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
     raw.send(&query("SELECT 1; SELECT 1/0; SELECT 2")).await;
-    let answers = raw.until_ready().await;
-    assert_eq!(kinds(&answers).matches('D').count(), 1, "{}", kinds(&answers));
-    assert!(kinds(&answers).ends_with("EZ"), "{}", kinds(&answers));
-    assert_eq!(error(&answers).0, "22012");
+    let responses = raw.until_ready().await;
+    assert_eq!(kinds(&responses).matches('D').count(), 1, "{}", kinds(&responses));
+    assert!(kinds(&responses).ends_with("EZ"), "{}", kinds(&responses));
+    assert_eq!(error(&responses).0, "22012");
     raw.send(&query(" ; ")).await;
     assert_eq!(kinds(&raw.until_ready().await), "IZ");
 }
@@ -86,9 +86,9 @@ async fn a_batch_may_come_byte_by_byte() {
     for byte in batch {
         raw.send(&[byte]).await;
     }
-    let answers = raw.until_ready().await;
-    assert_eq!(kinds(&answers), "12DCZ");
-    assert_eq!(answers[2].values(), [Some(b"7".to_vec())]);
+    let responses = raw.until_ready().await;
+    assert_eq!(kinds(&responses), "12DCZ");
+    assert_eq!(responses[2].values(), [Some(b"7".to_vec())]);
 }
 
 #[tokio::test]
@@ -101,7 +101,7 @@ async fn an_answer_is_not_held_back_by_the_next_statement() {
 }
 
 #[tokio::test]
-async fn flush_brings_answers_without_a_sync() {
+async fn flush_sends_responses_without_a_sync() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
     raw.send(&[parse("", "SELECT 1"), message('H', b"")].concat()).await;
@@ -130,9 +130,9 @@ async fn portals_are_suspended_resumed_and_forgotten() {
     .concat();
     raw.send(&batch).await;
     assert_eq!(kinds(&raw.until_ready().await), "12DDsZ");
-    let answers = raw.until_ready().await;
-    assert_eq!(kinds(&answers), "DCCZ");
-    assert_eq!(answers[2].text(), "SELECT 0");
+    let responses = raw.until_ready().await;
+    assert_eq!(kinds(&responses), "DCCZ");
+    assert_eq!(responses[2].text(), "SELECT 0");
     assert_eq!(error(&raw.until_ready().await).0, "42P03");
     raw.send(&query("ROLLBACK")).await;
     raw.until_ready().await;
@@ -142,7 +142,7 @@ async fn portals_are_suspended_resumed_and_forgotten() {
 }
 
 #[tokio::test]
-async fn going_back_to_a_savepoint_shows_in_tags_and_the_status() {
+async fn rollback_to_savepoint_shows_in_tags_and_the_status() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
     for (sql, expected, status) in [
@@ -159,15 +159,15 @@ async fn going_back_to_a_savepoint_shows_in_tags_and_the_status() {
         ("COMMIT", "ROLLBACK", b'I'),
     ] {
         raw.send(&query(sql)).await;
-        let answers = raw.until_ready().await;
-        let last = &answers[answers.len() - 2];
-        let told = if last.kind == 'E' { error(&answers).0 } else { last.text() };
-        assert_eq!((told.as_str(), answers[answers.len() - 1].body[0]), (expected, status), "{sql}");
+        let responses = raw.until_ready().await;
+        let last = &responses[responses.len() - 2];
+        let told = if last.kind == 'E' { error(&responses).0 } else { last.text() };
+        assert_eq!((told.as_str(), responses[responses.len() - 1].body[0]), (expected, status), "{sql}");
     }
 }
 
 #[tokio::test]
-async fn going_back_to_a_savepoint_takes_the_portals_bound_behind_it() {
+async fn rollback_to_savepoint_closes_later_portals() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
     let run = |sql| [parse("", sql), bind("", "", &[]), execute("", 0)].concat();
@@ -198,8 +198,8 @@ async fn going_back_to_a_savepoint_takes_the_portals_bound_behind_it() {
     .await;
     assert_eq!(error(&raw.until_ready().await).0, "22012");
     assert_eq!(error(&raw.until_ready().await).0, "25P02", "nothing is to be seen of a failed block");
-    let answers = raw.until_ready().await;
-    assert_eq!((kinds(&answers).as_str(), answers[2].text().as_str()), ("12CDDCZ", "ROLLBACK"));
+    let responses = raw.until_ready().await;
+    assert_eq!((kinds(&responses).as_str(), responses[2].text().as_str()), ("12CDDCZ", "ROLLBACK"));
     raw.send(&[bind("behind", "three", &[]), execute("behind", 0), sync()].concat()).await;
     assert_eq!(kinds(&raw.until_ready().await), "2DDDCZ", "the name is free, and the statement still there");
     raw.send(&[run("ROLLBACK TO s"), execute("behind", 0), sync()].concat()).await;
@@ -207,7 +207,7 @@ async fn going_back_to_a_savepoint_takes_the_portals_bound_behind_it() {
 }
 
 #[tokio::test]
-async fn errors_that_no_statement_saw_fail_the_transaction_too() {
+async fn protocol_errors_fail_the_transaction() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
     raw.send(&query("CREATE TABLE t (a int PRIMARY KEY)")).await;
@@ -241,24 +241,24 @@ async fn errors_that_no_statement_saw_fail_the_transaction_too() {
         raw.until_ready().await;
         assert_eq!(raw.until_ready().await.last().expect("ready").body, b"E");
         raw.send(&query("COMMIT")).await;
-        let answers = raw.until_ready().await;
-        assert_eq!(answers[0].text(), "ROLLBACK");
+        let responses = raw.until_ready().await;
+        assert_eq!(responses[0].text(), "ROLLBACK");
         // Back at a savepoint it goes on.
         let behind = [query("BEGIN; SAVEPOINT s"), wrong, sync(), query("ROLLBACK TO s; SELECT 1; COMMIT")].concat();
         raw.send(&behind).await;
         raw.until_ready().await;
         assert_eq!(raw.until_ready().await.last().expect("ready").body, b"E");
-        let answers = raw.until_ready().await;
-        assert_eq!(kinds(&answers), "CTDCCZ", "{answers:?}");
+        let responses = raw.until_ready().await;
+        assert_eq!(kinds(&responses), "CTDCCZ", "{responses:?}");
         raw.send(&[query("SELECT count(*) FROM t"), query("DEALLOCATE ALL")].concat()).await;
-        let answers = raw.until_ready().await;
-        assert_eq!(answers[1].values(), [Some(b"0".to_vec())]);
+        let responses = raw.until_ready().await;
+        assert_eq!(responses[1].values(), [Some(b"0".to_vec())]);
         raw.until_ready().await;
     }
 }
 
 #[tokio::test]
-async fn fetch_gives_the_rows_and_columns_of_the_cursor_that_there_is() {
+async fn fetch_returns_the_rows_and_columns_of_the_current_cursor() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
     let fetch = [parse("f", "FETCH ALL FROM c"), bind("", "f", &[]), describe_portal(""), execute("", 0), sync()];
@@ -268,10 +268,10 @@ async fn fetch_gives_the_rows_and_columns_of_the_cursor_that_there_is() {
     // Another cursor of the name has other columns; the statement is the same.
     raw.send(&[query("CLOSE c; DECLARE c CURSOR FOR SELECT 1, 'a'"), fetch[1..].concat()].concat()).await;
     raw.until_ready().await;
-    let answers = raw.until_ready().await;
-    assert_eq!(kinds(&answers), "2TDCZ");
-    assert_eq!(answers[1].body[..2], [0, 2]);
-    assert_eq!(answers[2].values().len(), 2);
+    let responses = raw.until_ready().await;
+    assert_eq!(kinds(&responses), "2TDCZ");
+    assert_eq!(responses[1].body[..2], [0, 2]);
+    assert_eq!(responses[2].values().len(), 2);
     raw.send(&[query("ROLLBACK"), parse("p", "FETCH 4 FROM c"), sync()].concat()).await;
     raw.until_ready().await;
     raw.until_ready().await;
@@ -286,13 +286,13 @@ async fn fetch_gives_the_rows_and_columns_of_the_cursor_that_there_is() {
     raw.until_ready().await;
     assert_eq!(kinds(&raw.until_ready().await), "2DDsZ");
     raw.send(&query("FETCH c; CLOSE c")).await;
-    let answers = raw.until_ready().await;
-    assert_eq!(answers[1].values(), [Some(b"5".to_vec())]);
+    let responses = raw.until_ready().await;
+    assert_eq!(responses[1].values(), [Some(b"5".to_vec())]);
     raw.send(&[execute("four", 0), sync()].concat()).await;
-    let answers = raw.until_ready().await;
-    assert_eq!(kinds(&answers), "DDCZ");
-    assert_eq!(answers[1].values(), [Some(b"4".to_vec())]);
-    assert_eq!(answers[2].text(), "FETCH 2", "each part is counted by itself");
+    let responses = raw.until_ready().await;
+    assert_eq!(kinds(&responses), "DDCZ");
+    assert_eq!(responses[1].values(), [Some(b"4".to_vec())]);
+    assert_eq!(responses[2].text(), "FETCH 2", "each part is counted by itself");
     raw.send(&[execute("four", 0), sync()].concat()).await;
     assert_eq!(raw.until_ready().await[0].text(), "FETCH 0");
 }
@@ -304,15 +304,15 @@ async fn statements_and_portals_can_be_closed() {
     let batch =
         [parse("s", "SELECT 1"), message('C', b"Ss\0"), message('C', b"Ps\0"), bind("", "s", &[]), sync()].concat();
     raw.send(&batch).await;
-    let answers = raw.until_ready().await;
-    assert_eq!(kinds(&answers), "133EZ");
-    assert_eq!(error(&answers).0, "26000");
+    let responses = raw.until_ready().await;
+    assert_eq!(kinds(&responses), "133EZ");
+    assert_eq!(error(&responses).0, "26000");
     raw.send(&[parse("t", "SELECT 1"), parse("t", "SELECT 2"), sync()].concat()).await;
     assert_eq!(error(&raw.until_ready().await).0, "42P05");
 }
 
 #[tokio::test]
-async fn what_does_not_suit_the_statement_is_a_violation() {
+async fn a_bind_that_does_not_match_its_statement_is_refused() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
     // One parameter, none given; a cut-off Bind; an unknown subtype; a value that is no integer.
@@ -324,8 +324,8 @@ async fn what_does_not_suit_the_statement_is_a_violation() {
         (message('P', b"\0SELECT '\xff'\0\0\0"), "22021"),
     ] {
         raw.send(&[batch, sync()].concat()).await;
-        let answers = raw.until_ready().await;
-        assert_eq!(error(&answers), (code.to_string(), "ERROR".to_string()));
+        let responses = raw.until_ready().await;
+        assert_eq!(error(&responses), (code.to_string(), "ERROR".to_string()));
     }
     raw.send(&query("SELECT 1")).await;
     assert_eq!(kinds(&raw.until_ready().await), "TDCZ");
@@ -356,22 +356,22 @@ async fn result_formats_matter_only_where_rows_come_back() {
         ("INSERT INTO t VALUES (2) RETURNING a", 2, "1EZ"),
     ] {
         raw.send(&[parse("", sql), bind(formats), execute("", 0), sync()].concat()).await;
-        let answers = raw.until_ready().await;
-        assert_eq!(kinds(&answers), expected, "{sql:?} with {formats} formats");
+        let responses = raw.until_ready().await;
+        assert_eq!(kinds(&responses), expected, "{sql:?} with {formats} formats");
         if expected == "1EZ" {
-            assert_eq!(error(&answers).0, "08P01");
+            assert_eq!(error(&responses).0, "08P01");
         }
     }
 }
 
 #[tokio::test]
-async fn bytes_that_are_no_messages_end_the_session() {
+async fn malformed_frames_end_the_session() {
     let server = Server::start().await;
     for bytes in [&b"!\0\0\0\x04"[..], b"Q\0\0\0\0", b"S\xff\xff\xff\xff", b"p\0\0\0\x05\0", b"S\0\0\x40\0"] {
         let mut raw = server.raw().await;
         raw.send(bytes).await;
-        let answers = raw.until_ready().await;
-        assert_eq!(error(&answers), ("08P01".to_string(), "FATAL".to_string()), "{bytes:?}");
+        let responses = raw.until_ready().await;
+        assert_eq!(error(&responses), ("08P01".to_string(), "FATAL".to_string()), "{bytes:?}");
         assert!(raw.next().await.is_none());
     }
     let mut raw = Raw::connect(server.address).await;
@@ -410,9 +410,9 @@ async fn copy_runs_in_the_extended_protocol_too() {
         assert_eq!(raw.next().await.expect("an answer").kind, kind);
     }
     raw.send(&[message('d', b"1\n2\n"), message('c', b""), sync()].concat()).await;
-    let answers = raw.until_ready().await;
-    assert_eq!(kinds(&answers), "CZ");
-    assert_eq!(answers[0].text(), "COPY 2");
+    let responses = raw.until_ready().await;
+    assert_eq!(kinds(&responses), "CZ");
+    assert_eq!(responses[0].text(), "COPY 2");
 }
 
 #[tokio::test]
@@ -421,10 +421,10 @@ async fn results_can_be_binary() {
     let mut raw = server.raw().await;
     let bind = message('B', b"\0\0\0\0\0\0\0\x01\0\x01");
     raw.send(&[parse("", "SELECT 258"), bind, describe_portal(""), execute("", 0), sync()].concat()).await;
-    let answers = raw.until_ready().await;
-    assert_eq!(kinds(&answers), "12TDCZ");
-    assert_eq!(answers[2].body.last(), Some(&1));
-    assert_eq!(answers[3].values(), [Some(vec![0, 0, 1, 2])]);
+    let responses = raw.until_ready().await;
+    assert_eq!(kinds(&responses), "12TDCZ");
+    assert_eq!(responses[2].body.last(), Some(&1));
+    assert_eq!(responses[3].values(), [Some(vec![0, 0, 1, 2])]);
 }
 
 #[tokio::test]
@@ -440,13 +440,13 @@ async fn notices_and_changed_settings_come_with_the_answer() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
     raw.send(&query("CREATE TABLE t (id int PRIMARY KEY); VACUUM t")).await;
-    let answers = raw.until_ready().await;
-    assert_eq!(kinds(&answers), "CNCZ");
-    assert_eq!(answers[1].field('S').as_deref(), Some("NOTICE"));
+    let responses = raw.until_ready().await;
+    assert_eq!(kinds(&responses), "CNCZ");
+    assert_eq!(responses[1].field('S').as_deref(), Some("NOTICE"));
     raw.send(&query("SET application_name = 'renamed'")).await;
-    let answers = raw.until_ready().await;
-    assert_eq!(kinds(&answers), "CSZ");
-    assert_eq!(answers[1].body, b"application_name\0renamed\0");
+    let responses = raw.until_ready().await;
+    assert_eq!(kinds(&responses), "CSZ");
+    assert_eq!(responses[1].body, b"application_name\0renamed\0");
     assert_eq!(server.gateway.connections()[0].application_name, "renamed");
 }
 
@@ -472,8 +472,12 @@ async fn random_messages_leave_no_session_behind() {
         }
         bytes.extend_from_slice(&sync());
         raw.send(&bytes).await;
-        let answers = raw.until_ready().await;
-        assert!(matches!(answers.last(), Some(Answer { kind: 'Z' | 'E', .. })), "seed {seed}: {}", kinds(&answers));
+        let responses = raw.until_ready().await;
+        assert!(
+            matches!(responses.last(), Some(Response { kind: 'Z' | 'E', .. })),
+            "seed {seed}: {}",
+            kinds(&responses)
+        );
     }
     server.sessions(0).await;
     server.raw().await;

@@ -15,7 +15,7 @@ use tokio_postgres::{Client, NoTls};
 use tokio_util::sync::CancellationToken;
 
 /// Longer than anything here takes; only a hanging test reaches it.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 struct OneDatabase(Arc<dyn Database>);
 
@@ -78,7 +78,7 @@ impl Server {
     /// Stops the gateway as a stopping instance does.
     pub async fn stop(self) {
         self.shutdown.cancel();
-        tokio::time::timeout(PATIENCE, self.task).await.expect("stops in time").expect("does not panic");
+        tokio::time::timeout(TEST_TIMEOUT, self.task).await.expect("stops in time").expect("does not panic");
     }
 
     /// Waits until the gateway has `count` sessions.
@@ -88,7 +88,7 @@ impl Server {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, reached).await.expect("the number of sessions is reached");
+        tokio::time::timeout(TEST_TIMEOUT, reached).await.expect("the number of sessions is reached");
     }
 
     /// Waits until one of the sessions runs a statement.
@@ -98,18 +98,18 @@ impl Server {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, reached).await.expect("a statement runs");
+        tokio::time::timeout(TEST_TIMEOUT, reached).await.expect("a statement runs");
     }
 }
 
 /// One message from the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Answer {
+pub struct Response {
     pub kind: char,
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl Response {
     /// A field of an ErrorResponse or NoticeResponse.
     pub fn field(&self, letter: char) -> Option<String> {
         assert!(matches!(self.kind, 'E' | 'N'), "{self:?}");
@@ -138,8 +138,8 @@ impl Answer {
 }
 
 /// The letters of some answers, in order.
-pub fn kinds(answers: &[Answer]) -> String {
-    answers.iter().map(|answer| answer.kind).collect()
+pub fn kinds(responses: &[Response]) -> String {
+    responses.iter().map(|response| response.kind).collect()
 }
 
 /// A client that sends what it likes.
@@ -174,14 +174,14 @@ impl Raw {
     }
 
     /// The next message; `None` when the server has closed.
-    pub async fn next(&mut self) -> Option<Answer> {
+    pub async fn next(&mut self) -> Option<Response> {
         let read = async {
             loop {
                 if self.input.len() >= 5 {
                     let length = u32::from_be_bytes(self.input[1..5].try_into().expect("four bytes")) as usize;
                     if self.input.len() > length {
                         let message = self.input.split_to(length + 1);
-                        return Some(Answer { kind: message[0] as char, body: message[5..].to_vec() });
+                        return Some(Response { kind: message[0] as char, body: message[5..].to_vec() });
                     }
                 }
                 match self.stream.read_buf(&mut self.input).await {
@@ -190,20 +190,20 @@ impl Raw {
                 }
             }
         };
-        tokio::time::timeout(PATIENCE, read).await.expect("the server answers")
+        tokio::time::timeout(TEST_TIMEOUT, read).await.expect("the server answers")
     }
 
     /// All messages up to and including ReadyForQuery, or to the end of the stream.
-    pub async fn until_ready(&mut self) -> Vec<Answer> {
-        let mut answers = Vec::new();
-        while let Some(answer) = self.next().await {
-            let ready = answer.kind == 'Z';
-            answers.push(answer);
+    pub async fn until_ready(&mut self) -> Vec<Response> {
+        let mut responses = Vec::new();
+        while let Some(response) = self.next().await {
+            let ready = response.kind == 'Z';
+            responses.push(response);
             if ready {
                 break;
             }
         }
-        answers
+        responses
     }
 }
 

@@ -7,7 +7,7 @@ use super::ddl::{
     CreateAggregate, CreateOperator, Parallel, ParameterDefinition, RoutineKind, RoutineName, WrittenType,
 };
 use super::strings::text_of;
-use super::{Reader, Stop, TableName, is_word};
+use super::{ParseError, Reader, TableName, is_word};
 use crate::error::{Error, SqlState};
 
 /// The options for partial, parallel and moving aggregation, and for the planner's estimates.
@@ -45,7 +45,7 @@ fn is_one_operator(symbol: &str) -> bool {
 
 impl Reader<'_> {
     /// `(*)` or the parameters of an aggregate.
-    pub(super) fn aggregate_parameters(&mut self) -> Result<Vec<ParameterDefinition>, Stop> {
+    pub(super) fn aggregate_parameters(&mut self) -> Result<Vec<ParameterDefinition>, ParseError> {
         if self.parser.consume_tokens(&[Token::LParen, Token::Mul, Token::RParen]) {
             return Ok(Vec::new());
         }
@@ -57,7 +57,10 @@ impl Reader<'_> {
     }
 
     /// Reads `(name [= value], ...)`. `option` is called after each name and its `=`.
-    fn definition(&mut self, mut option: impl FnMut(&mut Self, String) -> Result<(), Stop>) -> Result<(), Stop> {
+    fn definition(
+        &mut self,
+        mut option: impl FnMut(&mut Self, String) -> Result<(), ParseError>,
+    ) -> Result<(), ParseError> {
         let item = |reader: &mut Self| {
             let name = reader.identifier()?.to_lowercase();
             let _ = reader.parser.consume_token(&Token::Eq);
@@ -82,7 +85,7 @@ impl Reader<'_> {
     }
 
     /// The rest of CREATE AGGREGATE, in the present syntax or in the old one with BASETYPE.
-    pub(super) fn create_aggregate(&mut self, or_replace: bool) -> Result<CreateAggregate, Stop> {
+    pub(super) fn create_aggregate(&mut self, or_replace: bool) -> Result<CreateAggregate, ParseError> {
         let name = self.function_name()?;
         let is_old = self.parser.peek_nth_token_ref(2).token == Token::Eq;
         let mut parameters = if is_old { None } else { Some(self.aggregate_parameters()?) };
@@ -127,14 +130,14 @@ impl Reader<'_> {
     }
 
     /// `[schema.]symbol`
-    fn operator_symbol(&mut self) -> Result<TableName, Stop> {
+    fn operator_symbol(&mut self) -> Result<TableName, ParseError> {
         let (position, mut schema) = (self.position(), None);
         if self.parser.peek_nth_token_ref(1).token == Token::Period {
             schema = Some(self.identifier()?);
             self.parser.advance_token();
         }
         let mut name = String::new();
-        while !self.sees_parenthesis() && !self.at_end() {
+        while !self.peek_parenthesis() && !self.at_end() {
             let part = self.parser.peek_token_ref().token.to_string();
             if !part.chars().all(|character| "+-*/<>=~!@#%^&|`?".contains(character)) {
                 break;
@@ -146,7 +149,7 @@ impl Reader<'_> {
     }
 
     /// `[schema.]symbol (left, right)`
-    pub(super) fn operator_name(&mut self) -> Result<RoutineName, Stop> {
+    pub(super) fn operator_name(&mut self) -> Result<RoutineName, ParseError> {
         let name = self.operator_symbol()?;
         let operand = |reader: &mut Self| match reader.word("NONE") {
             true => Ok(None),
@@ -161,7 +164,7 @@ impl Reader<'_> {
     }
 
     /// The rest of CREATE OPERATOR.
-    pub(super) fn create_operator(&mut self) -> Result<CreateOperator, Stop> {
+    pub(super) fn create_operator(&mut self) -> Result<CreateOperator, ParseError> {
         let name = self.operator_symbol()?;
         if !is_one_operator(&name.name) {
             let hint = "Statements read it as other operators. Choose another symbol.";

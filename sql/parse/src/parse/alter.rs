@@ -5,9 +5,9 @@ use sqlparser::tokenizer::Token;
 use super::ddl::{
     AlterOperation, Change, ColumnChange, Generated, PartitionAction, RelationKind, SequenceOptions, TypeChange,
 };
-use super::privileges::Owned;
+use super::privileges::OwnerTarget;
 use super::type_references::type_or_reference;
-use super::{Reader, Stop};
+use super::{ParseError, Reader};
 use crate::error::Error;
 
 /// First words of actions that PostgreSQL has and this does not.
@@ -16,7 +16,7 @@ const REFUSED: &[&str] =
 
 impl Reader<'_> {
     /// What follows ALTER and the kind.
-    pub(super) fn alter(&mut self, kind: RelationKind) -> Result<Change, Stop> {
+    pub(super) fn alter(&mut self, kind: RelationKind) -> Result<Change, ParseError> {
         let if_exists = self.words(&["IF", "EXISTS"]);
         let only = self.word("ONLY");
         let name = self.table_name()?;
@@ -25,7 +25,7 @@ impl Reader<'_> {
             return Ok(Change::Rename { name, if_exists, to: self.table_name()?.name });
         }
         if self.words(&["OWNER", "TO"]) {
-            return Ok(Change::Owner(Owned::Relation { name, if_exists }, self.role_name()?));
+            return Ok(Change::Owner(OwnerTarget::Relation { name, if_exists }, self.role_name()?));
         }
         if kind != RelationKind::Index && self.words(&["SET", "SCHEMA"]) {
             return Ok(Change::SetSchema { kind, name, if_exists, to: self.identifier()? });
@@ -59,18 +59,18 @@ impl Reader<'_> {
                 operations.extend(self.list(Self::alter_operation)?);
                 Ok(Change::AlterTable { name, if_exists, operations })
             }
-            RelationKind::Index if self.sees("DISTRIBUTE") => {
+            RelationKind::Index if self.peek_word("DISTRIBUTE") => {
                 let by = if self.words(&["DISTRIBUTE", "BY", "DEFAULT"]) { None } else { self.distribution()? };
                 Ok(Change::AlterTable { name, if_exists, operations: vec![AlterOperation::DistributeIndex(by)] })
             }
             RelationKind::Index => self.refuse_action("ALTER INDEX"),
-            RelationKind::Sequence if self.at_end() || self.sees("SET") => self.refuse_action("ALTER SEQUENCE"),
+            RelationKind::Sequence if self.at_end() || self.peek_word("SET") => self.refuse_action("ALTER SEQUENCE"),
             RelationKind::Sequence => Ok(Change::AlterSequence { name, if_exists, options: self.sequence_options()? }),
         }
     }
 
-    fn refuse_action<T>(&mut self, command: &str) -> Result<T, Stop> {
-        if self.sees("OWNER") {
+    fn refuse_action<T>(&mut self, command: &str) -> Result<T, ParseError> {
+        if self.peek_word("OWNER") {
             return Err(Error::unsupported(
                 "OWNER TO combined with other actions",
                 "Run OWNER TO as a separate statement.",
@@ -85,7 +85,7 @@ impl Reader<'_> {
         Err(Error::unsupported(feature, "Leave it out.").into())
     }
 
-    fn alter_operation(&mut self) -> Result<AlterOperation, Stop> {
+    fn alter_operation(&mut self) -> Result<AlterOperation, ParseError> {
         Ok(if self.word("ADD") {
             if let Some(constraint) = self.constraint()? {
                 return Ok(AlterOperation::AddConstraint(constraint));
@@ -150,7 +150,7 @@ impl Reader<'_> {
         } else if self.words(&["DISTRIBUTE", "BY", "DEFAULT"]) {
             AlterOperation::Distribute(None)
         } else if self.words(&["DISTRIBUTE", "BY", "HASH"]) {
-            let columns = self.sees_parenthesis().then(|| self.names_in_parentheses()).transpose()?;
+            let columns = self.peek_parenthesis().then(|| self.names_in_parentheses()).transpose()?;
             AlterOperation::Distribute(Some(super::ddl::DistributeBy::Hash(columns.unwrap_or_default())))
         } else if let Some(by) = self.distribution()? {
             AlterOperation::Distribute(Some(by))
@@ -163,7 +163,7 @@ impl Reader<'_> {
         })
     }
 
-    fn column_change(&mut self) -> Result<ColumnChange, Stop> {
+    fn column_change(&mut self) -> Result<ColumnChange, ParseError> {
         Ok(if self.words(&["SET", "DEFAULT"]) {
             ColumnChange::Default(Some(self.stored_expression()?))
         } else if self.words(&["DROP", "DEFAULT"]) {
@@ -181,16 +181,16 @@ impl Reader<'_> {
         } else if self.word("ADD") {
             let Some((generated, options)) = self.identity()? else { return self.unexpected() };
             ColumnChange::AddIdentity(generated, options)
-        } else if self.sees("SET") || self.sees("RESTART") {
+        } else if self.peek_word("SET") || self.peek_word("RESTART") {
             self.identity_change()?
         } else {
             return self.refuse_action("ALTER COLUMN");
         })
     }
 
-    fn identity_change(&mut self) -> Result<ColumnChange, Stop> {
+    fn identity_change(&mut self) -> Result<ColumnChange, ParseError> {
         let (mut generated, mut options) = (None, SequenceOptions::default());
-        while self.sees("RESTART") || self.word("SET") {
+        while self.peek_word("RESTART") || self.word("SET") {
             if self.words(&["GENERATED", "ALWAYS"]) {
                 generated = Some(Generated::IdentityAlways);
             } else if self.words(&["GENERATED", "BY", "DEFAULT"]) {

@@ -25,7 +25,7 @@ const LATER_CLAUSES: [&str; 9] = ["WHERE", "GROUP", "HAVING", "WINDOW", "ORDER",
 #[derive(Clone, Debug)]
 pub struct AsOf {
     /// An epoch's number, a time or an interval.
-    pub moment: ast::Expr,
+    pub expr: ast::Expr,
     /// The characters of the text in which tables are those of the past.
     pub scope: Range<u32>,
 }
@@ -44,7 +44,7 @@ pub(super) fn take(tokens: &mut Vec<TokenWithSpan>, positions: &Positions) -> Re
             let message = format!("a statement may have AS OF SYSTEM TIME at most {CLAUSES_MAX} times");
             return refuse(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        let (moment, length) = moment(&tokens[start + WORDS.len()..], positions)?;
+        let (moment, length) = parse_expr(&tokens[start + WORDS.len()..], positions)?;
         let mut end = start + WORDS.len() + length;
         let scope = if controls_transaction(tokens) {
             end += usize::from(tokens.get(end).is_some_and(|next| next.token == Token::Comma));
@@ -61,7 +61,7 @@ pub(super) fn take(tokens: &mut Vec<TokenWithSpan>, positions: &Positions) -> Re
         if clauses.iter().any(|other| other.scope == scope) {
             return refuse(Error::syntax("multiple AS OF SYSTEM TIME clauses not allowed"));
         }
-        clauses.push(AsOf { moment, scope });
+        clauses.push(AsOf { expr: moment, scope });
         tokens.drain(start..end);
     }
     Ok(clauses)
@@ -76,7 +76,7 @@ fn controls_transaction(tokens: &[TokenWithSpan]) -> bool {
 }
 
 /// The expression at the beginning of some tokens, and how many of them it takes.
-fn moment(tokens: &[TokenWithSpan], positions: &Positions) -> Result<(ast::Expr, usize), Error> {
+fn parse_expr(tokens: &[TokenWithSpan], positions: &Positions) -> Result<(ast::Expr, usize), Error> {
     let dialect = QuorateDialect::new(tokens.len());
     let mut parser =
         Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens.to_vec());
@@ -85,15 +85,15 @@ fn moment(tokens: &[TokenWithSpan], positions: &Positions) -> Result<(ast::Expr,
 }
 
 /// The places, outside all inner parentheses, of the tokens that are met in this order until the level ends.
-fn on_level(tokens: &[TokenWithSpan], places: impl Iterator<Item = usize>, opens: &Token) -> Vec<usize> {
+fn top_level_tokens(tokens: &[TokenWithSpan], places: impl Iterator<Item = usize>, opens: &Token) -> Vec<usize> {
     let mut depth = 0;
     let mut met = Vec::new();
-    for place in places {
-        match &tokens[place].token {
+    for index in places {
+        match &tokens[index].token {
             token if token == opens => depth += 1,
             Token::LParen | Token::RParen if depth > 0 => depth -= 1,
-            Token::LParen | Token::RParen => return [met, vec![place]].concat(),
-            _ if depth == 0 => met.push(place),
+            Token::LParen | Token::RParen => return [met, vec![index]].concat(),
+            _ if depth == 0 => met.push(index),
             _ => {}
         }
     }
@@ -102,19 +102,19 @@ fn on_level(tokens: &[TokenWithSpan], places: impl Iterator<Item = usize>, opens
 
 /// The SELECT whose FROM a clause ends; `None` if it stands elsewhere.
 fn scope(tokens: &[TokenWithSpan], clause: Range<usize>, positions: &Positions) -> Option<Range<u32>> {
-    let is_border = |place: &usize| {
-        let token = &tokens[*place];
+    let is_border = |index: &usize| {
+        let token = &tokens[*index];
         matches!(token.token, Token::LParen | Token::RParen)
             || is_any(token, &SET_OPERATORS)
             || is_word(token, "RETURNING")
-            || (is_word(token, "ON") && tokens.get(place + 1).is_some_and(|next| is_word(next, "CONFLICT")))
+            || (is_word(token, "ON") && tokens.get(index + 1).is_some_and(|next| is_word(next, "CONFLICT")))
     };
-    let before = on_level(tokens, (0..clause.start).rev(), &Token::RParen);
-    let has = |word| before.iter().take_while(|place| !is_border(place)).any(|place| is_word(&tokens[*place], word));
-    let behind = on_level(tokens, clause.end..tokens.len(), &Token::LParen);
+    let before = top_level_tokens(tokens, (0..clause.start).rev(), &Token::RParen);
+    let has = |word| before.iter().take_while(|index| !is_border(index)).any(|index| is_word(&tokens[*index], word));
+    let behind = top_level_tokens(tokens, clause.end..tokens.len(), &Token::LParen);
     let (first, last) = (before.iter().copied().find(is_border), behind.iter().copied().find(is_border));
     let ends_from = tokens.get(clause.end).is_none_or(|next| last == Some(clause.end) || is_any(next, &LATER_CLAUSES));
-    let position = |place: usize| positions.at(tokens[place].span.start);
+    let position = |index: usize| positions.at(tokens[index].span.start);
     (has("SELECT") && has("FROM") && ends_from)
         .then(|| first.and_then(position).unwrap_or(0)..last.and_then(position).unwrap_or(u32::MAX))
 }

@@ -9,7 +9,7 @@ use super::ddl::{Change, Ddl};
 use super::statement::{SetScope, SetValue, Statement, TransactionModes};
 use super::strings::text_of;
 use super::type_references::type_or_reference;
-use super::{Reader, Stop, is_word};
+use super::{ParseError, Reader, is_word};
 use crate::error::{Error, SqlState};
 use crate::format::{IntervalStyle, parse_interval, parse_interval_fields};
 use crate::types::IntervalFields;
@@ -19,24 +19,24 @@ const ROW_CHANGES: [&str; 4] = ["INSERT", "UPDATE", "DELETE", "MERGE"];
 
 impl Reader<'_> {
     /// One statement, at whose beginning the reader stands; `tokens` is all of it if it begins with EXPLAIN or PREPARE.
-    pub(super) fn statement(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, Stop> {
+    pub(super) fn statement(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, ParseError> {
         let first = match &self.parser.peek_token_ref().token {
             Token::Word(word) if word.quote_style.is_none() => word.value.to_uppercase(),
             Token::LParen => String::new(),
             _ => return self.unexpected(),
         };
         match first.as_str() {
-            "WITH" if self.changes_rows_behind_with() => return self.with_change(),
+            "WITH" if self.has_dml_after_with() => return self.dml_with_ctes(),
             "" | "SELECT" | "WITH" | "VALUES" | "TABLE" => return self.query_or_select_into(),
             "INSERT" => return self.insert(),
             "MERGE" => return self.merge(),
-            "UPDATE" | "DELETE" => return self.row_statement(),
+            "UPDATE" | "DELETE" => return self.query_or_dml(),
             _ => {}
         }
         self.parser.next_token();
         match first.as_str() {
             "BEGIN" => {
-                self.work();
+                self.optional_work();
                 Ok(Statement::Begin(self.transaction_modes()?, "BEGIN"))
             }
             "START" => {
@@ -45,7 +45,7 @@ impl Reader<'_> {
             }
             "COMMIT" | "END" => Ok(Statement::Commit { chain: self.chain()? }),
             "ROLLBACK" | "ABORT" => {
-                self.work();
+                self.optional_work();
                 if first == "ROLLBACK" && self.word("TO") {
                     return Ok(Statement::RollbackTo(self.savepoint()?));
                 }
@@ -59,8 +59,8 @@ impl Reader<'_> {
             "GRANT" | "REVOKE" => self.grant(first == "GRANT"),
             "REASSIGN" => self.reassign_owned(),
             "DROP" if self.words(&["OWNED", "BY"]) => self.drop_owned(),
-            "CREATE" if ["ROLE", "USER", "GROUP"].iter().any(|word| self.sees(word)) => self.create_role(),
-            "DROP" if ["ROLE", "USER", "GROUP"].iter().any(|word| self.sees(word)) => self.drop_role(),
+            "CREATE" if ["ROLE", "USER", "GROUP"].iter().any(|word| self.peek_word(word)) => self.create_role(),
+            "DROP" if ["ROLE", "USER", "GROUP"].iter().any(|word| self.peek_word(word)) => self.drop_role(),
             "CLUSTER" => self.cluster(),
             "CREATE" if self.word("STATISTICS") => self.create_statistics(),
             "ALTER" if self.word("STATISTICS") => self.alter_statistics(),
@@ -69,7 +69,7 @@ impl Reader<'_> {
             "CREATE" if self.word("DATABASE") => self.create_database(),
             "DROP" if self.word("DATABASE") => self.drop_database(),
             "ALTER" if self.words(&["DEFAULT", "PRIVILEGES"]) => self.default_privileges(),
-            "ALTER" if ["DATABASE", "ROLE", "USER"].iter().any(|word| self.sees(word)) => self.set_default(),
+            "ALTER" if ["DATABASE", "ROLE", "USER"].iter().any(|word| self.peek_word(word)) => self.set_default(),
             "CREATE" | "ALTER" | "DROP" | "TRUNCATE" | "REINDEX" | "COMMENT" | "REFRESH" => {
                 Ok(Statement::Ddl(Box::new(self.ddl(&first)?)))
             }
@@ -104,7 +104,7 @@ impl Reader<'_> {
     }
 
     /// Whether INSERT, UPDATE or DELETE follows the queries of the WITH that comes next.
-    fn changes_rows_behind_with(&self) -> bool {
+    fn has_dml_after_with(&self) -> bool {
         let mut depth = 0;
         for at in self.parser.index().. {
             match self.parser.token_at(at).token {
@@ -123,18 +123,18 @@ impl Reader<'_> {
         false
     }
 
-    fn with_change(&mut self) -> Result<Statement, Stop> {
+    fn dml_with_ctes(&mut self) -> Result<Statement, ParseError> {
         let with_token = self.parser.next_token().into();
         let recursive = self.word("RECURSIVE");
         let cte_tables = self.list(|reader| Ok(reader.parser.parse_cte()?))?;
-        if !ROW_CHANGES.iter().any(|word| self.sees(word)) {
+        if !ROW_CHANGES.iter().any(|word| self.peek_word(word)) {
             return self.unexpected();
         }
         let change = self.statement(&[])?;
         Ok(Statement::With(Box::new(ast::With { with_token, recursive, cte_tables }), Arc::new(change)))
     }
 
-    fn row_statement(&mut self) -> Result<Statement, Stop> {
+    fn query_or_dml(&mut self) -> Result<Statement, ParseError> {
         match self.parser.parse_statement()? {
             ast::Statement::Update(update) => Ok(Statement::Update(Box::new(update))),
             ast::Statement::Delete(delete) => Ok(Statement::Delete(Box::new(delete))),
@@ -142,12 +142,12 @@ impl Reader<'_> {
         }
     }
 
-    fn work(&mut self) {
+    fn optional_work(&mut self) {
         let _ = self.word("WORK") || self.word("TRANSACTION");
     }
 
     /// `[SAVEPOINT] NAME`
-    fn savepoint(&mut self) -> Result<String, Stop> {
+    fn savepoint(&mut self) -> Result<String, ParseError> {
         if self.word("SAVEPOINT") && self.at_end() {
             return Ok("savepoint".to_owned());
         }
@@ -155,13 +155,13 @@ impl Reader<'_> {
     }
 
     /// `[WORK | TRANSACTION] [AND [NO] CHAIN]`
-    fn chain(&mut self) -> Result<bool, Stop> {
-        self.work();
+    fn chain(&mut self) -> Result<bool, ParseError> {
+        self.optional_work();
         self.and_chain()
     }
 
     /// `[AND [NO] CHAIN]`
-    fn and_chain(&mut self) -> Result<bool, Stop> {
+    fn and_chain(&mut self) -> Result<bool, ParseError> {
         if !self.word("AND") {
             return Ok(false);
         }
@@ -170,7 +170,7 @@ impl Reader<'_> {
         Ok(chain)
     }
 
-    fn transaction_modes(&mut self) -> Result<TransactionModes, Stop> {
+    fn transaction_modes(&mut self) -> Result<TransactionModes, ParseError> {
         let mut modes = TransactionModes::default();
         while !self.at_end() {
             if self.words(&["ISOLATION", "LEVEL"]) {
@@ -202,7 +202,7 @@ impl Reader<'_> {
     }
 
     /// SET, its first word already read.
-    pub(super) fn set(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn set(&mut self) -> Result<Statement, ParseError> {
         const CHARACTERISTICS: &[&str] = &["SESSION", "CHARACTERISTICS", "AS", "TRANSACTION"];
         if self.words(CHARACTERISTICS) {
             return Ok(Statement::SetTransaction {
@@ -273,7 +273,7 @@ impl Reader<'_> {
     }
 
     /// The time zone that lies an interval east of Greenwich, by its name.
-    fn offset(&mut self) -> Result<String, Stop> {
+    fn offset(&mut self) -> Result<String, ParseError> {
         let text = self.setting_value()?;
         let interval = if self.words(&["HOUR", "TO", "MINUTE"]) {
             parse_interval_fields(&text, IntervalFields::HourToMinute)?
@@ -295,7 +295,7 @@ impl Reader<'_> {
     }
 
     /// A setting's name in lower case, with its dots.
-    pub(super) fn setting_name(&mut self) -> Result<String, Stop> {
+    pub(super) fn setting_name(&mut self) -> Result<String, ParseError> {
         let mut name = self.identifier()?;
         while self.parser.consume_token(&Token::Period) {
             name.push('.');
@@ -304,7 +304,7 @@ impl Reader<'_> {
         Ok(name.to_lowercase())
     }
 
-    pub(super) fn setting_value(&mut self) -> Result<String, Stop> {
+    pub(super) fn setting_value(&mut self) -> Result<String, ParseError> {
         let sign = if self.parser.consume_token(&Token::Minus) {
             "-"
         } else {
@@ -325,7 +325,7 @@ impl Reader<'_> {
         Ok(value)
     }
 
-    pub(super) fn setting_or_all(&mut self) -> Result<Option<String>, Stop> {
+    pub(super) fn setting_or_all(&mut self) -> Result<Option<String>, ParseError> {
         if self.word("ALL") {
             return Ok(None);
         }
@@ -342,7 +342,7 @@ impl Reader<'_> {
     }
 
     /// PREPARE, its first word already read.
-    fn prepare(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, Stop> {
+    fn prepare(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, ParseError> {
         let name = self.identifier()?;
         let mut types = Vec::new();
         if self.parser.consume_token(&Token::LParen) {
@@ -357,28 +357,28 @@ impl Reader<'_> {
         self.expect_word("AS")?;
         let statement = self.inner_statement(tokens)?;
         match statement {
-            _ if statement.is_about_rows() => Ok(Statement::Prepare { name, types, statement: Arc::new(statement) }),
+            _ if statement.is_query_or_dml() => Ok(Statement::Prepare { name, types, statement: Arc::new(statement) }),
             _ => Err(Error::syntax("PREPARE takes a query, INSERT, UPDATE or DELETE").into()),
         }
     }
 
     /// The statement that follows in the same text.
-    pub(super) fn inner_statement(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, Stop> {
+    pub(super) fn inner_statement(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, ParseError> {
         // Neither can contain the other, and reading on would recurse without a limit.
-        if self.sees("EXPLAIN") || self.sees("PREPARE") {
+        if self.peek_word("EXPLAIN") || self.peek_word("PREPARE") {
             return self.unexpected();
         }
         let start = self.parser.peek_token_ref().span.start;
         let rest =
             tokens.iter().position(|token| token.span.start == start).map_or(&tokens[tokens.len()..], |n| &tokens[n..]);
-        if let Some(refusal) = super::refuse::by_first_words(rest) {
+        if let Some(refusal) = super::unsupported::by_first_words(rest) {
             return Err(refusal.into());
         }
         self.statement(rest)
     }
 
     /// EXECUTE, its first word already read.
-    fn execute(&mut self) -> Result<Statement, Stop> {
+    fn execute(&mut self) -> Result<Statement, ParseError> {
         let name = self.identifier()?;
         let mut arguments = Vec::new();
         if self.parser.consume_token(&Token::LParen) {
@@ -393,7 +393,7 @@ impl Reader<'_> {
         Ok(Statement::Execute { name, arguments })
     }
 
-    fn discard(&mut self) -> Result<Statement, Stop> {
+    fn discard(&mut self) -> Result<Statement, ParseError> {
         for what in ["ALL", "PLANS", "SEQUENCES", "TEMP", "TEMPORARY"] {
             if self.word(what) {
                 return Ok(Statement::Discard(what));
@@ -403,7 +403,7 @@ impl Reader<'_> {
     }
 
     /// VACUUM or ANALYZE with all the options that PostgreSQL takes; the word is already read.
-    fn maintenance(&mut self, command: &'static str) -> Result<Statement, Stop> {
+    fn maintenance(&mut self, command: &'static str) -> Result<Statement, ParseError> {
         let (mut analyze, mut waits) = (command == "ANALYZE", true);
         let in_parentheses = self.parser.consume_token(&Token::LParen);
         loop {

@@ -48,7 +48,7 @@ fn takes_row(token: &Token) -> bool {
 
 /// Appends the next token of a statement, rewriting it or the tokens before it.
 pub(super) fn append(tokens: &mut Vec<TokenWithSpan>, mut token: TokenWithSpan) {
-    strings::settle(&mut token, tokens);
+    strings::normalize_token(&mut token, tokens);
     let weaker: &[Keyword] = match keyword(&token) {
         Keyword::UPDATE => &[Keyword::FOR, Keyword::NO, Keyword::KEY],
         Keyword::SHARE => &[Keyword::FOR, Keyword::KEY],

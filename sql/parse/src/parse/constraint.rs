@@ -4,11 +4,11 @@ use sqlparser::ast::ColumnOption;
 use sqlparser::tokenizer::Token;
 
 use super::ddl::{
-    AccessMethod, Action, ColumnDefinition, ConstraintDefinition, Filling, ForeignKeyDefinition, IndexDefinition,
-    IndexElement, IndexMethod, Indexed, Names, Rule, Timing,
+    AccessMethod, Action, ColumnDefinition, ConstraintDefinition, ForeignKeyDefinition, IndexDefinition, IndexElement,
+    IndexMethod, Indexed, Names, Rule, Timing, ValueSource,
 };
 use super::type_references::type_or_reference;
-use super::{Reader, Stop, is_word, stored};
+use super::{ParseError, Reader, is_word, stored};
 use crate::error::Error;
 use crate::types::Type;
 
@@ -24,17 +24,20 @@ fn ascending(column: String) -> IndexElement {
 
 impl Reader<'_> {
     /// A column; the constraints written at it are added to `constraints`.
-    pub(super) fn column(&mut self, constraints: &mut Vec<ConstraintDefinition>) -> Result<ColumnDefinition, Stop> {
+    pub(super) fn column(
+        &mut self,
+        constraints: &mut Vec<ConstraintDefinition>,
+    ) -> Result<ColumnDefinition, ParseError> {
         let position = self.position();
         let name = self.identifier()?;
         let written = self.parser.parse_data_type()?;
-        let (ty, filling) = match written.to_string().to_lowercase().trim_matches('"') {
-            "smallserial" | "serial2" => (Type::Int16, Some(Filling::Serial)),
-            "serial" | "serial4" => (Type::Int32, Some(Filling::Serial)),
-            "bigserial" | "serial8" => (Type::Int64, Some(Filling::Serial)),
+        let (ty, value_source) = match written.to_string().to_lowercase().trim_matches('"') {
+            "smallserial" | "serial2" => (Type::Int16, Some(ValueSource::Serial)),
+            "serial" | "serial4" => (Type::Int32, Some(ValueSource::Serial)),
+            "bigserial" | "serial8" => (Type::Int64, Some(ValueSource::Serial)),
             _ => (type_or_reference(&written).map_err(|error| error.located(position))?, None),
         };
-        self.column_options((name, position), ty, filling, constraints)
+        self.column_options((name, position), ty, value_source, constraints)
     }
 
     /// The rest of a column definition after its name and type.
@@ -42,9 +45,9 @@ impl Reader<'_> {
         &mut self,
         (name, position): (String, Option<u32>),
         ty: Type,
-        mut filling: Option<Filling>,
+        mut value_source: Option<ValueSource>,
         constraints: &mut Vec<ConstraintDefinition>,
-    ) -> Result<ColumnDefinition, Stop> {
+    ) -> Result<ColumnDefinition, ParseError> {
         let (mut not_null, mut collation) = (false, None);
         loop {
             let constraint = self.constraint_name()?;
@@ -55,8 +58,8 @@ impl Reader<'_> {
                 if definition.name.is_some() {
                     constraints.push(definition);
                 }
-            } else if let Some(new) = self.filling()? {
-                if filling.replace(new).is_some() {
+            } else if let Some(new) = self.value_source()? {
+                if value_source.replace(new).is_some() {
                     let message = format!("multiple default values specified for column \"{name}\"");
                     return Err(Error::syntax(message).located(position).into());
                 }
@@ -67,22 +70,22 @@ impl Reader<'_> {
             } else if !self.word("NULL") && !self.column_storage()? {
                 return match constraint {
                     Some(_) => self.unexpected(),
-                    None => Ok(ColumnDefinition { name, position, ty, collation, not_null, filling }),
+                    None => Ok(ColumnDefinition { name, position, ty, collation, not_null, value_source }),
                 };
             }
         }
     }
 
-    pub(super) fn filling(&mut self) -> Result<Option<Filling>, Stop> {
-        if self.sees("DEFAULT") {
+    pub(super) fn value_source(&mut self) -> Result<Option<ValueSource>, ParseError> {
+        if self.peek_word("DEFAULT") {
             // The library knows that NOT NULL ends the expression here.
             let Some(ColumnOption::Default(default)) = self.parser.parse_optional_column_option()? else {
                 return self.unexpected();
             };
-            return Ok(Some(Filling::Default(stored::text(default))));
+            return Ok(Some(ValueSource::Default(stored::text(default))));
         }
         if let Some((generated, options)) = self.identity()? {
-            return Ok(Some(Filling::Identity(generated, Box::new(options))));
+            return Ok(Some(ValueSource::Identity(generated, Box::new(options))));
         }
         if !self.words(&["GENERATED", "ALWAYS", "AS"]) {
             return Ok(None);
@@ -90,11 +93,11 @@ impl Reader<'_> {
         let expression = self.in_parentheses(Self::stored_expression)?;
         // A virtual column is stored too: its expression is immutable, so every result is the same.
         let _ = self.word("STORED") || self.word("VIRTUAL");
-        Ok(Some(Filling::Stored(expression)))
+        Ok(Some(ValueSource::Stored(expression)))
     }
 
     /// Reads COLLATE if it comes next.
-    pub(super) fn collation(&mut self) -> Result<Option<String>, Stop> {
+    pub(super) fn collation(&mut self) -> Result<Option<String>, ParseError> {
         if !self.word("COLLATE") {
             return Ok(None);
         }
@@ -102,14 +105,14 @@ impl Reader<'_> {
     }
 
     /// A constraint of a table, if one comes next.
-    pub(super) fn constraint(&mut self) -> Result<Option<ConstraintDefinition>, Stop> {
+    pub(super) fn constraint(&mut self) -> Result<Option<ConstraintDefinition>, ParseError> {
         let name = self.constraint_name()?;
         if self.words(&["NOT", "NULL"]) {
             let rule = Rule::NotNull(self.identifier()?);
             return self.with_attributes(name, rule).map(Some);
         }
         if self.word("EXCLUDE") {
-            if self.sees("USING") || self.sees_parenthesis() {
+            if self.peek_word("USING") || self.peek_parenthesis() {
                 let rule = self.exclusion()?;
                 return self.with_attributes(name, rule).map(Some);
             }
@@ -126,8 +129,8 @@ impl Reader<'_> {
     }
 
     /// `{PRIMARY KEY | UNIQUE} (a, b WITHOUT OVERLAPS)`, if it comes next.
-    fn temporal_key(&mut self) -> Result<Option<Rule>, Stop> {
-        if !self.sees("PRIMARY") && !self.sees("UNIQUE") {
+    fn temporal_key(&mut self) -> Result<Option<Rule>, ParseError> {
+        if !self.peek_word("PRIMARY") && !self.peek_word("UNIQUE") {
             return Ok(None);
         }
         // Peeking takes time in proportion to the distance.
@@ -164,12 +167,12 @@ impl Reader<'_> {
         }))
     }
 
-    pub(super) fn constraint_name(&mut self) -> Result<Option<String>, Stop> {
+    pub(super) fn constraint_name(&mut self) -> Result<Option<String>, ParseError> {
         self.word("CONSTRAINT").then(|| self.identifier()).transpose()
     }
 
     /// What a constraint says; `column` is the one at which it is written.
-    pub(super) fn rule(&mut self, column: Option<Names>) -> Result<Option<Rule>, Stop> {
+    pub(super) fn rule(&mut self, column: Option<Names>) -> Result<Option<Rule>, ParseError> {
         let at_column = column.is_some();
         let columns = |reader: &mut Self| column.map_or_else(|| reader.names_in_parentheses(), Ok);
         Ok(Some(if self.words(&["PRIMARY", "KEY"]) {
@@ -191,7 +194,7 @@ impl Reader<'_> {
             Rule::Unique(IndexDefinition { unique: true, nulls_not_distinct, keys, include, ..Default::default() })
         } else if self.word("CHECK") {
             Rule::Check(self.in_parentheses(Self::stored_expression)?)
-        } else if (at_column && self.sees("REFERENCES")) || (!at_column && self.words(&["FOREIGN", "KEY"])) {
+        } else if (at_column && self.peek_word("REFERENCES")) || (!at_column && self.words(&["FOREIGN", "KEY"])) {
             let columns = columns(self)?;
             Rule::ForeignKey(self.references(columns)?)
         } else {
@@ -200,7 +203,7 @@ impl Reader<'_> {
     }
 
     /// A column of a primary key. An order may be written, and changes nothing: rows are read either way.
-    fn key_column(&mut self) -> Result<(String, Option<u32>), Stop> {
+    fn key_column(&mut self) -> Result<(String, Option<u32>), ParseError> {
         let position = self.position();
         match self.index_element()?.indexed {
             Indexed::Column(name) => Ok((name, position)),
@@ -208,10 +211,10 @@ impl Reader<'_> {
         }
     }
 
-    fn references(&mut self, columns: Names) -> Result<ForeignKeyDefinition, Stop> {
+    fn references(&mut self, columns: Names) -> Result<ForeignKeyDefinition, ParseError> {
         self.expect_word("REFERENCES")?;
         let parent = self.table_name()?;
-        let referenced = if self.sees_parenthesis() { self.names_in_parentheses()? } else { Names::new() };
+        let referenced = if self.peek_parenthesis() { self.names_in_parentheses()? } else { Names::new() };
         if self.words(&["MATCH", "PARTIAL"]) {
             return Err(Error::unsupported("MATCH PARTIAL", "Use MATCH SIMPLE or MATCH FULL.").into());
         }
@@ -222,29 +225,29 @@ impl Reader<'_> {
                 on_update = Some(self.action()?);
             } else if on_delete.is_none() && self.words(&["ON", "DELETE"]) {
                 on_delete = Some(self.action()?);
-                if matches!(on_delete, Some(Action::SetNull | Action::SetDefault)) && self.sees_parenthesis() {
+                if matches!(on_delete, Some(Action::SetNull | Action::SetDefault)) && self.peek_parenthesis() {
                     set_on_delete = self.names_in_parentheses()?;
                 }
             } else {
                 break;
             }
         }
-        let (on_update, on_delete) = (on_update.unwrap_or(Action::Refuse), on_delete.unwrap_or(Action::Refuse));
+        let (on_update, on_delete) = (on_update.unwrap_or(Action::NoAction), on_delete.unwrap_or(Action::NoAction));
         Ok(ForeignKeyDefinition { columns, parent, referenced, match_full, on_update, on_delete, set_on_delete })
     }
 
-    fn action(&mut self) -> Result<Action, Stop> {
-        let all = [Action::Refuse, Action::Restrict, Action::Cascade, Action::SetNull, Action::SetDefault];
+    fn action(&mut self) -> Result<Action, ParseError> {
+        let all = [Action::NoAction, Action::Restrict, Action::Cascade, Action::SetNull, Action::SetDefault];
         let found = all.into_iter().find(|action| self.words(&action.words().split(' ').collect::<Vec<_>>()));
         found.map_or_else(|| self.unexpected(), Ok)
     }
 
-    fn with_attributes(&mut self, name: Option<String>, rule: Rule) -> Result<ConstraintDefinition, Stop> {
-        let (mut is_private, mut valid, mut timing, mut is_enforced) = (false, true, Timing::NotDeferrable, None);
+    fn with_attributes(&mut self, name: Option<String>, rule: Rule) -> Result<ConstraintDefinition, ParseError> {
+        let (mut is_no_inherit, mut valid, mut timing, mut is_enforced) = (false, true, Timing::NotDeferrable, None);
         // The attributes may come in any order.
         loop {
             let start = self.parser.index();
-            is_private = is_private || self.words(&["NO", "INHERIT"]);
+            is_no_inherit = is_no_inherit || self.words(&["NO", "INHERIT"]);
             valid = valid && !self.words(&["NOT", "VALID"]);
             is_enforced = is_enforced.or_else(|| self.enforcement());
             if timing == Timing::NotDeferrable {
@@ -264,7 +267,9 @@ impl Reader<'_> {
             }
             (Rule::UniqueUsingIndex(_), true, _) => ("DEFERRABLE with USING INDEX", "Name the columns."),
             (Rule::Check(_), true, _) => ("a DEFERRABLE check constraint", "Leave DEFERRABLE out."),
-            (Rule::NotNull(_), ..) if is_private => ("NO INHERIT on a NOT NULL constraint", "Use a NO INHERIT check."),
+            (Rule::NotNull(_), ..) if is_no_inherit => {
+                ("NO INHERIT on a NOT NULL constraint", "Use a NO INHERIT check.")
+            }
             (Rule::NotNull(_), true, _) | (Rule::NotNull(_), _, false) => {
                 ("DEFERRABLE or NOT VALID on a NOT NULL constraint", "Use CHECK (column IS NOT NULL) NOT VALID.")
             }
@@ -278,7 +283,7 @@ impl Reader<'_> {
                 _,
                 false,
             ) => ("NOT VALID on a primary key or unique constraint", "Leave it out."),
-            _ => return Ok(ConstraintDefinition { name, rule, timing, valid, is_private, is_unenforced }),
+            _ => return Ok(ConstraintDefinition { name, rule, timing, valid, is_no_inherit, is_unenforced }),
         };
         Err(Error::unsupported(feature, hint).into())
     }
@@ -289,7 +294,7 @@ impl Reader<'_> {
     }
 
     /// `[[NOT] DEFERRABLE] [INITIALLY DEFERRED | INITIALLY IMMEDIATE]`, in either order.
-    pub(super) fn timing(&mut self) -> Result<Timing, Stop> {
+    pub(super) fn timing(&mut self) -> Result<Timing, ParseError> {
         let deferrable = |reader: &mut Self| {
             reader.word("DEFERRABLE").then_some(true).or_else(|| reader.words(&["NOT", "DEFERRABLE"]).then_some(false))
         };
@@ -305,7 +310,7 @@ impl Reader<'_> {
         }
     }
 
-    pub(super) fn stored_expression(&mut self) -> Result<String, Stop> {
+    pub(super) fn stored_expression(&mut self) -> Result<String, ParseError> {
         Ok(stored::text(self.parser.parse_expr()?))
     }
 }
@@ -314,7 +319,7 @@ impl Action {
     /// As SQL writes it.
     pub fn words(self) -> &'static str {
         match self {
-            Action::Refuse => "NO ACTION",
+            Action::NoAction => "NO ACTION",
             Action::Restrict => "RESTRICT",
             Action::Cascade => "CASCADE",
             Action::SetNull => "SET NULL",

@@ -3,11 +3,11 @@
 use sqlparser::tokenizer::Token;
 
 use super::ddl::Change;
-use super::privileges::{Owned, ddl};
+use super::privileges::{OwnerTarget, ddl};
 use super::roles::RoleName;
 use super::statement::{SetValue, Statement, TableName};
 use super::strings::text_of;
-use super::{Reader, Stop};
+use super::{ParseError, Reader};
 use crate::error::Error;
 
 /// LOCK TABLE.
@@ -83,7 +83,7 @@ pub enum Role {
 
 impl Reader<'_> {
     /// LOCK, its first word already read.
-    pub(super) fn lock(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn lock(&mut self) -> Result<Statement, ParseError> {
         self.word("TABLE");
         let tables = self.list(|reader| {
             reader.word("ONLY");
@@ -100,7 +100,7 @@ impl Reader<'_> {
     }
 
     /// NOTIFY, its first word already read.
-    pub(super) fn notify(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn notify(&mut self) -> Result<Statement, ParseError> {
         let (channel, mut payload) = (self.channel()?, String::new());
         if self.parser.consume_token(&Token::Comma) {
             let Some(text) = text_of(&self.parser.peek_token_ref().token) else { return self.unexpected() };
@@ -110,18 +110,18 @@ impl Reader<'_> {
         Ok(Statement::Notify { channel, payload })
     }
 
-    pub(super) fn channel(&mut self) -> Result<String, Stop> {
+    pub(super) fn channel(&mut self) -> Result<String, ParseError> {
         if matches!(self.parser.peek_token_ref().token, Token::Word(_)) { self.identifier() } else { self.unexpected() }
     }
 
     /// ALTER DATABASE, ROLE or USER, its first word already read.
-    pub(super) fn set_default(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn set_default(&mut self) -> Result<Statement, ParseError> {
         let (tag, role, database) = if self.word("DATABASE") {
             let name = self.identifier()?;
             if self.words(&["OWNER", "TO"]) {
-                return Ok(ddl("ALTER DATABASE", Change::Owner(Owned::Database(name), self.role_name()?)));
+                return Ok(ddl("ALTER DATABASE", Change::Owner(OwnerTarget::Database(name), self.role_name()?)));
             }
-            if !self.sees("SET") && !self.sees("RESET") {
+            if !self.peek_word("SET") && !self.peek_word("RESET") {
                 return self.alter_database(name);
             }
             ("ALTER DATABASE", Role::All, Some(name))
@@ -131,7 +131,9 @@ impl Reader<'_> {
                 Role::All
             } else {
                 match self.role_name()? {
-                    name if !["SET", "RESET", "IN"].iter().any(|word| self.sees(word)) => return self.alter_role(name),
+                    name if !["SET", "RESET", "IN"].iter().any(|word| self.peek_word(word)) => {
+                        return self.alter_role(name);
+                    }
                     RoleName::Current | RoleName::Session => Role::Current,
                     RoleName::Named(name) => Role::Named(name),
                     RoleName::Public => Role::All,

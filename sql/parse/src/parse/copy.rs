@@ -6,7 +6,7 @@ use sqlparser::tokenizer::Token;
 
 use super::statement::{Statement, TableName};
 use super::strings::text_of;
-use super::{Reader, Stop};
+use super::{ParseError, Reader};
 use crate::error::{Error, SqlState};
 use crate::format::Charset;
 use crate::format::copy::{CopyOptions, CopyVerbosity};
@@ -39,7 +39,7 @@ pub struct Copy {
 }
 
 #[derive(Default)]
-struct Written {
+struct RawCopyOptions {
     format: Option<String>,
     delimiter: Option<String>,
     null: Option<String>,
@@ -51,8 +51,9 @@ struct Written {
 
 impl Reader<'_> {
     /// COPY, its first word already read.
-    pub(super) fn copy(&mut self) -> Result<Statement, Stop> {
-        let mut written = Written { format: self.word("BINARY").then(|| "binary".to_owned()), ..Written::default() };
+    pub(super) fn copy(&mut self) -> Result<Statement, ParseError> {
+        let mut written =
+            RawCopyOptions { format: self.word("BINARY").then(|| "binary".to_owned()), ..RawCopyOptions::default() };
         let relation = if self.parser.consume_token(&Token::LParen) {
             let query = self.parser.parse_query()?;
             self.parser.expect_token(&Token::RParen)?;
@@ -106,7 +107,7 @@ impl Reader<'_> {
     }
 
     /// `FORMAT csv` and its kind.
-    fn option(&mut self, written: &mut Written) -> Result<(), Stop> {
+    fn option(&mut self, written: &mut RawCopyOptions) -> Result<(), ParseError> {
         let position = self.position();
         let name = self.identifier()?;
         match name.as_str() {
@@ -146,7 +147,7 @@ impl Reader<'_> {
             "force_quote" if self.parser.consume_token(&Token::Mul) => written.others.force_quote_all = true,
             "force_not_null" if self.parser.consume_token(&Token::Mul) => written.others.force_not_null_all = true,
             "force_null" if self.parser.consume_token(&Token::Mul) => written.others.force_null_all = true,
-            "force_quote" | "force_not_null" | "force_null" if !self.sees_parenthesis() => {
+            "force_quote" | "force_not_null" | "force_null" if !self.peek_parenthesis() => {
                 let message = format!("argument to option \"{name}\" must be a list of column names");
                 return Err(located(Error::new(SqlState::INVALID_PARAMETER_VALUE, message), position));
             }
@@ -158,7 +159,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    fn option_choice<T: std::marker::Copy>(&mut self, option: &str, choices: &[(&str, T)]) -> Result<T, Stop> {
+    fn option_choice<T: std::marker::Copy>(&mut self, option: &str, choices: &[(&str, T)]) -> Result<T, ParseError> {
         let text = self.text()?;
         let found = choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(&text)).map(|(_, choice)| *choice);
         let message = || format!("COPY {} \"{text}\" not recognized", option.to_uppercase());
@@ -166,7 +167,7 @@ impl Reader<'_> {
     }
 
     /// `(a, 'b')`: a column may also be written as a string.
-    fn option_columns(&mut self) -> Result<Vec<String>, Stop> {
+    fn option_columns(&mut self) -> Result<Vec<String>, ParseError> {
         let column = |reader: &mut Self| match reader.parser.peek_token_ref().token {
             Token::Word(_) => reader.identifier(),
             _ => reader.text(),
@@ -174,7 +175,7 @@ impl Reader<'_> {
         self.in_parentheses(|reader| reader.list(column))
     }
 
-    fn encoding(&mut self, position: Option<u32>) -> Result<Charset, Stop> {
+    fn encoding(&mut self, position: Option<u32>) -> Result<Charset, ParseError> {
         Charset::named(&self.text()?)?.ok_or_else(|| {
             let message = "argument to option \"encoding\" must be a valid encoding name";
             located(Error::new(SqlState::INVALID_PARAMETER_VALUE, message), position)
@@ -182,7 +183,7 @@ impl Reader<'_> {
     }
 
     /// `CSV HEADER DELIMITER ';'` and its kind, as PostgreSQL took them before 9.0.
-    fn old_option(&mut self, written: &mut Written) -> Result<(), Stop> {
+    fn old_option(&mut self, written: &mut RawCopyOptions) -> Result<(), ParseError> {
         let position = self.position();
         if self.word("BINARY") {
             written.format = Some("binary".to_owned());
@@ -222,14 +223,14 @@ impl Reader<'_> {
     }
 }
 
-fn located(error: Error, position: Option<u32>) -> Stop {
+fn located(error: Error, position: Option<u32>) -> ParseError {
     match position {
         Some(position) => error.at(position).into(),
         None => error.into(),
     }
 }
 
-impl Written {
+impl RawCopyOptions {
     /// Refuses options that do not apply to the format or the direction.
     fn check(&self, csv: bool, binary: bool, from: bool) -> Result<(), Error> {
         let unsupported = |message: &str| Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -276,7 +277,7 @@ impl Written {
         Ok(())
     }
 
-    fn complete(self, from: bool) -> Result<CopyOptions, Stop> {
+    fn complete(self, from: bool) -> Result<CopyOptions, ParseError> {
         let (csv, binary) = match self.format.as_deref() {
             None | Some("text") => (false, false),
             Some("csv") => (true, false),
@@ -306,7 +307,7 @@ impl Written {
     }
 }
 
-fn one_byte(written: Option<String>, default: u8, option: &str) -> Result<u8, Stop> {
+fn one_byte(written: Option<String>, default: u8, option: &str) -> Result<u8, ParseError> {
     match written.as_deref().map(str::as_bytes) {
         None => Ok(default),
         Some([byte]) => Ok(*byte),

@@ -7,7 +7,7 @@ use super::ddl::{
     Change, CreateTable, Ddl, DistributeBy, Like, LikeOption, OnCommit, TEMPORARY_ALIAS, TableQuery,
     is_temporary_schema,
 };
-use super::{Reader, Statement, Stop, TableName, is_word};
+use super::{ParseError, Reader, Statement, TableName, is_word};
 use crate::error::{Error, SqlState};
 
 const LIKE_OPTIONS: [(&str, LikeOption); 6] = [
@@ -89,7 +89,7 @@ impl Reader<'_> {
     }
 
     /// The tag and content of CREATE TABLE or CREATE SEQUENCE, after CREATE. `None` for other kinds of objects.
-    pub(super) fn create_relation(&mut self) -> Result<Option<(&'static str, Change)>, Stop> {
+    pub(super) fn create_relation(&mut self) -> Result<Option<(&'static str, Change)>, ParseError> {
         let persistence = self.persistence();
         let is_table = self.word("TABLE");
         if !is_table && !self.word("SEQUENCE") {
@@ -128,14 +128,14 @@ impl Reader<'_> {
         })
     }
 
-    fn table_query(&mut self, create: &mut CreateTable) -> Result<(), Stop> {
-        let column_names = if self.sees_parenthesis() { self.names_in_parentheses()? } else { Vec::new() };
+    fn table_query(&mut self, create: &mut CreateTable) -> Result<(), ParseError> {
+        let column_names = if self.peek_parenthesis() { self.names_in_parentheses()? } else { Vec::new() };
         self.table_options(create)?;
         if create.partition_by.is_some() {
             return Err(Error::syntax("CREATE TABLE AS cannot have PARTITION BY").into());
         }
         self.expect_word("AS")?;
-        if self.sees("EXECUTE") {
+        if self.peek_word("EXECUTE") {
             return Err(Error::unsupported("CREATE TABLE AS EXECUTE", "Write the query itself after AS.").into());
         }
         // The library would read WITH as a part of the query's last table or column.
@@ -153,7 +153,7 @@ impl Reader<'_> {
     }
 
     /// A statement that begins like a query.
-    pub(super) fn query_or_select_into(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn query_or_select_into(&mut self) -> Result<Statement, ParseError> {
         let mut query = self.parser.parse_query()?;
         let Some(into) = take_into(&mut query.body) else { return Ok(Statement::Query(query)) };
         let parts = match &into.targets[..] {
@@ -174,7 +174,7 @@ impl Reader<'_> {
     }
 
     /// The columns, constraints and LIKE clauses in parentheses.
-    fn table_elements(&mut self, create: &mut CreateTable) -> Result<(), Stop> {
+    fn table_elements(&mut self, create: &mut CreateTable) -> Result<(), ParseError> {
         if self.parser.consume_tokens(&[Token::LParen, Token::RParen]) {
             return Ok(());
         }
@@ -189,7 +189,7 @@ impl Reader<'_> {
         self.in_parentheses(|reader| reader.list(element)).map(drop)
     }
 
-    fn like(&mut self, columns_before: usize) -> Result<Like, Stop> {
+    fn like(&mut self, columns_before: usize) -> Result<Like, ParseError> {
         let (source, mut included) = (self.table_name()?, Vec::new());
         loop {
             let includes = self.word("INCLUDING");
@@ -211,7 +211,7 @@ impl Reader<'_> {
     }
 
     /// The clauses after the columns. The distribution may come before or after PostgreSQL's.
-    fn table_options(&mut self, create: &mut CreateTable) -> Result<(), Stop> {
+    fn table_options(&mut self, create: &mut CreateTable) -> Result<(), ParseError> {
         create.distribute_by = self.distribution()?;
 
         create.partition_by = self.partition_by()?;
@@ -235,13 +235,13 @@ impl Reader<'_> {
         Ok(())
     }
 
-    pub(super) fn distribution(&mut self) -> Result<Option<DistributeBy>, Stop> {
+    pub(super) fn distribution(&mut self) -> Result<Option<DistributeBy>, ParseError> {
         if !self.word("DISTRIBUTE") {
             return Ok(self.word("DUPLICATE").then_some(DistributeBy::Duplicate));
         }
         self.expect_word("BY")?;
         if self.word("REFERENCE") {
-            let key = self.sees_parenthesis().then(|| self.in_parentheses(Self::identifier)).transpose()?;
+            let key = self.peek_parenthesis().then(|| self.in_parentheses(Self::identifier)).transpose()?;
             return Ok(Some(DistributeBy::Reference(key)));
         }
         if self.word("HOME") {

@@ -7,7 +7,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::statement::{Declare, Fetch, Statement};
-use super::{Reader, Stop, is_word};
+use super::{ParseError, Reader, is_word};
 use crate::error::{Error, SqlState};
 
 const OF: &str = "OF";
@@ -41,7 +41,7 @@ pub fn current_of(condition: &Expr) -> Option<&Ident> {
 
 impl Reader<'_> {
     /// DECLARE, its first word already read: `NAME [BINARY] [INSENSITIVE] [[NO] SCROLL] CURSOR [{WITH | WITHOUT} HOLD] FOR query`.
-    pub(super) fn declare(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn declare(&mut self) -> Result<Statement, ParseError> {
         let name = self.identifier()?;
         loop {
             if self.word("CURSOR") {
@@ -66,7 +66,7 @@ impl Reader<'_> {
         }
         self.expect_word("FOR")?;
         let query = Arc::new(Statement::Query(self.parser.parse_query()?));
-        if query.may_change() {
+        if query.may_write() {
             let message = "DECLARE CURSOR must not contain data-modifying statements in WITH";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).into());
         }
@@ -74,14 +74,14 @@ impl Reader<'_> {
     }
 
     /// FETCH and MOVE, the first word already read: `[direction] [FROM | IN] NAME`.
-    pub(super) fn fetch(&mut self, moves: bool) -> Result<Statement, Stop> {
+    pub(super) fn fetch(&mut self, moves: bool) -> Result<Statement, ParseError> {
         let count = self.direction()?;
         let _ = self.word("FROM") || self.word("IN");
         Ok(Statement::Fetch(Fetch { cursor: self.identifier()?, count, moves }))
     }
 
     /// How many rows forward; `None` for other directions. Without any, one.
-    fn direction(&mut self) -> Result<Option<u64>, Stop> {
+    fn direction(&mut self) -> Result<Option<u64>, ParseError> {
         let lone = self.parser.peek_nth_token_ref(1).token == Token::EOF;
         // A cursor may have the name of a direction.
         if lone {
@@ -115,7 +115,7 @@ impl Reader<'_> {
     }
 
     /// A number of rows, if one comes next: `Some(None)` if it does not lead forward.
-    fn row_count(&mut self) -> Result<Option<Option<u64>>, Stop> {
+    fn row_count(&mut self) -> Result<Option<Option<u64>>, ParseError> {
         let minus = self.parser.consume_token(&Token::Minus);
         if !minus {
             let _ = self.parser.consume_token(&Token::Plus);

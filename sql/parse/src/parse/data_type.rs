@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn modifiers_are_found_wherever_they_stand() {
+    fn type_modifiers_are_parsed_in_any_position() {
         assert_eq!(by_text("CHARACTER VARYING(20)"), Ok(Type::Varchar(Some(20))));
         assert_eq!(by_text("NUMERIC(10,2)"), Ok(Type::Numeric(Some((10, 2)))));
         assert_eq!(by_text("TIMESTAMP(3) WITH TIME ZONE"), Ok(Type::TimestampTz(Some(3))));

@@ -5,7 +5,7 @@
 use sqlparser::tokenizer::Token;
 
 use super::roles::RoleName;
-use super::{Reader, Statement, Stop};
+use super::{ParseError, Reader, Statement};
 use crate::error::{Error, SqlState};
 
 /// PostgreSQL's server encodings by their codes, without punctuation. Only UTF8 is supported.
@@ -210,7 +210,7 @@ fn check_locale(create: &CreateDatabase) -> Result<(), Error> {
 
 impl Reader<'_> {
     /// The rest of CREATE DATABASE.
-    pub(super) fn create_database(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn create_database(&mut self) -> Result<Statement, ParseError> {
         let (name, mut create, mut locale) = (self.database_name()?, CreateDatabase::default(), None);
         let (mut provider, mut builtin) = (None, None);
         for option in self.database_options()? {
@@ -269,9 +269,9 @@ impl Reader<'_> {
     }
 
     /// The rest of DROP DATABASE.
-    pub(super) fn drop_database(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn drop_database(&mut self) -> Result<Statement, ParseError> {
         let (if_exists, name) = (self.words(&["IF", "EXISTS"]), self.database_name()?);
-        let force = self.word("WITH") || self.sees_parenthesis();
+        let force = self.word("WITH") || self.peek_parenthesis();
         if force {
             self.in_parentheses(|reader| reader.list(|reader| reader.expect_word("FORCE")))?;
         }
@@ -279,11 +279,11 @@ impl Reader<'_> {
     }
 
     /// The rest of ALTER DATABASE `name`, except for OWNER TO and settings.
-    pub(super) fn alter_database(&mut self, name: String) -> Result<Statement, Stop> {
+    pub(super) fn alter_database(&mut self, name: String) -> Result<Statement, ParseError> {
         if self.words(&["RENAME", "TO"]) {
             return Ok(statement(name, DatabaseAction::Rename(self.database_name()?)));
         }
-        if self.sees("REFRESH") {
+        if self.peek_word("REFRESH") {
             return Err(Error::unsupported(
                 "REFRESH COLLATION VERSION",
                 "Indexes record the version of their collation. REINDEX renews it.",
@@ -295,11 +295,11 @@ impl Reader<'_> {
         Ok(statement(name, DatabaseAction::Alter(options)))
     }
 
-    fn database_name(&mut self) -> Result<String, Stop> {
+    fn database_name(&mut self) -> Result<String, ParseError> {
         if matches!(self.parser.peek_token_ref().token, Token::Word(_)) { self.identifier() } else { self.unexpected() }
     }
 
-    fn database_options(&mut self) -> Result<Vec<WrittenOption>, Stop> {
+    fn database_options(&mut self) -> Result<Vec<WrittenOption>, ParseError> {
         let mut options: Vec<WrittenOption> = Vec::new();
         self.word("WITH");
         while !self.at_end() {
@@ -308,7 +308,7 @@ impl Reader<'_> {
             let name = if is_limit { "connection_limit".to_owned() } else { self.database_name()? };
             let _ = self.parser.consume_token(&Token::Eq);
             let value = match self.parser.peek_token_ref().token {
-                _ if self.sees("DEFAULT") => self.identifier().map(|_| None)?,
+                _ if self.peek_word("DEFAULT") => self.identifier().map(|_| None)?,
                 Token::Word(_) => Some(self.identifier()?),
                 _ => Some(self.setting_value()?),
             };
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn force_stands_in_parentheses() {
+    fn drop_database_force_requires_parentheses() {
         for text in ["drop database if exists d (force)", "DROP DATABASE IF EXISTS d WITH (FORCE)"] {
             assert!(matches!(action(text), Ok(DatabaseAction::Drop { if_exists: true, force: true })), "{text}");
         }

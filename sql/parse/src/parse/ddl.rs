@@ -30,7 +30,7 @@ pub use types::{
 pub use view::{CheckOption, CreateView, ViewOption};
 
 use super::TableName;
-use super::privileges::{Grant, Owned};
+use super::privileges::{Grant, OwnerTarget};
 use super::roles::RoleName;
 use crate::types::Type;
 
@@ -98,7 +98,7 @@ pub enum Change {
     },
     Analyze(super::Maintenance),
     Grant(Grant),
-    Owner(Owned, RoleName),
+    Owner(OwnerTarget, RoleName),
     DropOwned {
         roles: Vec<RoleName>,
         cascade: bool,
@@ -272,12 +272,12 @@ pub struct ColumnDefinition {
     pub ty: Type,
     pub collation: Option<String>,
     pub not_null: bool,
-    pub filling: Option<Filling>,
+    pub value_source: Option<ValueSource>,
 }
 
 /// Where the values of a column come from that no statement gives.
 #[derive(Clone, Debug)]
-pub enum Filling {
+pub enum ValueSource {
     Default(String),
     Serial,
     Identity(Generated, Box<SequenceOptions>),
@@ -300,7 +300,7 @@ pub struct ConstraintDefinition {
     /// NOT VALID was not written.
     pub valid: bool,
     /// NO INHERIT was written.
-    pub is_private: bool,
+    pub is_no_inherit: bool,
     /// NOT ENFORCED was written.
     pub is_unenforced: bool,
 }
@@ -309,7 +309,7 @@ impl ConstraintDefinition {
     /// A constraint without attributes.
     pub fn plain(name: Option<String>, rule: Rule) -> ConstraintDefinition {
         let timing = Timing::NotDeferrable;
-        ConstraintDefinition { name, rule, timing, valid: true, is_private: false, is_unenforced: false }
+        ConstraintDefinition { name, rule, timing, valid: true, is_no_inherit: false, is_unenforced: false }
     }
 }
 
@@ -361,7 +361,7 @@ pub struct ForeignKeyDefinition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
     /// NO ACTION.
-    Refuse,
+    NoAction,
     Restrict,
     Cascade,
     SetNull,

@@ -3,7 +3,7 @@
 //! The library tries things out: it reads a text as one thing, and again as another when that does not fit. Where such places are nested they are
 //! read 2ⁿ times, and thirty levels would occupy a thread for good. One of them (expressions as names of arguments) is switched off here; for all
 //! others the operands read are counted, and a statement that has far more of them than tokens is refused. Joins are seen to before
-//! ([`super::check`]), since they can be nested without any operand.
+//! ([`super::token_checks`]), since they can be nested without any operand.
 
 use std::any::TypeId;
 use std::cell::Cell;
@@ -24,7 +24,7 @@ pub(super) fn is_isnull(token: &TokenWithSpan) -> bool {
     matches!(&token.token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull"))
 }
 
-fn sees_at_local(parser: &Parser) -> bool {
+fn peek_at_local(parser: &Parser) -> bool {
     parser.peek_keyword(Keyword::AT) && super::is_word(parser.peek_nth_token_ref(1), "LOCAL")
 }
 
@@ -115,7 +115,7 @@ fn ends_select_item(token: &TokenWithSpan) -> bool {
 }
 
 /// Whether an operator of another dialect, or the word OPERATOR, comes next as a column alias.
-fn sees_operator_as_alias(parser: &Parser) -> bool {
+fn peek_operator_as_alias(parser: &Parser) -> bool {
     use Keyword as K;
     let word = keyword(parser.peek_token_ref());
     matches!(word, K::DIV | K::GLOB | K::MATCH | K::MEMBER | K::OPERATOR | K::REGEXP | K::RLIKE | K::XOR)
@@ -143,7 +143,7 @@ fn column_named_as_call(parser: &mut Parser) -> Option<Result<Expr, ParserError>
 }
 
 /// `NOT exists`, where `exists` is a column. The library expects a subquery.
-fn sees_negated_column(parser: &Parser) -> bool {
+fn peek_negated_column(parser: &Parser) -> bool {
     parser.peek_keyword(Keyword::NOT)
         && keyword(parser.peek_nth_token_ref(1)) == Keyword::EXISTS
         && !is_parenthesis(parser, 2)
@@ -219,7 +219,7 @@ fn continues_query(word: Keyword) -> bool {
 
 /// What a look behind parentheses finds there.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Behind {
+enum AfterParentheses {
     /// What goes on with a query in parentheses.
     Query,
     Parenthesis,
@@ -231,7 +231,7 @@ fn is_parenthesis(parser: &Parser, ahead: usize) -> bool {
 }
 
 /// Whether `ANY (` or the like was just read: these parentheses are the operator's own.
-fn is_behind_any(parser: &Parser) -> bool {
+fn is_after_any(parser: &Parser) -> bool {
     parser.get_current_token().token == Token::LParen
         && matches!(&parser.get_previous_token().token, Token::Word(word) if matches!(word.keyword, Keyword::ANY | Keyword::ALL | Keyword::SOME))
 }
@@ -248,10 +248,10 @@ fn begins_query(parser: &Parser) -> bool {
 }
 
 /// How often each token may be read as the beginning of an operand, on average; and so many more times in all.
-const READINGS: usize = 16;
-const READINGS_FREE: usize = 10_000;
+const PARSES_PER_TOKEN: usize = 16;
+const BASE_PARSE_BUDGET: usize = 10_000;
 /// So many tokens looked at ahead count as one operand read.
-const LOOKED_AT: usize = 64;
+const LOOKAHEAD_PER_PARSE: usize = 64;
 /// How many joins of a statement may nest without parentheses, and the stack that one more level needs.
 const NESTED_JOINS_MAX: usize = 100;
 const NESTED_JOIN_STACK: usize = 64 << 10;
@@ -261,7 +261,7 @@ const NESTED_JOIN_STACK: usize = 64 << 10;
 pub(super) struct QuorateDialect {
     postgresql: PostgreSqlDialect,
     /// How many more operands may be read.
-    left: Cell<usize>,
+    parse_budget: Cell<usize>,
     /// The joins parsed so far.
     joins: Cell<usize>,
     /// Why the reading was stopped, if that was for want of memory.
@@ -271,12 +271,17 @@ pub(super) struct QuorateDialect {
 impl QuorateDialect {
     /// For a statement of so many tokens.
     pub(super) fn new(tokens: usize) -> QuorateDialect {
-        let left = Cell::new(tokens.saturating_mul(READINGS).saturating_add(READINGS_FREE));
-        QuorateDialect { postgresql: PostgreSqlDialect {}, left, joins: Cell::new(0), exhausted: Cell::new(None) }
+        let left = Cell::new(tokens.saturating_mul(PARSES_PER_TOKEN).saturating_add(BASE_PARSE_BUDGET));
+        QuorateDialect {
+            postgresql: PostgreSqlDialect {},
+            parse_budget: left,
+            joins: Cell::new(0),
+            exhausted: Cell::new(None),
+        }
     }
 
     /// Looks behind the parentheses that open after so many further tokens. Reads no further than that.
-    fn behind_parentheses(&self, parser: &mut Parser, ahead: usize) -> Behind {
+    fn peek_after_parentheses(&self, parser: &mut Parser, ahead: usize) -> AfterParentheses {
         let (mut read, mut open) = (0, 0);
         loop {
             parser.advance_token();
@@ -292,14 +297,14 @@ impl QuorateDialect {
             }
         }
         let behind = match &parser.peek_token_ref().token {
-            Token::RParen => Behind::Parenthesis,
-            Token::Word(word) if continues_query(word.keyword) => Behind::Query,
-            _ => Behind::Other,
+            Token::RParen => AfterParentheses::Parenthesis,
+            Token::Word(word) if continues_query(word.keyword) => AfterParentheses::Query,
+            _ => AfterParentheses::Other,
         };
         for _ in 0..read {
             parser.prev_token();
         }
-        self.left.set(self.left.get().saturating_sub(read / LOOKED_AT));
+        self.parse_budget.set(self.parse_budget.get().saturating_sub(read / LOOKAHEAD_PER_PARSE));
         behind
     }
 }
@@ -418,10 +423,10 @@ impl Dialect for QuorateDialect {
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
         if let Err(exhausted) = quorate_budget::check() {
             self.exhausted.set(Some(exhausted));
-            self.left.set(0);
+            self.parse_budget.set(0);
         }
-        match self.left.get().checked_sub(1) {
-            Some(left) => self.left.set(left),
+        match self.parse_budget.get().checked_sub(1) {
+            Some(left) => self.parse_budget.set(left),
             // The one error behind which nothing else is tried.
             None => return Some(Err(ParserError::RecursionLimitExceeded)),
         }
@@ -430,15 +435,17 @@ impl Dialect for QuorateDialect {
             return Some(parser.parse_identifier().map(Expr::Identifier));
         }
         // `LIKE ALL (` is the call of a function to the library, and `ANY (VALUES` of another.
-        if is_behind_any(parser) && begins_query(parser) {
+        if is_after_any(parser) && begins_query(parser) {
             return Some(parser.parse_query().map(Expr::Subquery));
         }
         if is_parenthesis(parser, 0) {
-            if is_behind_any(parser) && self.behind_parentheses(parser, 0) == Behind::Query {
+            if is_after_any(parser) && self.peek_after_parentheses(parser, 0) == AfterParentheses::Query {
                 return Some(parser.parse_query().map(Expr::Subquery));
             }
             let is_values = super::is_word(parser.peek_nth_token_ref(1), "VALUES") && is_parenthesis(parser, 2);
-            if is_values || is_parenthesis(parser, 1) && self.behind_parentheses(parser, 1) == Behind::Query {
+            if is_values
+                || is_parenthesis(parser, 1) && self.peek_after_parentheses(parser, 1) == AfterParentheses::Query
+            {
                 parser.advance_token();
                 let query = parser.parse_query();
                 return Some(query.and_then(|query| {
@@ -470,7 +477,7 @@ impl Dialect for QuorateDialect {
             return Some(parser.parse_identifier().map(Expr::Identifier));
         }
         let (op, precedence) = match parser.peek_token_ref().token {
-            Token::Word(_) if sees_negated_column(parser) => (UnaryOperator::Not, Precedence::UnaryNot),
+            Token::Word(_) if peek_negated_column(parser) => (UnaryOperator::Not, Precedence::UnaryNot),
             Token::Minus => (UnaryOperator::Minus, Precedence::AtTz),
             Token::Plus => (UnaryOperator::Plus, Precedence::AtTz),
             Token::Tilde => (UnaryOperator::BitwiseNot, Precedence::PgOther),
@@ -499,7 +506,7 @@ impl Dialect for QuorateDialect {
             parser.advance_token();
             return Some(Ok(Expr::IsNull(Box::new(expr.deep_copy()))));
         }
-        if sees_at_local(parser) {
+        if peek_at_local(parser) {
             return Some(Ok(at_local(parser, expr)));
         }
         if let Some(quantified) = quantified_operator(parser, expr) {
@@ -510,7 +517,7 @@ impl Dialect for QuorateDialect {
         if matches!(&parser.peek_nth_token_ref(word).token, Token::Word(word) if word.keyword == Keyword::IN)
             && is_parenthesis(parser, word + 1)
             && is_parenthesis(parser, word + 2)
-            && self.behind_parentheses(parser, word + 2) == Behind::Other
+            && self.peek_after_parentheses(parser, word + 2) == AfterParentheses::Other
         {
             (0..word + 2).for_each(|_| parser.advance_token());
             let list = parser.parse_comma_separated(Parser::parse_expr);
@@ -523,7 +530,7 @@ impl Dialect for QuorateDialect {
     }
 
     fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
-        if string_calls::sees_similar_clause(parser) || sees_operator_as_alias(parser) {
+        if string_calls::peek_similar_clause(parser) || peek_operator_as_alias(parser) {
             return Some(Ok(self.prec_unknown()));
         }
         if super::json_members::is_separator(&parser.peek_token_ref().token) {
@@ -535,7 +542,7 @@ impl Dialect for QuorateDialect {
         if parser.peek_token_ref().token == Token::AtSign {
             return Some(Ok(self.prec_value(Precedence::PgOther)));
         }
-        if sees_at_local(parser) {
+        if peek_at_local(parser) {
             return Some(Ok(self.prec_value(Precedence::AtTz)));
         }
         self.postgresql.get_next_precedence(parser)

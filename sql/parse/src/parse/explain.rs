@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::statement::Statement;
-use super::{Reader, Stop, is_word};
+use super::{ParseError, Reader, is_word};
 use crate::error::{Error, SqlState};
 
 /// EXPLAIN.
@@ -45,20 +45,20 @@ pub enum ExplainFormat {
 
 impl Reader<'_> {
     /// EXPLAIN, its first word already read.
-    pub(super) fn explain(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, Stop> {
+    pub(super) fn explain(&mut self, tokens: &[TokenWithSpan]) -> Result<Statement, ParseError> {
         let options = self.explain_options()?;
-        let may_hold_query = ["CREATE", "DECLARE", "REFRESH", "SELECT"].iter().any(|word| self.sees(word));
+        let may_hold_query = ["CREATE", "DECLARE", "REFRESH", "SELECT"].iter().any(|word| self.peek_word(word));
         let statement = self.inner_statement(tokens)?;
-        if may_hold_query && !statement.is_about_rows() {
+        if may_hold_query && !statement.is_query_or_dml() {
             return Err(Error::unsupported("EXPLAIN of this statement", "Explain the query that it contains.").into());
         }
-        if !statement.is_about_rows() && !matches!(statement, Statement::Execute { .. }) {
+        if !statement.is_query_or_dml() && !matches!(statement, Statement::Execute { .. }) {
             return Err(Error::syntax("EXPLAIN takes a query, INSERT, UPDATE, DELETE or EXECUTE").into());
         }
         Ok(Statement::Explain(Explain { options, statement: Arc::new(statement) }))
     }
 
-    fn explain_options(&mut self) -> Result<ExplainOptions, Stop> {
+    fn explain_options(&mut self) -> Result<ExplainOptions, ParseError> {
         let (mut analyze, mut verbose, mut costs, mut format) = (false, false, true, ExplainFormat::Text);
         let (mut timing, mut summary) = (true, None);
         let second = self.parser.peek_nth_token_ref(1);

@@ -6,7 +6,7 @@ use sqlparser::tokenizer::Token;
 use super::ddl::{
     AccessMethod, Change, Ddl, IndexDefinition, IndexElement, IndexMethod, Indexed, Names, Rule, option_list,
 };
-use super::{Reader, Stop, fold, stored};
+use super::{ParseError, Reader, fold, stored};
 use crate::error::{Error, SqlState};
 
 /// The options of the operator classes that have any.
@@ -14,12 +14,12 @@ const CLASS_OPTIONS: &[&str] = &["false_positive_rate", "n_distinct_per_range", 
 
 impl Reader<'_> {
     /// `[GLOBAL] [UNIQUE] INDEX …`, behind CREATE.
-    pub(super) fn create_index(&mut self) -> Result<Ddl, Stop> {
+    pub(super) fn create_index(&mut self) -> Result<Ddl, ParseError> {
         let (global, unique) = (self.word("GLOBAL"), self.word("UNIQUE"));
         self.expect_word("INDEX")?;
         let concurrently = self.word("CONCURRENTLY");
         let if_not_exists = self.words(&["IF", "NOT", "EXISTS"]);
-        let name = (if_not_exists || !self.sees("ON")).then(|| self.identifier()).transpose()?;
+        let name = (if_not_exists || !self.peek_word("ON")).then(|| self.identifier()).transpose()?;
         self.expect_word("ON")?;
         let only = self.word("ONLY");
         let table = self.table_name()?;
@@ -39,7 +39,7 @@ impl Reader<'_> {
     }
 
     /// The rest of a constraint that begins with EXCLUDE.
-    pub(super) fn exclusion(&mut self) -> Result<Rule, Stop> {
+    pub(super) fn exclusion(&mut self) -> Result<Rule, ParseError> {
         let kind = if self.word("USING") { self.index_method()? } else { AccessMethod::Btree };
         let element = |reader: &mut Self| Ok((reader.index_element()?, reader.exclusion_operator()?));
         let (keys, operators) = self.in_parentheses(|reader| reader.list(element))?.into_iter().unzip();
@@ -51,7 +51,7 @@ impl Reader<'_> {
     }
 
     /// `WITH op` or `WITH OPERATOR(schema.op)`
-    fn exclusion_operator(&mut self) -> Result<String, Stop> {
+    fn exclusion_operator(&mut self) -> Result<String, ParseError> {
         let symbol = |reader: &mut Self| {
             if reader.parser.peek_nth_token_ref(1).token == Token::Period {
                 reader.identifier()?;
@@ -68,7 +68,7 @@ impl Reader<'_> {
         if self.word("OPERATOR") { self.in_parentheses(symbol) } else { symbol(self) }
     }
 
-    fn index_method(&mut self) -> Result<AccessMethod, Stop> {
+    fn index_method(&mut self) -> Result<AccessMethod, ParseError> {
         let name = self.identifier()?;
         AccessMethod::ALL.into_iter().find(|method| method.name() == name).ok_or_else(|| {
             let names = AccessMethod::ALL.map(AccessMethod::name).join(", ");
@@ -79,7 +79,7 @@ impl Reader<'_> {
     }
 
     /// `[WITH (name [= value], …)]`. Returns the parameters that the catalog keeps.
-    fn index_parameters(&mut self, method: AccessMethod) -> Result<Vec<(String, String)>, Stop> {
+    fn index_parameters(&mut self, method: AccessMethod) -> Result<Vec<(String, String)>, ParseError> {
         let known: &[&str] = match method {
             AccessMethod::Btree | AccessMethod::Hash => return self.storage_parameters().map(|()| Vec::new()),
             AccessMethod::Gist => &["buffering", "fillfactor"],
@@ -92,7 +92,7 @@ impl Reader<'_> {
         if self.word("WITH") { self.index_options(known) } else { Ok(Vec::new()) }
     }
 
-    fn index_options(&mut self, known: &[&str]) -> Result<Vec<(String, String)>, Stop> {
+    fn index_options(&mut self, known: &[&str]) -> Result<Vec<(String, String)>, ParseError> {
         let option = |reader: &mut Self| {
             let name = reader.identifier()?;
             if !known.contains(&name.as_str()) {
@@ -105,13 +105,13 @@ impl Reader<'_> {
         self.in_parentheses(|reader| reader.list(option))
     }
 
-    pub(super) fn index_elements(&mut self) -> Result<Vec<IndexElement>, Stop> {
+    pub(super) fn index_elements(&mut self) -> Result<Vec<IndexElement>, ParseError> {
         self.in_parentheses(|reader| reader.list(Self::index_element))
     }
 
-    pub(super) fn index_element(&mut self) -> Result<IndexElement, Stop> {
+    pub(super) fn index_element(&mut self) -> Result<IndexElement, ParseError> {
         let is_call = matches!(self.parser.peek_nth_token_ref(1).token, Token::LParen | Token::Period);
-        let indexed = if is_call || self.sees_parenthesis() {
+        let indexed = if is_call || self.peek_parenthesis() {
             let mut expr = self.parser.parse_expr()?;
             while let ast::Expr::Nested(inner) = expr {
                 expr = *inner;
@@ -125,9 +125,9 @@ impl Reader<'_> {
         };
         let collation = self.collation()?;
         let has_class = matches!(self.parser.peek_token_ref().token, Token::Word(_))
-            && !["ASC", "DESC", "NULLS", "WITH"].iter().any(|word| self.sees(word));
+            && !["ASC", "DESC", "NULLS", "WITH"].iter().any(|word| self.peek_word(word));
         let mut class = has_class.then(|| self.table_name()).transpose()?.map(|class| class.name);
-        if let Some(class) = class.as_mut().filter(|_| self.sees_parenthesis()) {
+        if let Some(class) = class.as_mut().filter(|_| self.peek_parenthesis()) {
             *class = format!("{class} {}", option_list(&self.index_options(CLASS_OPTIONS)?));
         }
         let descending = !self.word("ASC") && self.word("DESC");
@@ -135,7 +135,7 @@ impl Reader<'_> {
         Ok(IndexElement { indexed, collation, class, descending, nulls_first })
     }
 
-    pub(super) fn include(&mut self) -> Result<Names, Stop> {
+    pub(super) fn include(&mut self) -> Result<Names, ParseError> {
         if self.word("INCLUDE") { self.names_in_parentheses() } else { Ok(Names::new()) }
     }
 
@@ -143,7 +143,7 @@ impl Reader<'_> {
         !self.words(&["NULLS", "DISTINCT"]) && self.words(&["NULLS", "NOT", "DISTINCT"])
     }
 
-    pub(super) fn predicate(&mut self) -> Result<Option<String>, Stop> {
+    pub(super) fn predicate(&mut self) -> Result<Option<String>, ParseError> {
         self.word("WHERE").then(|| self.stored_expression()).transpose()
     }
 }

@@ -5,7 +5,7 @@ use sqlparser::ast;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::ddl::IndexDefinition;
-use super::{Reader, Statement, Stop, is_word};
+use super::{ParseError, Reader, Statement, is_word};
 
 /// INSERT.
 #[derive(Clone, Debug)]
@@ -26,7 +26,7 @@ fn find(tokens: &[TokenWithSpan], words: &[&str]) -> Option<usize> {
 
 impl Reader<'_> {
     /// INSERT, nothing read yet.
-    pub(super) fn insert(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn insert(&mut self) -> Result<Statement, ParseError> {
         let read = self.parser.index();
         let mut tokens = self.replace_tokens(Vec::new());
         tokens.drain(..read);
@@ -40,7 +40,7 @@ impl Reader<'_> {
                 predicate: self.predicate()?,
                 ..Default::default()
             });
-            if !self.sees("DO") {
+            if !self.peek_word("DO") {
                 return self.unexpected();
             }
             tokens.drain(start..start + self.parser.index());

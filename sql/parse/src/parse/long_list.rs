@@ -20,7 +20,9 @@ use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan};
 
 use self::chunks::ListKind;
 use super::dialect::QuorateDialect;
-use super::{MAX_NESTING, Positions, START, check, compat, grammar_error, prepare, qualified, tokenize, unexpected};
+use super::{
+    MAX_NESTING, Positions, START, compat, grammar_error, preprocess, qualified, token_checks, tokenize, unexpected,
+};
 use crate::error::Error;
 
 /// Shorter texts are tokenized whole, which saves parsing their lists twice.
@@ -40,7 +42,7 @@ pub(super) fn tokens(text: &str, positions: &Positions, database: Option<&str>) 
     }
     let (mut tokens, mut done, mut location) = (Vec::new(), 0, START);
     for (range, kind) in chunks::find(text) {
-        quorate_budget::step_aside_if_long();
+        quorate_budget::offload_if_long();
         let (before, chunk) = (&text[done..range.start], &text[range.clone()]);
         let ordinary = tokenize(before, location, positions)?;
         quorate_budget::admit(size_of_val(&ordinary[..]))?;
@@ -120,8 +122,8 @@ fn parse_chunk<T>(
 ) -> Result<Vec<T>, Error> {
     let mut tokens = Vec::with_capacity(written.len());
     written.into_iter().for_each(|token| compat::append(&mut tokens, token));
-    prepare(&mut tokens)?;
-    if let Some(word) = check::misplaced_word(&tokens) {
+    preprocess(&mut tokens)?;
+    if let Some(word) = token_checks::misplaced_word(&tokens) {
         return Err(unexpected(word, positions));
     }
     let dialect = QuorateDialect::new(tokens.len());
@@ -200,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_list_yields_what_its_items_parse_to_alone() {
+    fn chunked_list_items_parse_like_single_items() {
         let alone: Vec<Expr> = VALUES.iter().map(|value| selected(&format!("SELECT {value}"))).collect();
         for seed in 0..3 {
             let mut random = StdRng::seed_from_u64(seed);
@@ -229,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn positions_are_those_of_the_whole_text() {
+    fn chunk_positions_refer_to_the_whole_text() {
         let many = "('ä', 1),\n".repeat(20_000);
         let text = format!("VALUES {many}(0, here), {many}(0, 0)");
         let SetExpr::Values(values) = *query(&text).body else { panic!() };

@@ -4,7 +4,7 @@
 use sqlparser::ast::{self, InsertOverriding};
 use sqlparser::parser::Parser;
 
-use super::{Reader, Statement, Stop};
+use super::{ParseError, Reader, Statement};
 use crate::error::Error;
 
 /// MERGE.
@@ -141,7 +141,7 @@ impl Merge {
 
 impl Reader<'_> {
     /// MERGE, nothing read yet.
-    pub(super) fn merge(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn merge(&mut self) -> Result<Statement, ParseError> {
         self.expect_word("MERGE")?;
         self.expect_word("INTO")?;
         let target = ast::TableWithJoins { relation: self.parser.parse_table_factor()?, joins: Vec::new() };
@@ -150,7 +150,7 @@ impl Reader<'_> {
         self.expect_word("ON")?;
         let on = self.parser.parse_expr()?;
         let mut clauses: Vec<MergeClause> = Vec::new();
-        while clauses.is_empty() || self.sees("WHEN") {
+        while clauses.is_empty() || self.peek_word("WHEN") {
             add_clause(&mut clauses, self.merge_clause()?)?;
         }
         let returning =
@@ -158,7 +158,7 @@ impl Reader<'_> {
         Ok(Statement::Merge(Box::new(Merge { target, source, on, clauses, returning })))
     }
 
-    fn merge_clause(&mut self) -> Result<MergeClause, Stop> {
+    fn merge_clause(&mut self) -> Result<MergeClause, ParseError> {
         self.expect_word("WHEN")?;
         let is_negated = self.word("NOT");
         self.expect_word("MATCHED")?;
@@ -187,12 +187,12 @@ impl Reader<'_> {
         Ok(MergeClause { rows, condition, action })
     }
 
-    fn merge_insert(&mut self) -> Result<MergeAction, Stop> {
+    fn merge_insert(&mut self) -> Result<MergeAction, ParseError> {
         if self.words(&["DEFAULT", "VALUES"]) {
             return Ok(MergeAction::Insert { columns: Vec::new(), overriding: None, values: None });
         }
         let mut columns = Vec::new();
-        if self.sees_parenthesis() {
+        if self.peek_parenthesis() {
             columns = self.in_parentheses(|reader| reader.list(|it| Ok(it.parser.parse_object_name(false)?)))?;
         }
         let overriding = if self.words(&["OVERRIDING", "SYSTEM", "VALUE"]) {

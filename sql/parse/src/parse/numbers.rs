@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use super::strings::{is_of_word, lexemes};
+use super::strings::{is_word_byte, lexemes};
 use crate::error::{Error, SqlState};
 
 /// The conversion takes quadratic time.
@@ -28,7 +28,7 @@ fn ends_inside_number(text: &str) -> bool {
     let Some(mantissa) = text.strip_suffix(['+', '-']).and_then(|rest| rest.strip_suffix(['e', 'E'])) else {
         return text.ends_with('.');
     };
-    let word = mantissa.trim_end_matches('.').bytes().rev().take_while(|byte| is_of_word(*byte));
+    let word = mantissa.trim_end_matches('.').bytes().rev().take_while(|byte| is_word_byte(*byte));
     word.last().is_some_and(|first| first.is_ascii_digit())
 }
 
@@ -62,7 +62,7 @@ pub(super) fn to_decimal(text: Cow<'_, str>) -> Result<Cow<'_, str>, Error> {
     for start in lexemes(&text).map(|lexeme| lexeme.start) {
         let Some(radix) = radix(&text.as_bytes()[start..]) else { continue };
         let (before, rest) = text.split_at(start);
-        let literal = &rest[..rest.bytes().take_while(|byte| is_of_word(*byte)).count()];
+        let literal = &rest[..rest.bytes().take_while(|byte| is_word_byte(*byte)).count()];
         let position = || before.chars().count() as u32 + 1;
         if literal.len() - 2 > MAX_DIGITS {
             let message = format!("a non-decimal integer can have at most {MAX_DIGITS} digits");

@@ -171,16 +171,16 @@ impl<'a> BodyParser<'a> {
     }
 
     /// Whether an unquoted word, in any case, or a punctuation mark comes next.
-    fn sees(&self, text: &str) -> bool {
+    fn peek_is(&self, text: &str) -> bool {
         self.peek().is(text)
     }
 
-    fn sees_any(&self, texts: &[&str]) -> bool {
-        texts.iter().any(|text| self.sees(text))
+    fn peek_is_any(&self, texts: &[&str]) -> bool {
+        texts.iter().any(|text| self.peek_is(text))
     }
 
     fn eat(&mut self, text: &str) -> bool {
-        let found = self.sees(text);
+        let found = self.peek_is(text);
         self.next += usize::from(found);
         found
     }
@@ -214,12 +214,12 @@ impl<'a> BodyParser<'a> {
         Error::syntax(message).at(self.position())
     }
 
-    fn sees_name(&self) -> bool {
-        matches!(self.peek().kind, Kind::Name(_)) && !self.sees_any(RESERVED)
+    fn peek_name(&self) -> bool {
+        matches!(self.peek().kind, Kind::Name(_)) && !self.peek_is_any(RESERVED)
     }
 
     fn name(&mut self) -> Result<String, Error> {
-        match self.peek().name().filter(|_| self.sees_name()).map(str::to_owned) {
+        match self.peek().name().filter(|_| self.peek_name()).map(str::to_owned) {
             Some(name) => {
                 self.next += 1;
                 Ok(name)
@@ -231,7 +231,7 @@ impl<'a> BodyParser<'a> {
     /// The parts of the dotted name that comes next, without consuming it. It has `2 * parts - 1` lexemes.
     fn dotted_name(&self) -> Vec<&str> {
         let mut parts = Vec::new();
-        while let Some(part) = self.ahead(2 * parts.len()).name().filter(|_| self.sees_name()) {
+        while let Some(part) = self.ahead(2 * parts.len()).name().filter(|_| self.peek_name()) {
             parts.push(part);
             if !self.ahead(2 * parts.len() - 1).is(".") {
                 break;
@@ -247,7 +247,7 @@ impl<'a> BodyParser<'a> {
     }
 
     /// The variable that the whole next name stands for, and the number of its lexemes.
-    fn sees_variable(&self) -> Option<(Slot, usize)> {
+    fn peek_variable(&self) -> Option<(Slot, usize)> {
         let parts = self.dotted_name();
         self.resolve(&parts).filter(|(_, used)| *used == parts.len()).map(|(slot, used)| (slot, 2 * used - 1))
     }

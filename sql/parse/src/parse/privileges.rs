@@ -7,7 +7,7 @@ use sqlparser::tokenizer::Token;
 
 use super::ddl::{Change, Ddl, RoutineKind, RoutineName, TypeName};
 use super::roles::RoleName;
-use super::{Reader, Statement, Stop, TableName};
+use super::{ParseError, Reader, Statement, TableName};
 use crate::error::{Error, SqlState};
 
 /// A set of privileges. Stored in the catalog.
@@ -65,7 +65,7 @@ impl Privileges {
         self.0 & others.0 != 0
     }
 
-    pub fn among(self, others: Privileges) -> Privileges {
+    pub fn intersection(self, others: Privileges) -> Privileges {
         Privileges(self.0 & others.0)
     }
 
@@ -139,7 +139,7 @@ impl ObjectKind {
     }
 
     /// Those that were written for it, `None` for ALL. Errors: 0LP01.
-    pub fn admit(self, written: Option<Privileges>) -> Result<Privileges, Error> {
+    pub fn validate_privileges(self, written: Option<Privileges>) -> Result<Privileges, Error> {
         let written = written.unwrap_or(self.privileges());
         written.without(self.valid_privileges()).names().next().map_or(Ok(written), |(name, _)| {
             let message = format!("invalid privilege type {name} for {}", self.word());
@@ -152,13 +152,13 @@ impl ObjectKind {
 #[derive(Clone, Debug)]
 pub struct Grant {
     /// GRANT.
-    pub gives: bool,
+    pub is_grant: bool,
     /// `None` for ALL; each with its columns, if any are named.
     pub privileges: Vec<(Option<Privileges>, Vec<String>)>,
     pub on: Objects,
     pub grantees: Vec<RoleName>,
     /// WITH GRANT OPTION, or GRANT OPTION FOR in a REVOKE.
-    pub of_option: bool,
+    pub grant_option: bool,
     pub granted_by: Option<RoleName>,
     pub cascade: bool,
 }
@@ -183,7 +183,7 @@ pub enum Objects {
 
 /// What gets another owner.
 #[derive(Clone, Debug)]
-pub enum Owned {
+pub enum OwnerTarget {
     Relation {
         name: TableName,
         if_exists: bool,
@@ -200,17 +200,17 @@ pub(super) fn ddl(tag: &'static str, change: Change) -> Statement {
 
 impl Reader<'_> {
     /// GRANT or REVOKE, its first word already read.
-    pub(super) fn grant(&mut self, gives: bool) -> Result<Statement, Stop> {
+    pub(super) fn grant(&mut self, is_grant: bool) -> Result<Statement, ParseError> {
         let ahead = (self.parser.index()..).map(|at| self.parser.token_at(at));
         if !ahead.take_while(|token| token.token != Token::EOF).any(|token| super::is_word(token, "ON")) {
-            return self.membership(gives);
+            return self.membership(is_grant);
         }
-        let grant = self.privileges_on(gives, Self::objects)?;
-        Ok(ddl(if gives { "GRANT" } else { "REVOKE" }, Change::Grant(grant)))
+        let grant = self.privileges_on(is_grant, Self::objects)?;
+        Ok(ddl(if is_grant { "GRANT" } else { "REVOKE" }, Change::Grant(grant)))
     }
 
     /// What follows ALTER DEFAULT PRIVILEGES.
-    pub(super) fn default_privileges(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn default_privileges(&mut self) -> Result<Statement, ParseError> {
         let (mut of, mut schemas) = (vec![RoleName::Current], Vec::new());
         loop {
             if self.words(&["FOR", "ROLE"]) || self.words(&["FOR", "USER"]) {
@@ -221,11 +221,11 @@ impl Reader<'_> {
                 break;
             }
         }
-        let gives = self.word("GRANT");
-        if !gives {
+        let is_grant = self.word("GRANT");
+        if !is_grant {
             self.expect_word("REVOKE")?;
         }
-        let grant = self.privileges_on(gives, |reader| {
+        let grant = self.privileges_on(is_grant, |reader| {
             if !reader.word("SCHEMAS") {
                 return Ok(reader.plural_kind()?.map_or(Objects::Nothing, |kind| Objects::Future(kind, of, schemas)));
             }
@@ -239,38 +239,38 @@ impl Reader<'_> {
     }
 
     /// What follows REASSIGN.
-    pub(super) fn reassign_owned(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn reassign_owned(&mut self) -> Result<Statement, ParseError> {
         ["OWNED", "BY"].iter().try_for_each(|word| self.expect_word(word))?;
         let from = self.list(Self::role_name)?;
         self.expect_word("TO")?;
-        Ok(ddl("REASSIGN OWNED", Change::Owner(Owned::By(from), self.role_name()?)))
+        Ok(ddl("REASSIGN OWNED", Change::Owner(OwnerTarget::By(from), self.role_name()?)))
     }
 
     /// What follows DROP OWNED BY.
-    pub(super) fn drop_owned(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn drop_owned(&mut self) -> Result<Statement, ParseError> {
         Ok(ddl("DROP OWNED", Change::DropOwned { roles: self.list(Self::role_name)?, cascade: self.cascade() }))
     }
 
     fn privileges_on(
         &mut self,
-        gives: bool,
-        objects: impl FnOnce(&mut Self) -> Result<Objects, Stop>,
-    ) -> Result<Grant, Stop> {
-        let mut of_option = !gives && self.words(&["GRANT", "OPTION", "FOR"]);
+        is_grant: bool,
+        objects: impl FnOnce(&mut Self) -> Result<Objects, ParseError>,
+    ) -> Result<Grant, ParseError> {
+        let mut grant_option = !is_grant && self.words(&["GRANT", "OPTION", "FOR"]);
         let privileges = self.list(Self::privilege)?;
         self.expect_word("ON")?;
         let on = objects(self)?;
-        self.expect_word(if gives { "TO" } else { "FROM" })?;
+        self.expect_word(if is_grant { "TO" } else { "FROM" })?;
         let grantees = self.list(|reader| {
             reader.word("GROUP");
             reader.role_name()
         })?;
-        of_option |= gives && self.words(&["WITH", "GRANT", "OPTION"]);
+        grant_option |= is_grant && self.words(&["WITH", "GRANT", "OPTION"]);
         let granted_by = self.words(&["GRANTED", "BY"]).then(|| self.role_name()).transpose()?;
-        Ok(Grant { gives, privileges, on, grantees, of_option, granted_by, cascade: !gives && self.cascade() })
+        Ok(Grant { is_grant, privileges, on, grantees, grant_option, granted_by, cascade: !is_grant && self.cascade() })
     }
 
-    fn privilege(&mut self) -> Result<(Option<Privileges>, Vec<String>), Stop> {
+    fn privilege(&mut self) -> Result<(Option<Privileges>, Vec<String>), ParseError> {
         let mut privilege = None;
         if self.word("ALL") {
             self.word("PRIVILEGES");
@@ -279,11 +279,11 @@ impl Reader<'_> {
             let unknown = || Error::syntax(format!("unrecognized privilege type \"{word}\""));
             privilege = Some(Privileges::named(&word).ok_or_else(unknown)?);
         }
-        let columns = self.sees_parenthesis().then(|| self.in_parentheses(|reader| reader.list(Self::identifier)));
+        let columns = self.peek_parenthesis().then(|| self.in_parentheses(|reader| reader.list(Self::identifier)));
         Ok((privilege, columns.transpose()?.unwrap_or_default()))
     }
 
-    fn objects(&mut self) -> Result<Objects, Stop> {
+    fn objects(&mut self) -> Result<Objects, ParseError> {
         const OTHERS: [&str; 2] = ["LANGUAGE", "TABLESPACE"];
         // A table may be called so.
         let is_kind = ["TO", "FROM"].iter().all(|word| !super::is_word(self.parser.peek_nth_token_ref(1), word))
@@ -291,7 +291,7 @@ impl Reader<'_> {
         if is_kind && self.word("ALL") {
             let routines = [("FUNCTIONS", RoutineKind::Function), ("PROCEDURES", RoutineKind::Procedure)]
                 .into_iter()
-                .find_map(|(word, kind)| self.sees(word).then_some(kind));
+                .find_map(|(word, kind)| self.peek_word(word).then_some(kind));
             let kind = self.plural_kind()?;
             ["IN", "SCHEMA"].iter().try_for_each(|word| self.expect_word(word))?;
             let schemas = self.list(Self::identifier)?;
@@ -300,17 +300,17 @@ impl Reader<'_> {
                 Some(kind) => Objects::All(kind, schemas),
                 None => Objects::Nothing,
             })
-        } else if is_kind && self.sees_routine() && !self.sees("OPERATOR") {
+        } else if is_kind && self.peek_routine() && !self.peek_word("OPERATOR") {
             let kind = self.routine_kind();
             self.list(|reader| reader.routine_name(kind)).map(Objects::Routines)
         } else if is_kind && self.word("SCHEMA") {
             self.list(Self::identifier).map(Objects::Schemas)
         } else if is_kind && self.word("DATABASE") {
             self.identifier().map(Objects::Database)
-        } else if is_kind && (self.sees("TYPE") || self.sees("DOMAIN")) {
+        } else if is_kind && (self.peek_word("TYPE") || self.peek_word("DOMAIN")) {
             let is_domain = !self.word("TYPE") && self.word("DOMAIN");
             self.list(|reader| reader.type_name(is_domain)).map(Objects::Types)
-        } else if let Some(other) = OTHERS.iter().find(|word| is_kind && self.sees(word)) {
+        } else if let Some(other) = OTHERS.iter().find(|word| is_kind && self.peek_word(word)) {
             Err(Error::unsupported(
                 format_args!("a privilege on a {}", other.to_lowercase()),
                 "Only built-in objects of this kind exist, and every role may use them.",
@@ -322,7 +322,7 @@ impl Reader<'_> {
         }
     }
 
-    fn plural_kind(&mut self) -> Result<Option<ObjectKind>, Stop> {
+    fn plural_kind(&mut self) -> Result<Option<ObjectKind>, ParseError> {
         if self.word("TABLES") {
             Ok(Some(ObjectKind::Table))
         } else if self.word("SEQUENCES") {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::strings::{BLOT, join_lines, text_of};
+use super::strings::{GAP_FILLER, join_lines, text_of};
 use super::{Positions, START, is_word, tokenize};
 use crate::error::Error;
 use crate::keywords::quote_ident;
@@ -94,7 +94,7 @@ fn with_tokens(text: &str, edit: &mut Editing<'_>) -> Result<String, Error> {
         next = start + replaced;
     }
     result.extend(characters);
-    result.retain(|character| character != BLOT);
+    result.retain(|character| character != GAP_FILLER);
     Ok(result)
 }
 
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_names_change() {
+    fn qualifying_changes_only_names() {
         let text = "select 'ä', f(nextval('s'), 's'::regclass, 's') -- t\nfrom t";
         let schemas = BTreeMap::from([(13, "a".to_owned()), (59, "B".to_owned())]);
         assert_eq!(

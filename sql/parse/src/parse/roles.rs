@@ -3,7 +3,7 @@
 use sqlparser::tokenizer::Token;
 
 use super::strings::text_of;
-use super::{Reader, Statement, Stop};
+use super::{ParseError, Reader, Statement};
 use crate::error::{Error, SqlState};
 
 /// What a password is checked by: `SCRAM-SHA-256$iterations:salt$stored key:server key`. No log shows it.
@@ -80,7 +80,7 @@ pub enum RoleChange {
     },
     /// GRANT or REVOKE. With `admin`, REVOKE takes away only the option.
     Membership {
-        gives: bool,
+        is_grant: bool,
         roles: Vec<String>,
         members: Vec<RoleName>,
         admin: bool,
@@ -111,7 +111,7 @@ fn statement(tag: &'static str, change: RoleChange) -> Statement {
 }
 
 impl Reader<'_> {
-    pub(super) fn role_name(&mut self) -> Result<RoleName, Stop> {
+    pub(super) fn role_name(&mut self) -> Result<RoleName, ParseError> {
         Ok(if self.word("CURRENT_USER") || self.word("CURRENT_ROLE") {
             RoleName::Current
         } else if self.word("SESSION_USER") {
@@ -122,8 +122,8 @@ impl Reader<'_> {
     }
 
     /// What follows CREATE.
-    pub(super) fn create_role(&mut self) -> Result<Statement, Stop> {
-        let is_user = self.sees("USER");
+    pub(super) fn create_role(&mut self) -> Result<Statement, ParseError> {
+        let is_user = self.peek_word("USER");
         self.parser.next_token();
         let (name, mut options) = (self.identifier()?, self.role_options(true)?);
         if name.starts_with("pg_") || ["public", "none", ""].contains(&&*name) {
@@ -134,8 +134,8 @@ impl Reader<'_> {
     }
 
     /// What follows the name in ALTER ROLE.
-    pub(super) fn alter_role(&mut self, name: RoleName) -> Result<Statement, Stop> {
-        if self.sees("RENAME") {
+    pub(super) fn alter_role(&mut self, name: RoleName) -> Result<Statement, ParseError> {
+        if self.peek_word("RENAME") {
             return Err(Error::unsupported(
                 "renaming a role",
                 "Create a new role, and transfer the objects with REASSIGN OWNED.",
@@ -146,33 +146,33 @@ impl Reader<'_> {
     }
 
     /// What follows DROP.
-    pub(super) fn drop_role(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn drop_role(&mut self) -> Result<Statement, ParseError> {
         self.parser.next_token();
         let (if_exists, names) = (self.words(&["IF", "EXISTS"]), self.list(Self::identifier)?);
         Ok(statement("DROP ROLE", RoleChange::Drop { names, if_exists }))
     }
 
     /// What follows GRANT or REVOKE, of roles.
-    pub(super) fn membership(&mut self, gives: bool) -> Result<Statement, Stop> {
-        let only_option = !gives && self.words(&["ADMIN", "OPTION", "FOR"]);
+    pub(super) fn membership(&mut self, is_grant: bool) -> Result<Statement, ParseError> {
+        let only_option = !is_grant && self.words(&["ADMIN", "OPTION", "FOR"]);
         let roles = self.list(Self::identifier)?;
-        self.expect_word(if gives { "TO" } else { "FROM" })?;
+        self.expect_word(if is_grant { "TO" } else { "FROM" })?;
         let members = self.list(Self::role_name)?;
-        let admin = if gives { self.words(&["WITH", "ADMIN", "OPTION"]) } else { only_option };
+        let admin = if is_grant { self.words(&["WITH", "ADMIN", "OPTION"]) } else { only_option };
         // The grantor of a membership is not recorded.
         if self.words(&["GRANTED", "BY"]) {
             self.role_name()?;
         }
-        if !gives {
+        if !is_grant {
             self.cascade();
         }
         Ok(statement(
-            if gives { "GRANT ROLE" } else { "REVOKE ROLE" },
-            RoleChange::Membership { gives, roles, members, admin },
+            if is_grant { "GRANT ROLE" } else { "REVOKE ROLE" },
+            RoleChange::Membership { is_grant, roles, members, admin },
         ))
     }
 
-    fn role_options(&mut self, is_new: bool) -> Result<RoleOptions, Stop> {
+    fn role_options(&mut self, is_new: bool) -> Result<RoleOptions, ParseError> {
         let mut options = RoleOptions::default();
         self.word("WITH");
         while !self.at_end() {
@@ -186,9 +186,9 @@ impl Reader<'_> {
                 ("INHERIT", &mut options.inherits),
             ];
             if let Some((word, flag)) =
-                flags.into_iter().find(|(word, _)| self.sees(word) || self.sees(&format!("NO{word}")))
+                flags.into_iter().find(|(word, _)| self.peek_word(word) || self.peek_word(&format!("NO{word}")))
             {
-                if flag.replace(self.sees(word)).is_some() {
+                if flag.replace(self.peek_word(word)).is_some() {
                     return Err(Error::syntax("conflicting or redundant options").into());
                 }
                 self.parser.next_token();
@@ -198,8 +198,8 @@ impl Reader<'_> {
                 options.valid_until = Some(self.text()?);
             } else if is_new && (self.words(&["IN", "ROLE"]) || self.words(&["IN", "GROUP"])) {
                 options.in_roles.extend(self.list(Self::identifier)?);
-            } else if is_new && (self.sees("ROLE") || self.sees("ADMIN")) {
-                let admin = self.sees("ADMIN");
+            } else if is_new && (self.peek_word("ROLE") || self.peek_word("ADMIN")) {
+                let admin = self.peek_word("ADMIN");
                 self.parser.next_token();
                 options.members.extend(self.list(Self::role_name)?.into_iter().map(|member| (member, admin)));
             } else if self.words(&["CONNECTION", "LIMIT"]) {
@@ -222,7 +222,7 @@ impl Reader<'_> {
     }
 
     /// `None` for the empty one, as in PostgreSQL.
-    fn password(&mut self) -> Result<Option<Verifier>, Stop> {
+    fn password(&mut self) -> Result<Option<Verifier>, ParseError> {
         let token: Token = self.parser.next_token().token;
         // The usual error would quote it.
         let text = text_of(&token).ok_or_else(|| Error::syntax("the password must be a string in single quotes"))?;

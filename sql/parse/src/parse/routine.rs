@@ -10,7 +10,7 @@ use super::ddl::{
 };
 use super::strings::text_of;
 use super::type_references::{name_of, type_or_reference};
-use super::{Reader, SetValue, Statement, Stop, TableName, fold, is_word};
+use super::{ParseError, Reader, SetValue, Statement, TableName, fold, is_word};
 use crate::error::{Error, SqlState};
 
 const INVALID_FUNCTION_DEFINITION: SqlState = SqlState::new("42P13");
@@ -43,14 +43,14 @@ impl AtomicBody {
     }
 }
 
-fn set_once<T>(option: &mut Option<T>, value: T) -> Result<bool, Stop> {
+fn set_once<T>(option: &mut Option<T>, value: T) -> Result<bool, ParseError> {
     match option.replace(value) {
         Some(_) => Err(Error::syntax("conflicting or redundant options").into()),
         None => Ok(true),
     }
 }
 
-fn invalid(message: &str) -> Stop {
+fn invalid(message: &str) -> ParseError {
     Error::new(INVALID_FUNCTION_DEFINITION, message).into()
 }
 
@@ -66,26 +66,30 @@ fn language(name: &str) -> Result<Language, Error> {
 }
 
 impl Reader<'_> {
-    pub(super) fn sees_routine(&self) -> bool {
-        ["FUNCTION", "PROCEDURE", "ROUTINE", "AGGREGATE", "OPERATOR"].iter().any(|word| self.sees(word))
+    pub(super) fn peek_routine(&self) -> bool {
+        ["FUNCTION", "PROCEDURE", "ROUTINE", "AGGREGATE", "OPERATOR"].iter().any(|word| self.peek_word(word))
     }
 
     /// Consumes the word for a kind of routine, or ROUTINE.
     pub(super) fn routine_kind(&mut self) -> Option<RoutineKind> {
         let kind = [RoutineKind::Function, RoutineKind::Procedure, RoutineKind::Aggregate, RoutineKind::Operator]
             .into_iter()
-            .find(|kind| self.sees(kind.word()));
+            .find(|kind| self.peek_word(kind.word()));
         self.parser.next_token();
         kind
     }
 
     /// The rest of a statement that begins with `first`, at the kind of routine, with its command tag.
-    pub(super) fn routine_statement(&mut self, first: &str, or_replace: bool) -> Result<(&'static str, Change), Stop> {
-        if first == "CREATE" && self.sees("ROUTINE") {
+    pub(super) fn routine_statement(
+        &mut self,
+        first: &str,
+        or_replace: bool,
+    ) -> Result<(&'static str, Change), ParseError> {
+        if first == "CREATE" && self.peek_word("ROUTINE") {
             return self.unexpected();
         }
         let kind = self.routine_kind();
-        if kind == Some(RoutineKind::Operator) && (self.sees("CLASS") || self.sees("FAMILY")) {
+        if kind == Some(RoutineKind::Operator) && (self.peek_word("CLASS") || self.peek_word("FAMILY")) {
             return Err(Error::unsupported("a user-defined operator class or family", "").into());
         }
         let (tags, statement) = match (first, kind) {
@@ -122,7 +126,7 @@ impl Reader<'_> {
     }
 
     /// `[schema.]name`. Unlike a table, a routine may be named `left` or `like`.
-    pub(super) fn function_name(&mut self) -> Result<TableName, Stop> {
+    pub(super) fn function_name(&mut self) -> Result<TableName, ParseError> {
         let mut name = self.parser.parse_object_name(false)?;
         if let Some(ast::ObjectNamePart::Identifier(first)) = name.0.first_mut()
             && first.quote_style.is_none()
@@ -133,7 +137,7 @@ impl Reader<'_> {
         Ok(TableName::new(&name, self.positions)?)
     }
 
-    pub(super) fn routine_name(&mut self, kind: Option<RoutineKind>) -> Result<RoutineName, Stop> {
+    pub(super) fn routine_name(&mut self, kind: Option<RoutineKind>) -> Result<RoutineName, ParseError> {
         if kind == Some(RoutineKind::Operator) {
             return self.operator_name();
         }
@@ -141,7 +145,7 @@ impl Reader<'_> {
         if kind == Some(RoutineKind::Aggregate) {
             return Ok(RoutineName { name, kind, parameters: Some(self.aggregate_parameters()?) });
         }
-        let parameters = self.sees_parenthesis().then(|| self.optional_list(Self::parameter)).transpose()?;
+        let parameters = self.peek_parenthesis().then(|| self.optional_list(Self::parameter)).transpose()?;
         Ok(RoutineName { name, kind, parameters })
     }
 
@@ -158,13 +162,13 @@ impl Reader<'_> {
     }
 
     /// Whether a parameter's name comes next, and not its type.
-    fn sees_parameter_name(&mut self) -> bool {
+    fn peek_parameter_name(&mut self) -> bool {
         if !matches!(self.parser.peek_nth_token_ref(1).token, Token::Word(_)) {
             return false;
         }
         let start = self.parser.index();
         let is_type = self.parser.parse_data_type().is_ok()
-            && (self.sees("DEFAULT")
+            && (self.peek_word("DEFAULT")
                 || matches!(self.parser.peek_token_ref().token, Token::Comma | Token::RParen | Token::Eq));
         self.rewind(start);
         !is_type
@@ -176,14 +180,14 @@ impl Reader<'_> {
         }
     }
 
-    pub(super) fn parameter(&mut self) -> Result<ParameterDefinition, Stop> {
+    pub(super) fn parameter(&mut self) -> Result<ParameterDefinition, ParseError> {
         let mode = self.parameter_mode();
-        let name = self.sees_parameter_name().then(|| self.identifier()).transpose()?;
+        let name = self.peek_parameter_name().then(|| self.identifier()).transpose()?;
         let mode = mode.or_else(|| self.parameter_mode());
         Ok(ParameterDefinition { name, mode, ty: self.written_type()?, default: None })
     }
 
-    pub(super) fn written_type(&mut self) -> Result<WrittenType, Stop> {
+    pub(super) fn written_type(&mut self) -> Result<WrittenType, ParseError> {
         let start = self.parser.index();
         if let Ok(mut name) = self.parser.parse_object_name(false)
             && name.0.len() > 1
@@ -209,7 +213,7 @@ impl Reader<'_> {
         Ok(WrittenType::Named(ty))
     }
 
-    fn create_routine(&mut self, kind: RoutineKind, or_replace: bool) -> Result<CreateRoutine, Stop> {
+    fn create_routine(&mut self, kind: RoutineKind, or_replace: bool) -> Result<CreateRoutine, ParseError> {
         let name = self.function_name()?;
         let mut parameters = self.optional_list(|reader| {
             let parameter = reader.parameter()?;
@@ -246,7 +250,7 @@ impl Reader<'_> {
                 set_once(&mut written, self.language_name()?)?;
             } else if self.word("AS") {
                 set_once(&mut text, self.list(Self::string)?)?;
-            } else if self.sees("WINDOW") && kind == RoutineKind::Procedure {
+            } else if self.peek_word("WINDOW") && kind == RoutineKind::Procedure {
                 return Err(invalid("invalid attribute in procedure definition"));
             } else if !self.routine_option(&mut options)? {
                 break;
@@ -273,16 +277,16 @@ impl Reader<'_> {
         Ok(CreateRoutine { name, kind, or_replace, parameters, result, returns_set, language, body, options })
     }
 
-    fn language_name(&mut self) -> Result<String, Stop> {
+    fn language_name(&mut self) -> Result<String, ParseError> {
         if matches!(self.parser.peek_token_ref().token, Token::Word(_)) { self.identifier() } else { self.string() }
     }
 
-    fn string(&mut self) -> Result<String, Stop> {
+    fn string(&mut self) -> Result<String, ParseError> {
         if text_of(&self.parser.peek_token_ref().token).is_some() { self.text() } else { self.unexpected() }
     }
 
     /// `RETURN expression` or `BEGIN ATOMIC … END`, if one comes next.
-    fn standard_body(&mut self) -> Result<Option<RoutineBody>, Stop> {
+    fn standard_body(&mut self) -> Result<Option<RoutineBody>, ParseError> {
         if self.word("RETURN") {
             let start = self.position();
             self.parser.parse_expr()?;
@@ -309,7 +313,7 @@ impl Reader<'_> {
     }
 
     /// Reads an option if one comes next.
-    fn routine_option(&mut self, options: &mut RoutineOptions) -> Result<bool, Stop> {
+    fn routine_option(&mut self, options: &mut RoutineOptions) -> Result<bool, ParseError> {
         let volatilities = [
             ("IMMUTABLE", RoutineVolatility::Immutable),
             ("STABLE", RoutineVolatility::Stable),
@@ -348,7 +352,7 @@ impl Reader<'_> {
             options.settings.push(self.setting_clause()?);
             Ok(true)
         } else if let Some(word) =
-            ["WINDOW", "SUPPORT", "TRANSFORM", "DEPENDS"].into_iter().find(|word| self.sees(word))
+            ["WINDOW", "SUPPORT", "TRANSFORM", "DEPENDS"].into_iter().find(|word| self.peek_word(word))
         {
             Err(Error::unsupported(format_args!("the option {word} of a routine"), "").into())
         } else {
@@ -356,7 +360,7 @@ impl Reader<'_> {
         }
     }
 
-    pub(super) fn parallel(&mut self) -> Result<Parallel, Stop> {
+    pub(super) fn parallel(&mut self) -> Result<Parallel, ParseError> {
         Ok(match &self.identifier()?[..] {
             "safe" => Parallel::Safe,
             "restricted" => Parallel::Restricted,
@@ -365,12 +369,12 @@ impl Reader<'_> {
         })
     }
 
-    fn positive(&mut self, option: &str) -> Result<f32, Stop> {
+    fn positive(&mut self, option: &str) -> Result<f32, ParseError> {
         let number = self.setting_value()?.parse().ok().filter(|number: &f32| number.is_finite() && *number > 0.0);
         Ok(number.ok_or_else(|| Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("{option} must be positive")))?)
     }
 
-    fn setting_clause(&mut self) -> Result<SettingClause, Stop> {
+    fn setting_clause(&mut self) -> Result<SettingClause, ParseError> {
         let (start, name) = (self.parser.index(), self.setting_name()?);
         if self.words(&["FROM", "CURRENT"]) {
             return Ok(SettingClause::FromCurrent(name));
@@ -380,7 +384,7 @@ impl Reader<'_> {
         Ok(SettingClause::Set(name, value))
     }
 
-    fn routine_action(&mut self) -> Result<RoutineAction, Stop> {
+    fn routine_action(&mut self) -> Result<RoutineAction, ParseError> {
         Ok(if self.words(&["RENAME", "TO"]) {
             RoutineAction::Rename(self.identifier()?)
         } else if self.words(&["SET", "SCHEMA"]) {
@@ -399,7 +403,7 @@ impl Reader<'_> {
     }
 
     /// DO, its first word already read.
-    pub(super) fn do_block(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn do_block(&mut self) -> Result<Statement, ParseError> {
         let (mut written, mut body) = (None, None);
         while !self.at_end() {
             if self.word("LANGUAGE") {
@@ -420,7 +424,7 @@ impl Reader<'_> {
     }
 
     /// CALL, its first word already read.
-    pub(super) fn call(&mut self) -> Result<Statement, Stop> {
+    pub(super) fn call(&mut self) -> Result<Statement, ParseError> {
         let start = self.parser.index();
         if self.word("epoch_create") && self.parser.consume_tokens(&[Token::LParen, Token::RParen]) {
             return Ok(Statement::CreateEpoch);

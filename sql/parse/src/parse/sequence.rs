@@ -4,14 +4,14 @@ use sqlparser::tokenizer::Token;
 
 use super::data_type::data_type;
 use super::ddl::{Generated, SequenceOptions};
-use super::{Reader, Stop, TableName, fold};
+use super::{ParseError, Reader, TableName, fold};
 use crate::error::Error;
 use crate::format::{FormatSettings, decode_text};
 use crate::types::Type;
 
 impl Reader<'_> {
     /// `GENERATED {ALWAYS | BY DEFAULT} AS IDENTITY [(options)]`, if it comes next.
-    pub(super) fn identity(&mut self) -> Result<Option<(Generated, SequenceOptions)>, Stop> {
+    pub(super) fn identity(&mut self) -> Result<Option<(Generated, SequenceOptions)>, ParseError> {
         let generated = if self.words(&["GENERATED", "ALWAYS", "AS", "IDENTITY"]) {
             Generated::IdentityAlways
         } else if self.words(&["GENERATED", "BY", "DEFAULT", "AS", "IDENTITY"]) {
@@ -19,18 +19,18 @@ impl Reader<'_> {
         } else {
             return Ok(None);
         };
-        let options = self.sees_parenthesis().then(|| self.in_parentheses(Self::sequence_options)).transpose()?;
+        let options = self.peek_parenthesis().then(|| self.in_parentheses(Self::sequence_options)).transpose()?;
         Ok(Some((generated, options.unwrap_or_default())))
     }
 
-    pub(super) fn sequence_options(&mut self) -> Result<SequenceOptions, Stop> {
+    pub(super) fn sequence_options(&mut self) -> Result<SequenceOptions, ParseError> {
         let mut options = SequenceOptions::default();
         while self.sequence_option(&mut options)? {}
         Ok(options)
     }
 
     /// Reads one option, if one comes next.
-    pub(super) fn sequence_option(&mut self, options: &mut SequenceOptions) -> Result<bool, Stop> {
+    pub(super) fn sequence_option(&mut self, options: &mut SequenceOptions) -> Result<bool, ParseError> {
         let position = self.position();
         let repeated = if self.word("AS") {
             options.ty.replace(data_type(&self.parser.parse_data_type()?)?).is_some()
@@ -71,7 +71,7 @@ impl Reader<'_> {
         Ok(true)
     }
 
-    fn owner(&mut self) -> Result<Option<(TableName, String)>, Stop> {
+    fn owner(&mut self) -> Result<Option<(TableName, String)>, ParseError> {
         if self.word("NONE") {
             return Ok(None);
         }
@@ -84,7 +84,7 @@ impl Reader<'_> {
         }
     }
 
-    pub(super) fn bigint(&mut self) -> Result<i64, Stop> {
+    pub(super) fn bigint(&mut self) -> Result<i64, ParseError> {
         let negative = !self.parser.consume_token(&Token::Plus) && self.parser.consume_token(&Token::Minus);
         let Token::Number(digits, _) = &self.parser.peek_token_ref().token else { return self.unexpected() };
         let text = if negative { format!("-{digits}") } else { digits.clone() };

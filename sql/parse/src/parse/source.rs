@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use quorate_budget::Kept;
+use quorate_budget::RetainedMemory;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
@@ -16,13 +16,13 @@ const SHOWN_BYTES_MAX: usize = 1024;
 #[derive(Debug, Default)]
 pub struct Source {
     text: Box<str>,
-    is_cut: bool,
+    is_truncated: bool,
     /// The same for statements that differ only in constants, comments, blanks and the case of key words; within one process.
     pub fingerprint: u64,
     /// The statement calls `pg_export_snapshot`, for which the session has to act before anything is read.
     pub exports_snapshot: bool,
     /// The memory of its syntax tree.
-    pub(super) kept: Kept,
+    pub(super) memory_charge: RetainedMemory,
 }
 
 fn is_constant(token: &Token) -> bool {
@@ -49,7 +49,7 @@ impl Source {
         }
         let (shown, fingerprint) = (&text[..text.floor_char_boundary(SHOWN_BYTES_MAX)], hasher.finish());
         let mut source =
-            Source { text: shown.into(), is_cut: shown.len() < text.len(), fingerprint, ..Source::default() };
+            Source { text: shown.into(), is_truncated: shown.len() < text.len(), fingerprint, ..Source::default() };
         source.exports_snapshot = tokens.windows(2).any(|pair| match (&pair[0].token, &pair[1].token) {
             (Token::Word(name), Token::LParen) => name.value.eq_ignore_ascii_case("pg_export_snapshot"),
             _ => false,
@@ -57,7 +57,7 @@ impl Source {
         if tokens.iter().any(|token| super::is_word(token, "PASSWORD"))
             && !matches!(super::first_word(tokens), Keyword::SELECT | Keyword::INSERT | Keyword::UPDATE)
         {
-            (source.text, source.is_cut) = (source.normalised().into(), false);
+            (source.text, source.is_truncated) = (source.normalised().into(), false);
         }
         source
     }
@@ -87,20 +87,20 @@ impl Source {
             };
             written.expect("a string takes all");
         }
-        text.trim().to_owned() + if self.is_cut { " …" } else { "" }
+        text.trim().to_owned() + if self.is_truncated { " …" } else { "" }
     }
 }
 
 /// Finds the bytes of positions that are asked for in ascending order, in time that grows with the text.
-pub(super) struct Cutter<'a> {
+pub(super) struct TextSlicer<'a> {
     rest: &'a str,
     /// The position of its first character.
     position: u32,
 }
 
-impl<'a> Cutter<'a> {
-    pub(super) fn new(text: &'a str) -> Cutter<'a> {
-        Cutter { rest: text, position: 1 }
+impl<'a> TextSlicer<'a> {
+    pub(super) fn new(text: &'a str) -> TextSlicer<'a> {
+        TextSlicer { rest: text, position: 1 }
     }
 
     /// The text from the last position up to this one, or up to the end.
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_shown_of_a_constant_wherever_the_text_is_cut() {
+    fn normalized_text_hides_constants_at_any_truncation() {
         for blanks in 990..1024 {
             let text = format!("SELECT{}'ä7', $a$ä7$a$, E'ä\\'7', 777 /* 7 */", " ".repeat(blanks));
             let shown = parse(&text).expect("parses")[0].source.normalised();

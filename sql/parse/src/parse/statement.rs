@@ -147,15 +147,15 @@ pub enum Statement {
 
 impl Statement {
     /// Whether it is a query, INSERT, UPDATE or DELETE.
-    pub fn is_about_rows(&self) -> bool {
+    pub fn is_query_or_dml(&self) -> bool {
         use Statement::{Delete, Insert, Merge, Query, Update, With};
         matches!(self, Query(_) | Insert(_) | Update(_) | Delete(_) | Merge(_) | With(..))
     }
 
     /// Whether it may change what queries under way are about to read.
-    pub fn may_change(&self) -> bool {
+    pub fn may_write(&self) -> bool {
         if let Statement::Explain(explain) = self {
-            return explain.options.analyze && explain.statement.may_change();
+            return explain.options.analyze && explain.statement.may_write();
         }
         if let Statement::Query(query) = self {
             return super::has_modifying_cte(query);

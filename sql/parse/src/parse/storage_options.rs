@@ -2,7 +2,7 @@
 
 use sqlparser::tokenizer::Token;
 
-use super::{Reader, Stop};
+use super::{ParseError, Reader};
 use crate::error::{Error, SqlState};
 
 /// The storage parameters of tables and indexes.
@@ -43,25 +43,25 @@ const COLUMN_PARAMETERS: &[&str] = &["n_distinct", "n_distinct_inherited"];
 /// Names with their new values; `None` resets one.
 type OptionChanges = Vec<(String, Option<String>)>;
 
-fn invalid(message: String) -> Stop {
+fn invalid(message: String) -> ParseError {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, message).into()
 }
 
 impl Reader<'_> {
     /// `[WITH (name [= value], …)]`, discarded.
-    pub(super) fn storage_parameters(&mut self) -> Result<(), Stop> {
+    pub(super) fn storage_parameters(&mut self) -> Result<(), ParseError> {
         self.table_parameters().map(drop)
     }
 
     /// `[WITH (name [= value], …)]`
-    pub(super) fn table_parameters(&mut self) -> Result<OptionChanges, Stop> {
+    pub(super) fn table_parameters(&mut self) -> Result<OptionChanges, ParseError> {
         if self.word("WITH") { self.parameters(false) } else { Ok(Vec::new()) }
     }
 
     /// The list of WITH, SET or RESET, without `oids` and the parameters of the TOAST table.
-    fn parameters(&mut self, is_reset: bool) -> Result<OptionChanges, Stop> {
+    fn parameters(&mut self, is_reset: bool) -> Result<OptionChanges, ParseError> {
         let parameter = |reader: &mut Self| {
-            let is_toast = reader.sees("toast");
+            let is_toast = reader.peek_word("toast");
             let name = reader.parameter_name()?;
             if is_reset {
                 return Ok((!is_toast).then_some((name, None)));
@@ -83,13 +83,13 @@ impl Reader<'_> {
     }
 
     /// `[toast.]name`
-    fn parameter_name(&mut self) -> Result<String, Stop> {
+    fn parameter_name(&mut self) -> Result<String, ParseError> {
         let name = self.identifier()?;
         if name == "toast" && self.parser.consume_token(&Token::Period) { self.identifier() } else { Ok(name) }
     }
 
     /// `SET (…)` or `RESET (…)`, if it comes next.
-    pub(super) fn parameter_action(&mut self) -> Result<Option<OptionChanges>, Stop> {
+    pub(super) fn parameter_action(&mut self) -> Result<Option<OptionChanges>, ParseError> {
         if self.parser.peek_nth_token_ref(1).token != Token::LParen {
             return Ok(None);
         }
@@ -98,7 +98,7 @@ impl Reader<'_> {
     }
 
     /// The name after `words`, if those come next. 42704 unless it is the `only` object of its kind.
-    fn only_object(&mut self, words: &[&str], kind: &str, only: &str) -> Result<bool, Stop> {
+    fn only_object(&mut self, words: &[&str], kind: &str, only: &str) -> Result<bool, ParseError> {
         if !self.words(words) {
             return Ok(false);
         }
@@ -111,23 +111,23 @@ impl Reader<'_> {
     }
 
     /// The tablespace after `words`, if those come next.
-    pub(super) fn tablespace(&mut self, words: &[&str]) -> Result<bool, Stop> {
+    pub(super) fn tablespace(&mut self, words: &[&str]) -> Result<bool, ParseError> {
         self.only_object(words, "tablespace", "pg_default")
     }
 
     /// The table access method after `words`, if those come next.
-    pub(super) fn access_method(&mut self, words: &[&str]) -> Result<bool, Stop> {
+    pub(super) fn access_method(&mut self, words: &[&str]) -> Result<bool, ParseError> {
         self.only_object(words, "access method", "heap")
     }
 
     /// The index options of a primary key or a unique constraint.
-    pub(super) fn constraint_storage(&mut self) -> Result<(), Stop> {
+    pub(super) fn constraint_storage(&mut self) -> Result<(), ParseError> {
         self.storage_parameters()?;
         self.tablespace(&["USING", "INDEX", "TABLESPACE"]).map(drop)
     }
 
     /// `STORAGE mode` or `COMPRESSION method`, if it comes next.
-    pub(super) fn column_storage(&mut self) -> Result<bool, Stop> {
+    pub(super) fn column_storage(&mut self) -> Result<bool, ParseError> {
         let (kind, known): (_, &[&str]) = if self.word("STORAGE") {
             ("storage type", &["plain", "external", "extended", "main", "default"])
         } else if self.word("COMPRESSION") {
@@ -145,7 +145,7 @@ impl Reader<'_> {
     }
 
     /// `SET (…)` or `RESET (…)` of a column, if it comes next. RESET gives no values.
-    pub(super) fn column_parameters(&mut self) -> Result<Option<OptionChanges>, Stop> {
+    pub(super) fn column_parameters(&mut self) -> Result<Option<OptionChanges>, ParseError> {
         if self.parser.peek_nth_token_ref(1).token != Token::LParen {
             return Ok(None);
         }
@@ -173,7 +173,7 @@ impl Reader<'_> {
     }
 
     /// An action of ALTER TABLE, INDEX or SEQUENCE on storage, if one comes next.
-    pub(super) fn storage_action(&mut self) -> Result<bool, Stop> {
+    pub(super) fn storage_action(&mut self) -> Result<bool, ParseError> {
         Ok(self.words(&["SET", "WITHOUT", "OIDS"])
             || self.words(&["SET", "WITHOUT", "CLUSTER"])
             || self.tablespace(&["SET", "TABLESPACE"])?
@@ -182,7 +182,7 @@ impl Reader<'_> {
     }
 
     /// An action of ALTER COLUMN on storage or statistics, if one comes next.
-    pub(super) fn column_storage_action(&mut self) -> Result<bool, Stop> {
+    pub(super) fn column_storage_action(&mut self) -> Result<bool, ParseError> {
         if self.words(&["SET", "STATISTICS"]) {
             return match self.bigint()? {
                 target @ ..-1 => Err(invalid(format!("statistics target {target} is too low"))),

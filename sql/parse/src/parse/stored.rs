@@ -10,7 +10,7 @@ use std::collections::HashSet;
 use sqlparser::ast::helpers::attached_token::AttachedToken;
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
-use super::syntax::{self, DeepCopy, Rewritten, Visited, Walk};
+use super::syntax::{self, DeepCopy, RewriteEvent, Walk, WalkEvent};
 use super::{ALL_FIELDS, Positions, fold, parse_expression};
 use crate::keywords::quote_ident;
 use crate::types::Type;
@@ -22,9 +22,9 @@ const IMPLIED_SCHEMA: &str = "public";
 pub fn text(mut expr: ast::Expr) -> String {
     syntax::rewrite_expressions(&mut expr, &mut respell);
     syntax::rewrite(&mut expr, &mut |node| match node {
-        Rewritten::Value(literal) => requote_string(literal),
+        RewriteEvent::Value(literal) => requote_string(literal),
         // The library does not escape quotes in names reliably either.
-        Rewritten::AfterOperands(ast::Expr::Identifier(name)) if name.quote_style.is_some() => {
+        RewriteEvent::AfterOperands(ast::Expr::Identifier(name)) if name.quote_style.is_some() => {
             (name.quote_style, name.value) = (None, format!("\"{}\"", name.value.replace('"', "\"\"")));
         }
         _ => {}
@@ -140,7 +140,7 @@ fn with_columns_replaced(
     // The library represents a field's name as an expression, which only its place tells from a column.
     let (mut fields, mut has_changed) = (HashSet::new(), false);
     syntax::rewrite(&mut expr, &mut |node| {
-        let Rewritten::BeforeOperands(part) = node else { return };
+        let RewriteEvent::BeforeOperands(part) = node else { return };
         if fields.remove(&std::ptr::from_ref(part)) {
             return;
         }
@@ -272,7 +272,7 @@ pub fn with_row_fields(stored: &str, new_name: &dyn Fn(&str) -> Option<String>) 
 pub fn has_subquery(stored: &str) -> bool {
     let Ok(expr) = parse_expression(stored) else { return false };
     let mut found = false;
-    expr.walk(&mut |node| found |= matches!(node, Visited::Query(_)));
+    expr.walk(&mut |node| found |= matches!(node, WalkEvent::Query(_)));
     found
 }
 
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn qualified_columns_of_earlier_releases_are_told_from_fields() {
+    fn old_qualified_columns_are_distinguished_from_fields() {
         let stored = "t.a[i] + public.t.b[1] + (t).c + (p).x + (q).r[j].t";
         assert_eq!(columns(stored, Some("t")), ["a", "i", "b", "c", "p", "q", "j"]);
         assert_eq!(unqualified("t.a[1] > (t).c", Some("t")), r#""a"[1] > "c""#);
@@ -494,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn any_name_survives_being_renamed_to() {
+    fn stored_text_survives_a_rename_to_any_name() {
         let mut rng = StdRng::seed_from_u64(16);
         for _ in 0..500 {
             let length = rng.random_range(1..6);

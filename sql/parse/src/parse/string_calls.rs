@@ -19,7 +19,7 @@ pub(super) fn parse(parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
 }
 
 /// Whether SIMILAR comes next as a part of `SUBSTRING`, and not as an operator.
-pub(super) fn sees_similar_clause(parser: &Parser) -> bool {
+pub(super) fn peek_similar_clause(parser: &Parser) -> bool {
     parser.peek_keyword(Keyword::SIMILAR) && !is_word(parser.peek_nth_token_ref(1), "to")
 }
 

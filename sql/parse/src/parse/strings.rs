@@ -18,7 +18,7 @@ use super::{numbers, unicode_escapes};
 use crate::error::Error;
 
 /// Stands for each character between two pieces of a constant.
-pub(super) const BLOT: char = '\0';
+pub(super) const GAP_FILLER: char = '\0';
 
 /// The text with its constants in one piece each, without Unicode escapes in `U&` tokens, and with decimal integers.
 ///
@@ -31,17 +31,17 @@ pub(super) fn join_lines(text: &str) -> Result<Cow<'_, str>, Error> {
 fn join_pieces(text: &str) -> Cow<'_, str> {
     // Some line has to begin with a quote.
     let may_go_on = text.split(['\n', '\r']).skip(1).any(|line| line.trim_start().starts_with('\''));
-    if !may_go_on || text.contains(BLOT) {
+    if !may_go_on || text.contains(GAP_FILLER) {
         return Cow::Borrowed(text);
     }
-    let scanner = Scanner::through(text);
+    let scanner = Scanner::scan_all(text);
     if scanner.gaps.is_empty() {
         return Cow::Borrowed(text);
     }
     let (mut joined, mut copied) = (String::with_capacity(text.len()), 0);
     for (start, end) in scanner.gaps {
         joined.push_str(&text[copied..start]);
-        joined.extend(text[start..end].chars().map(|_| BLOT));
+        joined.extend(text[start..end].chars().map(|_| GAP_FILLER));
         copied = end;
     }
     joined.push_str(&text[copied..]);
@@ -49,8 +49,8 @@ fn join_pieces(text: &str) -> Cow<'_, str> {
 }
 
 /// How many tokens a text has, or a few more.
-pub(super) fn tokens_at_most(text: &str) -> usize {
-    let scanner = Scanner::through(text);
+pub(super) fn token_count_bound(text: &str) -> usize {
+    let scanner = Scanner::scan_all(text);
     scanner.steps + 2 * scanner.gaps.len() + 1
 }
 
@@ -64,7 +64,7 @@ pub(super) fn lexemes(text: &str) -> impl Iterator<Item = Range<usize>> {
 }
 
 /// What is to be made of a token that follows `before` in its statement.
-pub(super) fn settle(token: &mut TokenWithSpan, before: &[TokenWithSpan]) {
+pub(super) fn normalize_token(token: &mut TokenWithSpan, before: &[TokenWithSpan]) {
     let (Token::SingleQuotedString(value)
     | Token::EscapedStringLiteral(value)
     | Token::UnicodeStringLiteral(value)
@@ -74,8 +74,8 @@ pub(super) fn settle(token: &mut TokenWithSpan, before: &[TokenWithSpan]) {
     else {
         return;
     };
-    if value.contains(BLOT) {
-        value.retain(|character| character != BLOT);
+    if value.contains(GAP_FILLER) {
+        value.retain(|character| character != GAP_FILLER);
     }
     let is_extract =
         |token: &TokenWithSpan| matches!(&token.token, Token::Word(word) if word.keyword == Keyword::EXTRACT);
@@ -134,7 +134,7 @@ fn begins_word(byte: u8) -> bool {
     byte.is_ascii_alphabetic() || byte == b'_' || !byte.is_ascii()
 }
 
-pub(super) fn is_of_word(byte: u8) -> bool {
+pub(super) fn is_word_byte(byte: u8) -> bool {
     begins_word(byte) || byte.is_ascii_digit() || byte == b'$'
 }
 
@@ -143,7 +143,7 @@ impl Scanner<'_> {
         Scanner { bytes: text.as_bytes(), at: 0, gaps: Vec::new(), steps: 0 }
     }
 
-    fn through(text: &str) -> Scanner<'_> {
+    fn scan_all(text: &str) -> Scanner<'_> {
         let mut scanner = Scanner::new(text);
         while scanner.step().is_some() {}
         scanner
@@ -157,13 +157,13 @@ impl Scanner<'_> {
         let rest = &self.bytes[self.at..];
         match byte {
             b'\'' => self.constant(Backslash::Nothing),
-            b'"' => self.skip_behind(1, b"\""),
-            b'$' => self.dollars(),
+            b'"' => self.skip_past(1, b"\""),
+            b'$' => self.dollar_quote(),
             b'0'..=b'9' => self.at += rest.iter().take_while(|byte| byte.is_ascii_digit()).count(),
             _ if rest.starts_with(b"--") => self.at = self.line_end(self.at),
             _ if rest.starts_with(b"/*") => self.comment(),
             _ if begins_word(byte) => {
-                let length = rest.iter().take_while(|byte| is_of_word(**byte)).count();
+                let length = rest.iter().take_while(|byte| is_word_byte(**byte)).count();
                 let (word, behind) = rest.split_at(length);
                 self.at += length;
                 if behind.starts_with(b"'") {
@@ -175,7 +175,7 @@ impl Scanner<'_> {
                 } else if behind.starts_with(b"&\"") && word.eq_ignore_ascii_case(b"u") {
                     self.at += 1;
                     while self.bytes.get(self.at) == Some(&b'"') {
-                        self.skip_behind(1, b"\"");
+                        self.skip_past(1, b"\"");
                     }
                 }
             }
@@ -185,7 +185,7 @@ impl Scanner<'_> {
     }
 
     /// Goes behind the next `end`, which is looked for from so many bytes on.
-    fn skip_behind(&mut self, from: usize, end: &[u8]) {
+    fn skip_past(&mut self, from: usize, end: &[u8]) {
         let from = self.at + from;
         let found = self.bytes[from..].windows(end.len()).position(|window| window == end);
         self.at = found.map_or(self.bytes.len(), |found| from + found + end.len());
@@ -218,13 +218,13 @@ impl Scanner<'_> {
     }
 
     /// `$tag$ … $tag$`, or the dollar of a parameter.
-    fn dollars(&mut self) {
+    fn dollar_quote(&mut self) {
         let rest = &self.bytes[self.at + 1..];
-        let length = rest.iter().take_while(|byte| is_of_word(**byte) && **byte != b'$').count();
+        let length = rest.iter().take_while(|byte| is_word_byte(**byte) && **byte != b'$').count();
         let is_tag = rest.get(length) == Some(&b'$') && !rest[0].is_ascii_digit();
         if is_tag {
             let tag = &self.bytes[self.at..self.at + length + 2];
-            self.skip_behind(tag.len(), tag);
+            self.skip_past(tag.len(), tag);
         } else {
             self.at += 1 + length;
         }
@@ -289,7 +289,7 @@ mod tests {
         let dialect = super::super::QuorateDialect::new(0);
         let tokens = sqlparser::tokenizer::Tokenizer::new(&dialect, &joined).tokenize_with_location().expect(text);
         let settled = tokens.into_iter().map(|mut token| {
-            settle(&mut token, &[]);
+            normalize_token(&mut token, &[]);
             token.token
         });
         let constant = |token| match token {
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn constants_go_on_in_the_next_line() {
+    fn string_constants_continue_on_the_next_line() {
         for (text, expected) in [
             ("'first '\n'second'", &["first second"][..]),
             ("'a'\r\n  'b'\n\n\t'c'", &["abc"]),
@@ -327,7 +327,7 @@ mod tests {
 
     /// Constants in one or several pieces, between whatever else may hold a quote.
     #[test]
-    fn pieces_are_found_among_all_other_tokens() {
+    fn continued_strings_are_found_among_other_tokens() {
         let letters = ['a', '\'', '\\', '-', '/', '*', '$', '"', 'ü', '\n', ' ', 'e'];
         let gaps = ["\n", " \r\n\t", " -- it's\n", "\n--\n  "];
         let others = [
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn constants_are_no_names() {
+    fn string_constants_are_not_identifiers() {
         let message = |text: &str| parse(text).map(|_| ()).expect_err(text).message.clone();
         for text in [
             "select 1 'x'",
@@ -451,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn no_escape_stands_for_a_nul() {
+    fn escapes_for_nul_are_rejected() {
         for (text, position) in [
             (r"select 'ä', U&'a\0000b'", 17),
             (r"select u&'\\\+000000'", 13),
@@ -477,20 +477,20 @@ mod tests {
     }
 
     #[test]
-    fn errors_behind_a_joined_constant_have_their_place() {
+    fn errors_after_a_continued_string_keep_their_position() {
         let error = parse("select 'ä'\n  'b' +\n from t").map(|_| ()).expect_err("refused");
         assert_eq!((error.message.as_str(), error.position), ("syntax error at or near \"from\"", Some(21)));
     }
 
     #[test]
     fn stored_defaults_are_plain_constants() {
-        use crate::parse::ddl::{Change, Filling};
+        use crate::parse::ddl::{Change, ValueSource};
 
         let default = |text: &str| {
             let parsed = parse(&format!("create table t (a text default {text})")).expect(text);
             let Statement::Ddl(ddl) = &*parsed[0].statement else { panic!("{text}") };
             let Change::CreateTable(table) = &ddl.change else { panic!("{text}") };
-            let Some(Filling::Default(default)) = &table.columns[0].filling else { panic!("{text}") };
+            let Some(ValueSource::Default(default)) = &table.columns[0].value_source else { panic!("{text}") };
             default.clone()
         };
         assert_eq!(default("'a'\n'b'"), "'ab'");

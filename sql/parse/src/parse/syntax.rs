@@ -11,7 +11,7 @@ use sqlparser::ast::{self, Expr};
 
 /// A point that a walk has reached.
 #[derive(Clone, Copy)]
-pub enum Visited<'a> {
+pub enum WalkEvent<'a> {
     /// A query, before its parts.
     Query(&'a ast::Query),
     /// The end of the innermost open query.
@@ -27,13 +27,13 @@ pub enum Visited<'a> {
 /// A part of a syntax tree that can be walked.
 pub trait Walk {
     /// Visits this node and all nodes in it, depth first.
-    fn walk(&self, visit: &mut dyn FnMut(Visited<'_>));
+    fn walk(&self, visit: &mut dyn FnMut(WalkEvent<'_>));
 }
 
-struct Walker<'a>(&'a mut dyn FnMut(Visited<'_>));
+struct Walker<'a>(&'a mut dyn FnMut(WalkEvent<'_>));
 
 impl Walker<'_> {
-    fn report(&mut self, visited: Visited<'_>) -> ControlFlow<std::convert::Infallible> {
+    fn report(&mut self, visited: WalkEvent<'_>) -> ControlFlow<std::convert::Infallible> {
         (self.0)(visited);
         ControlFlow::Continue(())
     }
@@ -43,23 +43,23 @@ impl ast::Visitor for Walker<'_> {
     type Break = std::convert::Infallible;
 
     fn pre_visit_query(&mut self, query: &ast::Query) -> ControlFlow<Self::Break> {
-        self.report(Visited::Query(query))
+        self.report(WalkEvent::Query(query))
     }
 
     fn post_visit_query(&mut self, _: &ast::Query) -> ControlFlow<Self::Break> {
-        self.report(Visited::QueryEnd)
+        self.report(WalkEvent::QueryEnd)
     }
 
     fn pre_visit_relation(&mut self, name: &ast::ObjectName) -> ControlFlow<Self::Break> {
-        self.report(Visited::Relation(name))
+        self.report(WalkEvent::Relation(name))
     }
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<Self::Break> {
-        self.report(Visited::Expr(expr))
+        self.report(WalkEvent::Expr(expr))
     }
 
     fn post_visit_expr(&mut self, _: &Expr) -> ControlFlow<Self::Break> {
-        self.report(Visited::ExprEnd)
+        self.report(WalkEvent::ExprEnd)
     }
 }
 
@@ -67,7 +67,7 @@ macro_rules! walk {
     ($($node:ty,)*) => {
         $(impl Walk for $node {
             #[inline(never)]
-            fn walk(&self, visit: &mut dyn FnMut(Visited<'_>)) {
+            fn walk(&self, visit: &mut dyn FnMut(WalkEvent<'_>)) {
                 let ControlFlow::Continue(()) = ast::Visit::visit(self, &mut Walker(visit));
             }
         })*
@@ -81,7 +81,7 @@ walk! {
 }
 
 /// A node that a rewrite has reached.
-pub enum Rewritten<'a> {
+pub enum RewriteEvent<'a> {
     /// An expression, before its operands. If it is replaced, the operands of the replacement are visited.
     BeforeOperands(&'a mut Expr),
     /// An expression, after its operands.
@@ -90,10 +90,10 @@ pub enum Rewritten<'a> {
     Value(&'a mut ast::ValueWithSpan),
 }
 
-struct Rewriter<'a>(&'a mut dyn FnMut(Rewritten<'_>));
+struct Rewriter<'a>(&'a mut dyn FnMut(RewriteEvent<'_>));
 
 impl Rewriter<'_> {
-    fn report(&mut self, node: Rewritten<'_>) -> ControlFlow<std::convert::Infallible> {
+    fn report(&mut self, node: RewriteEvent<'_>) -> ControlFlow<std::convert::Infallible> {
         (self.0)(node);
         ControlFlow::Continue(())
     }
@@ -103,28 +103,28 @@ impl ast::VisitorMut for Rewriter<'_> {
     type Break = std::convert::Infallible;
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Self::Break> {
-        self.report(Rewritten::BeforeOperands(expr))
+        self.report(RewriteEvent::BeforeOperands(expr))
     }
 
     fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Self::Break> {
-        self.report(Rewritten::AfterOperands(expr))
+        self.report(RewriteEvent::AfterOperands(expr))
     }
 
     fn post_visit_value(&mut self, value: &mut ast::ValueWithSpan) -> ControlFlow<Self::Break> {
-        self.report(Rewritten::Value(value))
+        self.report(RewriteEvent::Value(value))
     }
 }
 
 /// Lets `change` modify an expression and the nodes in it, including those of subqueries.
 #[inline(never)]
-pub fn rewrite(expr: &mut Expr, change: &mut dyn FnMut(Rewritten<'_>)) {
+pub fn rewrite(expr: &mut Expr, change: &mut dyn FnMut(RewriteEvent<'_>)) {
     let ControlFlow::Continue(()) = ast::VisitMut::visit(expr, &mut Rewriter(change));
 }
 
 /// As [`rewrite`], for each expression after its operands.
 pub fn rewrite_expressions(expr: &mut Expr, change: &mut dyn FnMut(&mut Expr)) {
     rewrite(expr, &mut |node| {
-        if let Rewritten::AfterOperands(part) = node {
+        if let RewriteEvent::AfterOperands(part) = node {
             change(part);
         }
     });
@@ -157,8 +157,8 @@ fn array_bounds(expr: &Expr) -> usize {
 fn with_stack_for<T: ast::Visit>(node: &T, copy: impl FnOnce() -> T) -> T {
     let (mut depth, mut deepest) = (0_usize, 0);
     let ControlFlow::Continue(()) = node.visit(&mut Walker(&mut |visited| match visited {
-        Visited::Expr(expr) => (depth, deepest) = (depth + 1, deepest.max(depth + array_bounds(expr))),
-        Visited::ExprEnd => depth -= 1,
+        WalkEvent::Expr(expr) => (depth, deepest) = (depth + 1, deepest.max(depth + array_bounds(expr))),
+        WalkEvent::ExprEnd => depth -= 1,
         _ => {}
     }));
     if deepest <= SHALLOW_DEPTH {

@@ -5,7 +5,7 @@ use sqlparser::ast;
 use super::ddl::{Change, Ddl, Names, RelationKind};
 use super::qualified::{check_parts, follows_database};
 use super::statement::TableName;
-use super::{Positions, Reader, Stop, fold};
+use super::{ParseError, Positions, Reader, fold};
 use crate::error::Error;
 use crate::keywords;
 
@@ -36,21 +36,23 @@ impl Reader<'_> {
     }
 
     /// A statement that changes the catalog, its `first` word already read.
-    pub(super) fn ddl(&mut self, first: &str) -> Result<Ddl, Stop> {
+    pub(super) fn ddl(&mut self, first: &str) -> Result<Ddl, ParseError> {
         let mut concurrently = false;
         let or_replace = first == "CREATE" && self.words(&["OR", "REPLACE"]);
         let (tag, change) = match first {
-            "CREATE" | "ALTER" | "DROP" if self.sees_routine() => self.routine_statement(first, or_replace)?,
-            "CREATE" | "ALTER" | "DROP" if self.sees("TRIGGER") || self.sees("CONSTRAINT") => {
+            "CREATE" | "ALTER" | "DROP" if self.peek_routine() => self.routine_statement(first, or_replace)?,
+            "CREATE" | "ALTER" | "DROP" if self.peek_word("TRIGGER") || self.peek_word("CONSTRAINT") => {
                 self.trigger_statement(first, or_replace)?
             }
-            "CREATE" if self.sees_view() => self.create_view(or_replace)?,
+            "CREATE" if self.peek_view() => self.create_view(or_replace)?,
             _ if or_replace => return Err(Error::unsupported("CREATE OR REPLACE for this kind of object", "").into()),
             "CREATE" | "ALTER" | "DROP" if self.word("POLICY") => self.policy_statement(first)?,
             "CREATE" | "ALTER" | "DROP" if self.word("PUBLICATION") => self.publication_statement(first)?,
             "REFRESH" => ("REFRESH MATERIALIZED VIEW", self.refresh()?),
             "CREATE" | "ALTER" | "DROP" if self.word("SCHEMA") => self.schema_statement(first)?,
-            "CREATE" | "ALTER" | "DROP" if self.sees("TYPE") || self.sees("DOMAIN") => self.type_statement(first)?,
+            "CREATE" | "ALTER" | "DROP" if self.peek_word("TYPE") || self.peek_word("DOMAIN") => {
+                self.type_statement(first)?
+            }
             "CREATE" | "ALTER" | "DROP" if self.word("EXTENSION") => self.extension_statement(first)?,
             "COMMENT" => ("COMMENT", self.comment()?),
             "CREATE" => match self.create_relation()? {
@@ -58,7 +60,7 @@ impl Reader<'_> {
                 None => return self.create_index(),
             },
             "TRUNCATE" => ("TRUNCATE TABLE", self.truncate()?),
-            "REINDEX" if (self.word("TABLE") || self.word("INDEX")) && !self.sees("CONCURRENTLY") => {
+            "REINDEX" if (self.word("TABLE") || self.word("INDEX")) && !self.peek_word("CONCURRENTLY") => {
                 ("REINDEX", Change::Reindex(self.table_name()?))
             }
             "REINDEX" => {
@@ -77,7 +79,7 @@ impl Reader<'_> {
         Ok(Ddl { tag, concurrently, change })
     }
 
-    fn truncate(&mut self) -> Result<Change, Stop> {
+    fn truncate(&mut self) -> Result<Change, ParseError> {
         self.word("TABLE");
         let named = self.list(|reader| {
             let named = (reader.word("ONLY"), reader.table_name()?);
@@ -96,7 +98,7 @@ impl Reader<'_> {
     }
 
     /// `(a, b)`
-    pub(super) fn names_in_parentheses(&mut self) -> Result<Names, Stop> {
+    pub(super) fn names_in_parentheses(&mut self) -> Result<Names, ParseError> {
         let name = |reader: &mut Self| {
             let position = reader.position();
             Ok((reader.identifier()?, position))
@@ -105,7 +107,7 @@ impl Reader<'_> {
     }
 
     /// `[schema.]table`
-    pub(super) fn table_name(&mut self) -> Result<TableName, Stop> {
+    pub(super) fn table_name(&mut self) -> Result<TableName, ParseError> {
         let name = self.parser.parse_object_name(false)?;
         Ok(TableName::new(&name, self.positions)?)
     }

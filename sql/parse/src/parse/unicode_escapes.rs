@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use super::strings::{BLOT, lexemes};
+use super::strings::{GAP_FILLER, lexemes};
 use crate::error::Error;
 
 /// The escapes that a text may contain.
@@ -107,7 +107,7 @@ pub(super) fn rewrite(text: Cow<'_, str>) -> Result<Cow<'_, str>, Error> {
         }
         let (quote, start) = (char::from(quote).to_string(), token.start + 3);
         let written = &text[start..token.end - 1];
-        let content = written.replace(&quote.repeat(2), &quote).replace(BLOT, "");
+        let content = written.replace(&quote.repeat(2), &quote).replace(GAP_FILLER, "");
         let value = unescape(&content, Syntax::Quoted(escape)).map_err(|(offset, error)| {
             let earlier = content[..offset].matches(escape).count();
             let at = position(start + written.match_indices(escape).nth(earlier).map_or(0, |(at, _)| at));

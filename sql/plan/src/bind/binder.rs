@@ -14,13 +14,13 @@ use super::expressions::conjunct_order::move_safe_first;
 use super::expressions::domains::{Declaration, ParameterDomains};
 use super::expressions::records::RowLiterals;
 use super::level::Level;
+use super::name_hints::column_hint;
 use super::name_scope::{Clause, NameScope};
 use super::names::{NameLookups, as_table};
-use super::needs::Need;
+use super::privileges::RequiredPrivilege;
 use super::queries::untyped::UntypedColumns;
-use super::queries::with::WithQuery;
+use super::queries::with::CteBinding;
 use super::queries::with::materialization::InlinedCopies;
-use super::similar::column_hint;
 use super::stored::references::Reference;
 use super::variables::{UsedRelation, UsedVariable, Variables};
 use super::views::ViewState;
@@ -30,15 +30,15 @@ use crate::context::EvalContext;
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::format::FormatSettings;
-use crate::logical::corrections::is_read_alike;
+use crate::logical::corrections::parses_identically;
 use crate::logical::cte::MaterializedCte;
 use crate::logical::expression::Expr;
-use crate::logical::init_plan::BoundPrerequisite;
-use crate::logical::limits::{admit_copy, check_limits, held_bytes};
+use crate::logical::init_plan::BoundInitPlan;
+use crate::logical::limits::{admit_copy, check_limits, session_memory};
 use crate::logical::target::is_unambiguous;
 use crate::parse::qualified::{check_parts, follows_database};
 use crate::parse::{Positions, TableName, fold};
-use crate::storage::Past;
+use crate::storage::HistoricalSnapshot;
 use crate::types::{Category, Type};
 use crate::value::Value;
 
@@ -57,7 +57,7 @@ const MAX_PARAMETERS: usize = 65_535;
 
 /// An expression with its type.
 #[derive(Clone, Debug)]
-pub struct Typed {
+pub struct TypedExpr {
     /// The expression.
     pub expr: Expr,
     /// Its type; `Unknown` for literals and parameters whose type the context has to give.
@@ -70,10 +70,10 @@ pub struct Typed {
     pub declaration: Declaration,
 }
 
-impl Typed {
+impl TypedExpr {
     /// An expression of a known type.
-    pub fn new(expr: Expr, ty: Type) -> Typed {
-        Typed { expr, ty, at: None, collation: Collation::default(), declaration: Declaration::Unknown }
+    pub fn new(expr: Expr, ty: Type) -> TypedExpr {
+        TypedExpr { expr, ty, at: None, collation: Collation::default(), declaration: Declaration::Unknown }
     }
 }
 
@@ -85,17 +85,17 @@ pub struct Binder<'a> {
     pub context: &'a dyn EvalContext,
     pub(crate) positions: &'a Positions,
     /// The snapshots of the AS OF SYSTEM TIME clauses, in their order.
-    pub(crate) pasts: &'a [Arc<dyn Past>],
+    pub(crate) as_of_snapshots: &'a [Arc<dyn HistoricalSnapshot>],
     /// Types of parameters as far as they are known.
     pub parameters: Vec<Option<Type>>,
     /// The InitPlans so far.
-    pub prerequisites: Vec<BoundPrerequisite>,
+    pub init_plans: Vec<BoundInitPlan>,
     /// Tables used.
     pub tables: Vec<Arc<Table>>,
     /// The ids of the tables that are named more than once.
-    pub(crate) repeated_tables: Vec<u32>,
+    pub(crate) duplicate_tables: Vec<u32>,
     /// The ids of the tables that are used only through a parent. A stored definition does not depend on them.
-    pub(crate) unnamed_heirs: Vec<u32>,
+    pub(crate) implicit_child_tables: Vec<u32>,
     /// The number of subqueries in FROM so far that have no alias.
     pub(crate) unnamed_subqueries: u32,
     /// The next WITH clause is that of the statement itself.
@@ -134,19 +134,19 @@ pub struct Binder<'a> {
     /// A subquery is being bound for one column of a row comparison.
     pub(crate) is_in_compared_subquery: bool,
     /// The slots that are lazy only because of such a function.
-    pub(crate) side_effect_slots: Vec<usize>,
+    pub(crate) side_effect_init_plans: Vec<usize>,
     /// Whether the statement changes no table, so that a subquery sees the same rows whenever it runs.
-    pub(crate) only_reads: bool,
+    pub(crate) is_read_only: bool,
     /// Whether a subquery runs only when its value is needed.
     pub(crate) has_lazy_subquery: bool,
-    pub(crate) needs: Vec<Need>,
+    pub(crate) required_privileges: Vec<RequiredPrivilege>,
     /// The level being bound.
     pub level: Level,
     /// The levels around it, the outermost first.
     pub outer: Vec<Level>,
     pub(crate) chain: ChainDepth,
     /// Queries of WITH that can be named here, the innermost last.
-    pub(crate) with: Vec<WithQuery>,
+    pub(crate) visible_ctes: Vec<CteBinding>,
     /// The materialized CTEs of the statement.
     pub(crate) ctes: Vec<MaterializedCte>,
     pub(crate) inlined: InlinedCopies,
@@ -156,10 +156,10 @@ pub struct Binder<'a> {
     /// A parameter that was bound as text has got another type, so the statement must be bound again.
     pub(crate) has_retyped_parameters: bool,
     /// Recursive queries and local CTEs so far.
-    pub(crate) recursions: usize,
+    pub(crate) work_table_count: usize,
     /// If they are asked for: literals that depend on the session, by their places, as it reads them.
-    pub(crate) readings: Option<Vec<(u32, Value)>>,
-    /// Along with `readings`: the calls and field selections of the text, by their places.
+    pub(crate) resolved_literals: Option<Vec<(u32, Value)>>,
+    /// Along with `resolved_literals`: the calls and field selections of the text, by their places.
     pub(crate) references: Vec<(u32, Reference)>,
     pub(crate) row_literals: Vec<RowLiterals>,
     /// The settings under which a prepared statement read its literals, if the session's differ now.
@@ -188,12 +188,12 @@ impl<'a> Binder<'a> {
             catalog,
             context,
             positions,
-            pasts: &[],
+            as_of_snapshots: &[],
             parameters: parameters.to_vec(),
-            prerequisites: Vec::new(),
+            init_plans: Vec::new(),
             tables: Vec::new(),
-            repeated_tables: Vec::new(),
-            unnamed_heirs: Vec::new(),
+            duplicate_tables: Vec::new(),
+            implicit_child_tables: Vec::new(),
             unnamed_subqueries: 0,
             is_top_level: false,
             returned_xmax: None,
@@ -214,21 +214,21 @@ impl<'a> Binder<'a> {
             signals: false,
             has_side_effect_call: false,
             is_in_compared_subquery: false,
-            side_effect_slots: Vec::new(),
-            only_reads: false,
+            side_effect_init_plans: Vec::new(),
+            is_read_only: false,
             has_lazy_subquery: false,
-            needs: Vec::new(),
+            required_privileges: Vec::new(),
             level: Level::new(None, Clause::From),
             outer: Vec::new(),
             chain: ChainDepth::default(),
-            with: Vec::new(),
+            visible_ctes: Vec::new(),
             ctes: Vec::new(),
             inlined: InlinedCopies::default(),
             untyped: UntypedColumns::new(),
             parameter_domains: ParameterDomains::new(),
             has_retyped_parameters: false,
-            recursions: 0,
-            readings: None,
+            work_table_count: 0,
+            resolved_literals: None,
             references: Vec::new(),
             row_literals: Vec::new(),
             literal_format: None,
@@ -259,7 +259,7 @@ impl<'a> Binder<'a> {
 
     /// `error` with the place of `expr`.
     pub fn locate(&self, error: Error, expr: &ast::Expr) -> Error {
-        self.locate_at(error, self.place_of_expr(expr))
+        self.locate_at(error, self.position_of_expr(expr))
     }
 
     /// `error` with a place, if there is one.
@@ -271,12 +271,12 @@ impl<'a> Binder<'a> {
     }
 
     /// The place of an expression.
-    pub fn place_of_expr(&self, expr: &ast::Expr) -> Option<u32> {
+    pub fn position_of_expr(&self, expr: &ast::Expr) -> Option<u32> {
         start_of(expr).and_then(|location| self.positions.at(location))
     }
 
     /// The place of an identifier.
-    pub fn place_of(&self, ident: &ast::Ident) -> Option<u32> {
+    pub fn position_of(&self, ident: &ast::Ident) -> Option<u32> {
         self.positions.at(ident.span.start)
     }
 
@@ -295,8 +295,8 @@ impl<'a> Binder<'a> {
     pub fn table(&mut self, name: &TableName) -> Result<Arc<Table>, Error> {
         let table = as_table(self.catalog, self.resolve(name)?, name)?.clone();
         if self.tables.iter().any(|used| used.id == table.id) {
-            self.repeated_tables.push(table.id);
-            self.unnamed_heirs.retain(|id| *id != table.id);
+            self.duplicate_tables.push(table.id);
+            self.implicit_child_tables.retain(|id| *id != table.id);
         } else {
             self.tables.push(table.clone());
         }
@@ -307,7 +307,7 @@ impl<'a> Binder<'a> {
     ///
     /// # Errors
     /// 54001 at the bottom; those of [`check_limits`].
-    pub fn deeper<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
+    pub fn recurse<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T, Error>) -> Result<T, Error> {
         if self.depth >= MAX_DEPTH {
             return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "the expression is nested too deeply"));
         }
@@ -316,18 +316,18 @@ impl<'a> Binder<'a> {
             check_limits()?;
         }
         self.depth += 1;
-        let held = (self.depth >= MEASURED_DEPTH).then(held_bytes);
+        let held = (self.depth >= MEASURED_DEPTH).then(session_memory);
         // Levels take kilobytes, and the stack of a task is not long.
         let result = stacker::maybe_grow(STACK_LEFT, STACK_MORE, || self.with_own_chain(bind));
         self.depth -= 1;
         if let (Some(before), Ok(_)) = (held, &result) {
-            admit_copy(held_bytes().saturating_sub(before))?;
+            admit_copy(session_memory().saturating_sub(before))?;
         }
         result
     }
 
     /// Binds in another scope of the present level.
-    pub fn within<T>(&mut self, scope: impl Into<NameScope>, bind: impl FnOnce(&mut Self) -> T) -> T {
+    pub fn in_scope<T>(&mut self, scope: impl Into<NameScope>, bind: impl FnOnce(&mut Self) -> T) -> T {
         let around = std::mem::replace(&mut self.level.scope, scope.into());
         let bound = bind(self);
         self.level.scope = around;
@@ -346,15 +346,15 @@ impl<'a> Binder<'a> {
     ///
     /// # Errors
     /// 42703, 42P01 for an unknown qualifier, 0A000 for a column of an outer query.
-    pub fn column(&mut self, parts: &[ast::Ident]) -> Result<Typed, Error> {
+    pub fn column(&mut self, parts: &[ast::Ident]) -> Result<TypedExpr, Error> {
         match self.visible_variables() {
             Some(variables) => self.column_or_variable(variables, parts),
             None => self.relation_column(parts),
         }
     }
 
-    pub(crate) fn relation_column(&mut self, parts: &[ast::Ident]) -> Result<Typed, Error> {
-        let position = parts.first().and_then(|first| self.place_of(first));
+    pub(crate) fn relation_column(&mut self, parts: &[ast::Ident]) -> Result<TypedExpr, Error> {
+        let position = parts.first().and_then(|first| self.position_of(first));
         let mut names: Vec<String> = parts.iter().map(fold).collect();
         if matches!(parts, [table, _] if follows_database(table)) {
             names.insert(0, self.context.database().to_owned());
@@ -379,8 +379,8 @@ impl<'a> Binder<'a> {
                 found => found,
             };
             let Some(mut found) = found else { continue };
-            found.expr.push_away(0, levels);
-            found.expr.push_out(levels);
+            found.expr.increment_levels(0, levels);
+            found.expr.columns_to_outer(levels);
             return Ok(found);
         }
         if let Some(row) =
@@ -408,7 +408,7 @@ impl<'a> Binder<'a> {
     ///
     /// # Errors
     /// 42601 for other placeholders, 42P02 for a number out of range.
-    pub fn parameter(&mut self, text: &str) -> Result<Typed, Error> {
+    pub fn parameter(&mut self, text: &str) -> Result<TypedExpr, Error> {
         let number: usize = text
             .strip_prefix('$')
             .and_then(|digits| digits.parse().ok())
@@ -423,7 +423,7 @@ impl<'a> Binder<'a> {
             self.parameters.resize(number, None);
         }
         let ty = self.parameters[number - 1].clone().unwrap_or(Type::Unknown);
-        let mut typed = Typed::new(self.with_checked_fields(Expr::Parameter(number - 1), &ty)?, ty);
+        let mut typed = TypedExpr::new(self.with_checked_fields(Expr::Parameter(number - 1), &ty)?, ty);
         if let Some(id) = self.parameter_domains.get(&(number - 1)) {
             typed.declaration = Declaration::Domain(*id);
         }
@@ -434,7 +434,7 @@ impl<'a> Binder<'a> {
     ///
     /// # Errors
     /// 42846 if there is no such cast; what reading a literal reports.
-    pub fn coerce(&mut self, mut typed: Typed, target: &Type, context: CastContext) -> Result<Expr, Error> {
+    pub fn coerce(&mut self, mut typed: TypedExpr, target: &Type, context: CastContext) -> Result<Expr, Error> {
         self.read_row_literals(&typed, target)?;
         self.fix_prepared_fields(&mut typed.expr, target);
         let keeps_type = typed.ty == *target;
@@ -443,8 +443,8 @@ impl<'a> Binder<'a> {
     }
 
     /// As [`Binder::coerce`], without checking the domains of a record's fields.
-    fn convert(&mut self, typed: Typed, target: &Type, context: CastContext) -> Result<Expr, Error> {
-        let Typed { expr, mut ty, at, .. } = typed;
+    fn convert(&mut self, typed: TypedExpr, target: &Type, context: CastContext) -> Result<Expr, Error> {
+        let TypedExpr { expr, mut ty, at, .. } = typed;
         self.catalog.require_same_attributes(&ty, target)?;
         self.shows_catalog |= matches!(target, Type::Regclass | Type::Regtype) || target.is_named_oid();
         if matches!(ty, Type::Unknown) {
@@ -462,7 +462,7 @@ impl<'a> Binder<'a> {
                         }
                         read => read.map_err(|error| self.locate_at(error, at))?,
                     };
-                    if let (Some(readings), Some(at)) = (&mut self.readings, at)
+                    if let (Some(resolved_literals), Some(at)) = (&mut self.resolved_literals, at)
                         && matches!(
                             target.element().unwrap_or(target).category(),
                             Category::DateTime | Category::Timespan | Category::Range
@@ -470,20 +470,22 @@ impl<'a> Binder<'a> {
                         && !(is_unambiguous(&cast, &Expr::Constant(value.clone()))
                             && value
                                 .as_str()
-                                .is_some_and(|text| is_read_alike(text, target, self.context.grid_semantics())))
+                                .is_some_and(|text| parses_identically(text, target, self.context.grid_semantics())))
                     {
-                        readings.push((at, read.clone()));
+                        resolved_literals.push((at, read.clone()));
                     }
-                    if let (Some(readings), Some(at), Some(_)) = (&mut self.readings, at, user_type_of(&read)) {
-                        readings.push((at, read.clone()));
+                    if let (Some(resolved_literals), Some(at), Some(_)) =
+                        (&mut self.resolved_literals, at, user_type_of(&read))
+                    {
+                        resolved_literals.push((at, read.clone()));
                     }
                     if *target == crate::types::Extended::JsonPath.ty() {
                         self.require_level_to_store(read.feature_level(), "this JSON path")?;
                     }
                     if let Some(name) = self.qualified_literal(&value, &read, target)
-                        && let (Some(readings), Some(at)) = (&mut self.readings, at)
+                        && let (Some(resolved_literals), Some(at)) = (&mut self.resolved_literals, at)
                     {
-                        readings.push((at, Value::text(name)));
+                        resolved_literals.push((at, Value::text(name)));
                     }
                     return Ok(if cast.is_immutable() {
                         Expr::Constant(read)
@@ -529,24 +531,27 @@ impl<'a> Binder<'a> {
     ///
     /// # Errors
     /// None for literals and parameters.
-    pub fn settle(&mut self, typed: Typed) -> Result<Typed, Error> {
+    pub fn resolve_unknown(&mut self, typed: TypedExpr) -> Result<TypedExpr, Error> {
         if !matches!(typed.ty, Type::Unknown) {
             return Ok(typed);
         }
         if let Expr::Parameter(n) = typed.expr
             && let Some(ty) = self.parameters[n].clone()
         {
-            return Ok(Typed { ty, ..typed });
+            return Ok(TypedExpr { ty, ..typed });
         }
         let collation = typed.collation.clone();
-        Ok(Typed { collation, ..Typed::new(self.coerce(typed, &Type::Text, CastContext::Implicit)?, Type::Text) })
+        Ok(TypedExpr {
+            collation,
+            ..TypedExpr::new(self.coerce(typed, &Type::Text, CastContext::Implicit)?, Type::Text)
+        })
     }
 
     /// Converts to boolean, as WHERE and its kin want it.
     ///
     /// # Errors
     /// 42804.
-    pub fn condition(&mut self, typed: Typed, clause: &str) -> Result<Expr, Error> {
+    pub fn condition(&mut self, typed: TypedExpr, clause: &str) -> Result<Expr, Error> {
         match typed.ty {
             Type::Bool => Ok(typed.expr),
             Type::Unknown => self.coerce(typed, &Type::Bool, CastContext::Implicit),
@@ -562,7 +567,7 @@ impl<'a> Binder<'a> {
     /// # Errors
     /// The errors of binding.
     pub fn bind_condition(&mut self, expr: &ast::Expr, scope: impl Into<NameScope>) -> Result<Expr, Error> {
-        self.within(scope, |binder| {
+        self.in_scope(scope, |binder| {
             let typed = binder.expression(expr)?;
             let clause = binder.level.scope.clause;
             let mut bound = binder.condition(typed, clause.name()).map_err(|error| binder.locate(error, expr))?;
@@ -581,7 +586,7 @@ impl<'a> Binder<'a> {
     ///
     /// # Errors
     /// 42804 with PostgreSQL's words.
-    pub fn assign(&mut self, typed: Typed, name: &str, target: &Type) -> Result<Expr, Error> {
+    pub fn assign(&mut self, typed: TypedExpr, name: &str, target: &Type) -> Result<Expr, Error> {
         let from = typed.ty.clone();
         self.coerce(typed, target, CastContext::Assignment).map_err(|error| {
             if error.code != SqlState::CANNOT_COERCE {

@@ -1,6 +1,6 @@
 //! Limits the depth that flat lists add to a plan.
 //!
-//! [`Binder::deeper`] limits what the text nests. But each relation of FROM, each column of an ordered row comparison
+//! [`Binder::recurse`] limits what the text nests. But each relation of FROM, each column of an ordered row comparison
 //! and each field selection is one more level too, although the binder reads them in a loop.
 
 use super::binder::Binder;

@@ -13,8 +13,8 @@ pub(crate) mod regex_syntax;
 pub(crate) mod routine_lookup;
 pub(crate) mod text_results;
 
+mod aggregate_and_operator;
 mod aggregates;
-mod composed_routines;
 mod sequences;
 pub(crate) mod sql_json;
 pub(crate) mod system_columns;

@@ -6,12 +6,12 @@
 //! them.
 
 use super::binder::Binder;
-use crate::answer::Column;
 use crate::logical::conditions::null;
 use crate::logical::expression::Expr;
-use crate::logical::init_plan::{BoundPrerequisite, Timing};
+use crate::logical::init_plan::{BoundInitPlan, Timing};
 use crate::logical::query::{BoundQuery, BoundSource};
 use crate::logical::routine_call::{Callee, Calls as _, is_volatile};
+use crate::response::Column;
 use crate::types::Type;
 
 /// The numbers of prerequisites and of routines before a subquery is bound.
@@ -25,42 +25,43 @@ fn is_row_independent(expr: &Expr) -> bool {
 
 impl Binder<'_> {
     pub(crate) fn subquery_start(&self) -> SubqueryStart {
-        SubqueryStart(self.prerequisites.len(), self.routines.len())
+        SubqueryStart(self.init_plans.len(), self.routines.len())
     }
 
     /// The value of an uncorrelated subquery. If it is lazy, so are its own prerequisites.
-    pub(crate) fn subquery_slot(&mut self, prerequisite: BoundPrerequisite, start: SubqueryStart) -> Expr {
-        let (SubqueryStart(first, routines), last) = (start, self.prerequisites.len());
-        let plan = prerequisite.query().filter(|_| !self.routines.is_empty());
+    pub(crate) fn subquery_result(&mut self, init_plan: BoundInitPlan, start: SubqueryStart) -> Expr {
+        let (SubqueryStart(first, routines), last) = (start, self.init_plans.len());
+        let plan = init_plan.query().filter(|_| !self.routines.is_empty());
         let has_calls = self.routines.len() > routines || plan.is_some_and(BoundQuery::has_calls);
         let has_effects =
             self.routines[routines..].iter().any(|it| is_volatile(it)) || plan.is_some_and(BoundQuery::has_effects);
         // Without routines a statement takes no mark, so a subquery that ran late would see the statement's writes.
         let reads_nothing =
-            first == last && prerequisite.query().is_some_and(|it| matches!(it.source, BoundSource::OneRow));
-        let may_run_late = self.only_reads || reads_nothing;
-        let has_side_effects = prerequisite.query().is_some_and(BoundQuery::is_volatile) && self.has_side_effect_call;
-        self.prerequisites.push(prerequisite);
+            first == last && init_plan.query().is_some_and(|it| matches!(it.source, BoundSource::OneRow));
+        let may_run_late = self.is_read_only || reads_nothing;
+        let has_side_effects = init_plan.query().is_some_and(BoundQuery::is_volatile) && self.has_side_effect_call;
+        self.init_plans.push(init_plan);
         let is_lazy = has_calls || (self.has_side_effect_call && may_run_late);
         if !is_lazy {
             // This one runs before the first row, and it may depend on the side effects of those before it.
             self.run_side_effects_first();
-            return Expr::Slot(last);
+            return Expr::InitPlan(last);
         }
         self.has_lazy_subquery = true;
-        let slots = Vec::from_iter((first..=last).filter(|slot| !self.prerequisites[*slot].is_lazy()));
-        for slot in &slots {
-            let own = std::mem::replace(&mut self.prerequisites[*slot], BoundPrerequisite::Unused);
-            self.prerequisites[*slot] = own.timed(Timing::Lazy);
+        let init_plan_ids =
+            Vec::from_iter((first..=last).filter(|init_plan_id| !self.init_plans[*init_plan_id].is_lazy()));
+        for init_plan_id in &init_plan_ids {
+            let own = std::mem::replace(&mut self.init_plans[*init_plan_id], BoundInitPlan::Unused);
+            self.init_plans[*init_plan_id] = own.timed(Timing::Lazy);
         }
-        self.side_effect_slots.extend(slots.iter().filter(|_| !has_calls));
-        Callee::Subquery { slots, has_effects, has_side_effects }.over(Vec::new())
+        self.side_effect_init_plans.extend(init_plan_ids.iter().filter(|_| !has_calls));
+        Callee::Subquery { init_plans: init_plan_ids, has_effects, has_side_effects }.call_with(Vec::new())
     }
 
     fn run_side_effects_first(&mut self) {
-        for slot in std::mem::take(&mut self.side_effect_slots) {
-            if let BoundPrerequisite::Calling(calling) = &mut self.prerequisites[slot] {
-                calling.timing = Timing::Required;
+        for init_plan_id in std::mem::take(&mut self.side_effect_init_plans) {
+            if let BoundInitPlan::Timed(timed) = &mut self.init_plans[init_plan_id] {
+                timed.timing = Timing::Required;
             }
         }
     }
@@ -78,8 +79,8 @@ impl Binder<'_> {
     pub(crate) fn run_first(&mut self, expr: Expr, timing: Timing) -> Expr {
         let columns = vec![Column::plain("?column?", Type::Unknown)];
         let plan = BoundQuery { output: vec![expr], ..BoundQuery::of_rows(BoundSource::OneRow, Vec::new(), columns) };
-        self.prerequisites.push(BoundPrerequisite::Scalar(Box::new(plan)).timed(timing));
-        Expr::Slot(self.prerequisites.len() - 1)
+        self.init_plans.push(BoundInitPlan::Scalar(Box::new(plan)).timed(timing));
+        Expr::InitPlan(self.init_plans.len() - 1)
     }
 
     /// Moves the row-independent calls of a condition before the first row. NULL must count as false for it.
@@ -130,20 +131,20 @@ impl Binder<'_> {
 
     /// Makes a lazy subquery run before the first row, and returns its value.
     fn eager_subquery(&mut self, callee: &Callee) -> Option<Expr> {
-        let Callee::Subquery { slots, has_effects, .. } = callee else { return None };
-        for slot in slots {
-            let own = std::mem::replace(&mut self.prerequisites[*slot], BoundPrerequisite::Unused);
-            self.prerequisites[*slot] = match own {
-                BoundPrerequisite::Calling(calling) if calling.timing == Timing::Lazy => match calling.prerequisite {
-                    inner @ (BoundPrerequisite::Calling(_) | BoundPrerequisite::Unused) => inner,
+        let Callee::Subquery { init_plans: init_plan_ids, has_effects, .. } = callee else { return None };
+        for init_plan_id in init_plan_ids {
+            let own = std::mem::replace(&mut self.init_plans[*init_plan_id], BoundInitPlan::Unused);
+            self.init_plans[*init_plan_id] = match own {
+                BoundInitPlan::Timed(timed) if timed.timing == Timing::Lazy => match timed.init_plan {
+                    inner @ (BoundInitPlan::Timed(_) | BoundInitPlan::Unused) => inner,
                     inner if *has_effects => inner.timed(Timing::Required),
                     // It may still become a semi join.
-                    inner @ BoundPrerequisite::List(..) => inner,
+                    inner @ BoundInitPlan::List(..) => inner,
                     inner => inner.timed(Timing::Speculative),
                 },
                 other => other,
             };
         }
-        slots.last().copied().map(Expr::Slot)
+        init_plan_ids.last().copied().map(Expr::InitPlan)
     }
 }

@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use sqlparser::ast;
 
-use super::binder::Typed;
+use super::binder::TypedExpr;
 use super::expressions::collation::Collation;
 use super::expressions::domains::Declaration;
 use super::name_scope::{Clause, NameScope};
 use super::names::ambiguous_table;
-use super::needs::Named;
+use super::privileges::ReferencedColumns;
 use super::queries::joins::aliases::JoinAlias;
 use super::queries::search_cycle::UNEXPANDED;
-use super::views::written::Overlay;
-use crate::answer::Column;
+use super::views::updatable::Overlay;
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
 use crate::logical::relational::{AggregateCall, WindowCall};
+use crate::response::Column;
 use crate::types::Type;
 
 /// A column that a query can name.
@@ -67,7 +67,7 @@ pub struct Relation {
     /// All columns.
     pub columns: Vec<RelationColumn>,
     /// Those that are named, where that takes a privilege.
-    pub named: Option<Named>,
+    pub referenced: Option<ReferencedColumns>,
     /// Its columns have the names that stored text knows. Those that were added to the table later have none.
     pub is_pinned: bool,
     /// The `tableoid` of a system table.
@@ -108,7 +108,7 @@ impl Relation {
 
 /// A column of a level's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Used {
+pub struct UsedColumn {
     /// The relation, by its place in FROM.
     pub relation: usize,
     /// The column in it.
@@ -119,7 +119,7 @@ pub struct Used {
 
 /// A column that JOIN ... USING or NATURAL JOIN makes of two.
 #[derive(Clone, Debug)]
-pub struct Merged {
+pub struct MergedColumn {
     /// The name.
     pub name: String,
     /// Its value.
@@ -167,7 +167,7 @@ pub struct Level {
     /// Of the expression that is being bound.
     pub(crate) scope: NameScope,
     /// The row that expressions see holds these columns, in this order.
-    pub used: Vec<Used>,
+    pub used: Vec<UsedColumn>,
     /// Those of FROM that refer to others on their left.
     pub lateral: Vec<usize>,
     /// Those of FROM that are subqueries.
@@ -179,7 +179,7 @@ pub struct Level {
     /// The names after FOR UPDATE OF or FOR SHARE OF, or `None` for a clause without OF.
     pub(crate) locked: Vec<Option<String>>,
     /// Columns made by USING.
-    pub merged: Vec<Merged>,
+    pub merged: Vec<MergedColumn>,
     /// The aliases of joins, inner ones first.
     pub(crate) join_aliases: Vec<JoinAlias>,
     /// A column that `*` stands for.
@@ -191,11 +191,11 @@ pub struct Level {
     /// Window functions found so far.
     pub windows: Vec<WindowCall>,
     /// Set-returning functions found so far: their arrays, with the type of the elements.
-    pub sets: Vec<(Expr, Type)>,
+    pub srf_calls: Vec<(Expr, Type)>,
     /// Whether GROUPING was found.
     pub grouping: bool,
     /// Whether FROM is certain to give no rows.
-    pub void: bool,
+    pub is_always_empty: bool,
     /// The relations for the old and the new row of RETURNING, which come last.
     pub(crate) row_versions: std::ops::Range<usize>,
     /// Whether the first relation is the target of MERGE.
@@ -222,9 +222,9 @@ impl Level {
             join_aliases: Vec::new(),
             aggregates: Vec::new(),
             windows: Vec::new(),
-            sets: Vec::new(),
+            srf_calls: Vec::new(),
             grouping: false,
-            void: false,
+            is_always_empty: false,
             row_versions: 0..0,
             is_of_merge: false,
         }
@@ -239,7 +239,7 @@ impl Level {
         qualifier: Option<(Option<&String>, &String)>,
         name: &str,
         position: Option<u32>,
-    ) -> Result<Option<Typed>, Error> {
+    ) -> Result<Option<TypedExpr>, Error> {
         Ok(self.find_star(qualifier, name)?.map(|star| self.typed(star, position)))
     }
 
@@ -252,7 +252,7 @@ impl Level {
         let found = self.candidates(qualifier, name)?;
         if qualifier.is_none() {
             // The latest merge of a name stands for the earlier ones; others may be about relations that cannot be seen from here.
-            let stands_for_all = |merged: &Merged| {
+            let stands_for_all = |merged: &MergedColumn| {
                 merged.name == name && !found.is_empty() && found.iter().all(|column| merged.hides.contains(column))
             };
             if let Some(merged) = self.merged.iter().rposition(stands_for_all) {
@@ -311,17 +311,17 @@ impl Level {
     }
 
     /// The value and type of a column.
-    pub(crate) fn typed(&mut self, star: Star, position: Option<u32>) -> Typed {
+    pub(crate) fn typed(&mut self, star: Star, position: Option<u32>) -> TypedExpr {
         match star {
             Star::Column { relation, column } => {
                 let found = &self.relations[relation].shown_columns()[column];
                 let (ty, collation) = (found.ty.clone(), Collation::of_column(found.collation.as_ref()));
                 let declaration = found.declaration;
-                Typed { collation, declaration, ..Typed::new(self.value(relation, column, position), ty) }
+                TypedExpr { collation, declaration, ..TypedExpr::new(self.value(relation, column, position), ty) }
             }
             Star::Merged(merged) => {
-                let Merged { expr, ty, collation, .. } = &self.merged[merged];
-                Typed { collation: collation.clone(), ..Typed::new(expr.clone(), ty.clone()) }
+                let MergedColumn { expr, ty, collation, .. } = &self.merged[merged];
+                TypedExpr { collation: collation.clone(), ..TypedExpr::new(expr.clone(), ty.clone()) }
             }
             Star::Joined { join, column } => self.typed(self.join_aliases[join].columns[column].1, position),
         }
@@ -339,31 +339,31 @@ impl Level {
 
     pub(crate) fn is_visible(&self, schema: Option<&String>, alias: &str) -> bool {
         self.nameable(true)
-            .map(|place| &self.relations[place])
+            .map(|ordinal| &self.relations[ordinal])
             .any(|relation| relation.alias == alias && (schema.is_none() || relation.schema.as_ref() == schema))
             || (schema.is_none() && self.join_named(alias).is_some())
     }
 
     /// The value of a shown column.
     pub(crate) fn value(&mut self, relation: usize, column: usize, position: Option<u32>) -> Expr {
-        let Relation { overlay: Some(overlay), named, .. } = &self.relations[relation] else {
-            return Expr::Column(self.place(relation, column, position));
+        let Relation { overlay: Some(overlay), referenced: named, .. } = &self.relations[relation] else {
+            return Expr::Column(self.column_ordinal(relation, column, position));
         };
-        named.iter().for_each(|named| named.note([column]));
-        overlay.reads.iter().for_each(|(named, columns)| named.note(columns.iter().copied()));
+        named.iter().for_each(|named| named.record([column]));
+        overlay.reads.iter().for_each(|(named, columns)| named.record(columns.iter().copied()));
         let mut value = overlay.values[column].clone();
-        value.map_columns(&mut |base| self.hidden_place(relation, base, position));
+        value.map_columns(&mut |base| self.hidden_ordinal(relation, base, position));
         if self.row_versions.contains(&relation) && !matches!(value, Expr::Column(_)) {
-            let branches = vec![(Expr::Column(self.presence_place(relation)), value)];
+            let branches = vec![(Expr::Column(self.presence_ordinal(relation)), value)];
             return Expr::Case { branches, otherwise: Box::new(crate::logical::conditions::null()) };
         }
         value
     }
 
     /// The table's id and the column's number that a result reports for the column at this place.
-    pub(crate) fn origin(&self, place: usize) -> (u32, i16) {
-        let (relation, column) = self.column_at(place);
-        let is_it = |value: &Expr| matches!(value, Expr::Column(base) if *base == self.used[place].column);
+    pub(crate) fn origin(&self, ordinal: usize) -> (u32, i16) {
+        let (relation, column) = self.column_at(ordinal);
+        let is_it = |value: &Expr| matches!(value, Expr::Column(base) if *base == self.used[ordinal].column);
         let number = match &relation.overlay {
             Some(overlay) => overlay.values.iter().position(is_it).map_or(0, |shown| overlay.columns[shown].number),
             None => column.number,
@@ -372,24 +372,24 @@ impl Level {
     }
 
     /// The place of a column in the rows, which is made if there is none yet.
-    pub fn place(&mut self, relation: usize, column: usize, position: Option<u32>) -> usize {
-        self.relations[relation].named.iter().for_each(|named| named.note([column]));
-        self.hidden_place(relation, column, position)
+    pub fn column_ordinal(&mut self, relation: usize, column: usize, position: Option<u32>) -> usize {
+        self.relations[relation].referenced.iter().for_each(|named| named.record([column]));
+        self.hidden_ordinal(relation, column, position)
     }
 
     /// The same for a column that is needed to find or lock rows, and whose values the user learns nothing of.
-    pub(crate) fn hidden_place(&mut self, relation: usize, column: usize, position: Option<u32>) -> usize {
+    pub(crate) fn hidden_ordinal(&mut self, relation: usize, column: usize, position: Option<u32>) -> usize {
         let known = self.used.iter().position(|used| (used.relation, used.column) == (relation, column));
         known.unwrap_or_else(|| {
-            self.used.push(Used { relation, column, position });
+            self.used.push(UsedColumn { relation, column, position });
             self.used.len() - 1
         })
     }
 
     /// The place of the key of a table's rows. Only a tree of operators can provide it.
-    pub(crate) fn key_place(&mut self, relation: usize) -> usize {
+    pub(crate) fn key_ordinal(&mut self, relation: usize) -> usize {
         let column = self.key_column(relation);
-        self.hidden_place(relation, column, None)
+        self.hidden_ordinal(relation, column, None)
     }
 
     /// The hidden column for the key, which directly follows those of the table.
@@ -403,39 +403,39 @@ impl Level {
     }
 
     /// Whether the column at this place is the key of a table's rows.
-    pub(crate) fn is_key(&self, place: usize) -> bool {
-        self.column_at(place).1.number == ROW_KEY
+    pub(crate) fn is_key(&self, ordinal: usize) -> bool {
+        self.column_at(ordinal).1.number == ROW_KEY
     }
 
     pub(crate) fn uses_key(&self) -> bool {
-        (0..self.used.len()).any(|place| self.is_key(place))
+        (0..self.used.len()).any(|ordinal| self.is_key(ordinal))
     }
 
     /// The place of a hidden column that is NULL only where an outer join found no row of the relation.
-    pub(crate) fn presence_place(&mut self, relation: usize) -> usize {
+    pub(crate) fn presence_ordinal(&mut self, relation: usize) -> usize {
         self.key_column(relation);
         let columns = &mut self.relations[relation].columns;
         let column = columns.iter().position(RelationColumn::is_presence).unwrap_or_else(|| {
             columns.push(RelationColumn { number: PRESENCE, ..(String::new(), Type::Bool).into() });
             columns.len() - 1
         });
-        self.hidden_place(relation, column, None)
+        self.hidden_ordinal(relation, column, None)
     }
 
     /// Makes the rows hold all columns of the first relation in their order, before any other use.
     pub fn use_all(&mut self) {
         let columns = self.relations.first().map_or(0, |relation| relation.columns.len());
-        self.used = (0..columns).map(|column| Used { relation: 0, column, position: None }).collect();
+        self.used = (0..columns).map(|column| UsedColumn { relation: 0, column, position: None }).collect();
     }
 
     /// The columns used of one relation.
-    pub fn used_of(&self, relation: usize) -> Vec<usize> {
+    pub fn used_columns_of(&self, relation: usize) -> Vec<usize> {
         self.used.iter().filter(|used| used.relation == relation).map(|used| used.column).collect()
     }
 
     /// The column at a place of the rows, and its relation.
-    pub fn column_at(&self, place: usize) -> (&Relation, &RelationColumn) {
-        let used = self.used[place];
+    pub fn column_at(&self, ordinal: usize) -> (&Relation, &RelationColumn) {
+        let used = self.used[ordinal];
         let relation = &self.relations[used.relation];
         (relation, &relation.columns[used.column])
     }

@@ -1,6 +1,6 @@
 //! Where an expression stands: which relations its names may mean, and which calls it may make.
 //!
-//! A level's scope changes only for the time of a closure (`Binder::within`), so none is left behind by an error or forgotten by the next clause.
+//! A level's scope changes only for the time of a closure (`Binder::in_scope`), so none is left behind by an error or forgotten by the next clause.
 
 use std::ops::Range;
 
@@ -74,7 +74,7 @@ impl From<Clause> for NameScope {
 
 impl Clause {
     /// Its scope where only these relations are seen.
-    pub fn seeing(self, relations: Range<usize>) -> NameScope {
+    pub fn with_relations(self, relations: Range<usize>) -> NameScope {
         NameScope { clause: self, relations: Some(relations) }
     }
 
@@ -108,36 +108,36 @@ impl Clause {
     }
 
     /// 42803 unless an aggregate may be called here.
-    pub(crate) fn admit_aggregate(self) -> Result<(), Error> {
+    pub(crate) fn check_aggregate_allowed(self) -> Result<(), Error> {
         match self {
             Clause::Output | Clause::Having | Clause::Window => Ok(()),
             Clause::Aggregate => Err(Error::new(SqlState::GROUPING_ERROR, "aggregate function calls cannot be nested")),
-            _ => Err(self.refusal(SqlState::GROUPING_ERROR, "aggregate")),
+            _ => Err(self.not_allowed_error(SqlState::GROUPING_ERROR, "aggregate")),
         }
     }
 
     /// 42P20, or 42803 inside an aggregate, unless a window function may be called here.
-    pub(crate) fn admit_window(self) -> Result<(), Error> {
+    pub(crate) fn check_window_allowed(self) -> Result<(), Error> {
         let code = match self {
             Clause::Output => return Ok(()),
             Clause::Aggregate => SqlState::GROUPING_ERROR,
             _ => SqlState::WINDOWING_ERROR,
         };
-        Err(self.refusal(code, "window").with_hint(
+        Err(self.not_allowed_error(code, "window").with_hint(
             "Window functions are allowed only in the select list and ORDER BY. Compute them in a subquery in \
              FROM.",
         ))
     }
 
     /// 0A000 unless a set-returning function may be called here.
-    pub(crate) fn admit_set(self) -> Result<(), Error> {
+    pub(crate) fn check_srf_allowed(self) -> Result<(), Error> {
         match self {
             Clause::Output => Ok(()),
-            _ => Err(self.refusal(SqlState::FEATURE_NOT_SUPPORTED, "set-returning")),
+            _ => Err(self.not_allowed_error(SqlState::FEATURE_NOT_SUPPORTED, "set-returning")),
         }
     }
 
-    fn refusal(self, code: SqlState, kind: &str) -> Error {
+    fn not_allowed_error(self, code: SqlState, kind: &str) -> Error {
         Error::new(code, format!("{kind} functions are not allowed in {}", self.name()))
     }
 }

@@ -8,7 +8,7 @@ use sqlparser::ast;
 
 use super::binder::Binder;
 use super::row_security::PolicyUse;
-use crate::catalog::{Catalog, Description, Rights, SearchPath, Table};
+use crate::catalog::{Catalog, ObjectDescriptor, Rights, SearchPath, Table};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::parse::{TableName, stored};
@@ -28,7 +28,7 @@ pub struct NameLookups {
     /// stale, so the transaction must compare them.
     rows: Vec<u32>,
     /// The catalog rows of the types and extensions that it names, and those that decided how their names resolved.
-    type_rows: Vec<(u32, Option<Description>)>,
+    type_rows: Vec<(u32, Option<ObjectDescriptor>)>,
     pub(crate) policies: PolicyUse,
     /// Whether its regular expressions have Rust's syntax; `None` if none of them follows the setting.
     pub(crate) has_rust_regex: Option<bool>,
@@ -55,8 +55,8 @@ impl NameLookups {
     }
 
     /// Whether the search path and the role's privileges are the same.
-    pub(crate) fn fit_session(&self, path: &SearchPath<'_>) -> bool {
-        self.policies.fits(&path.rights)
+    pub(crate) fn is_valid_for_session(&self, path: &SearchPath<'_>) -> bool {
+        self.policies.is_valid_for(&path.rights)
             && self.session.as_ref().is_none_or(|Session { search_path, rights }| {
                 let now = &path.rights;
                 let is_alike = || {
@@ -68,17 +68,17 @@ impl NameLookups {
     }
 
     /// Whether the search has the same course in another catalog.
-    pub(crate) fn fit_catalog(&self, catalog: &Catalog, path: &SearchPath<'_>) -> bool {
+    pub(crate) fn is_valid_for_catalog(&self, catalog: &Catalog, path: &SearchPath<'_>) -> bool {
         let mut rows = Vec::new();
         self.found.iter().all(|(name, oid)| search(catalog, path, name, &mut rows).map(Resolved::oid) == *oid)
             && rows == self.rows
-            && self.type_rows.iter().all(|(id, row)| catalog.description(*id) == *row)
+            && self.type_rows.iter().all(|(id, row)| catalog.descriptor(*id) == *row)
     }
 }
 
 impl<'a> Binder<'a> {
     /// The session's search path; the plan relies on it.
-    pub(crate) fn relied_path(&mut self) -> Result<SearchPath<'a>, Error> {
+    pub(crate) fn tracked_search_path(&mut self) -> Result<SearchPath<'a>, Error> {
         let path = self.context.search_path()?;
         if self.views.pinned.is_some() {
             return Ok(SearchPath { setting: PINNED_PATH, ..path });
@@ -89,10 +89,10 @@ impl<'a> Binder<'a> {
     }
 
     /// Makes the plan rely on these catalog rows.
-    pub(crate) fn rely_on_rows(&mut self, ids: impl IntoIterator<Item = u32>) {
+    pub(crate) fn depend_on_rows(&mut self, ids: impl IntoIterator<Item = u32>) {
         for id in ids {
             if self.names.type_rows.iter().all(|(known, _)| *known != id) {
-                self.names.type_rows.push((id, self.catalog.description(id)));
+                self.names.type_rows.push((id, self.catalog.descriptor(id)));
             }
         }
     }
@@ -117,7 +117,7 @@ impl<'a> Binder<'a> {
     }
 
     fn resolve_on_path(&mut self, name: &TableName) -> Result<Option<Resolved>, Error> {
-        let (path, lookups) = (self.relied_path()?, &mut self.names);
+        let (path, lookups) = (self.tracked_search_path()?, &mut self.names);
         if name.schema.is_some() {
             return Ok(resolve(self.catalog, &path, name.schema.as_deref(), &name.name));
         }
@@ -137,11 +137,11 @@ impl<'a> Binder<'a> {
     /// 42P01 if there is none, 42P09 if tables of several schemas have the name.
     pub(crate) fn relation_of_wildcard(&self, name: &ast::ObjectName) -> Result<usize, Error> {
         let wanted = TableName::of_column(name, self.positions)?.in_database(self.context.database());
-        let mut places = self.level.relations.iter().enumerate().filter(|(_, relation)| {
+        let mut ordinals = self.level.relations.iter().enumerate().filter(|(_, relation)| {
             relation.alias == wanted.name && (wanted.schema.is_none() || relation.schema == wanted.schema)
         });
-        let error = match (places.next(), places.next()) {
-            (Some((place, _)), None) => return Ok(place),
+        let error = match (ordinals.next(), ordinals.next()) {
+            (Some((ordinal, _)), None) => return Ok(ordinal),
             (Some(_), Some(_)) => ambiguous_table(&wanted.name),
             (None, _) => self.no_from_entry(&wanted.name),
         };

@@ -1,6 +1,6 @@
 //! Binds queries: FROM, grouping, the select list, WITH, set operations and locking clauses.
 
-pub mod past;
+pub mod as_of;
 
 pub(crate) mod joins;
 pub(crate) mod locking;

@@ -1,11 +1,11 @@
 //! Converts the rows of a statement inside a routine to one value each: the routine's result, or a variable's value.
 
-use super::binder::{Binder, Typed};
-use crate::answer::Column;
+use super::binder::{Binder, TypedExpr};
 use crate::cast::{CastContext, can_cast};
 use crate::error::{Error, SqlState};
 use crate::functions::row_constructor;
 use crate::logical::expression::Expr;
+use crate::response::Column;
 use crate::types::{Field, Type};
 
 /// The rule by which a row becomes a value.
@@ -42,7 +42,7 @@ impl ResultType {
     }
 
     /// The error for a last statement that returns no rows.
-    pub fn lacks_rows(&self) -> Error {
+    pub fn no_rows_error(&self) -> Error {
         self.mismatch("Function's final statement must be SELECT or INSERT/UPDATE/DELETE RETURNING.")
     }
 }
@@ -50,15 +50,15 @@ impl ResultType {
 impl Binder<'_> {
     /// The expression that makes a value of a row with these columns.
     pub(crate) fn routine_result(&mut self, result: &ResultType, columns: Option<&[Column]>) -> Result<Expr, Error> {
-        let columns = columns.ok_or_else(|| result.lacks_rows())?;
+        let columns = columns.ok_or_else(|| result.no_rows_error())?;
         let value = match (columns, result.rule) {
             ([only], ResultRule::Function | ResultRule::Assignment) if is_assignable(only, &result.ty) => {
                 self.assigned_column(0, only, &result.ty)?
             }
             ([only], ResultRule::Assignment) => {
                 let (text, base) = (self.assigned_column(0, only, &Type::Text)?, result.ty.base());
-                let read = self.coerce(Typed::new(text, Type::Text), &base, CastContext::Explicit)?;
-                self.coerce(Typed::new(read, base), &result.ty, CastContext::Assignment)?
+                let read = self.coerce(TypedExpr::new(text, Type::Text), &base, CastContext::Explicit)?;
+                self.coerce(TypedExpr::new(read, base), &result.ty, CastContext::Assignment)?
             }
             (_, ResultRule::Assignment) => {
                 return Err(Error::syntax(format!("query returned {} columns", columns.len())));
@@ -94,12 +94,12 @@ impl Binder<'_> {
     }
 
     fn assigned_column(&mut self, ordinal: usize, column: &Column, ty: &Type) -> Result<Expr, Error> {
-        self.coerce(Typed::new(Expr::Column(ordinal), column.ty.clone()), ty, CastContext::Assignment)
+        self.coerce(TypedExpr::new(Expr::Column(ordinal), column.ty.clone()), ty, CastContext::Assignment)
     }
 
     fn within_domain(&mut self, value: Expr, ty: &Type, domain: Option<u32>) -> Result<Expr, Error> {
         let (Some(id), catalog) = (domain, self.catalog) else { return Ok(value) };
-        self.rely_on_rows(catalog.domain_chain(id).map(|domain| domain.shape.id));
+        self.depend_on_rows(catalog.domain_chain(id).map(|domain| domain.shape.id));
         self.checked_by_domain(value, ty, id)
     }
 }

@@ -4,15 +4,15 @@
 //! not to a filter, so no rewrite rule can separate them from the table. The optimizer puts them in front of all other
 //! conditions when it chooses the access path.
 
+pub(crate) mod as_of;
 pub(crate) mod definition;
-pub(crate) mod past;
 pub(crate) mod writes;
 
 use std::sync::Arc;
 
 use super::binder::Binder;
-use super::needs::CheckedAs;
-use crate::catalog::{Policy, PolicyCondition, Rights, Table, denied};
+use super::privileges::CheckedAs;
+use crate::catalog::{Policy, PolicyCondition, Rights, Table, permission_denied};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::logical::conditions::{conjuncts, same};
@@ -37,7 +37,7 @@ impl std::fmt::Debug for PolicyUse {
 
 impl PolicyUse {
     /// Whether the same policies apply with these rights. Any change of a role counts, since it may own a view.
-    pub(crate) fn fits(&self, now: &Rights) -> bool {
+    pub(crate) fn is_valid_for(&self, now: &Rights) -> bool {
         self.rights.as_ref().is_none_or(|then| {
             (&then.user, then.is_superuser) == (&now.user, now.is_superuser) && Arc::ptr_eq(&then.roles, &now.roles)
         })
@@ -171,7 +171,7 @@ impl Binder<'_> {
     /// # Errors
     /// 42501 if they do, and `row_security` is off.
     fn relation_policies<'t>(&mut self, table: &'t Table) -> Result<Option<RelationPolicies<'t>>, Error> {
-        if !table.row_security || self.views.only_describes {
+        if !table.row_security || self.views.is_describe_only {
             return Ok(None);
         }
         let base = self.written_view(table).and_then(|view| Some(view.layers.last()?.role.clone()));
@@ -187,8 +187,10 @@ impl Binder<'_> {
             return Ok(None);
         }
         if is_switched_off(self.context) {
-            let mut error =
-                denied(format!("query would be affected by row-level security policy for table \"{}\"", table.name));
+            let mut error = permission_denied(format!(
+                "query would be affected by row-level security policy for table \"{}\"",
+                table.name
+            ));
             let hint = "To disable the policy for the table's owner, use ALTER TABLE NO FORCE ROW LEVEL SECURITY.";
             error.hint = rights.owns(&table.acl).then(|| hint.to_owned());
             return Err(error);

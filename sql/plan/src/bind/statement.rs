@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::binder::Binder;
-use super::needs::On;
+use super::privileges::PrivilegeScope;
 use super::queries::with::materialization::WithOwner;
 use super::writes::copy::bind_copy;
 use super::writes::create_as::table_query;
@@ -27,10 +27,10 @@ pub(crate) struct BoundCommand {
 impl Binder<'_> {
     /// Binds a statement. Its subqueries, CTEs and dependencies are left in the binder.
     pub(crate) fn command(&mut self, parsed: &Parsed) -> Result<BoundCommand, Error> {
-        self.only_reads = matches!(&*parsed.statement, Statement::Query(_)) && !parsed.statement.may_change();
+        self.is_read_only = matches!(&*parsed.statement, Statement::Query(_)) && !parsed.statement.may_write();
         self.resolve_parameter_types()?;
         for clause in parsed.positions.as_of() {
-            self.moment(&clause.moment)?;
+            self.bind_as_of(&clause.expr)?;
         }
         let mut syntax = &*parsed.statement;
         if let Statement::With(with, change) = syntax {
@@ -49,7 +49,7 @@ impl Binder<'_> {
                 None
             }
             Statement::Lock(lock) => {
-                self.need_lock_privileges(&lock.tables, lock.mode)?;
+                self.require_lock_privileges(&lock.tables, lock.mode)?;
                 None
             }
             other => self.row_change(other)?,
@@ -61,7 +61,7 @@ impl Binder<'_> {
         })
     }
 
-    fn need_lock_privileges(&mut self, tables: &[TableName], mode: TableLock) -> Result<(), Error> {
+    fn require_lock_privileges(&mut self, tables: &[TableName], mode: TableLock) -> Result<(), Error> {
         let changes = Privileges::UPDATE | Privileges::DELETE | Privileges::TRUNCATE | Privileges::MAINTAIN;
         let privileges = match mode {
             TableLock::AccessShare => Privileges::SELECT | Privileges::MAINTAIN,
@@ -70,7 +70,7 @@ impl Binder<'_> {
         };
         for name in tables {
             let table = self.table(name)?;
-            self.need(&table, privileges, On::Table);
+            self.require_privilege(&table, privileges, PrivilegeScope::Table);
         }
         Ok(())
     }

@@ -7,21 +7,21 @@ use std::sync::Arc;
 
 use sqlparser::ast;
 
-use super::binder::{Binder, Typed};
+use super::binder::{Binder, TypedExpr};
 use super::expressions::collation::Collation;
 use super::expressions::domains::Declaration;
 use super::level::Relation;
 use super::routine_result::ResultType;
-use crate::answer::Column;
 use crate::catalog::{Address, PinnedNames};
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
-use crate::logical::init_plan::BoundPrerequisite;
+use crate::logical::init_plan::BoundInitPlan;
 use crate::logical::query::{BoundQuery, BoundSource};
 use crate::logical::statement::BoundStatement;
 use crate::parse::plpgsql::VariableConflict;
 use crate::parse::syntax::DeepCopy;
 use crate::parse::{Insert, TableName, fold};
+use crate::response::Column;
 use crate::types::Type;
 use crate::value::{Row, Value};
 
@@ -93,7 +93,7 @@ pub(crate) struct UsedRelation {
     name: String,
     columns: Arc<[Column]>,
     /// Among the plan's prerequisites.
-    slot: usize,
+    init_plan: usize,
 }
 
 /// The additional parts of the plan of a statement inside a routine.
@@ -111,7 +111,7 @@ pub struct NestedPlan {
 
 impl NestedPlan {
     /// Whether the variables and relations still have the types that it was bound with.
-    pub fn fits(&self, variables: &dyn Variables) -> bool {
+    pub fn is_valid_for(&self, variables: &dyn Variables) -> bool {
         self.variables.iter().all(|used| variables.ty(used.slot) == used.ty)
             && self
                 .relations
@@ -130,7 +130,7 @@ impl NestedPlan {
 
     /// The rows of its named relations, each with the slot that they fill.
     pub fn relations(&self, variables: &dyn Variables) -> Vec<(usize, Arc<Vec<Row>>)> {
-        self.relations.iter().filter_map(|used| Some((used.slot, variables.relation(&used.name)?.rows))).collect()
+        self.relations.iter().filter_map(|used| Some((used.init_plan, variables.relation(&used.name)?.rows))).collect()
     }
 }
 
@@ -145,7 +145,7 @@ fn identifiers(name: &ast::ObjectName) -> Vec<ast::Ident> {
 
 fn is_select_list(plan: &BoundQuery) -> bool {
     matches!(plan.source, BoundSource::OneRow)
-        && plan.streams()
+        && plan.is_streaming()
         && plan.hidden.is_empty()
         && [&plan.filter, &plan.limit, &plan.offset].iter().all(|clause| clause.is_none())
         && !plan.output.iter().any(Expr::must_await)
@@ -172,7 +172,7 @@ impl<'a> Binder<'a> {
         let columns = body.columns();
         let result = scope.result.map(|result| self.routine_result(result, columns.as_deref())).transpose()?;
         let is_simple = matches!(body, BoundStatement::Select(plan) if is_select_list(plan))
-            && self.prerequisites.is_empty()
+            && self.init_plans.is_empty()
             && self.tables.is_empty()
             && self.sequences.is_empty()
             && self.routines.is_empty()
@@ -187,10 +187,10 @@ impl<'a> Binder<'a> {
         &mut self,
         variables: &dyn Variables,
         parts: &[ast::Ident],
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedExpr, Error> {
         let names: Vec<String> = parts.iter().map(fold).collect();
         let Some((slot, length)) = variables.resolve(&names) else { return self.relation_column(parts) };
-        let (ty, conflict, position) = (variables.ty(slot), variables.conflict(), self.place_of(&parts[0]));
+        let (ty, conflict, position) = (variables.ty(slot), variables.conflict(), self.position_of(&parts[0]));
         let field = match &names[length..] {
             [] => Ok(None),
             [field] if ty.is_record() => self.field_ordinal(&names[length - 1], &ty, field).map(Some),
@@ -221,14 +221,14 @@ impl<'a> Binder<'a> {
     }
 
     /// `$number`.
-    pub(crate) fn numbered_variable(&mut self, variables: &dyn Variables, number: usize) -> Result<Typed, Error> {
+    pub(crate) fn numbered_variable(&mut self, variables: &dyn Variables, number: usize) -> Result<TypedExpr, Error> {
         let Some((slot, _)) = variables.resolve(&[format!("${number}")]) else {
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${number}")));
         };
         Ok(self.variable(UsedVariable { slot, ty: variables.ty(slot), field: None }))
     }
 
-    fn variable(&mut self, used: UsedVariable) -> Typed {
+    fn variable(&mut self, used: UsedVariable) -> TypedExpr {
         let ty = used.field.zip(used.ty.fields()).map_or(&used.ty, |(ordinal, fields)| &fields[ordinal].ty).clone();
         let domain = self.variables.filter(|_| used.field.is_none()).and_then(|variables| variables.domain(used.slot));
         let collation = used.field.and_then(|ordinal| self.attribute_collation(&used.ty, ordinal));
@@ -239,10 +239,10 @@ impl<'a> Binder<'a> {
             self.parameters.push(Some(ty.clone()));
         }
         let declaration = domain.map_or(Declaration::Unknown, Declaration::Domain);
-        Typed {
+        TypedExpr {
             declaration,
             collation: Collation::of_column(collation.as_ref()),
-            ..Typed::new(Expr::Parameter(number), ty)
+            ..TypedExpr::new(Expr::Parameter(number), ty)
         }
     }
 
@@ -254,7 +254,7 @@ impl<'a> Binder<'a> {
     }
 
     /// `name.*` as one value, if the name is that of a record variable.
-    pub(crate) fn record_variable(&mut self, name: &ast::ObjectName) -> Option<Typed> {
+    pub(crate) fn record_variable(&mut self, name: &ast::ObjectName) -> Option<TypedExpr> {
         self.find_record(name).map(|used| self.variable(used))
     }
 
@@ -307,10 +307,10 @@ impl<'a> Binder<'a> {
         alias: Option<String>,
     ) -> Option<(BoundSource, Relation)> {
         let columns = self.visible_variables().filter(|_| name.schema.is_none())?.relation(&name.name)?.columns;
-        let slot = self.prerequisites.len();
-        self.prerequisites.push(BoundPrerequisite::Unused);
-        self.used_relations.push(UsedRelation { name: name.name.clone(), columns: columns.clone(), slot });
+        let slot = self.init_plans.len();
+        self.init_plans.push(BoundInitPlan::Unused);
+        self.used_relations.push(UsedRelation { name: name.name.clone(), columns: columns.clone(), init_plan: slot });
         let relation = Relation::of_columns(alias.unwrap_or_else(|| name.name.clone()), columns.iter());
-        Some((BoundQuery::of_slot(slot, columns).into_source(), relation))
+        Some((BoundQuery::of_init_plan(slot, columns).into_source(), relation))
     }
 }

@@ -6,22 +6,22 @@
 pub mod definition;
 
 pub(crate) mod pinned;
-pub(crate) mod written;
+pub(crate) mod updatable;
 
 use std::sync::Arc;
 
 use sqlparser::ast;
-use written::WrittenView;
+use updatable::WrittenView;
 
 use super::binder::Binder;
 use super::level::Level;
 use super::name_scope::Clause;
-use super::needs::CheckedAs;
+use super::privileges::CheckedAs;
 use crate::catalog::{PinnedNames, Table, View};
 use crate::error::{Error, SqlState};
 use crate::logical::limits::check_limits;
 use crate::logical::query::BoundQuery;
-use crate::storage::Past;
+use crate::storage::HistoricalSnapshot;
 
 /// The deepest nesting of views.
 const MAX_DEPTH: usize = 100;
@@ -38,11 +38,11 @@ pub(crate) struct ViewState {
     /// The role whose privileges count for the relations that are named here.
     pub(crate) checked_as: CheckedAs,
     /// The snapshot of the view that is being expanded under AS OF SYSTEM TIME.
-    pub(crate) past: Option<Arc<dyn Past>>,
+    pub(crate) as_of: Option<Arc<dyn HistoricalSnapshot>>,
     /// Takes the place of the current user in `security_invoker` views: the owner, for REFRESH.
     pub(crate) invoker: Option<CheckedAs>,
     /// The plan will not run, so views are taken as tables.
-    pub(crate) only_describes: bool,
+    pub(crate) is_describe_only: bool,
     /// The views that the statement writes or locks through.
     written: Vec<Arc<WrittenView>>,
     /// The ids of the views, and of the tables whose policies are being expanded, the outermost first.
@@ -88,7 +88,7 @@ impl Binder<'_> {
         let level = std::mem::replace(&mut self.level, Level::new(None, Clause::From));
         let around = (level, std::mem::take(&mut self.outer), std::mem::take(&mut self.untyped));
         self.views.open.push(table.id);
-        let bound = self.with_pinned(&view.names, role, |binder| binder.deeper(|binder| bind(binder, &query)));
+        let bound = self.with_pinned(&view.names, role, |binder| binder.recurse(|binder| bind(binder, &query)));
         self.views.open.pop();
         (self.level, self.outer, self.untyped) = around;
         bound

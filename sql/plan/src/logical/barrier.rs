@@ -44,17 +44,17 @@ pub fn guarded(trusted: Vec<Expr>, untrusted: Vec<Expr>) -> Vec<Expr> {
     conditions
 }
 
-fn is_core(ty: &Type) -> bool {
+fn is_basic_type(ty: &Type) -> bool {
     matches!(ty, Type::Bool | Type::Bytea | Type::Uuid | Type::Oid)
         || matches!(ty.category(), Category::Numeric | Category::String | Category::DateTime | Category::Timespan)
 }
 
 fn never_fails(op: &BinaryFn) -> bool {
     let is_alike = op.left.same_base(&op.right) || (op.left.is_integer() && op.right.is_integer());
-    op.op.is_comparison() && is_alike && is_core(&op.left)
+    op.op.is_comparison() && is_alike && is_basic_type(&op.left)
 }
 
-fn widens(cast: &Cast) -> bool {
+fn is_widening(cast: &Cast) -> bool {
     matches!(
         (&cast.from, &cast.to),
         (Type::Int16, Type::Int32)
@@ -72,12 +72,12 @@ impl Expr {
             Expr::And(parts) | Expr::Or(parts) | Expr::Coalesce(parts) => parts.iter().all(Expr::is_leakproof),
             Expr::Not(operand) | Expr::IsNull { operand, .. } | Expr::IsTruth { operand, .. } => operand.is_leakproof(),
             Expr::Binary(binary) => never_fails(&binary.0) && binary.1.is_leakproof() && binary.2.is_leakproof(),
-            Expr::Cast(cast) => widens(&cast.0) && cast.1.is_leakproof(),
+            Expr::Cast(cast) => is_widening(&cast.0) && cast.1.is_leakproof(),
             Expr::In { operand, list, .. } => {
                 operand.is_leakproof()
-                    && list
-                        .iter()
-                        .all(|it| never_fails(&it.op) && it.cast.as_ref().is_none_or(widens) && it.value.is_leakproof())
+                    && list.iter().all(|it| {
+                        never_fails(&it.op) && it.cast.as_ref().is_none_or(is_widening) && it.value.is_leakproof()
+                    })
             }
             Expr::Quantified(any) => never_fails(&any.op) && any.operand.is_leakproof() && any.array.is_leakproof(),
             _ => false,

@@ -55,7 +55,7 @@ pub fn conjuncts(filter: Option<Expr>) -> Vec<Expr> {
 }
 
 /// Whether a value of type `other` is encoded in a key as the column's values are.
-pub fn alike(column: &Type, other: &Type) -> bool {
+pub fn has_same_key_encoding(column: &Type, other: &Type) -> bool {
     let text = |ty: &Type| matches!(ty, Type::Text | Type::Varchar(_) | Type::Name);
     column.same_base(other) || (column.is_integer() && other.is_integer()) || (text(column) && text(other))
 }
@@ -65,23 +65,23 @@ fn compares_key(operand: &Expr, key: &Expr, ty: &Type, other: &Type) -> bool {
     match operand {
         // A `cidr` is compared as an `inet`, which has the same key encoding.
         Expr::Cast(cast) if *ty == Extended::Cidr.ty() && cast.0.to == Extended::Inet.ty() => same(&cast.1, key),
-        _ => same(operand, key) && alike(ty, other),
+        _ => same(operand, key) && has_same_key_encoding(ty, other),
     }
 }
 
 /// Whether a value is the same for all rows of a statement.
-pub(crate) fn is_fixed(value: &Expr) -> bool {
+pub(crate) fn is_row_independent(value: &Expr) -> bool {
     !value.uses_columns() && !value.is_volatile() && !value.must_await()
 }
 
 /// The comparison `column op value` in `part`, whichever side the column is on.
-pub(crate) fn bound(part: &Expr, key: &Expr, ty: &Type) -> Option<(BinaryOp, Expr)> {
+pub(crate) fn key_bound(part: &Expr, key: &Expr, ty: &Type) -> Option<(BinaryOp, Expr)> {
     let Expr::Binary(binary) = part else { return None };
     let (function, left, right) = &**binary;
-    if compares_key(left, key, ty, &function.right) && is_fixed(right) {
+    if compares_key(left, key, ty, &function.right) && is_row_independent(right) {
         return function.op.is_comparison().then(|| (function.op, right.clone()));
     }
-    if compares_key(right, key, ty, &function.left) && is_fixed(left) {
+    if compares_key(right, key, ty, &function.left) && is_row_independent(left) {
         return Some((function.op.commuted()?, left.clone()));
     }
     None
@@ -99,23 +99,23 @@ pub(crate) fn ordered_operand<'e>(expr: &'e Expr, order: &KeyOrder) -> Option<&'
     }
 }
 
-/// As [`bound`], for a key that is stored in `order`. Only equality holds in all collations alike.
+/// As [`key_bound`], for a key that is stored in `order`. Only equality holds in all collations alike.
 pub(crate) fn ordered_bound(part: &Expr, key: &Expr, ty: &Type, order: &KeyOrder) -> Option<(BinaryOp, Expr)> {
     if order.collation.is_none() {
-        return bound(part, key, ty);
+        return key_bound(part, key, ty);
     }
     let Expr::Binary(binary) = part else { return None };
     let is_key = |side: &&Expr| ordered_operand(side, order).is_some_and(|operand| same(operand, key));
     let Some(sort_key) = [&binary.1, &binary.2].into_iter().find(is_key) else {
         return Some((BinaryOp::Equal, equal_to(part, key, ty)?));
     };
-    let (op, other) = bound(part, sort_key, ty)?;
+    let (op, other) = key_bound(part, sort_key, ty)?;
     let value = ordered_operand(&other, order).cloned();
     Some((op, value.unwrap_or_else(|| Expr::Function(Box::new(value_of_collation_key(ty)), vec![other]))))
 }
 
 pub(crate) fn equal_to(part: &Expr, key: &Expr, ty: &Type) -> Option<Expr> {
-    match bound(part, key, ty)? {
+    match key_bound(part, key, ty)? {
         (BinaryOp::Equal, value) => Some(value),
         _ => None,
     }
@@ -127,8 +127,8 @@ pub(crate) fn one_of(part: &Expr, key: &Expr, ty: &Type) -> Option<KeyValues> {
         Expr::In { operand, list, negated: false } if same(operand, key) => {
             let usable = |comparison: &Comparison| {
                 comparison.cast.is_none()
-                    && is_fixed(&comparison.value)
-                    && alike(ty, &comparison.op.right)
+                    && is_row_independent(&comparison.value)
+                    && has_same_key_encoding(ty, &comparison.op.right)
                     && comparison.op.op == BinaryOp::Equal
             };
             list.iter()
@@ -136,7 +136,7 @@ pub(crate) fn one_of(part: &Expr, key: &Expr, ty: &Type) -> Option<KeyValues> {
                 .then(|| KeyValues::List(list.iter().map(|comparison| comparison.value.clone()).collect()))
         }
         Expr::Quantified(any) if !any.all && !any.negated && any.op.op == BinaryOp::Equal => {
-            let usable = compares_key(&any.operand, key, ty, &any.op.right) && is_fixed(&any.array);
+            let usable = compares_key(&any.operand, key, ty, &any.op.right) && is_row_independent(&any.array);
             usable.then(|| KeyValues::Array(any.array.clone()))
         }
         _ => None,

@@ -69,7 +69,7 @@ impl<'a> Analysis<'a> {
             Expr::Binary(binary) => binary.0.op.is_comparison() && self.compares_zeros(&[&binary.1, &binary.2]),
             Expr::Distinct { operands, .. } => self.compares_zeros(&[&operands.0, &operands.1]),
             Expr::Quantified(any) => self.compares_zeros(&[&any.operand, &any.array]),
-            Expr::Extreme { operands, .. } => self.compares_zeros(&operands.iter().collect::<Vec<_>>()),
+            Expr::MinMax { operands, .. } => self.compares_zeros(&operands.iter().collect::<Vec<_>>()),
             Expr::In { operand, list, .. } => list.iter().any(|with| compared(operand, with)),
             Expr::CaseOf { operand, branches, .. } => branches.iter().any(|(with, _)| compared(operand, with)),
             Expr::NullIf(both) => compared(&both.0, &both.1),
@@ -119,7 +119,7 @@ impl<'a> Analysis<'a> {
         }
         let is_affected = is_text(source)
             && matches!(target.category(), Category::DateTime | Category::Timespan)
-            && !matches!(operand, Expr::Constant(Value::Text(text)) if is_read_alike(text, to, self.old));
+            && !matches!(operand, Expr::Constant(Value::Text(text)) if parses_identically(text, to, self.old));
         if self.old.includes(Correction::DateTimeInput) {
             let applies_zone = matches!(target, Type::TimestampTz(_) | Type::Extended(Extended::TimeTz, _));
             return (is_affected && applies_zone).then_some(Correction::TimeZoneRules);
@@ -156,7 +156,7 @@ impl<'a> Analysis<'a> {
         };
         match expr {
             Expr::Constant(value) => scale_of(value),
-            Expr::Column(place) => self.columns.get(*place).map_or(ANY_SCALE, |ty| within(ty, &|| ANY_SCALE)),
+            Expr::Column(ordinal) => self.columns.get(*ordinal).map_or(ANY_SCALE, |ty| within(ty, &|| ANY_SCALE)),
             Expr::Unary(unary) => within(&unary.0.result, &|| match unary.0.op {
                 UnaryOp::SquareRoot => ANY_SCALE,
                 _ => self.max_scale(&unary.1),
@@ -187,7 +187,7 @@ impl<'a> Analysis<'a> {
             Expr::CaseOf { branches, otherwise, .. } => {
                 largest(&mut branches.iter().map(|(_, result)| result).chain([&**otherwise]))
             }
-            Expr::Coalesce(operands) | Expr::Extreme { operands, .. } | Expr::Array(_, operands) => {
+            Expr::Coalesce(operands) | Expr::MinMax { operands, .. } | Expr::Array(_, operands) => {
                 largest(&mut operands.iter())
             }
             Expr::NullIf(both) => self.max_scale(&both.0),
@@ -214,7 +214,7 @@ fn scale_of(value: &Value) -> u32 {
 }
 
 /// Whether a literal has the same value, or the same error, today and under `old`.
-pub(crate) fn is_read_alike(text: &str, ty: &Type, old: Semantics) -> bool {
+pub(crate) fn parses_identically(text: &str, ty: &Type, old: Semantics) -> bool {
     let settings = FormatSettings { now: Some(0), ..FormatSettings::default() };
     let read = || decode_text(text, ty, &settings).ok();
     old.apply(read) == read()

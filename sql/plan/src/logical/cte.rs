@@ -11,7 +11,7 @@ use super::expression::Expr;
 use super::query::{BoundQuery, BoundSource};
 use super::relational::Node;
 use super::routine_call::{Callee, Calls};
-use crate::answer::Column;
+use crate::response::Column;
 use crate::types::Type;
 
 /// A materialized CTE of the statement, with its query.
@@ -56,7 +56,7 @@ pub struct CteScan {
 /// A CTE of a [`Node::With`].
 #[derive(Clone, Debug)]
 pub struct LocalCte {
-    /// Its references are the [`Node::Work`] leaves with this id.
+    /// Its references are the [`Node::WorkTable`] leaves with this id.
     pub(crate) id: usize,
     pub(crate) name: String,
     pub(crate) query: Node,
@@ -89,7 +89,8 @@ impl CteHeader {
 impl Calls for CteScan {
     fn any_call(&self, test: fn(&Callee) -> bool) -> bool {
         let has_effects = self.header.has_effects;
-        self.header.has_calls && test(&Callee::Subquery { slots: Vec::new(), has_effects, has_side_effects: false })
+        self.header.has_calls
+            && test(&Callee::Subquery { init_plans: Vec::new(), has_effects, has_side_effects: false })
     }
 }
 
@@ -133,9 +134,9 @@ impl LocalCte {
     pub(crate) fn reference(&self) -> Node {
         let types = self.query.types();
         let output = Vec::from_iter((0..).map(Expr::Column).zip(types.iter().cloned()));
-        let rows = Node::Work { id: self.id, types };
-        let Some((levels, place)) = self.query.references().pop() else { return rows };
-        let outer = Expr::IsNull { operand: Box::new(Expr::Outer { levels, place }), negated: false };
+        let rows = Node::WorkTable { id: self.id, types };
+        let Some((levels, ordinal)) = self.query.references().pop() else { return rows };
+        let outer = Expr::IsNull { operand: Box::new(Expr::Outer { levels, ordinal }), negated: false };
         let wider = output.iter().cloned().chain([(outer, Type::Bool)]).collect();
         Node::Project { input: Box::new(Node::Project { input: Box::new(rows), output: wider }), output }
     }
@@ -144,6 +145,6 @@ impl LocalCte {
 impl Node {
     /// Whether it needs no outer row, and no work table or local CTE from outside.
     pub(crate) fn is_self_contained(&self) -> bool {
-        !self.refers_outside() && !self.reads_work()
+        !self.has_outer_references() && !self.reads_work_table()
     }
 }

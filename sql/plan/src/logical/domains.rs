@@ -78,7 +78,7 @@ impl Constraints {
         let (volatility, must_await) = (self.volatility(), self.must_await());
         let check = DomainCheck { constraints: Arc::new(self), is_set };
         if must_await {
-            return Callee::Domain(check).over(vec![value]);
+            return Callee::Domain(check).call_with(vec![value]);
         }
         Expr::Function(Box::new(domain_check(ty.clone(), volatility, Arc::new(check))), vec![value])
     }

@@ -26,20 +26,20 @@ pub struct Scope<'a> {
     /// Values of `$1`, `$2`, ...
     pub parameters: &'a [Value],
     /// The results of the InitPlans.
-    pub slots: &'a [Slot],
+    pub init_plan_results: &'a [ExecParam],
     /// The values that the operators around a correlated plan pass to it.
-    pub arguments: &'a [Slot],
+    pub arguments: &'a [ExecParam],
 }
 
 impl<'a> Scope<'a> {
     /// For expressions without parameters and subqueries.
     pub fn of(context: &'a dyn EvalContext) -> Scope<'a> {
-        Scope { context, parameters: &[], slots: &[], arguments: &[] }
+        Scope { context, parameters: &[], init_plan_results: &[], arguments: &[] }
     }
 }
 
 /// Looks for an interrupt before an operator or a cast whose work grows with its operand: a batch of rows may take minutes.
-fn check_before(operand: &Value) -> Result<(), Error> {
+fn check_interrupt_before(operand: &Value) -> Result<(), Error> {
     match operand {
         Value::Text(_) | Value::Char(_) | Value::Bytes(_) | Value::Array(_) | Value::Numeric(_) | Value::Datum(_) => {
             check_interrupt()
@@ -50,7 +50,7 @@ fn check_before(operand: &Value) -> Result<(), Error> {
 
 /// The result of an InitPlan.
 #[derive(Clone, Debug)]
-pub enum Slot {
+pub enum ExecParam {
     /// A value.
     Value(Value),
     /// The rows of a relation.
@@ -58,21 +58,21 @@ pub enum Slot {
     /// An error of the statement's data: only what reads the slot fails with it, for a CASE need not come to it.
     Failed(Error),
     /// Filled when a [`Callee::Subquery`] is first evaluated.
-    Lazy(Arc<OnceLock<Slot>>),
+    Lazy(Arc<OnceLock<ExecParam>>),
 }
 
-fn filled(cell: &OnceLock<Slot>) -> Result<&Slot, Error> {
+fn filled(cell: &OnceLock<ExecParam>) -> Result<&ExecParam, Error> {
     cell.get().ok_or_else(|| Error::internal("a lazy slot was read before it was filled"))
 }
 
-impl Slot {
+impl ExecParam {
     /// The value in it.
     fn value(&self) -> Result<&Value, Error> {
         match self {
-            Slot::Value(value) => Ok(value),
-            Slot::Failed(error) => Err(error.clone()),
-            Slot::Lazy(cell) => filled(cell)?.value(),
-            Slot::Rows(_) => Err(Error::internal("a slot holds rows where a value was expected")),
+            ExecParam::Value(value) => Ok(value),
+            ExecParam::Failed(error) => Err(error.clone()),
+            ExecParam::Lazy(cell) => filled(cell)?.value(),
+            ExecParam::Rows(_) => Err(Error::internal("a slot holds rows where a value was expected")),
         }
     }
 
@@ -82,10 +82,10 @@ impl Slot {
     /// The one that working them out ended with.
     pub fn rows(&self) -> Result<Arc<Vec<Row>>, Error> {
         match self {
-            Slot::Rows(rows) => Ok(rows.clone()),
-            Slot::Failed(error) => Err(error.clone()),
-            Slot::Lazy(cell) => filled(cell)?.rows(),
-            Slot::Value(_) => Err(Error::internal("a slot holds a value where rows were expected")),
+            ExecParam::Rows(rows) => Ok(rows.clone()),
+            ExecParam::Failed(error) => Err(error.clone()),
+            ExecParam::Lazy(cell) => filled(cell)?.rows(),
+            ExecParam::Value(_) => Err(Error::internal("a slot holds a value where rows were expected")),
         }
     }
 }
@@ -100,7 +100,7 @@ pub enum Expr {
     /// A column of the row at hand.
     Column(usize),
     /// The result of an InitPlan.
-    Slot(usize),
+    InitPlan(usize),
     /// A value of an outer row, in a plan of the optimizer.
     Argument(usize),
     /// The result of an aggregate; replaced by a column before the plan is complete.
@@ -118,7 +118,7 @@ pub enum Expr {
         /// How far out.
         levels: usize,
         /// The column of that row.
-        place: usize,
+        ordinal: usize,
     },
     /// A subquery that refers to the row at hand. Only in what [`super::relational`] describes.
     Subquery(Box<Subquery>),
@@ -182,7 +182,7 @@ pub enum Expr {
     /// NULLIF: the comparison's left is the operand.
     NullIf(Box<(Expr, Comparison)>),
     /// GREATEST, or LEAST.
-    Extreme {
+    MinMax {
         /// Of one type.
         operands: Vec<Expr>,
         /// GREATEST.
@@ -202,7 +202,7 @@ pub enum Expr {
     /// ARRAY[...].
     Array(Type, Vec<Expr>),
     /// LIKE with an ESCAPE: the value side evaluates it with more than values.
-    Special(Special),
+    Special(SpecialForm),
 }
 
 /// `x op value`, where `x` is given from outside.
@@ -233,7 +233,7 @@ pub struct Quantified {
 
 /// Forms with a piece of syntax in them.
 #[derive(Clone, Debug)]
-pub enum Special {
+pub enum SpecialForm {
     /// LIKE ... ESCAPE.
     Like {
         /// Text and pattern.
@@ -295,7 +295,7 @@ impl Expr {
             Expr::Constant(value) => return Ok(Cow::Borrowed(value)),
             Expr::Parameter(n) => return Ok(Cow::Borrowed(&scope.parameters[*n])),
             Expr::Column(n) => return Ok(Cow::Borrowed(&row[*n])),
-            Expr::Slot(n) => return scope.slots[*n].value().map(Cow::Borrowed),
+            Expr::InitPlan(n) => return scope.init_plan_results[*n].value().map(Cow::Borrowed),
             Expr::Argument(n) => {
                 let argument = scope.arguments.get(*n).ok_or_else(|| Error::internal("an argument is not bound"))?;
                 return argument.value().map(Cow::Borrowed);
@@ -310,7 +310,7 @@ impl Expr {
             Expr::Binary(binary) => {
                 let (op, left, right) = &**binary;
                 let left = left.value(scope, row)?;
-                check_before(&left)?;
+                check_interrupt_before(&left)?;
                 if op.op == BinaryOp::Concat && matches!(op.result, Type::Array(_)) {
                     // These operators are not strict.
                     return (op.eval)(scope.context, &left, &*right.value(scope, row)?).map(Cow::Owned);
@@ -334,7 +334,7 @@ impl Expr {
                 if !matches!((&operand, &cast.0.to), (Value::Array(_), Type::Array(_))) {
                     operand.admit_copy()?;
                 }
-                check_before(&operand)?;
+                check_interrupt_before(&operand)?;
                 cast.0.apply(scope.context, operand)?
             }
             Expr::And(operands) => {
@@ -401,7 +401,7 @@ impl Expr {
                     return Ok(value);
                 }
             }
-            Expr::Extreme { operands, greatest } => {
+            Expr::MinMax { operands, greatest } => {
                 let values: Vec<Value> =
                     operands.iter().map(|operand| operand.eval(scope, row)).collect::<Result<_, _>>()?;
                 if *greatest { logic::greatest(&values) } else { logic::least(&values) }
@@ -439,7 +439,7 @@ impl Expr {
             Expr::Constant(_)
             | Expr::Parameter(_)
             | Expr::Column(_)
-            | Expr::Slot(_)
+            | Expr::InitPlan(_)
             | Expr::Argument(_)
             | Expr::Aggregate(_)
             | Expr::Window(_)
@@ -468,9 +468,9 @@ impl Expr {
             | Expr::Array(_, operands) => {
                 operands.iter().for_each(|operand| operand.walk(visit));
             }
-            Expr::Extreme { operands, .. } => operands.iter().for_each(|operand| operand.walk(visit)),
+            Expr::MinMax { operands, .. } => operands.iter().for_each(|operand| operand.walk(visit)),
             Expr::Not(operand) | Expr::IsNull { operand, .. } | Expr::IsTruth { operand, .. } => operand.walk(visit),
-            Expr::Distinct { operands, .. } | Expr::Special(Special::Like { operands, .. }) => {
+            Expr::Distinct { operands, .. } | Expr::Special(SpecialForm::Like { operands, .. }) => {
                 operands.0.walk(visit);
                 operands.1.walk(visit);
             }
@@ -514,7 +514,7 @@ impl Expr {
             Expr::Constant(_)
             | Expr::Parameter(_)
             | Expr::Column(_)
-            | Expr::Slot(_)
+            | Expr::InitPlan(_)
             | Expr::Argument(_)
             | Expr::Aggregate(_)
             | Expr::Window(_)
@@ -543,11 +543,11 @@ impl Expr {
             | Expr::Array(_, operands) => {
                 operands.iter_mut().for_each(|operand| operand.rewrite(replace));
             }
-            Expr::Extreme { operands, .. } => operands.iter_mut().for_each(|operand| operand.rewrite(replace)),
+            Expr::MinMax { operands, .. } => operands.iter_mut().for_each(|operand| operand.rewrite(replace)),
             Expr::Not(operand) | Expr::IsNull { operand, .. } | Expr::IsTruth { operand, .. } => {
                 operand.rewrite(replace)
             }
-            Expr::Distinct { operands, .. } | Expr::Special(Special::Like { operands, .. }) => {
+            Expr::Distinct { operands, .. } | Expr::Special(SpecialForm::Like { operands, .. }) => {
                 operands.0.rewrite(replace);
                 operands.1.rewrite(replace);
             }
@@ -603,7 +603,7 @@ impl Expr {
     pub fn needs_execution(&self) -> bool {
         let mut found = false;
         self.walk(&mut |expr| {
-            found |= matches!(expr, Expr::Parameter(_) | Expr::Slot(_) | Expr::Argument(_) | Expr::Call(..))
+            found |= matches!(expr, Expr::Parameter(_) | Expr::InitPlan(_) | Expr::Argument(_) | Expr::Call(..))
         });
         found
     }
@@ -633,7 +633,7 @@ impl Comparison {
     /// Errors of the cast or the operator.
     #[inline]
     pub fn compare(&self, context: &dyn EvalContext, operand: &Value, value: &Value) -> Result<Option<bool>, Error> {
-        check_before(operand)?;
+        check_interrupt_before(operand)?;
         match &self.cast {
             None => self.op.call(context, operand, value)?.as_bool(),
             Some(cast) => self.op.call(context, &cast.apply(context, operand.clone())?, value)?.as_bool(),
@@ -654,10 +654,10 @@ impl Quantified {
     }
 }
 
-impl Special {
+impl SpecialForm {
     fn eval(&self, scope: &Scope<'_>, row: &[Value]) -> Result<Value, Error> {
         match self {
-            Special::Like { operands, escape, insensitive, negated } => {
+            SpecialForm::Like { operands, escape, insensitive, negated } => {
                 let (text, pattern) = (operands.0.value(scope, row)?, operands.1.value(scope, row)?);
                 let (Some(text), Some(pattern)) = (text.as_str(), pattern.as_str()) else { return Ok(Value::Null) };
                 let matches = if *insensitive {

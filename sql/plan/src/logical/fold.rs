@@ -22,7 +22,7 @@ pub struct Fold {
 }
 
 /// A fold in progress.
-pub struct Folding<'a> {
+pub struct FoldState<'a> {
     rows: std::slice::Iter<'a, Value>,
     skips_nulls: bool,
     /// Whether the first argument of the next row becomes the state, as for a strict function without INITCOND.
@@ -33,12 +33,12 @@ pub struct Folding<'a> {
 
 impl Fold {
     /// `collected` is the array of the group's argument rows, or NULL without any. Errors: 42501.
-    pub fn begin<'a>(&self, scope: &Scope<'_>, collected: &'a Value) -> Result<Folding<'a>, Error> {
+    pub fn begin<'a>(&self, scope: &Scope<'_>, collected: &'a Value) -> Result<FoldState<'a>, Error> {
         let routine = &self.routine;
         scope.context.rights()?.require(&routine.acl, Privileges::EXECUTE, routine.object_kind(), &routine.name)?;
         let state = self.initial.eval(scope, &[])?;
         let rows = if collected.is_null() { &[][..] } else { collected.as_array()?.values() };
-        Ok(Folding {
+        Ok(FoldState {
             rows: rows.iter(),
             skips_nulls: self.skips_nulls,
             awaits_first: self.skips_nulls && state.is_null(),
@@ -56,7 +56,7 @@ impl Fold {
     }
 }
 
-impl Folding<'_> {
+impl FoldState<'_> {
     /// The next row for [`Fold::step`], which takes the state with it.
     pub fn next_input(&mut self) -> Result<Option<Row>, Error> {
         for row in &mut self.rows {

@@ -12,7 +12,7 @@ use crate::types::Type;
 use crate::value::Value;
 
 /// A condition as "this has one of these values", however it is written: `a IN (1, 2)`, `a = ANY (ARRAY[1, 2])`, `a = true`, `NOT a`.
-fn among(condition: &Expr) -> (&Expr, Vec<Value>) {
+fn as_value_list(condition: &Expr) -> (&Expr, Vec<Value>) {
     fn constants(expr: &Expr) -> Option<Vec<Value>> {
         let is_text = |ty: &Type| matches!(ty.element(), Some(Type::Text | Type::Varchar(None)));
         match expr {
@@ -43,7 +43,7 @@ fn among(condition: &Expr) -> (&Expr, Vec<Value>) {
 }
 
 /// A condition as "this compares so with a constant", on whichever side that stands.
-fn compared(condition: &Expr) -> Option<(&Expr, BinaryOp, &Value)> {
+fn as_comparison(condition: &Expr) -> Option<(&Expr, BinaryOp, &Value)> {
     let Expr::Binary(binary) = condition else { return None };
     match &**binary {
         (function, operand, Expr::Constant(value)) if function.op.is_comparison() => {
@@ -86,13 +86,13 @@ fn not_null(condition: &Expr) -> Option<&Expr> {
     }
 }
 
-fn follows(wanted: &Expr, given: &Expr) -> bool {
-    let ((of_wanted, allowed), (of_given, possible)) = (among(wanted), among(given));
+fn follows_from(wanted: &Expr, given: &Expr) -> bool {
+    let ((of_wanted, allowed), (of_given, possible)) = (as_value_list(wanted), as_value_list(given));
     if same(of_wanted, of_given) && possible.iter().all(|value| allowed.contains(value)) {
         return true;
     }
-    if let Some((operand, op, limit)) = compared(wanted) {
-        return match compared(given) {
+    if let Some((operand, op, limit)) = as_comparison(wanted) {
+        return match as_comparison(given) {
             Some((other, how, value)) => same(operand, other) && is_within((how, value), (op, limit)),
             None => {
                 same(operand, of_given) && possible.iter().all(|value| is_within((BinaryOp::Equal, value), (op, limit)))
@@ -100,7 +100,7 @@ fn follows(wanted: &Expr, given: &Expr) -> bool {
         };
     }
     match (wanted, not_null(wanted), given) {
-        (Expr::Or(any), ..) => any.iter().any(|wanted| follows(wanted, given)),
+        (Expr::Or(any), ..) => any.iter().any(|wanted| follows_from(wanted, given)),
         (_, Some(operand), Expr::Binary(binary)) => {
             binary.0.op.is_comparison() && (same(operand, &binary.1) || same(operand, &binary.2))
         }
@@ -112,7 +112,7 @@ fn follows(wanted: &Expr, given: &Expr) -> bool {
 
 /// Whether `predicate` holds wherever all `conditions` do, as far as that is plain to see.
 pub(crate) fn implies(conditions: &[Expr], predicate: &Option<Expr>) -> bool {
-    conjuncts(predicate.clone()).iter().all(|wanted| conditions.iter().any(|given| follows(wanted, given)))
+    conjuncts(predicate.clone()).iter().all(|wanted| conditions.iter().any(|given| follows_from(wanted, given)))
 }
 
 #[cfg(test)]
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_comparison_follows_from_another_just_if_no_value_tells_them_apart() {
+    fn comparison_implication_matches_brute_force() {
         use BinaryOp::{Equal, Greater, GreaterEqual, Less, LessEqual, NotEqual};
         let truths = [
             (Equal, Ordering::is_eq as fn(Ordering) -> bool),

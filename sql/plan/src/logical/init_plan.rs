@@ -22,7 +22,7 @@ pub enum InitPlan<Q, S> {
     /// A data-modifying CTE; the slot gets the rows of its RETURNING.
     Part(Box<StatementPart<S>>),
     /// Another one, which calls user-defined routines or has side effects.
-    Calling(Box<TimedInitPlan<Q, S>>),
+    Timed(Box<TimedInitPlan<Q, S>>),
     /// `txid_current()`.
     TxidCurrent,
     /// `txid_status(expr)`.
@@ -30,12 +30,12 @@ pub enum InitPlan<Q, S> {
 }
 
 /// An [`InitPlan`] as the binder makes it.
-pub type BoundPrerequisite = InitPlan<BoundQuery, BoundStatement>;
+pub type BoundInitPlan = InitPlan<BoundQuery, BoundStatement>;
 
 /// An [`InitPlan`] that calls routines or has side effects.
 #[derive(Clone, Debug)]
 pub struct TimedInitPlan<Q, S> {
-    pub prerequisite: InitPlan<Q, S>,
+    pub init_plan: InitPlan<Q, S>,
     pub timing: Timing,
 }
 
@@ -62,23 +62,21 @@ pub enum Timing {
     Required,
 }
 
-impl BoundPrerequisite {
-    pub(crate) fn timed(self, timing: Timing) -> BoundPrerequisite {
-        BoundPrerequisite::Calling(Box::new(TimedInitPlan { prerequisite: self, timing }))
+impl BoundInitPlan {
+    pub(crate) fn timed(self, timing: Timing) -> BoundInitPlan {
+        BoundInitPlan::Timed(Box::new(TimedInitPlan { init_plan: self, timing }))
     }
 
     /// Its query, if it has one.
     pub(crate) fn query(&self) -> Option<&BoundQuery> {
         match self {
-            BoundPrerequisite::Scalar(plan) | BoundPrerequisite::List(plan, _) | BoundPrerequisite::Exists(plan) => {
-                Some(plan)
-            }
-            BoundPrerequisite::Calling(calling) => calling.prerequisite.query(),
+            BoundInitPlan::Scalar(plan) | BoundInitPlan::List(plan, _) | BoundInitPlan::Exists(plan) => Some(plan),
+            BoundInitPlan::Timed(timed) => timed.init_plan.query(),
             _ => None,
         }
     }
 
     pub(crate) fn is_lazy(&self) -> bool {
-        matches!(self, BoundPrerequisite::Calling(calling) if calling.timing == Timing::Lazy)
+        matches!(self, BoundInitPlan::Timed(timed) if timed.timing == Timing::Lazy)
     }
 }

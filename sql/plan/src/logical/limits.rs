@@ -19,7 +19,7 @@ pub fn check_limits() -> Result<(), Error> {
 }
 
 /// The memory that the session holds.
-pub(crate) fn held_bytes() -> usize {
+pub(crate) fn session_memory() -> usize {
     Charge::current().usage().memory as usize
 }
 

@@ -117,7 +117,7 @@ pub struct PartitionConstraint {
 
 impl PartitionConstraint {
     /// Whether a whole row belongs in the partition.
-    pub fn holds(&self, scope: &Scope<'_>, row: &[Value]) -> Result<bool, Error> {
+    pub fn contains(&self, scope: &Scope<'_>, row: &[Value]) -> Result<bool, Error> {
         for (key, child) in self.levels.iter().rev() {
             let found = key.partitioning.find(&key.values(scope, row)?)?;
             if found.map(|ordinal| key.partitioning.partitions[ordinal].table) != Some(*child) {
@@ -132,7 +132,7 @@ impl Target {
     /// 23514 if the table is a partition that a whole row does not belong in.
     #[inline]
     pub fn check_partition(&self, scope: &Scope<'_>, row: &[Value]) -> Result<(), Error> {
-        if self.partition_constraint.levels.is_empty() || self.partition_constraint.holds(scope, row)? {
+        if self.partition_constraint.levels.is_empty() || self.partition_constraint.contains(scope, row)? {
             return Ok(());
         }
         let message = format!("new row for relation \"{}\" violates partition constraint", self.table.name);
@@ -202,7 +202,7 @@ impl LeafTarget {
         if self.positions.is_none() {
             return row;
         }
-        self.over(vec![Value::Null; self.target.table.columns.len()], row)
+        self.with_ancestor_values(vec![Value::Null; self.target.table.columns.len()], row)
     }
 
     /// Whether it is a child by inheritance with more columns than its ancestor.
@@ -211,7 +211,7 @@ impl LeafTarget {
     }
 
     /// A whole row of the leaf, `own`, with the values of a whole row of the ancestor.
-    pub fn over(&self, mut own: Row, row: Row) -> Row {
+    pub fn with_ancestor_values(&self, mut own: Row, row: Row) -> Row {
         let Some(positions) = &self.positions else { return row };
         positions.iter().zip(row).for_each(|(position, value)| own[*position] = value);
         own

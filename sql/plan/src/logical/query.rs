@@ -12,9 +12,9 @@ use super::cte::CteScan;
 use super::expression::Expr;
 use super::relational::{AggregateCall, Node};
 use super::series::SeriesPlan;
-use crate::answer::Column;
 use crate::catalog::Table;
-use crate::storage::{Past, RowLock};
+use crate::response::Column;
+use crate::storage::{HistoricalSnapshot, RowLock};
 use crate::types::Type;
 use crate::value::Value;
 use crate::virtual_tables::VirtualTable;
@@ -50,7 +50,7 @@ pub enum BoundSource {
     Unnest(Box<Expr>, Type),
     Table(Box<BoundScan>),
     /// The rows in the slot with this number.
-    Kept(usize),
+    InitPlanRows(usize),
     /// A materialized CTE.
     Cte(CteScan),
     /// A system table, with the columns wanted.
@@ -72,7 +72,7 @@ pub struct BoundScan {
     pub with_key: bool,
     pub lock: Option<RowLock>,
     /// The snapshot of AS OF SYSTEM TIME.
-    pub past: Option<Arc<dyn Past>>,
+    pub as_of: Option<Arc<dyn HistoricalSnapshot>>,
     /// The conditions of row-level security, over whole rows.
     pub policies: Vec<Expr>,
 }
@@ -90,18 +90,18 @@ pub struct TableToLock {
     pub table: Arc<Table>,
     pub lock: RowLock,
     /// The place of its first column. If the columns do not determine the row's key, that follows the last one.
-    pub place: usize,
+    pub ordinal: usize,
 }
 
 impl BoundScan {
     /// All rows of a table, without columns.
-    pub(crate) fn everything(table: Arc<Table>) -> BoundScan {
-        BoundScan { table, columns: Vec::new(), with_key: false, lock: None, past: None, policies: Vec::new() }
+    pub(crate) fn all_rows(table: Arc<Table>) -> BoundScan {
+        BoundScan { table, columns: Vec::new(), with_key: false, lock: None, as_of: None, policies: Vec::new() }
     }
 
     /// The same rows with these columns. The position after the table's last column, which must come last, stands for
     /// the row's key.
-    pub(crate) fn wanting(self, mut columns: Vec<usize>) -> BoundScan {
+    pub(crate) fn with_columns(self, mut columns: Vec<usize>) -> BoundScan {
         let with_key = columns.pop_if(|column| *column == self.table.columns.len()).is_some();
         BoundScan { columns, with_key, ..self }
     }
@@ -165,7 +165,7 @@ impl BoundQuery {
     }
 
     /// Whether it has no grouping, DISTINCT or ORDER BY, which hold rows back.
-    pub(crate) fn streams(&self) -> bool {
+    pub(crate) fn is_streaming(&self) -> bool {
         self.grouping.is_none() && !self.distinct && self.order_by.is_empty()
     }
 
@@ -175,14 +175,14 @@ impl BoundQuery {
     }
 
     /// The rows in a slot.
-    pub(crate) fn of_slot(slot: usize, columns: Arc<[Column]>) -> BoundQuery {
-        BoundQuery::of_source(BoundSource::Kept(slot), columns)
+    pub(crate) fn of_init_plan(init_plan_id: usize, columns: Arc<[Column]>) -> BoundQuery {
+        BoundQuery::of_source(BoundSource::InitPlanRows(init_plan_id), columns)
     }
 
     /// The query as a tree, if it refers to rows around it; else as it was, in a box.
     pub(crate) fn correlated(self) -> Result<Node, Box<BoundQuery>> {
         match self.source {
-            BoundSource::Relational(node) if node.refers_outside() => Ok(*node),
+            BoundSource::Relational(node) if node.has_outer_references() => Ok(*node),
             source => Err(Box::new(BoundQuery { source, ..self })),
         }
     }
@@ -256,7 +256,7 @@ pub struct Grouping {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SortKey {
     /// The place in the output.
-    pub place: usize,
+    pub ordinal: usize,
     /// DESC.
     pub descending: bool,
     /// NULLS FIRST.
@@ -271,8 +271,8 @@ impl SortKey {
     }
 
     /// ASC NULLS LAST.
-    pub fn ascending(place: usize) -> SortKey {
-        SortKey { place, descending: false, nulls_first: false }
+    pub fn ascending(ordinal: usize) -> SortKey {
+        SortKey { ordinal, descending: false, nulls_first: false }
     }
 }
 

@@ -62,7 +62,7 @@ pub enum Node {
     },
     /// Set-returning functions: each row as often as the longest array has elements. Its rows: the input's columns, then an element (or NULL
     /// behind the end) of each array.
-    Expand {
+    ProjectSet {
         /// Of these.
         input: Box<Node>,
         /// The arrays, each with the type of its elements.
@@ -130,7 +130,7 @@ pub enum Node {
         id: usize,
         /// The first rows.
         first: Box<Node>,
-        /// Makes more of the [`Node::Work`] with the same id.
+        /// Makes more of the [`Node::WorkTable`] with the same id.
         step: Box<Node>,
         /// UNION ALL: rows that were there before count again.
         all: bool,
@@ -143,7 +143,7 @@ pub enum Node {
         input: Box<Node>,
     },
     /// The last round's new rows of a [`Node::Recursive`], or the rows of a CTE of a [`Node::With`].
-    Work {
+    WorkTable {
         /// Whose.
         id: usize,
         /// Its columns.
@@ -295,7 +295,7 @@ impl Node {
                 types.extend(right.types());
                 types
             }
-            Node::Expand { input, arrays } => {
+            Node::ProjectSet { input, arrays } => {
                 let mut types = input.types();
                 types.extend(arrays.iter().map(|(_, element)| element.clone()));
                 types
@@ -313,17 +313,17 @@ impl Node {
             }
             Node::Set { left, .. } => left.types(),
             Node::Recursive { first, .. } => first.types(),
-            Node::Work { types, .. } => types.clone(),
+            Node::WorkTable { types, .. } => types.clone(),
         }
     }
 
     /// Its inputs.
     pub fn inputs(&self) -> Vec<&Node> {
         match self {
-            Node::Rows(_) | Node::Work { .. } => Vec::new(),
+            Node::Rows(_) | Node::WorkTable { .. } => Vec::new(),
             Node::Filter { input, .. }
             | Node::Project { input, .. }
-            | Node::Expand { input, .. }
+            | Node::ProjectSet { input, .. }
             | Node::Group { input, .. }
             | Node::Window { input, .. }
             | Node::Distinct { input, .. }
@@ -348,16 +348,16 @@ impl Node {
 
     /// Moves the tree out, for a caller that puts another in its place.
     pub(crate) fn take(&mut self) -> Node {
-        std::mem::replace(self, Node::Work { id: usize::MAX, types: Vec::new() })
+        std::mem::replace(self, Node::WorkTable { id: usize::MAX, types: Vec::new() })
     }
 
     /// Its inputs.
     pub(crate) fn inputs_mut(&mut self) -> Vec<&mut Node> {
         match self {
-            Node::Rows(_) | Node::Work { .. } => Vec::new(),
+            Node::Rows(_) | Node::WorkTable { .. } => Vec::new(),
             Node::Filter { input, .. }
             | Node::Project { input, .. }
-            | Node::Expand { input, .. }
+            | Node::ProjectSet { input, .. }
             | Node::Group { input, .. }
             | Node::Window { input, .. }
             | Node::Distinct { input, .. }
@@ -379,7 +379,7 @@ impl Node {
             | Node::Lateral { on: conditions, .. } => {
                 conditions.iter_mut().for_each(change);
             }
-            Node::Project { output, .. } | Node::Expand { arrays: output, .. } => {
+            Node::Project { output, .. } | Node::ProjectSet { arrays: output, .. } => {
                 output.iter_mut().for_each(|(expr, _)| change(expr));
             }
             Node::Group { keys, aggregates, .. } => {
@@ -401,9 +401,9 @@ impl Node {
             | Node::Set { .. }
             | Node::Recursive { .. }
             | Node::With { .. }
-            | Node::Work { .. } => Vec::new(),
+            | Node::WorkTable { .. } => Vec::new(),
             Node::Filter { conditions, .. } => conditions.iter().collect(),
-            Node::Project { output, .. } | Node::Expand { arrays: output, .. } => {
+            Node::Project { output, .. } | Node::ProjectSet { arrays: output, .. } => {
                 output.iter().map(|(expr, _)| expr).collect()
             }
             Node::Join { on, .. } | Node::Lateral { on, .. } => on.iter().collect(),

@@ -33,7 +33,7 @@ pub enum Callee {
     Subquery {
         /// The lazy slots to fill, in order. The last has the value. Empty where it stands for the calls in a
         /// materialized CTE.
-        slots: Vec<usize>,
+        init_plans: Vec<usize>,
         /// Whether it may run a VOLATILE routine.
         has_effects: bool,
         /// Whether it may call a built-in function with side effects.
@@ -55,7 +55,7 @@ pub fn call_result(call: &RoutineCall, mut values: Vec<Value>) -> Value {
 }
 
 impl Callee {
-    pub(crate) fn over(self, arguments: Vec<Expr>) -> Expr {
+    pub(crate) fn call_with(self, arguments: Vec<Expr>) -> Expr {
         Expr::Call(Arc::new(self), arguments)
     }
 
@@ -144,7 +144,7 @@ impl Expr {
     /// The same for this node alone.
     pub fn is_awaited(&self) -> bool {
         match self {
-            Expr::Function(function, _) => function.waits,
+            Expr::Function(function, _) => function.may_wait,
             other => matches!(other, Expr::Call(..)),
         }
     }

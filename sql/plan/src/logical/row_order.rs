@@ -6,7 +6,7 @@
 use super::expression::Expr;
 use super::query::{BoundQuery, BoundSource, SortKey};
 use super::relational::Node;
-use crate::answer::Column;
+use crate::response::Column;
 use crate::types::Type;
 
 impl Node {
@@ -19,17 +19,17 @@ impl Node {
             Node::Project { input, output } => {
                 let keys = input.expose_sort_keys();
                 let types = input.types();
-                let mut projected = |place: usize| {
+                let mut projected = |ordinal: usize| {
                     let known =
-                        output.iter().position(|(expr, _)| matches!(expr, Expr::Column(column) if *column == place));
+                        output.iter().position(|(expr, _)| matches!(expr, Expr::Column(column) if *column == ordinal));
                     known.unwrap_or_else(|| {
-                        output.push((Expr::Column(place), types[place].clone()));
+                        output.push((Expr::Column(ordinal), types[ordinal].clone()));
                         output.len() - 1
                     })
                 };
-                keys.into_iter().map(|key| SortKey { place: projected(key.place), ..key }).collect()
+                keys.into_iter().map(|key| SortKey { ordinal: projected(key.ordinal), ..key }).collect()
             }
-            Node::Rows(plan) if plan.streams() && plan.is_sorted() => number_cte_rows(plan),
+            Node::Rows(plan) if plan.is_streaming() && plan.is_sorted() => number_cte_rows(plan),
             _ => Vec::new(),
         }
     }
@@ -47,7 +47,7 @@ impl BoundQuery {
     /// Whether an ORDER BY decides the order of a bound query's rows.
     pub(crate) fn is_sorted(&self) -> bool {
         match &self.source {
-            _ if !self.streams() => !self.order_by.is_empty(),
+            _ if !self.is_streaming() => !self.order_by.is_empty(),
             BoundSource::Relational(node) => node.is_sorted(),
             BoundSource::Subquery(inner, _) => inner.is_sorted(),
             BoundSource::Cte(scan) => scan.header.is_sorted,
@@ -59,9 +59,9 @@ impl BoundQuery {
 /// A materialized CTE does not keep its sort keys, but its scan can number the rows.
 fn number_cte_rows(plan: &mut BoundQuery) -> Vec<SortKey> {
     let BoundSource::Cte(scan) = &mut plan.source else { return Vec::new() };
-    let place = plan.columns.len();
-    plan.output.insert(place, Expr::Column(scan.columns().len()));
+    let ordinal = plan.columns.len();
+    plan.output.insert(ordinal, Expr::Column(scan.columns().len()));
     plan.columns = plan.columns.iter().cloned().chain([Column::plain("ordinality", Type::Int64)]).collect();
     scan.read([scan.header.columns.len()]);
-    vec![SortKey::ascending(place)]
+    vec![SortKey::ascending(ordinal)]
 }

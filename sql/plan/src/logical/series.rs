@@ -8,9 +8,9 @@ use crate::types::Type;
 use crate::value::{Array, Value};
 
 /// Most values that a series may have where it has to be held as a whole.
-const HELD_MAX: usize = 10_000_000;
+const MATERIALIZED_MAX: usize = 10_000_000;
 /// Values that are made at once.
-const STEP: usize = 1024;
+const BATCH_SIZE: usize = 1024;
 
 /// generate_series(start, stop, step).
 #[derive(Clone, Debug)]
@@ -72,11 +72,11 @@ impl SeriesPlan {
     pub fn array(&self, scope: &Scope<'_>, row: &[Value]) -> Result<Value, Error> {
         let mut values = Vec::new();
         if let Some(mut series) = self.start(scope, row)? {
-            while series.take(self, scope.context, STEP, &mut values)? {
+            while series.take(self, scope.context, BATCH_SIZE, &mut values)? {
                 quorate_budget::check()?;
                 crate::cancel::check_interrupt()?;
-                if values.len() > HELD_MAX {
-                    let message = format!("a series WITH ORDINALITY may have {HELD_MAX} values at most");
+                if values.len() > MATERIALIZED_MAX {
+                    let message = format!("a series WITH ORDINALITY may have {MATERIALIZED_MAX} values at most");
                     let hint = "Number its rows with row_number() OVER ().";
                     return Err(Error::new(SqlState::OUT_OF_MEMORY, message).with_hint(hint));
                 }

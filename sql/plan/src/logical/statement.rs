@@ -5,10 +5,10 @@ use std::sync::Arc;
 use super::expression::Expr;
 use super::query::BoundQuery;
 use super::target::{BoundIndex, Target};
-use crate::answer::Column;
 use crate::error::Error;
 use crate::format::copy::CopyOptions;
 use crate::parse::Statement;
+use crate::response::Column;
 
 /// A statement whose names and types are resolved.
 #[derive(Clone, Debug)]
@@ -33,7 +33,7 @@ pub struct BoundInsert {
     pub target: Arc<Target>,
     pub source: BoundInsertSource,
     /// Whether the source reads the table that gets its rows.
-    pub reads_itself: bool,
+    pub reads_target: bool,
     pub upsert: Option<BoundUpsert>,
     /// The conditions for each new row, whether it is inserted or updated.
     pub checks: Vec<BoundCheck>,
@@ -77,7 +77,7 @@ pub enum ChangedRows {
     Filtered(Vec<Expr>),
     /// The rows that a query finds. Its columns are the whole old row, for UPDATE the whole new one, the other columns
     /// of RETURNING, and last the row's key if [`Table::needs_row_key`](crate::catalog::Table::needs_row_key).
-    Found(Box<BoundQuery>),
+    FromQuery(Box<BoundQuery>),
 }
 
 /// MERGE.

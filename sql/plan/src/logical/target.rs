@@ -31,7 +31,7 @@ pub struct Target {
     pub domain_checks: Vec<(usize, Expr)>,
     /// Stored generated columns by their positions.
     pub generated: Vec<(usize, Expr)>,
-    pub twins: Option<Twins>,
+    pub shadow_target: Option<ShadowTarget>,
     /// Whether its checks or those of its domains call user-defined routines.
     pub must_await: bool,
     /// `None` if it has no triggers.
@@ -43,7 +43,7 @@ pub struct Target {
 
 /// Makes the rows of a table's [`crate::catalog::Successor`].
 #[derive(Debug)]
-pub struct Twins {
+pub struct ShadowTarget {
     pub target: Arc<Target>,
     /// The position and the new value of the column that changes its type; `None` if the rows only move.
     pub conversion: Option<(usize, Expr)>,
@@ -115,7 +115,7 @@ impl BoundIndex {
             refuse_empty_period(table, &self.index, &values)?;
         }
         let (mut key, exclusive) = (self.index.prefix(&values)?, self.index.is_exclusive(&values));
-        crate::key::admit_length(key.len(), format_args!("a key in index \"{}\"", self.index.name))?;
+        crate::key::check_length(key.len(), format_args!("a key in index \"{}\"", self.index.name))?;
         if !exclusive {
             key.extend_from_slice(&row_key[STORAGE_ID_LENGTH..]);
         }
@@ -123,8 +123,11 @@ impl BoundIndex {
             Placement::AllSlots => Placement::of_key(table, row_key)?,
             known => known,
         };
-        let included =
-            self.included.as_ref().map(|codec| codec.encode(&table.pick(&self.index.include, row))).transpose()?;
+        let included = self
+            .included
+            .as_ref()
+            .map(|codec| codec.encode(&table.column_values(&self.index.include, row)))
+            .transpose()?;
         Ok(Some(Record {
             placement,
             key: key.into(),

@@ -12,7 +12,9 @@ impl BoundQuery {
     /// Whether its rows may be different each time.
     pub fn is_volatile(&self) -> bool {
         let source = match &self.source {
-            BoundSource::OneRow | BoundSource::Virtual(..) | BoundSource::Kept(_) | BoundSource::Cte(_) => false,
+            BoundSource::OneRow | BoundSource::Virtual(..) | BoundSource::InitPlanRows(_) | BoundSource::Cte(_) => {
+                false
+            }
             BoundSource::Table(access) => access.lock.is_some() || access.policies.iter().any(is_volatile),
             BoundSource::Locked(_) => true,
             BoundSource::Values(rows) => rows.iter().flatten().any(Expr::is_volatile),
@@ -48,18 +50,18 @@ impl Node {
     pub fn is_volatile(&self) -> bool {
         let own = match self {
             Node::Rows(plan) => plan.is_volatile(),
-            Node::Work { .. } => false,
+            Node::WorkTable { .. } => false,
             _ => self.own_expressions().into_iter().any(is_volatile),
         };
         own || self.inputs().into_iter().any(Node::is_volatile)
     }
 
     /// Whether it reads a work table or a local CTE that is defined outside it.
-    pub(crate) fn reads_work(&self) -> bool {
+    pub(crate) fn reads_work_table(&self) -> bool {
         fn reads(node: &Node, inside: &mut Vec<usize>) -> bool {
             let around = inside.len();
             match node {
-                Node::Work { id, .. } => return !inside.contains(id),
+                Node::WorkTable { id, .. } => return !inside.contains(id),
                 Node::Recursive { id, .. } => inside.push(*id),
                 Node::With { ctes, .. } => inside.extend(ctes.iter().map(|cte| cte.id)),
                 _ => {}
@@ -84,23 +86,23 @@ pub(crate) fn is_volatile(expr: &Expr) -> bool {
     found
 }
 
-fn concerns_other_sessions(function: &str) -> bool {
+fn affects_other_sessions(function: &str) -> bool {
     const PREFIXES: [&str; 5] = ["pg_advisory_", "pg_try_advisory_", "pg_notify", "pg_cancel_", "pg_terminate_"];
     PREFIXES.iter().any(|prefix| function.starts_with(prefix))
 }
 
 /// Whether a call of this built-in function changes anything.
 pub(crate) fn has_side_effects(function: &str) -> bool {
-    concerns_other_sessions(function)
+    affects_other_sessions(function)
         || crate::functions::changes_replication(function)
         || matches!(function, "nextval" | "setval" | "set_config" | "setseed" | "pg_stat_statements_reset")
 }
 
 /// The name of a function in `expr` that locks, notifies or signals.
-pub(crate) fn acts(expr: &Expr) -> Option<String> {
+pub(crate) fn find_cross_session_call(expr: &Expr) -> Option<String> {
     let mut found = None;
     expr.walk(&mut |part| match part {
-        Expr::Function(function, _) if concerns_other_sessions(&function.name) => {
+        Expr::Function(function, _) if affects_other_sessions(&function.name) => {
             found = Some(function.name.clone());
         }
         _ => {}
@@ -108,8 +110,11 @@ pub(crate) fn acts(expr: &Expr) -> Option<String> {
     found
 }
 
-/// 0A000 if one of these expressions [`acts`]: the caller would evaluate it twice, or for rows that are never returned.
-pub(crate) fn refuse_acting(exprs: &[Expr], place: &str) -> Result<(), Error> {
+/// 0A000 if one of these expressions [`find_cross_session_call`]: the caller would evaluate it twice, or for rows that are never returned.
+pub(crate) fn refuse_cross_session_calls(exprs: &[Expr], clause: &str) -> Result<(), Error> {
     let hint = "Call it in an outer query: SELECT f(id) FROM (SELECT id FROM … LIMIT n) chosen.";
-    exprs.iter().find_map(acts).map_or(Ok(()), |name| Err(Error::unsupported(format_args!("{name}() {place}"), hint)))
+    exprs
+        .iter()
+        .find_map(find_cross_session_call)
+        .map_or(Ok(()), |name| Err(Error::unsupported(format_args!("{name}() {clause}"), hint)))
 }

@@ -17,7 +17,7 @@ use crate::logical::target::BoundIndex;
 use crate::physical::access::{Access, Path};
 use crate::physical::estimate::{Estimate, value_count};
 use crate::physical::index_path::IndexPath;
-use crate::physical::portable::{Takes, travels};
+use crate::physical::pushdown_expr::{SessionInputs, can_push_down};
 use crate::table_statistics::TableStatistics;
 
 const ROWS_MIN: f64 = 1000.0;
@@ -121,7 +121,7 @@ impl Optimizer<'_, '_> {
             let mut is_lookup = false;
             filter.iter().for_each(|it| it.walk(&mut |part| is_lookup |= matches!(part, Expr::Argument(_))));
             let statistics = if is_lookup && !remaining.is_empty() { self.statistics(table) } else { None };
-            let column = |place: usize| match access.columns.get(place).filter(|_| statistics.is_some()) {
+            let column = |ordinal: usize| match access.columns.get(ordinal).filter(|_| statistics.is_some()) {
                 Some(position) => Distribution::of_column(table, *position, statistics.as_ref()),
                 None => Distribution::default(),
             };
@@ -139,11 +139,11 @@ impl Optimizer<'_, '_> {
         let (rows, charged) = (table_rows(statistics.as_ref()), table_rows(statistics.as_ref()).max(ROWS_MIN));
         let over_rows = |expr: &Expr| {
             let mut expr = expr.clone();
-            expr.map_columns(&mut |place| access.columns.get(place).copied().unwrap_or(table.columns.len()));
+            expr.map_columns(&mut |ordinal| access.columns.get(ordinal).copied().unwrap_or(table.columns.len()));
             expr
         };
         let conditions: Vec<Expr> = filter.iter().map(over_rows).collect();
-        let sorted: Vec<_> = order.keys.iter().map(|key| (over_rows(&order.output[key.place]), *key)).collect();
+        let sorted: Vec<_> = order.keys.iter().map(|key| (over_rows(&order.output[key.ordinal]), *key)).collect();
         let indexes = self.usable_indexes(table);
 
         let mut selectivity = estimator.all(&conditions);
@@ -154,7 +154,7 @@ impl Optimizer<'_, '_> {
             vec![Candidate { path, remaining: Some(remaining), ordered, reverse, estimate: cost(0.0) }];
         for bound in &indexes {
             let Some(mut path) = IndexPath::new(bound.clone(), &conditions, self.binder.context) else { continue };
-            let (share, is_primary) = (path.share(table, rows, &estimator), bound.index.is_of_rows());
+            let (share, is_primary) = (path.selectivity(table, rows, &estimator), bound.index.is_row_index());
             selectivity = selectivity.min(share);
             if is_primary && !path.needs_spans() {
                 let first = &mut candidates[0];
@@ -187,7 +187,7 @@ impl Optimizer<'_, '_> {
         let is_cheap = scanned > LONG_SCAN_ROWS
             && (access.lock.is_none() && !access.with_key && order.goal.is_none() && ordered == 0)
             && !(has_index && filter.iter().any(Expr::needs_execution))
-            && filter.first().is_none_or(|first| travels(first, Takes::Nothing));
+            && filter.first().is_none_or(|first| can_push_down(first, SessionInputs::Nothing));
         let further = if is_cheap { scanned - LONG_SCAN_ROWS } else { 0.0 };
         let each = FILTERED_ROW + SHIPPED_ROW * (passing / scanned.max(1.0)).min(1.0);
         candidates[0].estimate = cost(SEEK + scanned - further + further * each);
@@ -218,7 +218,7 @@ impl Optimizer<'_, '_> {
 }
 
 impl IndexPath {
-    /// The cost of reading `share` of a table's `rows` at `each` per row.
+    /// The cost of reading `selectivity` of a table's `rows` at `each` per row.
     fn cost(&self, share: f64, rows: f64, each: f64) -> f64 {
         let spans = self.span_count();
         if self.is_unique() { spans * (FETCH + each) } else { spans * SEEK + share * rows.max(ROWS_MIN) * each }
@@ -246,7 +246,7 @@ fn union(
         all.extend(others.iter().cloned());
         let costed = indexes.iter().filter_map(|bound| {
             let path = IndexPath::new(bound.clone(), &all, estimator.context).filter(IndexPath::is_bounded)?;
-            Some((path.cost(path.share(table, rows, estimator), rows, FETCH), path))
+            Some((path.cost(path.selectivity(table, rows, estimator), rows, FETCH), path))
         });
         let (cost, mut path) = costed.min_by(|a, b| a.0.total_cmp(&b.0))?;
         total += cost;

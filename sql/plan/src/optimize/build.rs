@@ -7,13 +7,13 @@ use super::Optimizer;
 use super::rel::{Columns, Id, Key, LogicalGrouping};
 use super::selectivity::{Distribution, Estimator};
 use super::system_tables::lookup_of;
-use crate::answer::Column;
 use crate::logical::conditions::{conjunction, conjuncts};
 use crate::logical::expression::Expr;
 use crate::logical::query::{Grouping, SortKey};
 use crate::physical::estimate::{Estimate, Estimates, elements};
 use crate::physical::operator::Operator;
 use crate::physical::select::{SelectPlan, Source};
+use crate::response::Column;
 
 /// Costs, in rows of a table scan: passing a row through a stage, adding it to a hash table, looking it up in one.
 pub(super) const ROW: f64 = 0.05;
@@ -24,27 +24,29 @@ pub(super) const ROUND_TRIP: f64 = 50.0;
 
 /// A physical plan with the ids of its result columns.
 #[derive(Clone)]
-pub(super) struct Physical {
+pub(super) struct PhysicalPlan {
     pub plan: SelectPlan,
     pub layout: Vec<Id>,
     /// The number of leading keys of the requested order by which its rows are sorted.
     pub ordered: usize,
     /// The bytes that its operators are expected to hold.
-    pub held: f64,
+    pub memory: f64,
 }
 
-impl Physical {
+impl PhysicalPlan {
     pub(super) fn estimate(&self) -> Estimate {
         self.plan.estimates.result
     }
 
-    pub(super) fn place(&self, id: Id) -> Option<usize> {
+    pub(super) fn ordinal_of(&self, id: Id) -> Option<usize> {
         self.layout.iter().position(|column| *column == id)
     }
 
     /// The places of columns that were asked of it.
-    pub(super) fn places(&self, ids: impl IntoIterator<Item = Id>) -> Vec<usize> {
-        ids.into_iter().map(|id| self.place(id).expect("a plan returns the columns that were asked of it")).collect()
+    pub(super) fn ordinals_of(&self, ids: impl IntoIterator<Item = Id>) -> Vec<usize> {
+        ids.into_iter()
+            .map(|id| self.ordinal_of(id).expect("a plan returns the columns that were asked of it"))
+            .collect()
     }
 
     /// Whether it reads a table by a key or an index, perhaps below subplans.
@@ -97,25 +99,31 @@ pub(super) fn source_estimate(source: &Source) -> Estimate {
 }
 
 impl Optimizer<'_, '_> {
-    pub(super) fn described(&self, ids: &[Id]) -> Arc<[Column]> {
-        let described = |(place, id): (usize, &Id)| match &self.columns[*id] {
-            column if column.name.is_empty() => Column::plain(format!("#{}", place + 1), column.ty.clone()),
+    pub(super) fn result_columns(&self, ids: &[Id]) -> Arc<[Column]> {
+        let described = |(ordinal, id): (usize, &Id)| match &self.columns[*id] {
+            column if column.name.is_empty() => Column::plain(format!("#{}", ordinal + 1), column.ty.clone()),
             column => Column::plain(column.name.clone(), column.ty.clone()),
         };
         ids.iter().enumerate().map(described).collect()
     }
 
     /// The memory that the rows of a plan would take.
-    pub(super) fn bytes(&self, plan: &Physical) -> f64 {
+    pub(super) fn bytes(&self, plan: &PhysicalPlan) -> f64 {
         let width = |id: &Id| 24.0 + self.columns[*id].distribution.statistics().map_or(8.0, |column| column.width);
         plan.estimate().rows.max(1.0) * (64.0 + plan.layout.iter().map(width).sum::<f64>())
     }
 
     /// A plan that returns the rows of `source` as they are.
-    pub(super) fn of_source(&mut self, source: Source, layout: Vec<Id>, estimate: Estimate, held: f64) -> Physical {
+    pub(super) fn of_source(
+        &mut self,
+        source: Source,
+        layout: Vec<Id>,
+        estimate: Estimate,
+        memory: f64,
+    ) -> PhysicalPlan {
         let estimates = Estimates { id: self.next_id(), source: estimate, result: estimate };
-        let plan = SelectPlan { estimates, ..SelectPlan::of_source(source, self.described(&layout)) };
-        Physical { plan, layout, ordered: 0, held }
+        let plan = SelectPlan { estimates, ..SelectPlan::of_source(source, self.result_columns(&layout)) };
+        PhysicalPlan { plan, layout, ordered: 0, memory }
     }
 
     pub(super) fn of_operator(
@@ -123,19 +131,19 @@ impl Optimizer<'_, '_> {
         operator: Operator,
         layout: Vec<Id>,
         estimate: Estimate,
-        held: f64,
-    ) -> Physical {
-        self.of_source(Source::Operator(Box::new(operator)), layout, estimate, held)
+        memory: f64,
+    ) -> PhysicalPlan {
+        self.of_source(Source::Operator(Box::new(operator)), layout, estimate, memory)
     }
 
     /// The same rows from a plan whose stages are all free.
-    pub(super) fn wrap(&mut self, input: Physical) -> Physical {
+    pub(super) fn wrap(&mut self, input: PhysicalPlan) -> PhysicalPlan {
         let estimate = input.estimate();
         let source = Source::Subquery(Box::new(input.plan), (0..input.layout.len()).collect());
-        Physical { ordered: input.ordered, ..self.of_source(source, input.layout, estimate, input.held) }
+        PhysicalPlan { ordered: input.ordered, ..self.of_source(source, input.layout, estimate, input.memory) }
     }
 
-    fn wrap_unless(&mut self, input: Physical, can_fuse: bool) -> Physical {
+    fn wrap_unless(&mut self, input: PhysicalPlan, can_fuse: bool) -> PhysicalPlan {
         if can_fuse { input } else { self.wrap(input) }
     }
 
@@ -153,8 +161,8 @@ impl Optimizer<'_, '_> {
     }
 
     /// An expression over the rows that the output stage of `input` reads.
-    fn fused(&mut self, expr: &Expr, input: &Physical) -> Expr {
-        self.bind_with(expr, &|id| input.place(id).map(|place| input.plan.output[place].clone()))
+    fn fused(&mut self, expr: &Expr, input: &PhysicalPlan) -> Expr {
+        self.bind_with(expr, &|id| input.ordinal_of(id).map(|ordinal| input.plan.output[ordinal].clone()))
     }
 
     fn bind_with(&mut self, expr: &Expr, local: &dyn Fn(Id) -> Option<Expr>) -> Expr {
@@ -176,11 +184,12 @@ impl Optimizer<'_, '_> {
     /// The fraction of `rows` rows with the columns of `layout` that pass `conditions`, which have no subqueries.
     pub(super) fn selectivity(&mut self, conditions: &[Expr], layout: &[Id], rows: f64) -> f64 {
         let bound: Vec<Expr> = conditions.iter().map(|condition| self.bind(condition, layout)).collect();
-        Estimator { context: self.binder.context, column: &|place| self.distribution(layout[place], rows) }.all(&bound)
+        Estimator { context: self.binder.context, column: &|ordinal| self.distribution(layout[ordinal], rows) }
+            .all(&bound)
     }
 
     /// Filters by conditions without subqueries.
-    pub(super) fn add_filter(&mut self, input: Physical, conditions: &[Expr]) -> Physical {
+    pub(super) fn add_filter(&mut self, input: PhysicalPlan, conditions: &[Expr]) -> PhysicalPlan {
         if conditions.is_empty() {
             return input;
         }
@@ -204,7 +213,7 @@ impl Optimizer<'_, '_> {
     }
 
     /// Adds columns that have no subqueries.
-    pub(super) fn add_columns(&mut self, input: Physical, values: &[(Id, Expr)]) -> Physical {
+    pub(super) fn add_columns(&mut self, input: PhysicalPlan, values: &[(Id, Expr)]) -> PhysicalPlan {
         if values.is_empty() {
             return input;
         }
@@ -216,11 +225,11 @@ impl Optimizer<'_, '_> {
             output.plan.output.push(value);
             output.layout.push(*id);
         }
-        output.plan.columns = self.described(&output.layout);
+        output.plan.columns = self.result_columns(&output.layout);
         output
     }
 
-    pub(super) fn add_grouping(&mut self, input: Physical, grouping: &LogicalGrouping) -> Physical {
+    pub(super) fn add_grouping(&mut self, input: PhysicalPlan, grouping: &LogicalGrouping) -> PhysicalPlan {
         let estimate = input.estimate();
         let distinct = |(_, key): &(Id, Expr)| {
             self.uses([key]).iter().map(|id| self.distribution(*id, estimate.rows).distinct_values()).product::<f64>()
@@ -228,7 +237,7 @@ impl Optimizer<'_, '_> {
         let groups = grouping.keys.iter().map(distinct).product::<f64>();
         let groups = if grouping.keys.is_empty() { 1.0 } else { groups.min(estimate.rows) };
         let estimate = estimate.blocking(estimate.rows * HASH_PROBE + groups * HASH_BUILD, groups);
-        let can_fuse = input.plan.streams() && !input.has_limit() && !input.has_volatile_output();
+        let can_fuse = input.plan.is_streaming() && !input.has_limit() && !input.has_volatile_output();
         let layout = grouping.columns();
         let is_plain = |(id, key): &(Id, Expr)| matches!(key, Expr::Column(column) if column == id);
         if !layout.is_empty() && layout.len() == grouping.keys.len() && grouping.keys.iter().all(is_plain) {
@@ -255,19 +264,22 @@ impl Optimizer<'_, '_> {
             having: None,
         });
         output.plan.output = (0..layout.len()).map(Expr::Column).collect();
-        (output.plan.columns, output.plan.estimates.result) = (self.described(&layout), estimate);
+        (output.plan.columns, output.plan.estimates.result) = (self.result_columns(&layout), estimate);
         output.layout = layout;
         output
     }
 
     /// Sorts, expecting only the first `goal` rows to be read.
-    pub(super) fn add_sort(&mut self, input: Physical, keys: &[Key], goal: Option<f64>) -> Physical {
+    pub(super) fn add_sort(&mut self, input: PhysicalPlan, keys: &[Key], goal: Option<f64>) -> PhysicalPlan {
         let can_fuse = input.plan.order_by.is_empty() && !input.has_limit();
         let mut output = self.wrap_unless(input, can_fuse);
-        let places = output.places(keys.iter().map(|key| key.column));
-        let key =
-            |(key, place): (&Key, usize)| SortKey { place, descending: key.descending, nulls_first: key.nulls_first };
-        output.plan.order_by = keys.iter().zip(places).map(key).collect();
+        let ordinals = output.ordinals_of(keys.iter().map(|key| key.column));
+        let key = |(key, ordinal): (&Key, usize)| SortKey {
+            ordinal,
+            descending: key.descending,
+            nulls_first: key.nulls_first,
+        };
+        output.plan.order_by = keys.iter().zip(ordinals).map(key).collect();
         let estimate = output.estimate();
         output.plan.estimates.result = estimate.blocking(estimate.sort_cost(goal), estimate.rows);
         output
@@ -276,11 +288,11 @@ impl Optimizer<'_, '_> {
     /// `goal` is the number of rows that the limit and the offset are expected to read.
     pub(super) fn add_limit(
         &mut self,
-        input: Physical,
+        input: PhysicalPlan,
         limit: Option<Expr>,
         offset: Option<Expr>,
         goal: Option<f64>,
-    ) -> Physical {
+    ) -> PhysicalPlan {
         let can_fuse = !input.has_limit();
         let mut output = self.wrap_unless(input, can_fuse);
         let estimate = output.estimate();
@@ -291,14 +303,14 @@ impl Optimizer<'_, '_> {
     }
 
     /// Drops the columns that are not `wanted`, except volatile ones, which must still be evaluated.
-    pub(super) fn prune(&mut self, input: Physical, wanted: &Columns) -> Physical {
+    pub(super) fn prune(&mut self, input: PhysicalPlan, wanted: &Columns) -> PhysicalPlan {
         let is_kept = |(id, expr): &(&Id, &Expr)| wanted.contains(id) || expr.is_volatile() || input.plan.distinct;
         let kept: Vec<Id> = input.layout.iter().zip(&input.plan.output).filter(is_kept).map(|(id, _)| *id).collect();
         self.arrange(input, &kept)
     }
 
     /// Returns exactly the columns of `layout`, which may repeat.
-    pub(super) fn arrange(&mut self, input: Physical, layout: &[Id]) -> Physical {
+    pub(super) fn arrange(&mut self, input: PhysicalPlan, layout: &[Id]) -> PhysicalPlan {
         if input.layout == layout {
             return input;
         }
@@ -308,18 +320,18 @@ impl Optimizer<'_, '_> {
         };
         let can_fuse = input.layout.iter().zip(&input.plan.output).all(survives);
         let mut output = self.wrap_unless(input, can_fuse);
-        let mut places = output.places(layout.iter().copied());
+        let mut ordinals = output.ordinals_of(layout.iter().copied());
         let plan = &mut output.plan;
         let types: Vec<_> = plan.columns.iter().map(|column| &column.ty).chain(&plan.hidden).cloned().collect();
         for key in &mut plan.order_by {
-            key.place = places.iter().position(|place| *place == key.place).unwrap_or_else(|| {
-                places.push(key.place);
-                places.len() - 1
+            key.ordinal = ordinals.iter().position(|ordinal| *ordinal == key.ordinal).unwrap_or_else(|| {
+                ordinals.push(key.ordinal);
+                ordinals.len() - 1
             });
         }
-        plan.output = places.iter().map(|place| plan.output[*place].clone()).collect();
-        plan.hidden = places[layout.len()..].iter().map(|place| types[*place].clone()).collect();
-        plan.columns = self.described(layout);
+        plan.output = ordinals.iter().map(|ordinal| plan.output[*ordinal].clone()).collect();
+        plan.hidden = ordinals[layout.len()..].iter().map(|ordinal| types[*ordinal].clone()).collect();
+        plan.columns = self.result_columns(layout);
         output.layout = layout.to_vec();
         output
     }

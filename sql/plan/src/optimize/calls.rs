@@ -5,20 +5,20 @@ use super::Optimizer;
 use super::lower::Scopes;
 use super::rel::{Columns, Id, Rel};
 use super::rewrite::replace;
-use crate::answer::Column;
 use crate::error::Error;
 use crate::functions::BinaryOp;
 use crate::logical::expression::Expr;
 use crate::logical::query::{BoundLocks, BoundQuery, BoundScan, BoundSource, SortKey, TableToLock};
 use crate::logical::routine_call::Calls as _;
 use crate::physical::operator::JoinType;
+use crate::response::Column;
 use crate::types::Type;
 
 /// Moves the select list of a query that locks the rows of its one table above the locks, if only that list has to be
 /// awaited. `nextval` and advisory locks then run once for each returned row, and never for a skipped one.
 pub(super) fn project_after_lock(plan: &mut BoundQuery) -> bool {
     let BoundSource::Table(access) = &plan.source else { return false };
-    let sort_keys = || plan.order_by.iter().map(|key| &plan.output[key.place]);
+    let sort_keys = || plan.order_by.iter().map(|key| &plan.output[key.ordinal]);
     let awaits_earlier =
         sort_keys().any(Expr::is_volatile) || plan.filter.iter().chain(sort_keys()).any(Expr::must_await);
     if access.lock.is_none() || awaits_earlier || plan.has_calls() || !plan.output.iter().any(Expr::must_await) {
@@ -32,8 +32,8 @@ pub(super) fn project_after_lock(plan: &mut BoundQuery) -> bool {
     let locked = BoundQuery {
         output: (0..width).map(Expr::Column).chain(sort_keys().cloned()).collect(),
         columns: columns.into(),
-        hidden: plan.order_by.iter().map(|key| types[key.place].clone()).collect(),
-        order_by: plan.order_by.iter().zip(width..).map(|(key, place)| SortKey { place, ..*key }).collect(),
+        hidden: plan.order_by.iter().map(|key| types[key.ordinal].clone()).collect(),
+        order_by: plan.order_by.iter().zip(width..).map(|(key, ordinal)| SortKey { ordinal, ..*key }).collect(),
         ..plan.clone()
     };
     let source = BoundSource::Subquery(Box::new(locked), (0..width).collect());
@@ -48,20 +48,20 @@ pub(super) fn project_after_lock(plan: &mut BoundQuery) -> bool {
 /// Splits a query that locks the rows of its one table into a query without locks and a step that locks its rows.
 pub(super) fn lock_after_calls(plan: &mut BoundQuery) {
     let BoundSource::Table(access) = &plan.source else { return };
-    let (Some(lock), None, table) = (access.lock, &access.past, &access.table) else { return };
+    let (Some(lock), None, table) = (access.lock, &access.as_of, &access.table) else { return };
     let mut whole = Vec::from_iter(table.columns.iter().map(|column| Column::plain(&column.name, column.ty.clone())));
     whole.extend(table.primary_key.is_none().then(|| Column::plain("?column?", Type::Bytea)));
     let (visible, width) = (plan.columns.len(), whole.len());
-    let unlocked = BoundScan { lock: None, ..(**access).clone().wanting((0..width).collect()) };
+    let unlocked = BoundScan { lock: None, ..(**access).clone().with_columns((0..width).collect()) };
     let mut inner =
         BoundQuery { source: BoundSource::Table(Box::new(unlocked)), limit: None, offset: None, ..plan.clone() };
     for expr in inner.output.iter_mut().chain(&mut inner.filter) {
-        expr.map_columns(&mut |place| access.columns[place]);
+        expr.map_columns(&mut |ordinal| access.columns[ordinal]);
     }
     inner.output.splice(visible..visible, (0..width).map(Expr::Column));
     inner.columns = plan.columns.iter().cloned().chain(whole).collect();
-    inner.order_by.iter_mut().filter(|key| key.place >= visible).for_each(|key: &mut SortKey| key.place += width);
-    let tables = vec![TableToLock { table: table.clone(), lock, place: visible }];
+    inner.order_by.iter_mut().filter(|key| key.ordinal >= visible).for_each(|key: &mut SortKey| key.ordinal += width);
+    let tables = vec![TableToLock { table: table.clone(), lock, ordinal: visible }];
     let source = BoundSource::Locked(Box::new(BoundLocks { rows: inner, tables }));
     *plan = BoundQuery {
         output: (0..visible).map(Expr::Column).collect(),
@@ -74,17 +74,17 @@ pub(super) fn lock_after_calls(plan: &mut BoundQuery) {
 
 /// The largest part of `rel` that has all of its `used` columns and none of `other`, and that no outer join extends
 /// with NULLs.
-fn side_with<'r>(rel: &'r mut Rel, used: &Columns, other: &Columns) -> Option<&'r mut Rel> {
+fn find_join_side<'r>(rel: &'r mut Rel, used: &Columns, other: &Columns) -> Option<&'r mut Rel> {
     if rel.columns().is_disjoint(other) {
         return Some(rel);
     }
     match rel {
-        Rel::Filter { input, .. } => side_with(input, used, other),
+        Rel::Filter { input, .. } => find_join_side(input, used, other),
         Rel::Join { left, right, join_type, .. } => {
             if *join_type != JoinType::Full && used.is_disjoint(&right.columns()) {
-                side_with(left, used, other)
+                find_join_side(left, used, other)
             } else if *join_type == JoinType::Inner && used.is_disjoint(&left.columns()) {
-                side_with(right, used, other)
+                find_join_side(right, used, other)
             } else {
                 None
             }
@@ -95,7 +95,7 @@ fn side_with<'r>(rel: &'r mut Rel, used: &Columns, other: &Columns) -> Option<&'
 
 impl Optimizer<'_, '_> {
     /// Whether the stages of a bound query contain calls, or functions that wait.
-    pub(super) fn stages_call(&self, plan: &BoundQuery) -> bool {
+    pub(super) fn stages_must_await(&self, plan: &BoundQuery) -> bool {
         plan.stage_expressions().any(Expr::must_await)
     }
 
@@ -142,7 +142,7 @@ impl Optimizer<'_, '_> {
             let outer = self.lower_query(&one_row, &mut Scopes::default())?.0.map(take());
             replace(input, |input| self.join(outer, input, JoinType::Inner, Vec::new()));
         } else if let Some(side) = sides.iter_mut().find(|side| used.is_subset(&side.columns()))
-            && let Some(side) = side_with(side, &used, &other)
+            && let Some(side) = find_join_side(side, &used, &other)
         {
             replace(side, |side| side.map(take()));
         }

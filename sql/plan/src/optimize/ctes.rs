@@ -4,10 +4,10 @@
 //! the reading of the rows, because the query runs once whichever plan is chosen around it.
 
 use super::Optimizer;
-use super::build::{Physical, ROW};
+use super::build::{PhysicalPlan, ROW};
 use super::lower::{Lowered, Scopes};
 use super::rel::{Branch, Id, LogicalCte, Rel};
-use super::search::Need;
+use super::search::Requirements;
 use super::selectivity::Distribution;
 use crate::error::Error;
 use crate::logical::conditions::null;
@@ -59,7 +59,7 @@ impl Optimizer<'_, '_> {
         let mut planned = Vec::with_capacity(ctes.len());
         for MaterializedCte { header, plan: query } in ctes {
             let rows_max = if query.locks_rows() { LOCKED_ROWS_MAX } else { ROWS_MAX };
-            let (plan, output) = self.searched_query(&pruned(query.into_node(), &header), None)?;
+            let (plan, output) = self.search_query(&pruned(query.into_node(), &header), None)?;
             let cte = Cte { header, plan };
             self.record_cte(&cte, rows_max, output);
             planned.push(cte);
@@ -112,27 +112,27 @@ impl Optimizer<'_, '_> {
         &mut self,
         ctes: &[LogicalCte],
         input: &Rel,
-        need: &Need<'_>,
-    ) -> Result<Option<Physical>, Error> {
-        let (mut planned, mut cost, mut held) = (Vec::new(), 0.0, 0.0);
+        required: &Requirements<'_>,
+    ) -> Result<Option<PhysicalPlan>, Error> {
+        let (mut planned, mut cost, mut memory) = (Vec::new(), 0.0, 0.0);
         for LogicalCte { table, query } in ctes {
-            let own = self.plan_branch(query, None, need.loops)?;
-            (cost, held) = (cost + own.estimate().total, held + own.held);
+            let own = self.plan_branch(query, None, required.loops)?;
+            (cost, memory) = (cost + own.estimate().total, memory + own.memory);
             let (name, columns) = (&self.columns[*table].name, own.plan.columns.clone());
             let header = CteHeader::new(CteId::Local(*table), name, columns, &own.plan, false);
             let cte = Cte { header, plan: own.plan };
             self.record_cte(&cte, ROWS_MAX, query.output.clone());
             planned.push(cte);
         }
-        let Some(input) = self.plan(input, need)? else { return Ok(None) };
-        let (estimate, held) =
-            (Estimate { total: input.estimate().total + cost, ..input.estimate() }, held + input.held);
+        let Some(input) = self.plan(input, required)? else { return Ok(None) };
+        let (estimate, memory) =
+            (Estimate { total: input.estimate().total + cost, ..input.estimate() }, memory + input.memory);
         let with = |input| Operator::With(With { ctes: planned, input });
-        Ok(Some(Physical { held, ..self.over(input, Vec::new(), estimate, with) }))
+        Ok(Some(PhysicalPlan { memory, ..self.over(input, Vec::new(), estimate, with) }))
     }
 
     /// The reference to a local CTE; `None` if `table` is the work table of a recursive query.
-    pub(super) fn local_cte_scan(&mut self, table: Id, columns: &[Id]) -> Option<Physical> {
+    pub(super) fn local_cte_scan(&mut self, table: Id, columns: &[Id]) -> Option<PhysicalPlan> {
         let cte = self.ctes.get(&CteId::Local(table))?;
         let (mut scan, estimate) = (cte.scan.clone(), scan_estimate(cte.rows));
         scan.read(0..columns.len());

@@ -19,7 +19,7 @@ const TERM_SEARCH: f64 = EQUAL;
 
 impl IndexPath {
     /// The fraction of the table's `rows` that it is expected to find. The columns of `estimator` are the table's.
-    pub(crate) fn share(&self, table: &Table, rows: f64, estimator: &Estimator<'_>) -> f64 {
+    pub(crate) fn selectivity(&self, table: &Table, rows: f64, estimator: &Estimator<'_>) -> f64 {
         let index = &self.bound.index;
         if self.is_unique() {
             return (self.span_count() / rows).min(1.0);

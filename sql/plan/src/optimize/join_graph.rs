@@ -6,9 +6,9 @@
 
 use super::rel::{Columns, Id, Rel};
 use super::rewrite::replace;
-use super::{Optimizer, deeper};
+use super::{Optimizer, grow_stack};
 use crate::functions::{BinaryOp, resolve_binary};
-use crate::logical::conditions::{alike, conjunction, conjuncts, is_fixed};
+use crate::logical::conditions::{conjunction, conjuncts, has_same_key_encoding, is_row_independent};
 use crate::logical::expression::{Expr, Scope};
 use crate::physical::operator::JoinType;
 use crate::types::Type;
@@ -54,7 +54,7 @@ pub(super) struct JoinGraph {
 impl JoinGraph {
     fn mask(&self, columns: &Columns) -> Mask {
         let named = self.relations.iter().enumerate().filter(|(_, relation)| !relation.columns.is_disjoint(columns));
-        named.map(|(place, _)| 1 << place).sum()
+        named.map(|(ordinal, _)| 1 << ordinal).sum()
     }
 }
 
@@ -74,23 +74,23 @@ impl Optimizer<'_, '_> {
         let mut local = vec![Vec::new(); graph.relations.len()];
         for (expr, class) in conditions {
             let relations = graph.mask(&self.uses([&expr]));
-            let place = relations.trailing_zeros() as usize;
-            if relations.is_power_of_two() && graph.relations[place].join_type == JoinType::Inner {
-                local[place].push(expr);
+            let ordinal = relations.trailing_zeros() as usize;
+            if relations.is_power_of_two() && graph.relations[ordinal].join_type == JoinType::Inner {
+                local[ordinal].push(expr);
             } else {
-                for (place, relation) in graph.relations.iter().enumerate() {
-                    if relations & (1 << place) != 0 && relation.join_type == JoinType::Inner {
-                        local[place].extend(self.implied_by_or(&expr, &relation.columns));
+                for (ordinal, relation) in graph.relations.iter().enumerate() {
+                    if relations & (1 << ordinal) != 0 && relation.join_type == JoinType::Inner {
+                        local[ordinal].extend(self.implied_by_or(&expr, &relation.columns));
                     }
                 }
                 graph.conditions.push(Condition { expr, relations, class, for_distinct: None });
             }
         }
-        for (place, local) in local.into_iter().enumerate() {
-            let lateral = graph.mask(&self.free_columns(&graph.relations[place].rel));
-            let named = graph.mask(&self.uses(&graph.relations[place].on));
-            let relation = &mut graph.relations[place];
-            (relation.requires, relation.is_lateral) = ((lateral | named) & !(1 << place), lateral != 0);
+        for (ordinal, local) in local.into_iter().enumerate() {
+            let lateral = graph.mask(&self.free_columns(&graph.relations[ordinal].rel));
+            let named = graph.mask(&self.uses(&graph.relations[ordinal].on));
+            let relation = &mut graph.relations[ordinal];
+            (relation.requires, relation.is_lateral) = ((lateral | named) & !(1 << ordinal), lateral != 0);
             let others = relation.on.extract_if(.., |condition| {
                 let used = self.uses([&*condition]);
                 !self.is_volatile(condition) && !used.is_empty() && used.is_subset(&relation.columns)
@@ -98,7 +98,7 @@ impl Optimizer<'_, '_> {
             let local = local.into_iter().chain(others).collect();
             replace(&mut relation.rel, |rel| self.filter(rel, local));
             if relation.join_type == JoinType::Semi && !relation.is_lateral {
-                self.add_distinct(&mut graph, place);
+                self.add_distinct(&mut graph, ordinal);
             }
         }
         graph
@@ -114,7 +114,7 @@ impl Optimizer<'_, '_> {
             part.walk(&mut |inner| {
                 is_safe &= inner.uses_columns()
                     || matches!(inner, Expr::Parameter(_))
-                    || (is_fixed(inner) && !inner.needs_execution() && inner.eval(&scope, &[]).is_ok());
+                    || (is_row_independent(inner) && !inner.needs_execution() && inner.eval(&scope, &[]).is_ok());
             });
             is_safe
         };
@@ -130,21 +130,21 @@ impl Optimizer<'_, '_> {
         branches.iter().map(local).collect::<Option<_>>().map(Expr::Or)
     }
 
-    /// Adds the relations of `rel`, at most `room`, and collects the conditions of its inner joins and filters.
-    fn flatten(&self, rel: &Rel, room: usize, graph: &mut JoinGraph, conditions: &mut Vec<Expr>) {
+    /// Adds the relations of `rel`, at most `capacity`, and collects the conditions of its inner joins and filters.
+    fn flatten(&self, rel: &Rel, capacity: usize, graph: &mut JoinGraph, conditions: &mut Vec<Expr>) {
         let is_movable = |conditions: &[Expr]| !conditions.iter().any(|condition| self.is_volatile(condition));
         match rel {
             Rel::Filter { input, conditions: own } if is_movable(own) => {
-                self.flatten(input, room, graph, conditions);
+                self.flatten(input, capacity, graph, conditions);
                 conditions.extend(own.iter().cloned());
             }
-            Rel::Join { left, right, join_type, on } if *join_type != JoinType::Full && room > 1 => {
+            Rel::Join { left, right, join_type, on } if *join_type != JoinType::Full && capacity > 1 => {
                 let before = graph.relations.len();
-                deeper(|| self.flatten(left, room - 1, graph, conditions));
+                grow_stack(|| self.flatten(left, capacity - 1, graph, conditions));
                 if *join_type != JoinType::Inner {
                     return self.add_relation(right, *join_type, on.clone(), graph, conditions);
                 }
-                self.flatten(right, room - (graph.relations.len() - before), graph, conditions);
+                self.flatten(right, capacity - (graph.relations.len() - before), graph, conditions);
                 for condition in on {
                     if self.is_volatile(condition) { &mut graph.last } else { &mut *conditions }
                         .push(condition.clone());
@@ -186,7 +186,7 @@ impl Optimizer<'_, '_> {
             if a == b
                 || !is_inner(a)
                 || !is_inner(b)
-                || !alike(ty, other)
+                || !has_same_key_encoding(ty, other)
                 || self.equal(*a, Expr::Column(*b), other).is_none()
             {
                 return true;
@@ -215,7 +215,7 @@ impl Optimizer<'_, '_> {
             [(left, right, types[1]), (right, left, types[0])].into_iter().find_map(|(column, value, ty)| {
                 let Expr::Column(id) = column else { return None };
                 let is_fixed = graph.mask(&self.uses([value])) == 0 && !self.has_subquery(value);
-                if !members.contains(id) || !is_fixed || !alike(&self.columns[*id].ty, ty) {
+                if !members.contains(id) || !is_fixed || !has_same_key_encoding(&self.columns[*id].ty, ty) {
                     return None;
                 }
                 let others = members.iter().filter(|member| *member != id);
@@ -237,12 +237,12 @@ impl Optimizer<'_, '_> {
     fn equal(&self, column: Id, value: Expr, ty: &Type) -> Option<Expr> {
         let own = &self.columns[column].ty;
         let function = resolve_binary(BinaryOp::Equal, own, ty).ok()?;
-        let is_direct = alike(own, &function.left) && alike(ty, &function.right);
+        let is_direct = has_same_key_encoding(own, &function.left) && has_same_key_encoding(ty, &function.right);
         is_direct.then(|| Expr::Binary(Box::new((function, Expr::Column(column), value))))
     }
 
-    fn add_distinct(&mut self, graph: &mut JoinGraph, place: usize) {
-        let relation = &graph.relations[place];
+    fn add_distinct(&mut self, graph: &mut JoinGraph, ordinal: usize) {
+        let relation = &graph.relations[ordinal];
         let (mut values, mut keys, mut conditions) = (Vec::new(), Vec::new(), Vec::new());
         for condition in &relation.on {
             let (Some((own, _)), Expr::Binary(binary)) = (self.hash_key(condition, &relation.columns), condition)
@@ -263,12 +263,12 @@ impl Optimizer<'_, '_> {
         if keys.is_empty() {
             return;
         }
-        let relation = &mut graph.relations[place];
+        let relation = &mut graph.relations[ordinal];
         relation.distinct = Some(relation.rel.clone().map(values).distinct(&keys));
         relation.columns.extend(keys);
         for expr in conditions {
             let relations = graph.mask(&self.uses([&expr]));
-            graph.conditions.push(Condition { expr, relations, class: None, for_distinct: Some(place) });
+            graph.conditions.push(Condition { expr, relations, class: None, for_distinct: Some(ordinal) });
         }
     }
 }
@@ -277,7 +277,7 @@ impl Optimizer<'_, '_> {
 fn equality(condition: &Expr) -> Option<(&Expr, &Expr, [&Type; 2])> {
     let Expr::Binary(binary) = condition else { return None };
     let (function, left, right) = &**binary;
-    (function.op == BinaryOp::Equal && alike(&function.left, &function.right)).then_some((
+    (function.op == BinaryOp::Equal && has_same_key_encoding(&function.left, &function.right)).then_some((
         left,
         right,
         [&function.left, &function.right],

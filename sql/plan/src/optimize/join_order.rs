@@ -9,11 +9,11 @@ use std::rc::Rc;
 
 use super::Optimizer;
 use super::access_paths::SHIPPED_ROW;
-use super::build::{HASH_BUILD, HASH_PROBE, Physical, ROW};
+use super::build::{HASH_BUILD, HASH_PROBE, PhysicalPlan, ROW};
 use super::join_graph::{JoinGraph, Mask, Relation};
 use super::rel::{Columns, Rel};
 use super::rewrite::replace;
-use super::search::Need;
+use super::search::Requirements;
 use super::subplans::RUN;
 use crate::error::Error;
 use crate::logical::conditions::conjunction;
@@ -40,7 +40,7 @@ const FILTER_KEYS_MAX: f64 = 500_000.0;
 /// A relation that is filtered by its join condition, with the columns of the outer row as arguments.
 struct Lookup {
     rel: Rel,
-    plan: Physical,
+    plan: PhysicalPlan,
 }
 
 #[derive(Clone)]
@@ -48,7 +48,7 @@ enum Method {
     NestedLoop(Rc<Lookup>),
     /// `swapped`: the rows joined so far go into the hash table, not the new relation.
     Hash {
-        plan: Rc<Physical>,
+        plan: Rc<PhysicalPlan>,
         swapped: bool,
         /// The estimate of the new relation, if the keys of the rows joined so far filter its scan.
         filtered: Option<Estimate>,
@@ -71,26 +71,26 @@ struct Step {
 /// The first relation of a join order.
 struct Start {
     relation: usize,
-    plan: Physical,
+    plan: PhysicalPlan,
     /// The relation, if it is a semi join that begins with its distinct values.
     distinct: Option<usize>,
 }
 
 /// The search over one graph, with the plans of its relations so far.
-struct Search<'g> {
+struct JoinSearch<'g> {
     graph: &'g JoinGraph,
-    need: &'g Need<'g>,
+    required: &'g Requirements<'g>,
     /// The columns that are needed above the join or in it.
     columns: Columns,
     /// By relation.
-    whole: HashMap<usize, Rc<Physical>>,
+    full_plans: HashMap<usize, Rc<PhysicalPlan>>,
     /// By relation, conditions, and the order of magnitude of the number of runs.
     lookups: HashMap<(usize, Vec<usize>, i32), Rc<Lookup>>,
 }
 
 impl JoinGraph {
     fn exprs(&self, conditions: &[usize]) -> Vec<Expr> {
-        conditions.iter().map(|place| self.conditions[*place].expr.clone()).collect()
+        conditions.iter().map(|ordinal| self.conditions[*ordinal].expr.clone()).collect()
     }
 
     /// The whole condition of a step.
@@ -101,8 +101,8 @@ impl JoinGraph {
     /// The conditions that can be checked with the relations `joined` and could not with those of `before`.
     fn new_conditions(&self, before: Option<Mask>, joined: Mask, distinct: Option<usize>) -> Vec<usize> {
         let mut classes = Vec::new();
-        let is_new = |place: &usize| {
-            let condition = &self.conditions[*place];
+        let is_new = |ordinal: &usize| {
+            let condition = &self.conditions[*ordinal];
             let is_new = condition.relations & !joined == 0
                 && before.is_none_or(|before| condition.relations & !before != 0)
                 && condition.for_distinct.is_none_or(|relation| distinct == Some(relation))
@@ -121,9 +121,9 @@ fn filtered(estimate: Estimate, conditions: &[usize]) -> Estimate {
 
 impl Optimizer<'_, '_> {
     /// Plans a join, or a filter over one.
-    pub(super) fn plan_join(&mut self, rel: &Rel, need: &Need<'_>) -> Result<Option<Physical>, Error> {
+    pub(super) fn plan_join(&mut self, rel: &Rel, required: &Requirements<'_>) -> Result<Option<PhysicalPlan>, Error> {
         // Without a LIMIT, sorting the result is as good as reading the first relation in order.
-        if !need.order.is_empty() && need.goal.is_none() {
+        if !required.order.is_empty() && required.goal.is_none() {
             return Ok(None);
         }
         let (join, above) = match rel {
@@ -131,69 +131,72 @@ impl Optimizer<'_, '_> {
             other => (other, &[][..]),
         };
         if let Rel::Join { left, right, join_type: JoinType::Full, on } = join {
-            if !need.order.is_empty() {
+            if !required.order.is_empty() {
                 return Ok(None);
             }
-            let joined = self.plan_full_join(left, right, on, &need.and(self.uses(above)))?;
-            return self.add_conditions(joined, above, need).map(Some);
+            let joined = self.plan_full_join(left, right, on, &required.with_columns(self.uses(above)))?;
+            return self.add_conditions(joined, above, required).map(Some);
         }
         let graph = &self.join_graph(rel);
-        let mut columns = need.and(self.uses(graph.conditions.iter().map(|it| &it.expr).chain(&graph.last))).columns;
+        let mut columns =
+            required.with_columns(self.uses(graph.conditions.iter().map(|it| &it.expr).chain(&graph.last))).columns;
         for relation in &graph.relations {
             columns.extend(self.uses(&relation.on).into_iter().chain(self.free_columns(&relation.rel)));
         }
-        let mut search = Search { graph, need, columns, whole: HashMap::new(), lookups: HashMap::new() };
+        let mut search = JoinSearch { graph, required, columns, full_plans: HashMap::new(), lookups: HashMap::new() };
         let starts = self.starts(&mut search)?;
         let is_correlated =
             |this: &Self, start: &Start| !this.free_columns(&graph.relations[start.relation].rel).is_empty();
-        let prefers_correlated =
-            need.goal.is_some() && need.order.is_empty() && starts.iter().any(|start| is_correlated(self, start));
+        let prefers_correlated = required.goal.is_some()
+            && required.order.is_empty()
+            && starts.iter().any(|start| is_correlated(self, start));
         let mut best: Option<(f64, bool, Start, Vec<Step>)> = None;
         for start in starts {
-            if best.is_some() && !self.explores() {
+            if best.is_some() && !self.has_search_budget() {
                 break;
             }
             let (steps, estimate) = self.steps_from(&start, &mut search)?;
             // A run without a match reads all of an uncorrelated first relation. Counting on an early match would risk
             // quadratic time.
             let reads_all = prefers_correlated && !is_correlated(self, &start);
-            let cost = if reads_all { estimate.total } else { estimate.cost_of(need.goal) };
+            let cost = if reads_all { estimate.total } else { estimate.cost_of(required.goal) };
             if best.as_ref().is_none_or(|(least, ..)| cost < *least) {
                 best = Some((cost, reads_all, start, steps));
             }
         }
         let Some((_, reads_all, start, steps)) = best else { return Ok(None) };
-        let mut joined = self.build(start, steps, graph, need)?;
+        let mut joined = self.build(start, steps, graph, required)?;
         if reads_all {
             joined.plan.estimates.result.startup = joined.estimate().total;
         }
         Ok(Some(joined))
     }
 
-    fn starts(&mut self, search: &mut Search<'_>) -> Result<Vec<Start>, Error> {
-        let (need, mut starts) = (search.need, Vec::new());
-        for (place, relation) in search.graph.relations.iter().enumerate() {
-            if !starts.is_empty() && !self.explores() {
+    fn starts(&mut self, search: &mut JoinSearch<'_>) -> Result<Vec<Start>, Error> {
+        let (required, mut starts) = (search.required, Vec::new());
+        for (ordinal, relation) in search.graph.relations.iter().enumerate() {
+            if !starts.is_empty() && !self.has_search_budget() {
                 break;
             }
-            if let Some(distinct) = relation.distinct.as_ref().filter(|_| need.order.is_empty()) {
-                let plan = self.plan_unordered(distinct, &need.whole(search.columns.clone()))?;
-                starts.push(Start { relation: place, plan, distinct: Some(place) });
+            if let Some(distinct) = relation.distinct.as_ref().filter(|_| required.order.is_empty()) {
+                let plan = self.plan_unordered(distinct, &required.all_rows(search.columns.clone()))?;
+                starts.push(Start { relation: ordinal, plan, distinct: Some(ordinal) });
             }
-            let order = self.order_within(need.order, &relation.columns);
+            let order = self.order_within(required.order, &relation.columns);
             if relation.join_type != JoinType::Inner
                 || relation.requires != 0
-                || order.is_empty() != need.order.is_empty()
+                || order.is_empty() != required.order.is_empty()
             {
                 continue;
             }
-            let plan = match need.goal {
-                Some(_) => {
-                    self.plan(&relation.rel, &Need { columns: search.columns.clone(), order, ..need.clone() })?
-                }
-                None => Some(Physical::clone(&*self.whole_plan(place, search)?)),
+            let plan = match required.goal {
+                Some(_) => self.plan(
+                    &relation.rel,
+                    &Requirements { columns: search.columns.clone(), order, ..required.clone() },
+                )?,
+                None => Some(PhysicalPlan::clone(&*self.full_plan(ordinal, search)?)),
             };
-            starts.extend(plan.map(|plan| Start { relation: place, plan, distinct: None }));
+            starts.extend(plan.map(|plan| Start { relation: ordinal, plan, distinct: None }));
         }
         if starts.len() > STARTS_MAX {
             starts.sort_by(|a, b| a.plan.estimate().rows.total_cmp(&b.plan.estimate().rows));
@@ -202,13 +205,13 @@ impl Optimizer<'_, '_> {
         Ok(starts)
     }
 
-    fn whole_plan(&mut self, relation: usize, search: &mut Search<'_>) -> Result<Rc<Physical>, Error> {
-        if let Some(plan) = search.whole.get(&relation) {
+    fn full_plan(&mut self, relation: usize, search: &mut JoinSearch<'_>) -> Result<Rc<PhysicalPlan>, Error> {
+        if let Some(plan) = search.full_plans.get(&relation) {
             return Ok(plan.clone());
         }
-        let need = search.need.whole(search.columns.clone());
-        let plan = Rc::new(self.plan_unordered(&search.graph.relations[relation].rel, &need)?);
-        search.whole.insert(relation, plan.clone());
+        let required = search.required.all_rows(search.columns.clone());
+        let plan = Rc::new(self.plan_unordered(&search.graph.relations[relation].rel, &required)?);
+        search.full_plans.insert(relation, plan.clone());
         Ok(plan)
     }
 
@@ -217,50 +220,52 @@ impl Optimizer<'_, '_> {
         relation: usize,
         on: &[usize],
         runs: f64,
-        search: &mut Search<'_>,
+        search: &mut JoinSearch<'_>,
     ) -> Result<Rc<Lookup>, Error> {
-        let loops = search.need.loops_for(runs);
+        let loops = search.required.loops_for(runs);
         let key = (relation, on.to_vec(), loops.map_or(0, |loops| loops.log10() as i32));
         if let Some(lookup) = search.lookups.get(&key) {
             return Ok(lookup.clone());
         }
         let own = &search.graph.relations[relation];
         let rel = if self.rel_is_volatile(&own.rel) && self.free_columns(&own.rel).is_empty() {
-            let whole = self.whole_plan(relation, search)?;
-            self.run_once(Physical::clone(&whole))
+            let whole = self.full_plan(relation, search)?;
+            self.run_once(PhysicalPlan::clone(&whole))
         } else {
             own.rel.clone()
         };
         let rel = self.filter(rel, search.graph.on(relation, on));
-        let need = match own.join_type {
-            JoinType::Semi | JoinType::Anti => Need { columns: Columns::new(), order: &[], goal: Some(1.0), loops },
-            _ => Need { columns: search.columns.clone(), order: &[], goal: None, loops },
+        let required = match own.join_type {
+            JoinType::Semi | JoinType::Anti => {
+                Requirements { columns: Columns::new(), order: &[], goal: Some(1.0), loops }
+            }
+            _ => Requirements { columns: search.columns.clone(), order: &[], goal: None, loops },
         };
-        let lookup = Rc::new(Lookup { plan: self.plan_unordered(&rel, &need)?, rel });
+        let lookup = Rc::new(Lookup { plan: self.plan_unordered(&rel, &required)?, rel });
         search.lookups.insert(key, lookup.clone());
         Ok(lookup)
     }
 
     /// The greedy join order that begins with `start`, and its estimate.
-    fn steps_from(&mut self, start: &Start, search: &mut Search<'_>) -> Result<(Vec<Step>, Estimate), Error> {
+    fn steps_from(&mut self, start: &Start, search: &mut JoinSearch<'_>) -> Result<(Vec<Step>, Estimate), Error> {
         let graph = search.graph;
         let (mut joined, mut steps): (Mask, _) = (1 << start.relation, Vec::new());
         let mut estimate = start.plan.estimate();
         while steps.len() + 1 < graph.relations.len() {
             let mut best: Option<((bool, f64), Step)> = None;
-            for (place, relation) in graph.relations.iter().enumerate() {
-                if joined & (1 << place) != 0 || relation.requires & !joined != 0 {
+            for (ordinal, relation) in graph.relations.iter().enumerate() {
+                if joined & (1 << ordinal) != 0 || relation.requires & !joined != 0 {
                     continue;
                 }
-                let step = self.step(place, joined, estimate, start.distinct, search)?;
+                let step = self.step(ordinal, joined, estimate, start.distinct, search)?;
                 let after = filtered(step.estimate, &step.after);
                 let is_product = step.on.is_empty() && relation.requires == 0 && after.rows > estimate.rows * 2.0;
-                let wanted = active_fraction(estimate, search.need) * after.rows;
+                let wanted = active_fraction(estimate, search.required) * after.rows;
                 let rank = (is_product, after.cost_of(Some(wanted)) + wanted * LATER_COST);
                 if best.as_ref().is_none_or(|(least, _)| rank < *least) {
                     best = Some((rank, step));
                 }
-                if !self.explores() && !is_product {
+                if !self.has_search_budget() && !is_product {
                     break;
                 }
             }
@@ -272,24 +277,24 @@ impl Optimizer<'_, '_> {
         Ok((steps, estimate))
     }
 
-    /// The cheapest way to join the relation at `place` to the `joined` ones, whose estimate is `outer`.
+    /// The cheapest way to join the relation at `ordinal` to the `joined` ones, whose estimate is `outer`.
     fn step(
         &mut self,
-        place: usize,
+        ordinal: usize,
         joined: Mask,
         outer: Estimate,
         distinct: Option<usize>,
-        search: &mut Search<'_>,
+        search: &mut JoinSearch<'_>,
     ) -> Result<Step, Error> {
-        let (graph, need) = (search.graph, search.need);
-        let relation = &graph.relations[place];
+        let (graph, required) = (search.graph, search.required);
+        let relation = &graph.relations[ordinal];
         let (on, after): (Vec<usize>, Vec<usize>) =
-            graph.new_conditions(Some(joined), joined | 1 << place, distinct).into_iter().partition(|condition| {
+            graph.new_conditions(Some(joined), joined | 1 << ordinal, distinct).into_iter().partition(|condition| {
                 relation.join_type == JoinType::Inner && !self.has_subquery(&graph.conditions[*condition].expr)
             });
-        let conditions = graph.on(place, &on);
+        let conditions = graph.on(ordinal, &on);
         let can_hash = !relation.is_lateral && !conditions.iter().any(|condition| self.has_subquery(condition));
-        let fraction = active_fraction(outer, need);
+        let fraction = active_fraction(outer, required);
         // An estimate of less than one row is no promise.
         let outer_rows = outer.rows.max(1.0);
         let result_rows = |matches: f64| {
@@ -301,13 +306,13 @@ impl Optimizer<'_, '_> {
                     _ => matches.max(1.0),
                 }
         };
-        let least_matches = match self.composite_key_selectivity(graph, place, joined, &conditions) {
-            Some(selectivity) if can_hash => self.whole_plan(place, search)?.estimate().rows * selectivity,
+        let least_matches = match self.composite_key_selectivity(graph, ordinal, joined, &conditions) {
+            Some(selectivity) if can_hash => self.full_plan(ordinal, search)?.estimate().rows * selectivity,
             _ => 0.0,
         };
         let (mut options, mut matches) = (Vec::new(), None);
-        if !can_hash || (self.explores() && !conditions.is_empty() && !self.rel_is_volatile(&relation.rel)) {
-            let lookup = self.lookup(place, &on, outer_rows * fraction, search)?;
+        if !can_hash || (self.has_search_budget() && !conditions.is_empty() && !self.rel_is_volatile(&relation.rel)) {
+            let lookup = self.lookup(ordinal, &on, outer_rows * fraction, search)?;
             let inner = lookup.plan.estimate();
             let goal = matches!(relation.join_type, JoinType::Semi | JoinType::Anti).then_some(1.0);
             let total = outer.total + outer_rows * (RUN + inner.cost_of(goal));
@@ -318,7 +323,7 @@ impl Optimizer<'_, '_> {
             options.push((estimate, Method::NestedLoop(lookup)));
         }
         if can_hash {
-            let plan = self.whole_plan(place, search)?;
+            let plan = self.full_plan(ordinal, search)?;
             let inner = plan.estimate();
             let matches =
                 matches.unwrap_or_else(|| inner.rows * self.selectivity(&conditions, &plan.layout, inner.rows));
@@ -333,7 +338,7 @@ impl Optimizer<'_, '_> {
                     total: probe.total + built + probe.rows * HASH_PROBE + pairs * ROW,
                 }
             };
-            let is_filterable = outer.rows <= FILTER_KEYS_MAX && self.takes_key_filter(&plan, &conditions, relation);
+            let is_filterable = outer.rows <= FILTER_KEYS_MAX && self.accepts_key_filter(&plan, &conditions, relation);
             let passing = (outer_rows * matches).min(inner.rows);
             let total = (inner.total - (inner.rows - passing) * SHIPPED_ROW).max(inner.startup);
             let filtered = is_filterable.then_some(Estimate { rows: passing, total, ..inner });
@@ -346,39 +351,45 @@ impl Optimizer<'_, '_> {
             }
             // These joins cannot swap their sides, so they read their outer rows ahead to filter the inner side.
             let reads_ahead = matches!(relation.join_type, JoinType::Semi | JoinType::Anti)
-                && need.goal.is_none()
+                && required.goal.is_none()
                 && outer.rows < inner.rows;
             let own = filtered.filter(|_| reads_ahead);
             let method = |swapped, filtered| Method::Hash { plan: plan.clone(), swapped, filtered };
             options.push((cost(outer, own.unwrap_or(inner)), method(false, own)));
-            if need.order.is_empty() && matches!(relation.join_type, JoinType::Inner | JoinType::Left) {
+            if required.order.is_empty() && matches!(relation.join_type, JoinType::Inner | JoinType::Left) {
                 options.push((cost(filtered.unwrap_or(inner), outer), method(true, filtered)));
             }
         }
         let cost = |estimate: &Estimate| estimate.cost_of(Some(estimate.rows.max(f64::MIN_POSITIVE) * fraction));
         let best = options.into_iter().min_by(|a, b| cost(&a.0).total_cmp(&cost(&b.0)));
         let (estimate, method) = best.ok_or_else(|| Error::internal("a join has no method"))?;
-        Ok(Step { relation: place, method, on, after, estimate })
+        Ok(Step { relation: ordinal, method, on, after, estimate })
     }
 
     /// Whether the plan of a relation is a long scan that one of the join's keys can filter.
-    fn takes_key_filter(&self, plan: &Physical, conditions: &[Expr], relation: &Relation) -> bool {
+    fn accepts_key_filter(&self, plan: &PhysicalPlan, conditions: &[Expr], relation: &Relation) -> bool {
         let keys = conditions.iter().filter_map(|condition| self.hash_key(condition, &relation.columns));
-        let mut places = keys.filter_map(|(own, _)| plan.place(column_of(own)?));
+        let mut ordinals = keys.filter_map(|(own, _)| plan.ordinal_of(column_of(own)?));
         matches!(plan.plan.source, Source::Table(_))
-            && plan.plan.streams()
-            && places.any(|place| reaches_scan(&plan.plan, place))
+            && plan.plan.is_streaming()
+            && ordinals.any(|ordinal| reaches_scan(&plan.plan, ordinal))
     }
 
-    fn build(&mut self, start: Start, steps: Vec<Step>, graph: &JoinGraph, need: &Need<'_>) -> Result<Physical, Error> {
+    fn build(
+        &mut self,
+        start: Start,
+        steps: Vec<Step>,
+        graph: &JoinGraph,
+        required: &Requirements<'_>,
+    ) -> Result<PhysicalPlan, Error> {
         let first = graph.exprs(&graph.new_conditions(None, 1 << start.relation, start.distinct));
-        let mut outer = self.add_conditions(start.plan, &first, need)?;
+        let mut outer = self.add_conditions(start.plan, &first, required)?;
         for Step { relation, method, on, after, estimate } in steps {
             let (join_type, on) = (graph.relations[relation].join_type, graph.on(relation, &on));
             let joined = match method {
                 Method::NestedLoop(lookup) => self.nested_loop(outer, &lookup, join_type, estimate),
                 Method::Hash { plan, swapped, filtered } => {
-                    let mut plan = Physical::clone(&plan);
+                    let mut plan = PhysicalPlan::clone(&plan);
                     if let Some(filtered) = filtered {
                         // The cost of the source decides whether a filter is sent, so it stays.
                         (plan.plan.estimates.source.rows, plan.plan.estimates.result) = (filtered.rows, filtered);
@@ -392,30 +403,36 @@ impl Optimizer<'_, '_> {
                     }
                 }
             };
-            outer = self.add_conditions(joined, &graph.exprs(&after), need)?;
+            outer = self.add_conditions(joined, &graph.exprs(&after), required)?;
         }
-        self.add_conditions(outer, &graph.last, need)
+        self.add_conditions(outer, &graph.last, required)
     }
 
-    fn nested_loop(&mut self, outer: Physical, lookup: &Lookup, join_type: JoinType, estimate: Estimate) -> Physical {
+    fn nested_loop(
+        &mut self,
+        outer: PhysicalPlan,
+        lookup: &Lookup,
+        join_type: JoinType,
+        estimate: Estimate,
+    ) -> PhysicalPlan {
         let is_filter = matches!(join_type, JoinType::Semi | JoinType::Anti);
         let added = if is_filter { Vec::new() } else { lookup.plan.layout.clone() };
-        let held = outer.held + lookup.plan.held;
+        let memory = outer.memory + lookup.plan.memory;
         let inner = self.correlated(lookup.plan.clone(), &lookup.rel, &outer.layout);
         let is_lazy = inner.is_sequential || outer.plan.is_volatile() || self.rel_is_volatile(&lookup.rel);
         let join = |outer| Operator::NestedLoop(NestedLoop { outer, inner, join_type, is_lazy });
-        Physical { held, ..self.over(outer, added, estimate, join) }
+        PhysicalPlan { memory, ..self.over(outer, added, estimate, join) }
     }
 
     /// The scan of `side` is filtered by the keys of the other side, where that is possible.
     fn hash_join(
         &mut self,
-        (outer, inner): (Physical, Physical),
+        (outer, inner): (PhysicalPlan, PhysicalPlan),
         join_type: JoinType,
         on: &[Expr],
         estimate: Estimate,
         side: JoinSide,
-    ) -> Physical {
+    ) -> PhysicalPlan {
         let inner_columns = inner.layout.iter().copied().collect();
         let both = [&outer.layout[..], &inner.layout].concat();
         let (mut outer_keys, mut inner_keys, mut rest) = (Vec::new(), Vec::new(), Vec::new());
@@ -440,7 +457,7 @@ impl Optimizer<'_, '_> {
             _ => false,
         };
         let filtered = is_filtered.then_some(side);
-        let held = outer.held + inner.held + self.bytes(&inner);
+        let memory = outer.memory + inner.memory + self.bytes(&inner);
         let added = if matches!(join_type, JoinType::Semi | JoinType::Anti) { Vec::new() } else { inner.layout };
         let (inner, condition, keeps_order) = (inner.plan, conjunction(rest), outer.ordered > 0);
         let join = |outer| {
@@ -455,10 +472,16 @@ impl Optimizer<'_, '_> {
                 keeps_order,
             })
         };
-        Physical { held, ..self.over(outer, added, estimate, join) }
+        PhysicalPlan { memory, ..self.over(outer, added, estimate, join) }
     }
 
-    fn plan_full_join(&mut self, left: &Rel, right: &Rel, on: &[Expr], need: &Need<'_>) -> Result<Physical, Error> {
+    fn plan_full_join(
+        &mut self,
+        left: &Rel,
+        right: &Rel,
+        on: &[Expr],
+        required: &Requirements<'_>,
+    ) -> Result<PhysicalPlan, Error> {
         let (mut sides, mut on) = ([left.clone(), right.clone()], on.to_vec());
         // A hash join runs no subqueries, so each is computed on the side that it refers to.
         let columns = [left.columns(), right.columns()];
@@ -479,7 +502,7 @@ impl Optimizer<'_, '_> {
             let feature = "a subquery that refers to both sides in the condition of a FULL JOIN";
             return Err(Error::unsupported(feature, "Use a LEFT JOIN, and add the other rows with UNION ALL."));
         }
-        let whole = need.whole(need.and(self.uses(&on)).columns);
+        let whole = required.all_rows(required.with_columns(self.uses(&on)).columns);
         let (outer, inner) = (self.plan_unordered(&sides[0], &whole)?, self.plan_unordered(&sides[1], &whole)?);
         let (probe, build) = (outer.estimate(), inner.estimate());
         let built = build.total + build.rows * HASH_BUILD;
@@ -490,6 +513,6 @@ impl Optimizer<'_, '_> {
 }
 
 /// The fraction of the `outer` rows that are expected to be read.
-fn active_fraction(outer: Estimate, need: &Need<'_>) -> f64 {
-    need.goal.map_or(1.0, |goal| (goal * GOAL_SLACK / outer.rows.max(1.0)).min(1.0))
+fn active_fraction(outer: Estimate, required: &Requirements<'_>) -> f64 {
+    required.goal.map_or(1.0, |goal| (goal * GOAL_SLACK / outer.rows.max(1.0)).min(1.0))
 }

@@ -2,7 +2,7 @@
 
 use crate::catalog::{Distribution, Table};
 use crate::functions::BinaryOp;
-use crate::logical::conditions::{KeyValues, bound, equal_to, one_of};
+use crate::logical::conditions::{KeyValues, equal_to, key_bound, one_of};
 use crate::logical::expression::Expr;
 use crate::physical::access::{Path, RangePath};
 
@@ -13,17 +13,19 @@ pub(crate) fn choose_path(table: &Table, columns: &[usize], filter: &mut Vec<Exp
     if key.is_empty() {
         return Path::Range(RangePath::default());
     }
-    let place = |column: usize| columns.iter().position(|used| *used == column).map(Expr::Column);
+    let ordinal = |column: usize| columns.iter().position(|used| *used == column).map(Expr::Column);
     let mut taken = vec![false; filter.len()];
 
     // Every key column by values: single rows.
     let values: Vec<Option<(usize, KeyValues)>> = key
         .iter()
         .map(|column| {
-            let (place, ty) = (place(*column)?, &table.columns[*column].ty);
-            let single =
-                filter.iter().enumerate().find_map(|(n, part)| Some((n, KeyValues::One(equal_to(part, &place, ty)?))));
-            single.or_else(|| filter.iter().enumerate().find_map(|(n, part)| Some((n, one_of(part, &place, ty)?))))
+            let (ordinal, ty) = (ordinal(*column)?, &table.columns[*column].ty);
+            let single = filter
+                .iter()
+                .enumerate()
+                .find_map(|(n, part)| Some((n, KeyValues::One(equal_to(part, &ordinal, ty)?))));
+            single.or_else(|| filter.iter().enumerate().find_map(|(n, part)| Some((n, one_of(part, &ordinal, ty)?))))
         })
         .collect();
     if values.iter().all(Option::is_some) {
@@ -32,7 +34,7 @@ pub(crate) fn choose_path(table: &Table, columns: &[usize], filter: &mut Vec<Exp
             taken[n] = true;
             by_key.push(value);
         }
-        keep_untaken(filter, &taken);
+        remove_enforced(filter, &taken);
         return Path::Keys(by_key);
     }
 
@@ -51,11 +53,11 @@ pub(crate) fn choose_path(table: &Table, columns: &[usize], filter: &mut Vec<Exp
         }
     }
     if let Some(column) = next
-        && let Some(place) = place(column)
+        && let Some(ordinal) = ordinal(column)
     {
         let ty = &table.columns[column].ty;
         for (n, part) in filter.iter().enumerate() {
-            match bound(part, &place, ty) {
+            match key_bound(part, &ordinal, ty) {
                 Some((BinaryOp::Greater, value)) if range.lower.is_none() => range.lower = Some((value, false)),
                 Some((BinaryOp::GreaterEqual, value)) if range.lower.is_none() => range.lower = Some((value, true)),
                 Some((BinaryOp::Less, value)) if range.upper.is_none() => range.upper = Some((value, false)),
@@ -67,16 +69,16 @@ pub(crate) fn choose_path(table: &Table, columns: &[usize], filter: &mut Vec<Exp
     }
     if let Distribution::Hash(hash) = &table.distribution {
         let value_of = |column: &usize| {
-            let (place, ty) = (place(*column)?, &table.columns[*column].ty);
-            filter.iter().find_map(|part| equal_to(part, &place, ty))
+            let (ordinal, ty) = (ordinal(*column)?, &table.columns[*column].ty);
+            filter.iter().find_map(|part| equal_to(part, &ordinal, ty))
         };
         range.slot = hash.iter().map(value_of).collect();
     }
-    keep_untaken(filter, &taken);
+    remove_enforced(filter, &taken);
     Path::Range(range)
 }
 
-fn keep_untaken(filter: &mut Vec<Expr>, taken: &[bool]) {
+fn remove_enforced(filter: &mut Vec<Expr>, taken: &[bool]) {
     let mut taken = taken.iter();
     filter.retain(|_| !taken.next().copied().unwrap_or(false));
 }

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use super::rel::{Branch, Id, Key, LogicalGrouping, LogicalSubquery, Rel};
 use super::rewrite::replace;
 use super::selectivity::Distribution;
-use super::{Optimizer, deeper};
+use super::{Optimizer, grow_stack};
 use crate::error::{Error, SqlState};
 use crate::logical::conditions::{conjuncts, null, same};
 use crate::logical::expression::Expr;
@@ -35,7 +35,8 @@ pub(super) struct Scopes {
 }
 
 fn keys_of(keys: &[SortKey], row: &[Id]) -> Vec<Key> {
-    let key = |key: &SortKey| Key { column: row[key.place], descending: key.descending, nulls_first: key.nulls_first };
+    let key =
+        |key: &SortKey| Key { column: row[key.ordinal], descending: key.descending, nulls_first: key.nulls_first };
     keys.iter().map(key).collect()
 }
 
@@ -43,7 +44,7 @@ fn keys_of(keys: &[SortKey], row: &[Id]) -> Vec<Key> {
 fn unique_after_sort(sorted: Rel, on: Vec<Id>) -> Rel {
     match sorted {
         Rel::Map { input, values } => unique_after_sort(*input, on).map(values),
-        Rel::Expand { input, arrays } => Rel::Expand { input: Box::new(unique_after_sort(*input, on)), arrays },
+        Rel::ProjectSet { input, arrays } => Rel::ProjectSet { input: Box::new(unique_after_sort(*input, on)), arrays },
         sort => Rel::Unique { input: Box::new(sort), on },
     }
 }
@@ -69,7 +70,7 @@ impl Optimizer<'_, '_> {
             let columns = plan.columns.iter().map(|column| self.new_column(&column.name, &column.ty)).collect();
             return self.leaf(plan.clone(), columns);
         }
-        let (mut rel, mut row) = deeper(|| self.lower_source(plan, scopes))?;
+        let (mut rel, mut row) = grow_stack(|| self.lower_source(plan, scopes))?;
         let conditions = self.lower_all(&conjuncts(plan.filter.clone()), &row, scopes)?;
         rel = self.filter(rel, conditions);
         if let Some(grouping) = &plan.grouping {
@@ -138,13 +139,13 @@ impl Optimizer<'_, '_> {
             _ => plan.columns.iter().map(|column| (column.name.clone(), column.ty.clone())).collect(),
         };
         let ids = columns.iter().map(|(name, ty)| self.new_column(name, ty)).collect::<Vec<_>>();
-        self.leaf(BoundQuery::of_source(plan.source.clone(), self.described(&ids)), ids)
+        self.leaf(BoundQuery::of_source(plan.source.clone(), self.result_columns(&ids)), ids)
     }
 
     /// The rows of a function in FROM whose evaluation calls a routine.
     fn lower_function(&mut self, array: Expr, element: &Type, scopes: &mut Scopes) -> Result<Lowered, Error> {
         let input = Box::new(Node::Rows(Box::new(BoundQuery::one_row())));
-        let (rel, mut row) = self.lower(&Node::Expand { input, arrays: vec![(array, element.clone())] }, scopes)?;
+        let (rel, mut row) = self.lower(&Node::ProjectSet { input, arrays: vec![(array, element.clone())] }, scopes)?;
         Ok((rel, row.split_off(row.len() - 1)))
     }
 
@@ -179,7 +180,7 @@ impl Optimizer<'_, '_> {
     }
 
     fn lower(&mut self, node: &Node, scopes: &mut Scopes) -> Result<Lowered, Error> {
-        let lowered = deeper(|| self.lower_node(node, scopes))?;
+        let lowered = grow_stack(|| self.lower_node(node, scopes))?;
         check_limits().map(|()| lowered)
     }
 
@@ -213,7 +214,7 @@ impl Optimizer<'_, '_> {
                 };
                 (rel, row)
             }
-            Node::Expand { input, arrays } => {
+            Node::ProjectSet { input, arrays } => {
                 let (rel, mut row) = self.lower(input, scopes)?;
                 let (mut hoisted, mut lowered) = (Vec::new(), Vec::new());
                 for (array, element) in arrays {
@@ -231,7 +232,7 @@ impl Optimizer<'_, '_> {
                     lowered.push((self.new_column("", element), array));
                 }
                 row.extend(lowered.iter().map(|(id, _)| id));
-                (Rel::Expand { input: Box::new(rel.map(hoisted)), arrays: lowered }, row)
+                (Rel::ProjectSet { input: Box::new(rel.map(hoisted)), arrays: lowered }, row)
             }
             Node::Group { input, keys, sets, aggregates, groupings } => {
                 let input = self.lower(input, scopes)?;
@@ -262,7 +263,7 @@ impl Optimizer<'_, '_> {
             }
             Node::Limit { input, limit, offset, ties } => {
                 let (rel, row) = self.lower(input, scopes)?;
-                let ties = ties.iter().map(|place| row[*place]).collect();
+                let ties = ties.iter().map(|ordinal| row[*ordinal]).collect();
                 (self.limit(rel, limit.clone(), offset.clone(), ties), row)
             }
             Node::Set { .. } => self.lower_set(node, scopes)?,
@@ -276,13 +277,13 @@ impl Optimizer<'_, '_> {
                 (Rel::Recursive { first, step, all: *all, table, columns: columns.clone() }, columns)
             }
             Node::With { ctes, input } => self.lower_with(ctes, input, scopes)?,
-            Node::Work { id, types } => {
+            Node::WorkTable { id, types } => {
                 let Some((_, table)) = scopes.work_tables.iter().rfind(|(known, _)| known == id) else {
                     let message = "recursive reference to a query must not appear within a subquery";
                     return Err(Error::new(SqlState::INVALID_RECURSION, message));
                 };
                 let columns: Vec<Id> = types.iter().map(|ty| self.new_column("", ty)).collect();
-                (Rel::Work { table: *table, columns: columns.clone() }, columns)
+                (Rel::WorkTable { table: *table, columns: columns.clone() }, columns)
             }
         })
     }
@@ -330,12 +331,12 @@ impl Optimizer<'_, '_> {
         let (rel, row) = self.project(input, output.iter().map(|(expr, ty)| (expr, ty)), scopes)?;
         let original = |(copy, _): &(Expr, Type)| {
             // Prefer the sort key: a volatile expression may stand in the output twice.
-            let mut places = keys.iter().map(|key| key.place - count).chain(0..output.len());
-            let place = places.find(|place| same(&output[*place].0, copy));
-            place.map(|place| row[place]).ok_or_else(|| Error::internal("DISTINCT ON is not in the output"))
+            let mut ordinals = keys.iter().map(|key| key.ordinal - count).chain(0..output.len());
+            let ordinal = ordinals.find(|ordinal| same(&output[*ordinal].0, copy));
+            ordinal.map(|ordinal| row[ordinal]).ok_or_else(|| Error::internal("DISTINCT ON is not in the output"))
         };
         let on = copies.iter().map(original).collect::<Result<Vec<Id>, _>>()?;
-        let keys: Vec<SortKey> = keys.iter().map(|key| SortKey { place: key.place - count, ..*key }).collect();
+        let keys: Vec<SortKey> = keys.iter().map(|key| SortKey { ordinal: key.ordinal - count, ..*key }).collect();
         let (has_order_by, mut keys) = (!keys.is_empty(), keys_of(&keys, &row));
         keys.extend(on.iter().map(|column| Key { column: *column, descending: false, nulls_first: false }));
         let sorted = self.sort(rel, keys);
@@ -360,7 +361,7 @@ impl Optimizer<'_, '_> {
         let (mut hoisted, mut grouping) = (Vec::new(), LogicalGrouping { sets: sets.cloned(), ..Default::default() });
         for (key, ty) in keys {
             let id = match key {
-                Expr::Column(place) if sets.is_none() => row[*place],
+                Expr::Column(ordinal) if sets.is_none() => row[*ordinal],
                 _ => self.new_column("", ty),
             };
             grouping.keys.push((id, self.lower_hoisted(key, &row, &mut hoisted, scopes)?));
@@ -385,8 +386,8 @@ impl Optimizer<'_, '_> {
     ) -> Result<Lowered, Error> {
         let (mut values, mut columns) = (Vec::new(), Vec::new());
         for (expr, ty) in output {
-            columns.push(if let Expr::Column(place) = expr {
-                row[*place]
+            columns.push(if let Expr::Column(ordinal) = expr {
+                row[*ordinal]
             } else {
                 let id = self.new_column("", ty);
                 values.push((id, self.lower_expression(expr, &row, scopes)?));
@@ -442,8 +443,8 @@ impl Optimizer<'_, '_> {
     pub(super) fn lower_expression(&mut self, expr: &Expr, row: &[Id], scopes: &mut Scopes) -> Result<Expr, Error> {
         let (mut lowered, mut result) = (expr.clone(), Ok(()));
         lowered.rewrite(&mut |part| match part {
-            Expr::Column(place) => Some(Expr::Column(row[*place])),
-            Expr::Outer { levels, place } => Some(Expr::Column(scopes.outer[scopes.outer.len() - levels][*place])),
+            Expr::Column(ordinal) => Some(Expr::Column(row[*ordinal])),
+            Expr::Outer { levels, ordinal } => Some(Expr::Column(scopes.outer[scopes.outer.len() - levels][*ordinal])),
             Expr::Subquery(subquery) => Some(match self.lower_subquery(subquery, row, scopes) {
                 Ok(id) => Expr::Column(id),
                 Err(error) => {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::Optimizer;
-use super::build::Physical;
+use super::build::PhysicalPlan;
 use super::rel::{Id, Key};
-use super::search::Need;
+use super::search::Requirements;
 use crate::catalog::Table;
 use crate::error::Error;
 use crate::logical::expression::Expr;
@@ -21,7 +21,7 @@ use crate::physical::select::Source;
 fn leaf_access(access: &Access, leaf: &Arc<Table>) -> Result<Access, Error> {
     let positions = leaf.positions_of(&access.table)?;
     let columns = access.columns.iter().map(|column| positions[*column]).collect();
-    Ok(Access { past: access.past.clone(), ..Access::everything(leaf.clone()).wanting(columns) })
+    Ok(Access { as_of: access.as_of.clone(), ..Access::all_rows(leaf.clone()).with_columns(columns) })
 }
 
 impl Optimizer<'_, '_> {
@@ -31,13 +31,13 @@ impl Optimizer<'_, '_> {
         access: &Access,
         columns: &[Id],
         conditions: &[Expr],
-        need: &Need<'_>,
-    ) -> Result<Option<Physical>, Error> {
+        required: &Requirements<'_>,
+    ) -> Result<Option<PhysicalPlan>, Error> {
         if !access.table.is_partitioned() {
-            return Ok(self.plan_scan(access, columns, conditions, need));
+            return Ok(self.plan_scan(access, columns, conditions, required));
         }
-        let past = access.past.as_ref().map(|past| past.catalog());
-        let tree = Arc::new(self.binder.partition_tree(past.as_ref().unwrap_or(self.binder.catalog), &access.table)?);
+        let as_of = access.as_of.as_ref().map(|as_of| as_of.catalog());
+        let tree = Arc::new(self.binder.partition_tree(as_of.as_ref().unwrap_or(self.binder.catalog), &access.table)?);
         let bound: Vec<Expr> = conditions.iter().map(|condition| self.bind(condition, columns)).collect();
         let pruning = Arc::new(Pruning::new(tree.clone(), &access.columns, &bound));
         let leaves = pruning.planned_leaves();
@@ -45,13 +45,13 @@ impl Optimizer<'_, '_> {
         match leaves[..] {
             [] => {
                 let (source, layout) = (Source::Values(Arc::default()), columns.to_vec());
-                Ok(Some(Physical {
-                    ordered: need.order.len(),
+                Ok(Some(PhysicalPlan {
+                    ordered: required.order.len(),
                     ..self.of_source(source, layout, Estimate::default(), 0.0)
                 }))
             }
-            [leaf] => Ok(self.plan_scan(&leaf_access(access, &tree.leaves[leaf])?, columns, conditions, need)),
-            _ => self.plan_leaves((&tree, pruning, leaves), access, columns, conditions, need),
+            [leaf] => Ok(self.plan_scan(&leaf_access(access, &tree.leaves[leaf])?, columns, conditions, required)),
+            _ => self.plan_leaves((&tree, pruning, leaves), access, columns, conditions, required),
         }
     }
 
@@ -62,30 +62,31 @@ impl Optimizer<'_, '_> {
         access: &Access,
         columns: &[Id],
         conditions: &[Expr],
-        need: &Need<'_>,
-    ) -> Result<Option<Physical>, Error> {
-        let keys = need.order.iter().map(|key| match key.expr {
-            Expr::Column(column) if columns.contains(&column) && need.goal.is_some() => {
+        required: &Requirements<'_>,
+    ) -> Result<Option<PhysicalPlan>, Error> {
+        let keys = required.order.iter().map(|key| match key.expr {
+            Expr::Column(column) if columns.contains(&column) && required.goal.is_some() => {
                 Some(Key { column, descending: key.descending, nulls_first: key.nulls_first })
             }
             _ => None,
         });
         let Some(keys) = keys.collect::<Option<Vec<Key>>>() else { return Ok(None) };
-        let need = &need.and(keys.iter().map(|key| key.column));
-        let layout: Vec<Id> = columns.iter().copied().filter(|id| need.columns.contains(id)).collect();
+        let required = &required.with_columns(keys.iter().map(|key| key.column));
+        let layout: Vec<Id> = columns.iter().copied().filter(|id| required.columns.contains(id)).collect();
         let (mut scans, mut sorted) = (Vec::with_capacity(leaves.len()), 0);
         for leaf in &leaves {
             crate::cancel::check_interrupt()?;
             let access = leaf_access(access, &tree.leaves[*leaf])?;
-            let scan = match self.plan_scan(&access, columns, conditions, need) {
+            let scan = match self.plan_scan(&access, columns, conditions, required) {
                 Some(scan) if scan.ordered >= keys.len() => scan,
                 _ => {
                     sorted += 1;
-                    let unordered = self.plan_scan(&access, columns, conditions, &need.whole(need.columns.clone()));
+                    let unordered =
+                        self.plan_scan(&access, columns, conditions, &required.all_rows(required.columns.clone()));
                     self.add_sort(
                         unordered.ok_or_else(|| Error::internal("a partition has no plan"))?,
                         &keys,
-                        need.goal,
+                        required.goal,
                     )
                 }
             };
@@ -99,17 +100,20 @@ impl Optimizer<'_, '_> {
         let sum = |part: fn(Estimate) -> f64| share * scans.iter().map(|scan| part(scan.estimate())).sum::<f64>();
         let startup = if keys.is_empty() { scans[0].estimate().startup } else { sum(|it| it.startup) };
         let estimate = Estimate { rows: sum(|it| it.rows), startup, total: sum(|it| it.total).max(startup) };
-        let places = scans[0].places(keys.iter().map(|key| key.column));
-        let key =
-            |(key, place): (&Key, usize)| SortKey { place, descending: key.descending, nulls_first: key.nulls_first };
+        let ordinals = scans[0].ordinals_of(keys.iter().map(|key| key.column));
+        let key = |(key, ordinal): (&Key, usize)| SortKey {
+            ordinal,
+            descending: key.descending,
+            nulls_first: key.nulls_first,
+        };
         let scan = PartitionScan {
             table: access.table.clone(),
             plans: scans.into_iter().map(|scan| scan.plan).collect(),
             leaves,
             pruning,
-            order: keys.iter().zip(places).map(key).collect(),
+            order: keys.iter().zip(ordinals).map(key).collect(),
         };
-        Ok(Some(Physical {
+        Ok(Some(PhysicalPlan {
             ordered: keys.len(),
             ..self.of_operator(Operator::Partitions(scan), layout, estimate, 0.0)
         }))

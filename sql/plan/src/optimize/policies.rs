@@ -5,9 +5,9 @@
 //! first conjunct that is not true, so no later one sees a hidden row.
 
 use super::Optimizer;
-use super::build::Physical;
+use super::build::PhysicalPlan;
 use super::rel::Id;
-use super::search::Need;
+use super::search::Requirements;
 use crate::error::Error;
 use crate::logical::conditions::{conjunction, conjuncts, same};
 use crate::logical::expression::Expr;
@@ -21,29 +21,30 @@ impl Optimizer<'_, '_> {
         columns: &[Id],
         policies: &[Expr],
         conditions: &[Expr],
-        need: &Need<'_>,
-    ) -> Result<Option<Physical>, Error> {
+        required: &Requirements<'_>,
+    ) -> Result<Option<PhysicalPlan>, Error> {
         let (mut checked, subplans) = self.split_by_cost(policies);
-        let (harmless, last): (Vec<Expr>, Vec<Expr>) = conditions.iter().cloned().partition(|it| self.is_harmless(it));
+        let (harmless, last): (Vec<Expr>, Vec<Expr>) =
+            conditions.iter().cloned().partition(|it| self.is_safe_before_policies(it));
         checked.extend(harmless);
         // The other conditions may choose the access path too, which evaluates nothing for a row.
         // They could not be taken out of the filters of several partitions again.
         let guides =
             last.iter().filter(|it| !access.table.is_partitioned() && !self.has_subplan(it) && !it.is_volatile());
         let all: Vec<Expr> = checked.iter().chain(guides).cloned().collect();
-        let inner = need.and(self.uses(subplans.iter().chain(&last)));
+        let inner = required.with_columns(self.uses(subplans.iter().chain(&last)));
         let Some(mut scan) = self.plan_table(access, columns, &all, &inner)? else { return Ok(None) };
         let checked: Vec<Expr> = checked.iter().map(|condition| self.bind(condition, &scan.layout)).collect();
         let mut filter = conjuncts(scan.plan.filter.take());
         filter.retain(|condition| checked.iter().any(|known| same(known, condition)));
         scan.plan.filter = conjunction(filter);
-        let visible = self.add_conditions(scan, &subplans, need)?;
-        self.add_conditions(visible, &last, need).map(Some)
+        let visible = self.add_conditions(scan, &subplans, required)?;
+        self.add_conditions(visible, &last, required).map(Some)
     }
 
     /// Whether a condition can be evaluated for hidden rows. Even a part without columns must be unable to fail,
     /// because its error would tell that some row has passed the conditions before it.
-    fn is_harmless(&self, condition: &Expr) -> bool {
+    fn is_safe_before_policies(&self, condition: &Expr) -> bool {
         let mut may_fail = false;
         condition.walk(&mut |part| {
             may_fail |= !part.uses_columns() && !matches!(part, Expr::Constant(_) | Expr::Parameter(_));

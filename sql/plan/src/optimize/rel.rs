@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::selectivity::Distribution;
-use super::{Optimizer, deeper};
+use super::{Optimizer, grow_stack};
 use crate::logical::expression::Expr;
 use crate::logical::relational::{AggregateCall, SetKind, SubqueryKind, WindowCall};
 use crate::logical::volatile::skips_rows;
@@ -95,7 +95,7 @@ pub(super) enum Rel {
         join_type: JoinType,
         on: Vec<Expr>,
     },
-    Expand {
+    ProjectSet {
         input: Box<Rel>,
         arrays: Vec<(Id, Expr)>,
     },
@@ -143,7 +143,7 @@ pub(super) enum Rel {
         input: Box<Rel>,
     },
     /// A work table or a local CTE.
-    Work {
+    WorkTable {
         table: Id,
         columns: Vec<Id>,
     },
@@ -186,10 +186,10 @@ impl Rel {
 
     fn inputs(&self) -> Vec<&Rel> {
         match self {
-            Rel::Scan { .. } | Rel::Leaf { .. } | Rel::Work { .. } => Vec::new(),
+            Rel::Scan { .. } | Rel::Leaf { .. } | Rel::WorkTable { .. } => Vec::new(),
             Rel::Filter { input, .. }
             | Rel::Map { input, .. }
-            | Rel::Expand { input, .. }
+            | Rel::ProjectSet { input, .. }
             | Rel::Group { input, .. }
             | Rel::Window { input, .. }
             | Rel::Unique { input, .. }
@@ -229,7 +229,7 @@ impl Rel {
     }
 
     /// Whether two plans or two runs of it may choose differently among ties.
-    pub(super) fn has_choice(&self) -> bool {
+    pub(super) fn has_ambiguous_ties(&self) -> bool {
         let mut found = false;
         self.walk(&mut |rel| match rel {
             Rel::Limit { limit, offset, .. } => found |= skips_rows(limit.as_ref(), offset.as_ref()),
@@ -242,7 +242,9 @@ impl Rel {
     pub(super) fn expressions(&self) -> Vec<&Expr> {
         match self {
             Rel::Filter { conditions, .. } | Rel::Join { on: conditions, .. } => conditions.iter().collect(),
-            Rel::Map { values, .. } | Rel::Expand { arrays: values, .. } => values.iter().map(|(_, it)| it).collect(),
+            Rel::Map { values, .. } | Rel::ProjectSet { arrays: values, .. } => {
+                values.iter().map(|(_, it)| it).collect()
+            }
             Rel::Group { grouping, .. } => {
                 let arguments = grouping.aggregates.iter().flat_map(|(_, call)| call.parts());
                 grouping.keys.iter().map(|(_, key)| key).chain(arguments).collect()
@@ -259,9 +261,9 @@ impl Rel {
             Rel::Scan { columns, .. }
             | Rel::Leaf { columns, .. }
             | Rel::Set { columns, .. }
-            | Rel::Work { columns, .. } => columns.clone(),
+            | Rel::WorkTable { columns, .. } => columns.clone(),
             Rel::Recursive { table, columns, .. } => columns.iter().chain([table]).copied().collect(),
-            Rel::Map { values, .. } | Rel::Expand { arrays: values, .. } => ids(values).collect(),
+            Rel::Map { values, .. } | Rel::ProjectSet { arrays: values, .. } => ids(values).collect(),
             Rel::With { ctes, .. } => ctes.iter().map(|cte| cte.table).collect(),
             Rel::Group { grouping, .. } => grouping.columns(),
             Rel::Window { calls, .. } => ids(calls).collect(),
@@ -319,7 +321,7 @@ impl Optimizer<'_, '_> {
     pub(super) fn uses<'e>(&self, exprs: impl IntoIterator<Item = &'e Expr>) -> Columns {
         let mut columns = Columns::new();
         for expr in exprs {
-            deeper(|| {
+            grow_stack(|| {
                 expr.walk(&mut |part| match (self.subquery_in(part), part) {
                     (Some(subquery), _) => columns.extend(&subquery.uses),
                     (None, Expr::Column(id)) => columns.extend([*id]),
@@ -333,7 +335,7 @@ impl Optimizer<'_, '_> {
     pub(super) fn free_columns(&self, rel: &Rel) -> Columns {
         let mut used = Columns::new();
         rel.walk(&mut |rel| match rel {
-            Rel::Work { table, .. } => used.extend([*table]),
+            Rel::WorkTable { table, .. } => used.extend([*table]),
             _ => used.extend(self.uses(rel.expressions())),
         });
         &used - &rel.columns()

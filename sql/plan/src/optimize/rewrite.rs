@@ -5,12 +5,12 @@
 
 use super::rel::{Branch, Columns, Id, Key, LogicalGrouping, Rel, ids};
 use super::search::OrderKey;
-use super::{Optimizer, deeper};
+use super::{Optimizer, grow_stack};
 use crate::functions::COLLATION_KEY;
 use crate::functions::{BinaryOp, resolve_binary};
 use crate::logical::barrier::is_barrier;
 use crate::logical::conditions::{conjuncts, same};
-use crate::logical::expression::{Expr, Special};
+use crate::logical::expression::{Expr, SpecialForm};
 use crate::logical::relational::{AggregateCall, SetKind, SubqueryKind};
 use crate::physical::operator::JoinType;
 use crate::types::Type;
@@ -37,7 +37,7 @@ impl Optimizer<'_, '_> {
             }
         }
         if !matches!(rel, Rel::Scan { .. } | Rel::Leaf { .. }) {
-            rel = deeper(|| self.push_into(rel, &mut kept));
+            rel = grow_stack(|| self.push_into(rel, &mut kept));
         }
         if !semi_joins.is_empty() {
             // Volatile conditions stay on top, so that they are evaluated for as few rows as possible.
@@ -73,7 +73,7 @@ impl Optimizer<'_, '_> {
                 (condition.is_leakproof() && !self.has_subquery(condition)).then(|| condition.clone())
             }),
             Rel::Map { values, .. } => take(&|condition| self.inline(condition, values)),
-            Rel::Expand { arrays, .. } => take(&|condition| without(condition, &ids(arrays).collect())),
+            Rel::ProjectSet { arrays, .. } => take(&|condition| without(condition, &ids(arrays).collect())),
             Rel::Group { grouping, .. } if grouping.sets.is_none() && !grouping.keys.is_empty() => {
                 let aggregates = ids(&grouping.aggregates).collect();
                 take(&|condition| self.inline(&without(condition, &aggregates)?, &grouping.keys))
@@ -143,7 +143,7 @@ impl Optimizer<'_, '_> {
         match &mut rel {
             Rel::Sort { input, .. }
             | Rel::Map { input, .. }
-            | Rel::Expand { input, .. }
+            | Rel::ProjectSet { input, .. }
             | Rel::Group { input, .. }
             | Rel::Unique { input, .. }
             | Rel::Limit { input, .. }
@@ -207,11 +207,11 @@ impl Optimizer<'_, '_> {
             Rel::Map { input, .. } => replace(input, |input| self.pull_correlated(input, own, pulled)),
             Rel::Join { left, right, join_type: JoinType::Inner, on } => {
                 pull(on);
-                replace(left, |left| deeper(|| self.pull_correlated(left, own, pulled)));
-                replace(right, |right| deeper(|| self.pull_correlated(right, own, pulled)));
+                replace(left, |left| grow_stack(|| self.pull_correlated(left, own, pulled)));
+                replace(right, |right| grow_stack(|| self.pull_correlated(right, own, pulled)));
             }
             Rel::Join { left, join_type: JoinType::Left | JoinType::Semi | JoinType::Anti, .. } => {
-                replace(left, |left| deeper(|| self.pull_correlated(left, own, pulled)));
+                replace(left, |left| grow_stack(|| self.pull_correlated(left, own, pulled)));
             }
             _ => {}
         }
@@ -279,9 +279,9 @@ impl Optimizer<'_, '_> {
         let sorted = |input: Rel| Rel::Sort { input: Box::new(input), keys };
         let needed = &columns | &self.uses(values.iter().filter(|(id, _)| columns.contains(id)).map(|(_, it)| it));
         match input {
-            Rel::Expand { input, arrays } if ids(&arrays).all(|id| !needed.contains(&id)) => {
+            Rel::ProjectSet { input, arrays } if ids(&arrays).all(|id| !needed.contains(&id)) => {
                 let (before, after) = values.into_iter().partition(|(id, _)| columns.contains(id));
-                Rel::Expand { input: Box::new(sorted(input.map(before))), arrays }.map(after)
+                Rel::ProjectSet { input: Box::new(sorted(input.map(before))), arrays }.map(after)
             }
             input => {
                 let (after, before) =
@@ -324,14 +324,15 @@ impl Optimizer<'_, '_> {
             other => (other, false),
         };
         let Rel::Set { kind: SetKind::Union, branches, columns, .. } = rel else { return };
-        let places: Option<Vec<usize>> =
+        let ordinals: Option<Vec<usize>> =
             keys.iter().map(|key| columns.iter().position(|id| *id == key.column)).collect();
-        let Some(places) = places else { return };
+        let Some(ordinals) = ordinals else { return };
         for Branch { rel, output } in branches {
             if self.rel_is_volatile(rel) {
                 continue;
             }
-            let keys = keys.iter().zip(&places).map(|(key, place)| Key { column: output[*place], ..*key }).collect();
+            let keys =
+                keys.iter().zip(&ordinals).map(|(key, ordinal)| Key { column: output[*ordinal], ..*key }).collect();
             replace(rel, |rel| {
                 let rel = if is_distinct { rel.distinct(output) } else { rel };
                 self.limit(self.sort(rel, keys), Some(count.clone()), None, Vec::new())
@@ -340,8 +341,8 @@ impl Optimizer<'_, '_> {
     }
 
     /// For `min` or `max`: the rows that count, and the order in which the first of them decides it.
-    pub(super) fn extreme_row(&self, input: &Rel, call: &AggregateCall) -> Option<(Rel, OrderKey)> {
-        let ([argument], true) = (&call.arguments[..], is_extreme(call)) else { return None };
+    pub(super) fn min_max_input(&self, input: &Rel, call: &AggregateCall) -> Option<(Rel, OrderKey)> {
+        let ([argument], true) = (&call.arguments[..], is_min_max(call)) else { return None };
         let operand = match argument {
             Expr::Function(function, operands) if function.name == COLLATION_KEY => operands.first()?,
             other => other,
@@ -364,7 +365,7 @@ fn is_table(rel: &Rel) -> bool {
     }
 }
 
-pub(super) fn is_extreme(call: &AggregateCall) -> bool {
+pub(super) fn is_min_max(call: &AggregateCall) -> bool {
     matches!(call.function.name.as_str(), "min" | "max") && call.filter.is_none()
 }
 
@@ -379,7 +380,7 @@ fn rows_read(limit: &Expr, offset: Option<&Expr>) -> Option<Expr> {
         return None;
     }
     let Some(offset) = offset else { return Some(limit.clone()) };
-    let capped = |count: &Expr| Expr::Extreme {
+    let capped = |count: &Expr| Expr::MinMax {
         operands: vec![count.clone(), Expr::Constant(Value::Int64(1 << 60))],
         greatest: false,
     };
@@ -398,7 +399,7 @@ fn simplify_outer_joins(rel: &mut Rel, conditions: &[Expr]) {
                     *join_type = JoinType::Inner;
                 }
             }
-            deeper(|| simplify_outer_joins(left, conditions));
+            grow_stack(|| simplify_outer_joins(left, conditions));
         }
         _ => {}
     }
@@ -428,7 +429,7 @@ fn is_null(expr: &Expr, columns: &Columns) -> bool {
         Expr::Cast(cast) => is_null(&cast.1, columns),
         Expr::Function(function, arguments) => function.strict && arguments.iter().any(|it| is_null(it, columns)),
         Expr::Not(operand) | Expr::In { operand, .. } => is_null(operand, columns),
-        Expr::Special(Special::Like { operands, .. }) => is_null(&operands.0, columns),
+        Expr::Special(SpecialForm::Like { operands, .. }) => is_null(&operands.0, columns),
         _ => false,
     }
 }
@@ -458,7 +459,7 @@ fn substitute(expr: &Expr, values: &[(Id, Expr)]) -> Expr {
 }
 
 fn placeholder() -> Rel {
-    Rel::Work { table: 0, columns: Vec::new() }
+    Rel::WorkTable { table: 0, columns: Vec::new() }
 }
 
 pub(super) fn replace(rel: &mut Rel, change: impl FnOnce(Rel) -> Rel) {

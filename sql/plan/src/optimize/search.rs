@@ -4,15 +4,15 @@
 //! order would help, so ORDER BY and LIMIT reach the index that can serve them.
 
 use super::access_paths::Order;
-use super::build::{HASH_BUILD, HASH_PROBE, Physical, ROUND_TRIP, ROW};
+use super::build::{HASH_BUILD, HASH_PROBE, PhysicalPlan, ROUND_TRIP, ROW};
 use super::rel::{Branch, Columns, Id, Key, LogicalGrouping, Rel, ids};
 use super::rewrite::substitute_small;
-use super::{Optimizer, deeper, limit_goal};
+use super::{Optimizer, grow_stack, limit_goal};
 use crate::error::Error;
 use crate::logical::barrier::is_barrier;
 use crate::logical::conditions::conjunction;
 use crate::logical::expression::Expr;
-use crate::logical::limits::{admit_copy, check_limits, held_bytes};
+use crate::logical::limits::{admit_copy, check_limits, session_memory};
 use crate::logical::query::SortKey;
 use crate::logical::relational::SetKind;
 use crate::physical::access::{Access, Path};
@@ -22,7 +22,7 @@ use crate::physical::select::{SelectPlan, Source};
 
 /// After this many operators have been planned, each further one is planned in only one way. Nested queries would
 /// otherwise take exponential time.
-const EFFORT_MAX: usize = 10_000;
+const SEARCH_BUDGET: usize = 10_000;
 /// Guesses for which there are no statistics.
 const ITERATIONS: f64 = 10.0;
 const WORK_TABLE_ROWS: f64 = 10.0;
@@ -45,7 +45,7 @@ pub(super) struct OrderKey {
 
 /// The requirements of an operator on its input.
 #[derive(Clone)]
-pub(super) struct Need<'o> {
+pub(super) struct Requirements<'o> {
     /// May include columns that the input does not have.
     pub columns: Columns,
     /// The input must return its rows in this order without sorting them. With a `goal`, a prefix of it is enough.
@@ -56,17 +56,17 @@ pub(super) struct Need<'o> {
     pub loops: Option<f64>,
 }
 
-impl<'o> Need<'o> {
+impl<'o> Requirements<'o> {
     /// The same, with more columns.
-    pub(super) fn and(&self, columns: impl IntoIterator<Item = Id>) -> Need<'o> {
-        let mut need = self.clone();
-        need.columns.extend(columns);
-        need
+    pub(super) fn with_columns(&self, columns: impl IntoIterator<Item = Id>) -> Requirements<'o> {
+        let mut required = self.clone();
+        required.columns.extend(columns);
+        required
     }
 
     /// All rows, in any order, with these columns.
-    pub(super) fn whole(&self, columns: Columns) -> Need<'static> {
-        Need { columns, order: &[], goal: None, loops: self.loops }
+    pub(super) fn all_rows(&self, columns: Columns) -> Requirements<'static> {
+        Requirements { columns, order: &[], goal: None, loops: self.loops }
     }
 
     /// The runs of a plan that runs once for each of `rows` rows in each run of this one.
@@ -74,35 +74,37 @@ impl<'o> Need<'o> {
         Some((self.loops.unwrap_or(1.0) * rows).max(1.0))
     }
 
-    fn is_served_by(&self, ordered: usize) -> bool {
+    fn is_satisfied_by(&self, ordered: usize) -> bool {
         ordered == self.order.len() || (ordered > 0 && self.goal.is_some())
     }
 }
 
-type Planned = Result<Option<Physical>, Error>;
+type Planned = Result<Option<PhysicalPlan>, Error>;
 
 impl Optimizer<'_, '_> {
-    pub(super) fn explores(&self) -> bool {
-        self.effort < EFFORT_MAX
+    pub(super) fn has_search_budget(&self) -> bool {
+        self.operators_planned < SEARCH_BUDGET
     }
 
-    pub(super) fn plan_unordered(&mut self, rel: &Rel, need: &Need<'_>) -> Result<Physical, Error> {
-        let need = Need { order: &[], ..need.clone() };
-        self.plan(rel, &need)?.ok_or_else(|| Error::internal("a query has no plan"))
+    pub(super) fn plan_unordered(&mut self, rel: &Rel, required: &Requirements<'_>) -> Result<PhysicalPlan, Error> {
+        let required = Requirements { order: &[], ..required.clone() };
+        self.plan(rel, &required)?.ok_or_else(|| Error::internal("a query has no plan"))
     }
 
-    /// The cheapest plan that meets `need`; `None` if none has its order.
-    pub(super) fn plan(&mut self, rel: &Rel, need: &Need<'_>) -> Planned {
-        self.effort += 1;
+    /// The cheapest plan that meets `required`; `None` if none has its order.
+    pub(super) fn plan(&mut self, rel: &Rel, required: &Requirements<'_>) -> Planned {
+        self.operators_planned += 1;
         check_limits()?;
-        let before = held_bytes();
-        let planned = deeper(|| match self.materialized(rel, need)? {
+        let before = session_memory();
+        let planned = grow_stack(|| match self.materialized(rel, required)? {
             Some(materialized) => Ok(Some(materialized)),
-            None => self.plan_operator(rel, need),
+            None => self.plan_operator(rel, required),
         })?;
-        admit_copy(held_bytes().saturating_sub(before))?;
-        let planned = planned.map(|plan| Physical { ordered: plan.ordered.min(need.order.len()), ..plan });
-        Ok(planned.filter(|plan| need.is_served_by(plan.ordered)).map(|plan| self.prune(plan, &need.columns)))
+        admit_copy(session_memory().saturating_sub(before))?;
+        let planned = planned.map(|plan| PhysicalPlan { ordered: plan.ordered.min(required.order.len()), ..plan });
+        Ok(planned
+            .filter(|plan| required.is_satisfied_by(plan.ordered))
+            .map(|plan| self.prune(plan, &required.columns)))
     }
 
     /// The longest prefix of `order` that depends on none but `columns`.
@@ -110,27 +112,29 @@ impl Optimizer<'_, '_> {
         &order[..order.iter().take_while(|key| self.uses([&key.expr]).is_subset(columns)).count()]
     }
 
-    pub(super) fn plan_operator(&mut self, rel: &Rel, need: &Need<'_>) -> Planned {
-        let inner = need.and(self.uses(rel.expressions()));
+    pub(super) fn plan_operator(&mut self, rel: &Rel, required: &Requirements<'_>) -> Planned {
+        let inner = required.with_columns(self.uses(rel.expressions()));
         match rel {
             Rel::Scan { access, columns, policies } if policies.is_empty() => {
-                self.plan_table(access, columns, &[], need)
+                self.plan_table(access, columns, &[], required)
             }
-            Rel::Scan { .. } => self.plan_filter(rel, rel, &[], need),
-            Rel::Join { .. } => self.plan_join(rel, need),
-            Rel::Filter { input, conditions } => self.plan_filter(rel, input, conditions, need),
-            Rel::Map { input, values } => self.plan_map(input, values, need),
-            Rel::Group { input, grouping } => self.plan_group(input, grouping, need),
-            Rel::With { ctes, input } => self.plan_with(ctes, input, need),
-            Rel::Sort { input, keys } => self.plan_sort(input, keys, need),
+            Rel::Scan { .. } => self.plan_filter(rel, rel, &[], required),
+            Rel::Join { .. } => self.plan_join(rel, required),
+            Rel::Filter { input, conditions } => self.plan_filter(rel, input, conditions, required),
+            Rel::Map { input, values } => self.plan_map(input, values, required),
+            Rel::Group { input, grouping } => self.plan_group(input, grouping, required),
+            Rel::With { ctes, input } => self.plan_with(ctes, input, required),
+            Rel::Sort { input, keys } => self.plan_sort(input, keys, required),
             Rel::Limit { input, limit, offset, .. }
-                if !need.order.is_empty() && !is_sorted(input) && !is_barrier(limit.as_ref(), offset.as_ref()) =>
+                if !required.order.is_empty() && !is_sorted(input) && !is_barrier(limit.as_ref(), offset.as_ref()) =>
             {
                 Ok(None)
             }
             Rel::Limit { input, limit, offset, ties } => {
-                let goal = limit_goal(limit.as_ref(), offset.as_ref(), need.goal);
-                let Some(input) = self.plan(input, &Need { goal, ..need.and(ties.iter().copied()) })? else {
+                let goal = limit_goal(limit.as_ref(), offset.as_ref(), required.goal);
+                let Some(input) =
+                    self.plan(input, &Requirements { goal, ..required.with_columns(ties.iter().copied()) })?
+                else {
                     return Ok(None);
                 };
                 let own_goal = limit_goal(limit.as_ref(), offset.as_ref(), None);
@@ -139,39 +143,41 @@ impl Optimizer<'_, '_> {
                 };
                 let rows = input.estimate().rows.min(own_goal.unwrap_or(f64::MAX));
                 let estimate = Estimate { rows, total: input.estimate().cost_of(own_goal), ..input.estimate() };
-                let (keys, offset) = (input.places(ties.iter().copied()), offset.clone());
+                let (keys, offset) = (input.ordinals_of(ties.iter().copied()), offset.clone());
                 Ok(Some(self.over(input, Vec::new(), estimate, |input| {
                     Operator::LimitWithTies(operator::LimitWithTies { input, keys, limit, offset })
                 })))
             }
             Rel::Unique { input, on } => {
-                let goal = need.goal.map(|goal| goal * ROWS_PER_GROUP);
-                let Some(input) = self.plan(input, &Need { goal, ..need.and(on.iter().copied()) })? else {
+                let goal = required.goal.map(|goal| goal * ROWS_PER_GROUP);
+                let Some(input) =
+                    self.plan(input, &Requirements { goal, ..required.with_columns(on.iter().copied()) })?
+                else {
                     return Ok(None);
                 };
                 let estimate = Estimate { rows: input.estimate().rows / 2.0, ..input.estimate() };
-                let keys = input.places(on.iter().copied());
+                let keys = input.ordinals_of(on.iter().copied());
                 Ok(Some(
                     self.over(input, Vec::new(), estimate, |input| Operator::Unique(operator::Unique { input, keys })),
                 ))
             }
-            Rel::Expand { input, arrays } => {
-                let order = self.order_within(need.order, &input.columns());
-                let Some(input) = self.plan(input, &Need { order, ..inner })? else { return Ok(None) };
+            Rel::ProjectSet { input, arrays } => {
+                let order = self.order_within(required.order, &input.columns());
+                let Some(input) = self.plan(input, &Requirements { order, ..inner })? else { return Ok(None) };
                 let rows = input.estimate().rows * ELEMENTS;
                 let estimate = Estimate { rows, total: input.estimate().total + rows * ROW, ..input.estimate() };
                 let bound = arrays.iter().map(|(_, array)| self.bind(array, &input.layout)).collect();
-                let expand = |input| Operator::Expand(operator::Expand { input, arrays: bound });
+                let expand = |input| Operator::ProjectSet(operator::ProjectSet { input, arrays: bound });
                 Ok(Some(self.over(input, ids(arrays).collect(), estimate, expand)))
             }
-            _ if !need.order.is_empty() => Ok(None),
+            _ if !required.order.is_empty() => Ok(None),
             Rel::Leaf { plan, columns, is_volatile } => {
-                let leaf = Physical { plan: (**plan).clone(), layout: columns.clone(), ordered: 0, held: 0.0 };
+                let leaf = PhysicalPlan { plan: (**plan).clone(), layout: columns.clone(), ordered: 0, memory: 0.0 };
                 Ok(Some(if *is_volatile { self.wrap(leaf) } else { leaf }))
             }
             Rel::Window { input, calls } => {
-                let input = self.plan_unordered(input, &need.whole(inner.columns))?;
-                let (estimate, held) = (input.estimate(), self.bytes(&input));
+                let input = self.plan_unordered(input, &required.all_rows(inner.columns))?;
+                let (estimate, memory) = (input.estimate(), self.bytes(&input));
                 let estimate = estimate.blocking(estimate.sort_cost(None) * calls.len() as f64, estimate.rows);
                 let mut bound: Vec<_> = calls.iter().map(|(_, call)| call.clone()).collect();
                 for call in &mut bound {
@@ -179,22 +185,24 @@ impl Optimizer<'_, '_> {
                 }
                 let window = |input| Operator::Window(operator::Window { input, calls: bound });
                 let output = self.over(input, ids(calls).collect(), estimate, window);
-                Ok(Some(Physical { held: output.held + held, ..output }))
+                Ok(Some(PhysicalPlan { memory: output.memory + memory, ..output }))
             }
-            Rel::Set { kind, all, branches, columns } => self.plan_set(*kind, *all, branches, columns, need).map(Some),
+            Rel::Set { kind, all, branches, columns } => {
+                self.plan_set(*kind, *all, branches, columns, required).map(Some)
+            }
             Rel::Recursive { first, step, all, table, columns } => {
-                let first = self.plan_branch(first, None, need.loops)?;
-                let step = self.plan_branch(step, None, need.loops_for(ITERATIONS))?;
+                let first = self.plan_branch(first, None, required.loops)?;
+                let step = self.plan_branch(step, None, required.loops_for(ITERATIONS))?;
                 let estimate = Estimate {
                     rows: first.estimate().rows + ITERATIONS * step.estimate().rows,
                     total: first.estimate().total + ITERATIONS * (step.estimate().total + ROUND_TRIP),
                     ..first.estimate()
                 };
-                let (held, work_table) = (first.held + step.held, self.argument(*table));
+                let (memory, work_table) = (first.memory + step.memory, self.argument(*table));
                 let recursive = operator::Recursive { first: first.plan, step: step.plan, work_table, all: *all };
-                Ok(Some(self.of_operator(Operator::Recursive(recursive), columns.clone(), estimate, held)))
+                Ok(Some(self.of_operator(Operator::Recursive(recursive), columns.clone(), estimate, memory)))
             }
-            Rel::Work { table, columns } => {
+            Rel::WorkTable { table, columns } => {
                 let cte = self.local_cte_scan(*table, columns);
                 Ok(Some(cte.unwrap_or_else(|| self.work_table(*table, columns.clone(), WORK_TABLE_ROWS))))
             }
@@ -204,17 +212,17 @@ impl Optimizer<'_, '_> {
     /// An operator that keeps the order and the columns of its one input, and adds the columns `added`.
     pub(super) fn over(
         &mut self,
-        input: Physical,
+        input: PhysicalPlan,
         added: Vec<Id>,
         estimate: Estimate,
         operator: impl FnOnce(SelectPlan) -> Operator,
-    ) -> Physical {
-        let Physical { plan, mut layout, ordered, held } = input;
+    ) -> PhysicalPlan {
+        let PhysicalPlan { plan, mut layout, ordered, memory } = input;
         layout.extend(added);
-        Physical { ordered, ..self.of_operator(operator(plan), layout, estimate, held) }
+        PhysicalPlan { ordered, ..self.of_operator(operator(plan), layout, estimate, memory) }
     }
 
-    fn work_table(&mut self, table: Id, columns: Vec<Id>, rows: f64) -> Physical {
+    fn work_table(&mut self, table: Id, columns: Vec<Id>, rows: f64) -> PhysicalPlan {
         let operator = Operator::WorkTable(self.argument(table));
         self.of_operator(operator, columns, Estimate { rows, startup: 0.0, total: rows * ROW }, 0.0)
     }
@@ -225,9 +233,9 @@ impl Optimizer<'_, '_> {
         branch: &Branch,
         goal: Option<f64>,
         loops: Option<f64>,
-    ) -> Result<Physical, Error> {
-        let need = Need { columns: branch.output.iter().copied().collect(), order: &[], goal, loops };
-        let plan = self.plan_unordered(&branch.rel, &need)?;
+    ) -> Result<PhysicalPlan, Error> {
+        let required = Requirements { columns: branch.output.iter().copied().collect(), order: &[], goal, loops };
+        let plan = self.plan_unordered(&branch.rel, &required)?;
         Ok(self.arrange(plan, &branch.output))
     }
 
@@ -237,54 +245,55 @@ impl Optimizer<'_, '_> {
         access: &Access,
         columns: &[Id],
         conditions: &[Expr],
-        need: &Need<'_>,
-    ) -> Option<Physical> {
-        let order = self.order_within(need.order, &columns.iter().copied().collect());
-        let used = &need.columns | &self.uses(conditions.iter().chain(order.iter().map(|key| &key.expr)));
+        required: &Requirements<'_>,
+    ) -> Option<PhysicalPlan> {
+        let order = self.order_within(required.order, &columns.iter().copied().collect());
+        let used = &required.columns | &self.uses(conditions.iter().chain(order.iter().map(|key| &key.expr)));
         let positions = access.columns.iter().copied().chain([access.table.columns.len()]);
         let (layout, positions): (Vec<Id>, Vec<usize>) =
             columns.iter().copied().zip(positions).filter(|(id, _)| used.contains(id)).unzip();
-        let mut access = access.clone().wanting(positions);
+        let mut access = access.clone().with_columns(positions);
         access.with_xmin = access.with_key && self.binder.reads_xmin;
         let mut filter: Vec<Expr> = conditions.iter().map(|condition| self.bind(condition, &layout)).collect();
         let output: Vec<Expr> = order.iter().map(|key| self.bind(&key.expr, &layout)).collect();
-        let key = |(place, key): (usize, &OrderKey)| SortKey {
-            place,
+        let key = |(ordinal, key): (usize, &OrderKey)| SortKey {
+            ordinal,
             descending: key.descending,
             nulls_first: key.nulls_first,
         };
         let keys: Vec<SortKey> = order.iter().enumerate().map(key).collect();
 
         let mut candidates =
-            self.access_paths(&access, &filter, Order { keys: &keys, output: &output, goal: need.goal });
-        candidates.retain(|candidate| need.is_served_by(candidate.ordered));
-        let cost =
-            |estimate: Estimate, ordered: usize| estimate.cost_of(self.goal_of_prefix(need, ordered, estimate.rows));
+            self.access_paths(&access, &filter, Order { keys: &keys, output: &output, goal: required.goal });
+        candidates.retain(|candidate| required.is_satisfied_by(candidate.ordered));
+        let cost = |estimate: Estimate, ordered: usize| {
+            estimate.cost_of(self.goal_of_prefix(required, ordered, estimate.rows))
+        };
         let best = candidates
             .into_iter()
             .min_by(|a, b| cost(a.estimate, a.ordered).total_cmp(&cost(b.estimate, b.ordered)))?;
         let (ordered, mut estimate) = (best.ordered, best.estimate);
         best.apply(&mut access, &mut filter);
-        if need.goal.is_some() {
-            access.limit_reading(&filter);
+        if required.goal.is_some() {
+            access.apply_limit(&filter);
         }
         filter.retain(|condition| !condition.must_await());
         let fetches =
             matches!(&access.path, Path::Index(path) if !path.covering) || matches!(access.path, Path::Union(_));
-        let waits = ROUND_TRIP * if fetches { 2.0 } else { 1.0 } / need.loops.unwrap_or(1.0);
+        let waits = ROUND_TRIP * if fetches { 2.0 } else { 1.0 } / required.loops.unwrap_or(1.0);
         (estimate.startup, estimate.total) = (estimate.startup + waits, estimate.total + waits);
         let mut scan = self.of_source(Source::Table(Box::new(access)), layout, estimate, 0.0);
         scan.plan.filter = conjunction(filter);
-        Some(Physical { ordered, ..scan })
+        Some(PhysicalPlan { ordered, ..scan })
     }
 
-    /// The rows to read for `need` from an input of `rows` rows that is sorted by only `ordered` keys: the last run of
+    /// The rows to read for `required` from an input of `rows` rows that is sorted by only `ordered` keys: the last run of
     /// rows with equal keys must be read to its end.
-    fn goal_of_prefix(&self, need: &Need<'_>, ordered: usize, rows: f64) -> Option<f64> {
-        if ordered == need.order.len() {
-            return need.goal;
+    fn goal_of_prefix(&self, required: &Requirements<'_>, ordered: usize, rows: f64) -> Option<f64> {
+        if ordered == required.order.len() {
+            return required.goal;
         }
-        need.goal.map(|goal| goal + self.run_length(&need.order[..ordered], rows))
+        required.goal.map(|goal| goal + self.run_length(&required.order[..ordered], rows))
     }
 
     fn run_length(&self, keys: &[OrderKey], rows: f64) -> f64 {
@@ -292,13 +301,13 @@ impl Optimizer<'_, '_> {
         rows / columns.iter().map(|id| self.columns[*id].distribution.distinct_values()).product::<f64>()
     }
 
-    fn plan_filter(&mut self, rel: &Rel, input: &Rel, conditions: &[Expr], need: &Need<'_>) -> Planned {
+    fn plan_filter(&mut self, rel: &Rel, input: &Rel, conditions: &[Expr], required: &Requirements<'_>) -> Planned {
         let (early, late) = self.split_by_cost(conditions);
-        let inner = need.and(self.uses(&late));
+        let inner = required.with_columns(self.uses(&late));
         let planned = match input {
-            Rel::Join { .. } => return self.plan_join(rel, need),
+            Rel::Join { .. } => return self.plan_join(rel, required),
             Rel::Scan { access, columns, policies } if policies.iter().any(|it| self.has_subquery(it)) => {
-                return self.plan_policy_subplans(access, columns, policies, conditions, need);
+                return self.plan_policy_subplans(access, columns, policies, conditions, required);
             }
             Rel::Scan { access, columns, policies } => {
                 // An index on a call of an immutable routine can serve these.
@@ -312,11 +321,14 @@ impl Optimizer<'_, '_> {
                 self.with_system_estimate(filtered)
             }),
             _ => {
-                let inner = Need { goal: need.goal.map(|goal| goal * 2.0), ..inner.and(self.uses(&early)) };
+                let inner = Requirements {
+                    goal: required.goal.map(|goal| goal * 2.0),
+                    ..inner.with_columns(self.uses(&early))
+                };
                 self.plan(input, &inner)?.map(|input| self.add_filter(input, &early))
             }
         };
-        planned.map(|input| self.add_conditions(input, &late, need)).transpose()
+        planned.map(|input| self.add_conditions(input, &late, required)).transpose()
     }
 
     /// The conditions to check before any subquery runs, and the rest.
@@ -326,47 +338,51 @@ impl Optimizer<'_, '_> {
         conditions.iter().cloned().partition(|condition| !is_late(condition))
     }
 
-    fn plan_map(&mut self, input: &Rel, values: &[(Id, Expr)], need: &Need<'_>) -> Planned {
+    fn plan_map(&mut self, input: &Rel, values: &[(Id, Expr)], required: &Requirements<'_>) -> Planned {
         let has_effects = values.iter().any(|(_, it)| self.has_effects(it) || (it.is_volatile() && it.must_await()));
         // Routines and volatile functions may observe each other, as `currval` does `nextval`, so they keep their
         // order.
         let is_ordered = |value: &Expr| has_effects && self.is_volatile(value);
         let is_needed =
-            |(id, value): &&(Id, Expr)| need.columns.contains(id) || value.is_volatile() || is_ordered(value);
+            |(id, value): &&(Id, Expr)| required.columns.contains(id) || value.is_volatile() || is_ordered(value);
         let (computed, plain): (Vec<_>, Vec<_>) = values
             .iter()
             .filter(is_needed)
             .cloned()
             .partition(|(_, value)| self.has_subquery(value) || is_ordered(value));
-        let order =
-            need.order.iter().map_while(|key| Some(OrderKey { expr: substitute_small(&key.expr, values)?, ..*key }));
+        let order = required
+            .order
+            .iter()
+            .map_while(|key| Some(OrderKey { expr: substitute_small(&key.expr, values)?, ..*key }));
         let order: Vec<_> = order.take_while(|key| !self.has_subquery(&key.expr) && !key.expr.is_volatile()).collect();
-        if !need.is_served_by(order.len()) {
+        if !required.is_satisfied_by(order.len()) {
             return Ok(None);
         }
         let used = self.uses(computed.iter().chain(&plain).map(|(_, value)| value));
-        let Some(input) = self.plan(input, &Need { order: &order, ..need.and(used) })? else { return Ok(None) };
-        let input = self.add_subplans(input, &computed, need)?;
+        let Some(input) = self.plan(input, &Requirements { order: &order, ..required.with_columns(used) })? else {
+            return Ok(None);
+        };
+        let input = self.add_subplans(input, &computed, required)?;
         Ok(Some(self.add_columns(input, &plain)))
     }
 
-    fn plan_group(&mut self, input: &Rel, grouping: &LogicalGrouping, need: &Need<'_>) -> Planned {
+    fn plan_group(&mut self, input: &Rel, grouping: &LogicalGrouping, required: &Requirements<'_>) -> Planned {
         let mut grouping = grouping.clone();
-        grouping.aggregates.retain(|(id, call)| need.columns.contains(id) || call.parts().any(Expr::is_volatile));
+        grouping.aggregates.retain(|(id, call)| required.columns.contains(id) || call.parts().any(Expr::is_volatile));
         let arguments = grouping.aggregates.iter().flat_map(|(_, call)| call.parts());
-        let whole = need.whole(self.uses(grouping.keys.iter().map(|(_, key)| key).chain(arguments)));
-        if !need.order.is_empty() {
+        let whole = required.all_rows(self.uses(grouping.keys.iter().map(|(_, key)| key).chain(arguments)));
+        if !required.order.is_empty() {
             let is_key = |key: &&OrderKey| matches!(key.expr, Expr::Column(id) if whole.columns.contains(&id));
-            let order = &need.order[..need.order.iter().take_while(is_key).count()];
-            if order.is_empty() || need.goal.is_none() || grouping.sets.is_some() {
+            let order = &required.order[..required.order.iter().take_while(is_key).count()];
+            if order.is_empty() || required.goal.is_none() || grouping.sets.is_some() {
                 return Ok(None);
             }
-            let goal = need.goal.map(|goal| goal * ROWS_PER_GROUP);
-            let Some(input) = self.plan(input, &Need { order, goal, ..whole })? else { return Ok(None) };
+            let goal = required.goal.map(|goal| goal * ROWS_PER_GROUP);
+            let Some(input) = self.plan(input, &Requirements { order, goal, ..whole })? else { return Ok(None) };
             return Ok(Some(self.in_segments(input, order, |this, chunk| this.add_grouping(chunk, &grouping))));
         }
         let all = self.plan_unordered(input, &whole)?;
-        let extremes = self.plan_extremes(input, &grouping, &whole)?;
+        let extremes = self.plan_min_max(input, &grouping, &whole)?;
         let best = extremes.filter(|extremes| extremes.estimate().total <= all.estimate().total).unwrap_or(all);
         let unordered = best.estimate();
         let hashed = self.add_grouping(best, &grouping);
@@ -381,10 +397,10 @@ impl Optimizer<'_, '_> {
         &mut self,
         input: &Rel,
         grouping: &LogicalGrouping,
-        whole: &Need<'_>,
+        whole: &Requirements<'_>,
         unordered: Estimate,
     ) -> Planned {
-        if grouping.sets.is_some() || !self.explores() || self.rel_is_volatile(input) {
+        if grouping.sets.is_some() || !self.has_search_budget() || self.rel_is_volatile(input) {
             return Ok(None);
         }
         for (_, key) in &grouping.keys {
@@ -394,7 +410,7 @@ impl Optimizer<'_, '_> {
                 continue;
             }
             let order = &[OrderKey { expr: key.clone(), descending: false, nulls_first: false }];
-            let sorted = self.plan(input, &Need { order, ..whole.clone() })?;
+            let sorted = self.plan(input, &Requirements { order, ..whole.clone() })?;
             if let Some(sorted) = sorted.filter(|sorted| sorted.estimate().total <= unordered.total * ORDERED_COST_MAX)
             {
                 return Ok(Some(self.in_segments(sorted, order, |this, chunk| this.add_grouping(chunk, grouping))));
@@ -404,20 +420,21 @@ impl Optimizer<'_, '_> {
     }
 
     /// If all aggregates are min or max: the rows of `input` that hold their results, each read first in its order.
-    fn plan_extremes(&mut self, input: &Rel, grouping: &LogicalGrouping, whole: &Need<'_>) -> Planned {
-        if !grouping.keys.is_empty() || grouping.sets.is_some() || !self.explores() {
+    fn plan_min_max(&mut self, input: &Rel, grouping: &LogicalGrouping, whole: &Requirements<'_>) -> Planned {
+        if !grouping.keys.is_empty() || grouping.sets.is_some() || !self.has_search_budget() {
             return Ok(None);
         }
         // Each aggregate gets its own plan of the input.
-        if grouping.aggregates.len() > 1 && input.has_choice() {
+        if grouping.aggregates.len() > 1 && input.has_ambiguous_ties() {
             return Ok(None);
         }
         let layout: Vec<Id> = whole.columns.intersection(&input.columns()).copied().collect();
         let mut firsts = Vec::new();
         for (_, call) in &grouping.aggregates {
-            let Some((candidates, key)) = self.extreme_row(input, call) else { return Ok(None) };
+            let Some((candidates, key)) = self.min_max_input(input, call) else { return Ok(None) };
             let order = &[key];
-            let Some(sorted) = self.plan(&candidates, &Need { order, goal: Some(1.0), ..whole.clone() })? else {
+            let Some(sorted) = self.plan(&candidates, &Requirements { order, goal: Some(1.0), ..whole.clone() })?
+            else {
                 return Ok(None);
             };
             let first = self.add_limit(sorted, Some(Expr::Constant(crate::value::Value::Int64(1))), None, Some(1.0));
@@ -428,18 +445,18 @@ impl Optimizer<'_, '_> {
         }
         let total = firsts.iter().map(|first| first.estimate().total).sum();
         let estimate = Estimate { rows: firsts.len() as f64, total, ..firsts[0].estimate() };
-        let held = firsts.iter().map(|first| first.held).sum();
+        let memory = firsts.iter().map(|first| first.memory).sum();
         let append = Operator::Append(firsts.into_iter().map(|first| first.plan).collect());
-        Ok(Some(self.of_operator(append, layout, estimate, held)))
+        Ok(Some(self.of_operator(append, layout, estimate, memory)))
     }
 
     /// Applies `stage` to chunks of `input`, which is sorted by a prefix of `order`. All keys are columns.
     fn in_segments(
         &mut self,
-        input: Physical,
+        input: PhysicalPlan,
         order: &[OrderKey],
-        stage: impl FnOnce(&mut Self, Physical) -> Physical,
-    ) -> Physical {
+        stage: impl FnOnce(&mut Self, PhysicalPlan) -> PhysicalPlan,
+    ) -> PhysicalPlan {
         let (order, before) = (&order[..input.ordered], input.estimate());
         let table = self.new_column("(chunk)", &crate::types::Type::Unknown);
         let chunk = self.work_table(table, input.layout.clone(), before.rows);
@@ -448,42 +465,45 @@ impl Optimizer<'_, '_> {
         let total = before.total + body.estimate().total;
         let startup = Estimate { total, ..before }.cost_of(Some(run));
         let estimate = Estimate { rows: body.estimate().rows, startup, total };
-        let keys = input.places(self.uses(order.iter().map(|key| &key.expr)));
-        let held = input.held + self.bytes(&input) * (run / before.rows.max(1.0)).clamp(1e-9, 1.0);
+        let keys = input.ordinals_of(self.uses(order.iter().map(|key| &key.expr)));
+        let memory = input.memory + self.bytes(&input) * (run / before.rows.max(1.0)).clamp(1e-9, 1.0);
         let segments =
             operator::Segments { input: input.plan, keys, work_table: self.argument(table), body: body.plan };
-        Physical { ordered: order.len(), ..self.of_operator(Operator::Segments(segments), body.layout, estimate, held) }
+        PhysicalPlan {
+            ordered: order.len(),
+            ..self.of_operator(Operator::Segments(segments), body.layout, estimate, memory)
+        }
     }
 
-    fn plan_sort(&mut self, input: &Rel, keys: &[Key], need: &Need<'_>) -> Planned {
+    fn plan_sort(&mut self, input: &Rel, keys: &[Key], required: &Requirements<'_>) -> Planned {
         let matches = |(wanted, key): &(&OrderKey, &Key)| {
             matches!(wanted.expr, Expr::Column(id) if id == key.column)
                 && (wanted.descending, wanted.nulls_first) == (key.descending, key.nulls_first)
         };
-        let ordered = need.order.iter().zip(keys).take_while(matches).count();
-        if !need.is_served_by(ordered) {
+        let ordered = required.order.iter().zip(keys).take_while(matches).count();
+        if !required.is_satisfied_by(ordered) {
             return Ok(None);
         }
-        let columns = need.and(keys.iter().map(|key| key.column)).columns;
-        let unsorted = self.plan_unordered(input, &need.whole(columns.clone()))?;
-        let mut best = self.add_sort(unsorted, keys, need.goal);
+        let columns = required.with_columns(keys.iter().map(|key| key.column)).columns;
+        let unsorted = self.plan_unordered(input, &required.all_rows(columns.clone()))?;
+        let mut best = self.add_sort(unsorted, keys, required.goal);
         let key = |key: &Key| OrderKey {
             expr: Expr::Column(key.column),
             descending: key.descending,
             nulls_first: key.nulls_first,
         };
         let order: Vec<OrderKey> = keys.iter().map(key).collect();
-        if self.explores()
-            && let Some(mut sorted) = self.plan(input, &Need { columns, order: &order, ..need.clone() })?
+        if self.has_search_budget()
+            && let Some(mut sorted) = self.plan(input, &Requirements { columns, order: &order, ..required.clone() })?
         {
             if sorted.ordered < keys.len() {
                 sorted = self.in_segments(sorted, &order, |this, chunk| this.add_sort(chunk, keys, Some(2.0)));
             }
-            if sorted.estimate().cost_of(need.goal) <= best.estimate().total {
+            if sorted.estimate().cost_of(required.goal) <= best.estimate().total {
                 best = sorted;
             }
         }
-        Ok(Some(Physical { ordered, ..best }))
+        Ok(Some(PhysicalPlan { ordered, ..best }))
     }
 
     fn plan_set(
@@ -492,21 +512,24 @@ impl Optimizer<'_, '_> {
         all: bool,
         branches: &[Branch],
         columns: &[Id],
-        need: &Need<'_>,
-    ) -> Result<Physical, Error> {
+        required: &Requirements<'_>,
+    ) -> Result<PhysicalPlan, Error> {
         let is_union = kind == SetKind::Union;
-        let places: Vec<usize> =
-            (0..columns.len()).filter(|at| !is_union || need.columns.contains(&columns[*at])).collect();
-        let pick = |ids: &[Id]| -> Vec<Id> { places.iter().map(|place| ids[*place]).collect() };
+        let ordinals: Vec<usize> =
+            (0..columns.len()).filter(|at| !is_union || required.columns.contains(&columns[*at])).collect();
+        let pick = |ids: &[Id]| -> Vec<Id> { ordinals.iter().map(|ordinal| ids[*ordinal]).collect() };
         let mut inputs = Vec::with_capacity(branches.len());
         for branch in branches {
             let output = pick(&branch.output);
-            let own = Need { goal: need.goal.filter(|_| is_union), ..need.whole(output.iter().copied().collect()) };
+            let own = Requirements {
+                goal: required.goal.filter(|_| is_union),
+                ..required.all_rows(output.iter().copied().collect())
+            };
             let input = self.plan_unordered(&branch.rel, &own)?;
             inputs.push(self.arrange(input, &output));
         }
-        let sum = |part: fn(&Physical) -> f64| inputs.iter().map(part).sum::<f64>();
-        let (rows, total, held) = (sum(|it| it.estimate().rows), sum(|it| it.estimate().total), sum(|it| it.held));
+        let sum = |part: fn(&PhysicalPlan) -> f64| inputs.iter().map(part).sum::<f64>();
+        let (rows, total, memory) = (sum(|it| it.estimate().rows), sum(|it| it.estimate().total), sum(|it| it.memory));
         let (first, bytes) = (inputs[0].estimate(), inputs.iter().map(|input| self.bytes(input)).sum::<f64>());
         let plans: Vec<_> = inputs.into_iter().map(|input| input.plan).collect();
         if is_union {
@@ -514,7 +537,7 @@ impl Optimizer<'_, '_> {
                 Operator::Append(plans),
                 pick(columns),
                 Estimate { rows, total, ..first },
-                held,
+                memory,
             ));
         }
         let Ok([left, right]) = <[_; 2]>::try_from(plans) else {
@@ -522,7 +545,7 @@ impl Optimizer<'_, '_> {
         };
         let estimate = Estimate { total, ..first }.blocking(rows * (HASH_BUILD + HASH_PROBE), first.rows / 2.0);
         let operation = operator::SetOperation { left, right, intersect: kind == SetKind::Intersect, all };
-        Ok(self.of_operator(Operator::SetOperation(operation), pick(columns), estimate, held + bytes))
+        Ok(self.of_operator(Operator::SetOperation(operation), pick(columns), estimate, memory + bytes))
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::catalog::Table;
 use crate::context::EvalContext;
 use crate::functions::BinaryOp;
-use crate::logical::conditions::{KeyValues, alike, is_fixed};
+use crate::logical::conditions::{KeyValues, has_same_key_encoding, is_row_independent};
 use crate::logical::expression::{Expr, Scope};
 use crate::physical::estimate::elements;
 use crate::physical::join_filter::column_of;
@@ -210,7 +210,7 @@ impl Estimator<'_> {
             Expr::IsNull { operand, negated } => negate(self.of(operand).null_fraction(), *negated),
             Expr::In { operand, list, negated } => {
                 let column = self.of(operand);
-                let each = list.iter().map(|item| column.equal(self.known(&item.value).as_ref()));
+                let each = list.iter().map(|item| column.equal(self.constant_value(&item.value).as_ref()));
                 negate(each.sum::<f64>().min(1.0), *negated)
             }
             Expr::Quantified(any) if any.op.op == BinaryOp::Equal && !any.all => {
@@ -218,7 +218,7 @@ impl Estimator<'_> {
             }
             Expr::Binary(binary) => match (comparison(condition), binary.0.op) {
                 (Some((operand, op @ (BinaryOp::Equal | BinaryOp::NotEqual), value)), _) => {
-                    negate(self.of(operand).equal(self.known(value).as_ref()), op == BinaryOp::NotEqual)
+                    negate(self.of(operand).equal(self.constant_value(value).as_ref()), op == BinaryOp::NotEqual)
                 }
                 (_, BinaryOp::Equal) => {
                     1.0 / self.of(&binary.1).distinct_values().max(self.of(&binary.2).distinct_values())
@@ -236,7 +236,7 @@ impl Estimator<'_> {
     pub(crate) fn key(&self, column: &Distribution, values: &KeyValues) -> f64 {
         match values {
             KeyValues::Array(array) => self.any(column, array),
-            _ => values.expressions().iter().map(|value| column.equal(self.known(value).as_ref())).sum(),
+            _ => values.expressions().iter().map(|value| column.equal(self.constant_value(value).as_ref())).sum(),
         }
     }
 
@@ -246,7 +246,7 @@ impl Estimator<'_> {
 
     pub(crate) fn range(&self, column: &Distribution, lower: Option<&Expr>, upper: Option<&Expr>) -> f64 {
         let below = |bound: Option<&Expr>, open: f64| match bound {
-            Some(bound) => column.statistics().and_then(|_| column.below(&self.known(bound)?)),
+            Some(bound) => column.statistics().and_then(|_| column.below(&self.constant_value(bound)?)),
             None => Some(open),
         };
         match (below(lower, 0.0), below(upper, 1.0 - column.null_fraction())) {
@@ -261,8 +261,8 @@ impl Estimator<'_> {
     }
 
     /// The value of an expression, if it is known before execution.
-    fn known(&self, expr: &Expr) -> Option<Value> {
-        (is_fixed(expr) && !expr.needs_execution()).then(|| expr.eval(&Scope::of(self.context), &[]).ok())?
+    fn constant_value(&self, expr: &Expr) -> Option<Value> {
+        (is_row_independent(expr) && !expr.needs_execution()).then(|| expr.eval(&Scope::of(self.context), &[]).ok())?
     }
 }
 
@@ -282,11 +282,11 @@ fn comparison(condition: &Expr) -> Option<(&Expr, BinaryOp, &Expr)> {
     let (function, left, right) = &**binary;
     let is_instant = |ty: &Type| matches!(ty, Type::Date | Type::Timestamp(_) | Type::TimestampTz(_));
     let are_instants = is_instant(&function.left) && is_instant(&function.right);
-    if !function.op.is_comparison() || !(are_instants || alike(&function.left, &function.right)) {
+    if !function.op.is_comparison() || !(are_instants || has_same_key_encoding(&function.left, &function.right)) {
         return None;
     }
-    if is_fixed(right) {
+    if is_row_independent(right) {
         return Some((left, function.op, right));
     }
-    is_fixed(left).then_some((right, function.op.commuted()?, left))
+    is_row_independent(left).then_some((right, function.op.commuted()?, left))
 }

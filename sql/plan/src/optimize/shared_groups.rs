@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use super::Optimizer;
-use crate::answer::Column;
 use crate::logical::routine_call::Calls as _;
 use crate::physical::estimate::Estimates;
 use crate::physical::operator::{JoinSide, Operator, Shared};
 use crate::physical::select::{SelectPlan, Source};
+use crate::response::Column;
 
 /// A cheaper scan is simply repeated.
 const SCAN_COST_MIN: f64 = 5000.0;
@@ -90,7 +90,7 @@ fn candidates(queries: Vec<&mut SelectPlan>) -> Vec<&mut SelectPlan> {
 fn definition(plan: &SelectPlan) -> Option<String> {
     let (Source::Table(access), Some(grouping)) = (&plan.source, &plan.grouping) else { return None };
     let has_columns = !grouping.keys.is_empty() || !grouping.aggregates.is_empty();
-    if !has_columns || grouping.sets.is_some() || access.past.is_some() || plan.is_volatile() || plan.has_calls() {
+    if !has_columns || grouping.sets.is_some() || access.as_of.is_some() || plan.is_volatile() || plan.has_calls() {
         return None;
     }
     let scan = (access.table.id, &access.columns, &access.path, access.ordered, access.reverse);

@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::logical::conditions::conjunction;
 use crate::logical::cte::MaterializedCte;
 use crate::logical::expression::Expr;
-use crate::logical::init_plan::{BoundPrerequisite, InitPlan, StatementPart, TimedInitPlan};
+use crate::logical::init_plan::{BoundInitPlan, InitPlan, StatementPart, TimedInitPlan};
 use crate::logical::statement::{
     BoundChange, BoundCheck, BoundInsert, BoundInsertSource, BoundMerge, BoundStatement, BoundUpsert, ChangedRows,
 };
@@ -15,14 +15,14 @@ use crate::physical::access::{Access, Path};
 use crate::physical::estimate::Estimate;
 use crate::physical::select::Cte;
 use crate::physical::statement::{
-    Body, ChangePlan, InsertPlan, InsertSource, MergePlan, Prerequisite, RowCheck, Search, Upsert,
+    Body, CandidateScan, ChangePlan, InsertPlan, InsertSource, MergePlan, PlannedInitPlan, RowCheck, Upsert,
 };
 use crate::storage::RowLock;
 
 /// The physical plans of all parts of a statement.
 pub(crate) struct PlannedStatement {
     pub(crate) body: Body,
-    pub(crate) prerequisites: Vec<Prerequisite>,
+    pub(crate) init_plans: Vec<PlannedInitPlan>,
     pub(crate) ctes: Vec<Cte>,
 }
 
@@ -31,25 +31,24 @@ impl Optimizer<'_, '_> {
     pub(crate) fn statement(
         &mut self,
         statement: BoundStatement,
-        prerequisites: Vec<BoundPrerequisite>,
+        init_plans: Vec<BoundInitPlan>,
         ctes: Vec<MaterializedCte>,
     ) -> Result<PlannedStatement, Error> {
         let mut ctes = self.statement_ctes(ctes)?;
-        let mut prerequisites: Vec<_> =
-            prerequisites.into_iter().map(|it| self.prerequisite(it)).collect::<Result<_, _>>()?;
+        let mut init_plans: Vec<_> = init_plans.into_iter().map(|it| self.init_plan(it)).collect::<Result<_, _>>()?;
         let mut body = self.body(statement)?;
-        let has_parts = prerequisites.iter().any(|it| matches!(it, InitPlan::Part(_)));
+        let has_parts = init_plans.iter().any(|it| matches!(it, InitPlan::Part(_)));
         if let (Body::Select(plan), false) = (&mut body, has_parts) {
-            let init_plans = prerequisites.iter_mut().filter_map(|prerequisite| match prerequisite {
+            let init_plans = init_plans.iter_mut().filter_map(|init_plan| match init_plan {
                 InitPlan::Scalar(plan) | InitPlan::List(plan, _) | InitPlan::Exists(plan) => Some(&mut **plan),
                 _ => None,
             });
             self.share_groups(init_plans.chain(ctes.iter_mut().map(|cte| &mut cte.plan)).chain([plan]).collect());
         }
-        Ok(PlannedStatement { body, prerequisites, ctes })
+        Ok(PlannedStatement { body, init_plans, ctes })
     }
 
-    fn prerequisite(&mut self, bound: BoundPrerequisite) -> Result<Prerequisite, Error> {
+    fn init_plan(&mut self, bound: BoundInitPlan) -> Result<PlannedInitPlan, Error> {
         Ok(match bound {
             InitPlan::Scalar(query) => InitPlan::Scalar(Box::new(self.query(*query, None)?)),
             InitPlan::List(query, element) => InitPlan::List(Box::new(self.query(*query, None)?), element),
@@ -58,10 +57,9 @@ impl Optimizer<'_, '_> {
                 let StatementPart { body, is_read, locking_ctes } = *part;
                 InitPlan::Part(Box::new(StatementPart { body: self.body(body)?, is_read, locking_ctes }))
             }
-            InitPlan::Calling(calling) => {
-                let (timing, prerequisite) =
-                    (calling.timing, super::deeper(|| self.prerequisite(calling.prerequisite))?);
-                InitPlan::Calling(Box::new(TimedInitPlan { prerequisite, timing }))
+            InitPlan::Timed(timed) => {
+                let (timing, init_plan) = (timed.timing, super::grow_stack(|| self.init_plan(timed.init_plan))?);
+                InitPlan::Timed(Box::new(TimedInitPlan { init_plan, timing }))
             }
             InitPlan::Unused => InitPlan::Unused,
             InitPlan::TxidCurrent => InitPlan::TxidCurrent,
@@ -89,7 +87,7 @@ impl Optimizer<'_, '_> {
     }
 
     fn insert(&mut self, insert: BoundInsert) -> Result<InsertPlan, Error> {
-        let BoundInsert { target, source, reads_itself, upsert, checks, returning } = insert;
+        let BoundInsert { target, source, reads_target, upsert, checks, returning } = insert;
         let checks = self.row_checks(checks, &target.table)?;
         let is_one_row = matches!(&source, BoundInsertSource::Rows(rows) if rows.count() == 1);
         let computed = match &upsert {
@@ -102,7 +100,7 @@ impl Optimizer<'_, '_> {
             BoundInsertSource::Rows(rows) => InsertSource::Rows(rows),
             BoundInsertSource::Query(query, whole) => InsertSource::Query(Box::new(self.query(*query, None)?), whole),
         };
-        Ok(InsertPlan { target, source, reads_itself, upsert, checks, returning })
+        Ok(InsertPlan { target, source, reads_target, upsert, checks, returning })
     }
 
     fn change(&mut self, change: BoundChange) -> Result<ChangePlan, Error> {
@@ -113,18 +111,18 @@ impl Optimizer<'_, '_> {
             target,
             filter: None,
             new_row,
-            found_by: None,
-            search: None,
+            source_query: None,
+            candidate_scan: None,
             estimate: Estimate::default(),
             returning,
         };
         match rows {
-            ChangedRows::Found(query) => plan.found_by = Some(Box::new(self.query(*query, None)?)),
+            ChangedRows::FromQuery(query) => plan.source_query = Some(Box::new(self.query(*query, None)?)),
             ChangedRows::Filtered(mut conditions) => {
                 plan.access.lock = Some(RowLock::for_change(!plan.is_update()));
                 plan.estimate = self.choose_access(&mut plan.access, &mut conditions, Order::default());
                 plan.filter = conjunction(conditions);
-                plan.search = Search::of(&plan.access, &plan.filter);
+                plan.candidate_scan = CandidateScan::of(&plan.access, &plan.filter);
             }
         }
         Ok(plan)
@@ -137,9 +135,9 @@ impl Optimizer<'_, '_> {
     }
 }
 
-impl Search {
+impl CandidateScan {
     /// For an access and a condition over whole rows; `None` if the access is by keys.
-    pub(crate) fn of(whole: &Access, filter: &Option<Expr>) -> Option<Search> {
+    pub(crate) fn of(whole: &Access, filter: &Option<Expr>) -> Option<CandidateScan> {
         if let Path::Keys(_) = whole.path {
             return None;
         }
@@ -149,6 +147,6 @@ impl Search {
             columns.sort_unstable();
             filter.map_columns(&mut |column| columns.partition_point(|before| *before < column));
         }
-        Some(Search { access: whole.clone().wanting(columns), filter })
+        Some(CandidateScan { access: whole.clone().with_columns(columns), filter })
     }
 }

@@ -3,23 +3,23 @@
 
 mod correlated_joins;
 
-use super::build::{HASH_BUILD, HASH_PROBE, Physical, ROW};
+use super::build::{HASH_BUILD, HASH_PROBE, PhysicalPlan, ROW};
 use super::lower::Scopes;
 use super::rel::{Columns, Id, Rel};
 use super::rewrite::with_conditions;
-use super::search::Need;
-use super::{HELD_BYTES_MAX, Optimizer, deeper};
+use super::search::Requirements;
+use super::{MATERIALIZE_BYTES_MAX, Optimizer, grow_stack};
 use crate::catalog::Table;
 use crate::error::Error;
 use crate::functions::BinaryOp;
 use crate::key;
-use crate::logical::conditions::alike;
+use crate::logical::conditions::has_same_key_encoding;
 use crate::logical::expression::Expr;
 use crate::logical::relational::SubqueryKind;
 use crate::logical::routine_call::Calls as _;
 use crate::logical::statement::BoundUpsert;
 use crate::physical::estimate::Estimate;
-use crate::physical::operator::{Computed, Correlated, Materialize, Operator, Subplan, SubplanKind, Subplans};
+use crate::physical::operator::{CorrelatedPlan, Materialize, Operator, Subplan, SubplanExpr, SubplanKind, Subplans};
 use crate::physical::select::Source;
 use crate::types::Type;
 
@@ -37,43 +37,43 @@ struct Outer<'l> {
     layout: &'l [Id],
     loops: Option<f64>,
     cost_per_row: f64,
-    held: f64,
+    memory: f64,
 }
 
 impl Optimizer<'_, '_> {
     /// Filters by conditions that may contain subqueries.
     pub(super) fn add_conditions(
         &mut self,
-        input: Physical,
+        input: PhysicalPlan,
         conditions: &[Expr],
-        need: &Need<'_>,
-    ) -> Result<Physical, Error> {
+        required: &Requirements<'_>,
+    ) -> Result<PhysicalPlan, Error> {
         let (early, late) = self.split_by_cost(conditions);
         let input = self.add_filter(input, &early);
         if late.is_empty() {
             return Ok(input);
         }
         let passes = self.new_column("(SubPlan condition)", &Type::Bool);
-        let input = self.add_subplans(input, &[(passes, Expr::And(late))], need)?;
+        let input = self.add_subplans(input, &[(passes, Expr::And(late))], required)?;
         Ok(self.add_filter(input, &[Expr::Column(passes)]))
     }
 
     /// Adds columns whose expressions contain subqueries.
     pub(super) fn add_subplans(
         &mut self,
-        input: Physical,
+        input: PhysicalPlan,
         values: &[(Id, Expr)],
-        need: &Need<'_>,
-    ) -> Result<Physical, Error> {
+        required: &Requirements<'_>,
+    ) -> Result<PhysicalPlan, Error> {
         if values.is_empty() {
             return Ok(input);
         }
         let estimate = input.estimate();
-        let loops = need.loops_for(need.goal.map_or(estimate.rows, |goal| goal.min(estimate.rows)));
-        let mut outer = Outer { layout: &input.layout, loops, cost_per_row: 0.0, held: 0.0 };
+        let loops = required.loops_for(required.goal.map_or(estimate.rows, |goal| goal.min(estimate.rows)));
+        let mut outer = Outer { layout: &input.layout, loops, cost_per_row: 0.0, memory: 0.0 };
         let computed = values.iter().map(|(_, value)| self.computed(value, &mut outer)).collect::<Result<_, _>>()?;
         let estimate = Estimate { total: estimate.total + estimate.rows * outer.cost_per_row, ..estimate };
-        let held = input.held + outer.held;
+        let memory = input.memory + outer.memory;
         // Subplans run for a batch of rows, one value after the other. `currval` must still follow its row's `nextval`.
         let awaits_volatile = values.iter().any(|(_, value)| value.is_volatile() && value.must_await());
         let is_interleaved = awaits_volatile
@@ -83,18 +83,18 @@ impl Optimizer<'_, '_> {
             || input.plan.is_volatile()
             || values.iter().any(|(_, value)| self.is_volatile(value) || value.must_await());
         let subplans = |input| Operator::Subplans(Subplans { input, values: computed, is_lazy, is_sequential });
-        Ok(Physical { held, ..self.over(input, values.iter().map(|(id, _)| *id).collect(), estimate, subplans) })
+        Ok(PhysicalPlan { memory, ..self.over(input, values.iter().map(|(id, _)| *id).collect(), estimate, subplans) })
     }
 
     /// Plans a condition for new rows, if it has correlated subqueries or calls.
-    pub(super) fn check_subplans(&mut self, condition: &Expr, table: &Table) -> Result<Option<Computed>, Error> {
+    pub(super) fn check_subplans(&mut self, condition: &Expr, table: &Table) -> Result<Option<SubplanExpr>, Error> {
         if !condition.has_subquery() && !condition.must_await() {
             return Ok(None);
         }
         let layout: Vec<Id> = table.columns.iter().map(|it| self.new_column(&it.name, &it.ty)).collect();
         let lowered = self.lower_expression(condition, &layout, &mut Scopes::default())?;
-        self.checks_read_target |= condition.has_subquery() && self.binder.repeated_tables.contains(&table.id);
-        let mut outer = Outer { layout: &layout, loops: Some(1.0), cost_per_row: 0.0, held: 0.0 };
+        self.checks_read_target |= condition.has_subquery() && self.binder.duplicate_tables.contains(&table.id);
+        let mut outer = Outer { layout: &layout, loops: Some(1.0), cost_per_row: 0.0, memory: 0.0 };
         self.computed(&lowered, &mut outer).map(Some)
     }
 
@@ -104,7 +104,7 @@ impl Optimizer<'_, '_> {
         upsert: &BoundUpsert,
         table: &Table,
         is_one_row: bool,
-    ) -> Result<Vec<Computed>, Error> {
+    ) -> Result<Vec<SubplanExpr>, Error> {
         let mut computed = Vec::new();
         let Some(new_row) = &upsert.new_row else { return Ok(computed) };
         if !new_row.iter().chain(&upsert.filter).any(Expr::has_subquery) {
@@ -112,7 +112,7 @@ impl Optimizer<'_, '_> {
         }
         let both = table.columns.iter().chain(&table.columns);
         let layout: Vec<Id> = both.map(|column| self.new_column(&column.name, &column.ty)).collect();
-        let mut outer = Outer { layout: &layout, loops: Some(1.0), cost_per_row: 0.0, held: 0.0 };
+        let mut outer = Outer { layout: &layout, loops: Some(1.0), cost_per_row: 0.0, memory: 0.0 };
         let (always, earlier) = (Expr::boolean(true), self.subqueries.len());
         for expr in [upsert.filter.as_ref().unwrap_or(&always)].into_iter().chain(new_row) {
             let lowered = self.lower_expression(expr, &layout, &mut Scopes::default())?;
@@ -129,25 +129,25 @@ impl Optimizer<'_, '_> {
         Ok(computed)
     }
 
-    fn computed(&mut self, expr: &Expr, outer: &mut Outer<'_>) -> Result<Computed, Error> {
+    fn computed(&mut self, expr: &Expr, outer: &mut Outer<'_>) -> Result<SubplanExpr, Error> {
         if !self.has_subplan(expr) {
-            return Ok(Computed::Plain(self.bind(expr, outer.layout)));
+            return Ok(SubplanExpr::Plain(self.bind(expr, outer.layout)));
         }
         let row = outer.layout;
-        let mut all = |this: &mut Self, parts: &[Expr]| -> Result<Vec<Computed>, Error> {
-            parts.iter().map(|part| deeper(|| this.computed(part, outer))).collect()
+        let mut all = |this: &mut Self, parts: &[Expr]| -> Result<Vec<SubplanExpr>, Error> {
+            parts.iter().map(|part| grow_stack(|| this.computed(part, outer))).collect()
         };
         Ok(match expr {
-            Expr::Column(_) => Computed::Subplan(Box::new(self.subplan(expr, outer)?)),
-            Expr::And(parts) => Computed::And(all(self, parts)?),
-            Expr::Or(parts) => Computed::Or(all(self, parts)?),
-            Expr::Coalesce(parts) => Computed::Coalesce(all(self, parts)?),
+            Expr::Column(_) => SubplanExpr::Subplan(Box::new(self.subplan(expr, outer)?)),
+            Expr::And(parts) => SubplanExpr::And(all(self, parts)?),
+            Expr::Or(parts) => SubplanExpr::Or(all(self, parts)?),
+            Expr::Coalesce(parts) => SubplanExpr::Coalesce(all(self, parts)?),
             Expr::Case { branches, otherwise } => {
                 let mut planned = Vec::with_capacity(branches.len());
                 for (when, then) in branches {
                     planned.push((self.computed(when, outer)?, self.computed(then, outer)?));
                 }
-                Computed::Case { branches: planned, otherwise: Box::new(self.computed(otherwise, outer)?) }
+                SubplanExpr::Case { branches: planned, otherwise: Box::new(self.computed(otherwise, outer)?) }
             }
             Expr::CaseOf { operand, branches, otherwise }
                 if !self.is_volatile(operand) && !self.has_subquery(operand) =>
@@ -172,8 +172,8 @@ impl Optimizer<'_, '_> {
                     otherwise: otherwise.clone(),
                 };
                 let value = Box::new(self.computed(&case, &mut wider)?);
-                (outer.cost_per_row, outer.held) = (wider.cost_per_row, wider.held);
-                Computed::Let { input, value }
+                (outer.cost_per_row, outer.memory) = (wider.cost_per_row, wider.memory);
+                SubplanExpr::Let { input, value }
             }
             _ => {
                 // The subqueries and the conditional forms around them become inputs, with columns of their own.
@@ -195,7 +195,7 @@ impl Optimizer<'_, '_> {
                     layout.push(self.new_column("", &Type::Unknown));
                     layout.last().copied().map(Expr::Column)
                 });
-                Computed::Over { inputs: all(self, &inputs)?, expr: self.bind(&expr, &layout) }
+                SubplanExpr::Over { inputs: all(self, &inputs)?, expr: self.bind(&expr, &layout) }
             }
         })
     }
@@ -208,7 +208,7 @@ impl Optimizer<'_, '_> {
         let plan = self.plan_branch(&query, goal, outer.loops.filter(|_| !free.is_empty()))?;
         let runs_per_row = if free.is_empty() { 1.0 / outer.loops.unwrap_or(1.0) } else { 1.0 };
         outer.cost_per_row += (RUN + plan.estimate().cost_of(goal)) * runs_per_row;
-        outer.held += plan.held + if matches!(kind, SubqueryKind::In(_)) { self.bytes(&plan) } else { 0.0 };
+        outer.memory += plan.memory + if matches!(kind, SubqueryKind::In(_)) { self.bytes(&plan) } else { 0.0 };
         let kind = match kind {
             SubqueryKind::Scalar => SubplanKind::Scalar,
             SubqueryKind::Exists => SubplanKind::Exists,
@@ -223,7 +223,7 @@ impl Optimizer<'_, '_> {
     }
 
     /// The plan of `rel` with its arguments from outer rows that have the columns of `layout`.
-    pub(super) fn correlated(&mut self, plan: Physical, rel: &Rel, layout: &[Id]) -> Correlated {
+    pub(super) fn correlated(&mut self, plan: PhysicalPlan, rel: &Rel, layout: &[Id]) -> CorrelatedPlan {
         let free = self.free_columns(rel);
         let supplied: Vec<(usize, Id)> =
             layout.iter().copied().enumerate().filter(|(_, id)| free.contains(id)).collect();
@@ -233,12 +233,12 @@ impl Optimizer<'_, '_> {
             key::is_exact(ty) && ty.element().is_none()
         };
         let is_repeatable = free.is_empty() || (supplied.iter().all(is_exact) && !self.rel_is_volatile(rel));
-        let arguments = supplied.into_iter().map(|(place, id)| (self.argument(id), place)).collect();
+        let arguments = supplied.into_iter().map(|(ordinal, id)| (self.argument(id), ordinal)).collect();
         // A volatile policy does not make its table a volatile relation, so that joins can still look its rows up.
         let is_sequential = self.binder.catalog.has_routines()
             && (self.binder.names.policies.is_applied || self.rel_is_volatile(rel))
             && plan.plan.has_effects();
-        Correlated { plan: plan.plan, arguments, is_repeatable, is_sequential }
+        CorrelatedPlan { plan: plan.plan, arguments, is_repeatable, is_sequential }
     }
 
     /// `condition` as an equality that a hash table can serve: the side over `inner` columns, then the other one.
@@ -246,7 +246,7 @@ impl Optimizer<'_, '_> {
         let Expr::Binary(binary) = condition else { return None };
         let (function, left, right) = &**binary;
         let is_plain = !self.has_subquery(condition) && !condition.is_volatile();
-        if function.op != BinaryOp::Equal || !alike(&function.left, &function.right) || !is_plain {
+        if function.op != BinaryOp::Equal || !has_same_key_encoding(&function.left, &function.right) || !is_plain {
             return None;
         }
         [(left, right), (right, left)].into_iter().find(|(own, other)| {
@@ -262,7 +262,7 @@ impl Optimizer<'_, '_> {
     }
 
     /// A relation that runs a volatile plan once, however often it is read.
-    pub(super) fn run_once(&mut self, input: Physical) -> Rel {
+    pub(super) fn run_once(&mut self, input: PhysicalPlan) -> Rel {
         let (estimate, columns) = (input.estimate(), input.layout);
         let once = Materialize {
             id: self.next_id(),
@@ -270,7 +270,7 @@ impl Optimizer<'_, '_> {
             keys: Vec::new(),
             values: Vec::new(),
             direct: None,
-            has_choice: false,
+            has_ambiguous_ties: false,
         };
         let plan = self.of_operator(Operator::Materialize(once), columns.clone(), estimate, 0.0).plan;
         Rel::Leaf { plan: plan.into(), columns, is_volatile: false }
@@ -278,28 +278,32 @@ impl Optimizer<'_, '_> {
 
     /// A plan that reads `rel` from memory in all runs but the first, if `rel` runs repeatedly, only its top conditions
     /// are correlated, and no index serves them.
-    pub(super) fn materialized(&mut self, rel: &Rel, need: &Need<'_>) -> Result<Option<Physical>, Error> {
-        let Some(loops) = need.loops.filter(|_| need.order.is_empty()) else { return Ok(None) };
+    pub(super) fn materialized(
+        &mut self,
+        rel: &Rel,
+        required: &Requirements<'_>,
+    ) -> Result<Option<PhysicalPlan>, Error> {
+        let Some(loops) = required.loops.filter(|_| required.order.is_empty()) else { return Ok(None) };
         let (input, conditions) = match rel {
             Rel::Filter { input, conditions } => (&**input, &conditions[..]),
             other => (other, &[][..]),
         };
         if matches!(input, Rel::Join { .. }) && !self.free_columns(input).is_empty() {
-            return self.correlated_join(rel, need, loops);
+            return self.correlated_join(rel, required, loops);
         }
         let is_cheap = matches!(input, Rel::Leaf { plan, .. } if plan.estimates.result.total < RUN || matches!(plan.source, Source::Operator(_)));
         if is_cheap || !self.free_columns(input).is_empty() || self.rel_is_volatile(input) {
             return Ok(None);
         }
         // Subqueries in the conditions would be planned for both alternatives, at every level of nesting.
-        if !self.explores() && conditions.iter().any(|condition| self.has_subquery(condition)) {
+        if !self.has_search_budget() && conditions.iter().any(|condition| self.has_subquery(condition)) {
             return Ok(None);
         }
         let has_paths = matches!(input, Rel::Scan { .. }) || input.is_system_table();
-        let direct = if has_paths { self.plan_operator(rel, need)? } else { None };
+        let direct = if has_paths { self.plan_operator(rel, required)? } else { None };
         if direct
             .as_ref()
-            .is_some_and(|direct| direct.estimate().cost_of(need.goal) <= CHEAP_RUN && direct.is_indexed())
+            .is_some_and(|direct| direct.estimate().cost_of(required.goal) <= CHEAP_RUN && direct.is_indexed())
         {
             return Ok(direct);
         }
@@ -314,9 +318,9 @@ impl Optimizer<'_, '_> {
             list.push(condition.clone());
         }
         let keep = |this: &mut Self, constant: Vec<Expr>, rest: &[Expr]| {
-            let columns = need.and(this.uses(equalities.iter().chain(rest))).columns;
+            let columns = required.with_columns(this.uses(equalities.iter().chain(rest))).columns;
             let input = with_conditions(input.clone(), constant);
-            this.plan_unordered(&input, &Need { columns, order: &[], goal: None, loops: None })
+            this.plan_unordered(&input, &Requirements { columns, order: &[], goal: None, loops: None })
         };
         // If the runs together look up only a part of the rows, subplans run only for that part. An index does that
         // already. Calls move with the subplans, which may guard them.
@@ -324,12 +328,12 @@ impl Optimizer<'_, '_> {
         let (mut unchecked, depth_beside) = (None, std::mem::take(&mut self.materialize_depth));
         if late.iter().any(|condition| self.has_subplan(condition))
             && late.iter().all(|condition| !self.has_subplan(condition) || self.runs_subplans_per_row(condition))
-            && !direct.as_ref().is_some_and(Physical::is_indexed)
+            && !direct.as_ref().is_some_and(PhysicalPlan::is_indexed)
             && equalities.iter().chain(&rest).all(|condition| self.cannot_fail(condition))
             && loops * self.selectivity(&equalities, &Vec::from_iter(own.iter().copied()), f64::MAX) < 1.0
         {
             late.extend(rest.iter().cloned());
-            unchecked = Some(keep(self, early, &late)?).filter(|kept| self.bytes(kept) <= HELD_BYTES_MAX);
+            unchecked = Some(keep(self, early, &late)?).filter(|kept| self.bytes(kept) <= MATERIALIZE_BYTES_MAX);
         }
         let (kept, rest) = match unchecked {
             Some(kept) => (kept, late),
@@ -340,21 +344,27 @@ impl Optimizer<'_, '_> {
         let matching = self.add_filter(kept.clone(), &equalities);
         let (once, rows) = (kept.estimate().total + kept.estimate().rows * HASH_BUILD, matching.estimate().rows);
         let each = HASH_PROBE + rows * ROW;
-        let is_cheaper = |direct: &Physical| {
+        let is_cheaper = |direct: &PhysicalPlan| {
             let runs = loops.max(LOOPS_MIN);
-            let fits = self.bytes(&kept) <= HELD_BYTES_MAX;
-            direct.is_indexed() && (!fits || runs * direct.estimate().cost_of(need.goal) <= once + runs * each)
+            let fits = self.bytes(&kept) <= MATERIALIZE_BYTES_MAX;
+            direct.is_indexed() && (!fits || runs * direct.estimate().cost_of(required.goal) <= once + runs * each)
         };
         if direct.as_ref().is_some_and(is_cheaper) {
             return Ok(direct);
         }
         let (keys, values) = self.bind_keys(&equalities, &own, &kept.layout);
         let estimate = Estimate { rows, startup: once / loops, total: once / loops + each };
-        let is_read_once = depth > DIRECT_DEPTH_MAX && self.bytes(&kept) <= HELD_BYTES_MAX;
-        let (held, direct) = (kept.held + self.bytes(&kept), (!is_read_once).then_some(matching.plan));
-        let materialize =
-            Materialize { id: self.next_id(), input: kept.plan, keys, values, direct, has_choice: input.has_choice() };
-        let output = self.of_operator(Operator::Materialize(materialize), kept.layout, estimate, held);
-        self.add_conditions(output, &rest, need).map(Some)
+        let is_read_once = depth > DIRECT_DEPTH_MAX && self.bytes(&kept) <= MATERIALIZE_BYTES_MAX;
+        let (memory, direct) = (kept.memory + self.bytes(&kept), (!is_read_once).then_some(matching.plan));
+        let materialize = Materialize {
+            id: self.next_id(),
+            input: kept.plan,
+            keys,
+            values,
+            direct,
+            has_ambiguous_ties: input.has_ambiguous_ties(),
+        };
+        let output = self.of_operator(Operator::Materialize(materialize), kept.layout, estimate, memory);
+        self.add_conditions(output, &rest, required).map(Some)
     }
 }

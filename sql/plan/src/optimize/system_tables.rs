@@ -1,7 +1,7 @@
 //! Row estimates and costs of system tables, built whole or through a [`SystemLookup`].
 
 use super::Optimizer;
-use super::build::{Physical, ROW};
+use super::build::{PhysicalPlan, ROW};
 use super::rel::Id;
 use super::selectivity::{Distribution, Estimator};
 use crate::logical::expression::Expr;
@@ -71,7 +71,7 @@ impl Optimizer<'_, '_> {
             Some(Expr::And(parts)) => &parts[..],
             other => other.map_or(&[][..], std::slice::from_ref),
         };
-        let column = |place: usize| Distribution::with_distinct(self.system_distinct(table, wanted[place]));
+        let column = |ordinal: usize| Distribution::with_distinct(self.system_distinct(table, wanted[ordinal]));
         let estimator = Estimator { context: self.binder.context, column: &column };
         let fraction =
             |lookup: &SystemLookup<'_>| lookup.total(&|column, _| 1.0 / self.system_distinct(table, column)).min(1.0);
@@ -97,7 +97,7 @@ impl Optimizer<'_, '_> {
     }
 
     /// Corrects the estimate of a filtered leaf, if that is a system table.
-    pub(super) fn with_system_estimate(&self, mut leaf: Physical) -> Physical {
+    pub(super) fn with_system_estimate(&self, mut leaf: PhysicalPlan) -> PhysicalPlan {
         if let Source::Virtual(table, wanted) = &leaf.plan.source {
             let estimate = self.system_estimate(*table, wanted, leaf.plan.filter.as_ref());
             (leaf.plan.estimates.source, leaf.plan.estimates.result) = (estimate, estimate);

@@ -12,7 +12,7 @@ use crate::logical::expression::Expr;
 use crate::logical::query::{BoundScan, SortKey};
 use crate::logical::target::codec;
 use crate::row::RowCodec;
-use crate::storage::{Past, RowLock};
+use crate::storage::{HistoricalSnapshot, RowLock};
 use crate::types::Type;
 use crate::value::Value;
 
@@ -26,7 +26,7 @@ pub struct Access {
     /// The columns wanted, as positions in the table: the row that expressions see.
     pub columns: Vec<usize>,
     /// The same as places in the stored row.
-    pub ordinals: Vec<usize>,
+    pub stored_ordinals: Vec<usize>,
     /// The access path.
     pub path: Path,
     /// The row's key follows the columns, as `bytea`. It identifies rows of a table without a primary key.
@@ -42,7 +42,7 @@ pub struct Access {
     /// LIMIT says how many rows are read at first.
     pub limited: bool,
     /// It is read as it was then, not by the statement's transaction.
-    pub past: Option<Arc<dyn Past>>,
+    pub as_of: Option<Arc<dyn HistoricalSnapshot>>,
 }
 
 /// An access path.
@@ -114,12 +114,12 @@ pub struct RangePath {
 
 impl Access {
     /// All rows of a table, no columns.
-    pub fn everything(table: Arc<Table>) -> Access {
+    pub fn all_rows(table: Arc<Table>) -> Access {
         Access {
             codec: Arc::new(codec(&table)),
             table,
             columns: Vec::new(),
-            ordinals: Vec::new(),
+            stored_ordinals: Vec::new(),
             path: Path::Range(RangePath::default()),
             with_key: false,
             with_xmin: false,
@@ -127,21 +127,21 @@ impl Access {
             reverse: false,
             lock: None,
             limited: false,
-            past: None,
+            as_of: None,
         }
     }
 
     /// A full scan for the columns of a bound scan, whose policies the caller must have taken.
     pub(crate) fn of_scan(scan: BoundScan) -> Access {
         assert!(scan.policies.is_empty(), "policies are moved into the filter before an access path is chosen");
-        let BoundScan { table, columns, with_key, lock, past, .. } = scan;
-        Access { with_key, lock, past, ..Access::everything(table).wanting(columns) }
+        let BoundScan { table, columns, with_key, lock, as_of, .. } = scan;
+        Access { with_key, lock, as_of, ..Access::all_rows(table).with_columns(columns) }
     }
 
     /// All rows of a table with all columns.
     pub fn whole_rows(table: Arc<Table>) -> Access {
         let columns = (0..table.columns.len()).collect();
-        Access::everything(table).wanting(columns)
+        Access::all_rows(table).with_columns(columns)
     }
 
     /// Widens its rows so that they tell their keys, and returns the expression for the key. A scan that returns keys
@@ -161,7 +161,7 @@ impl Access {
             types.push(table.columns[*position].ty.clone());
             if known.is_none() {
                 self.columns.push(*position);
-                self.ordinals.push(table.columns[*position].id);
+                self.stored_ordinals.push(table.columns[*position].id);
             }
         }
         let body = Body::Code(|_, parts| match parts {
@@ -173,15 +173,15 @@ impl Access {
 
     /// For a query that ends at its LIMIT, with what is left of its `filter`. Pages of an index grow if that drops
     /// rows.
-    pub(crate) fn limit_reading(&mut self, filter: &[Expr]) {
+    pub(crate) fn apply_limit(&mut self, filter: &[Expr]) {
         self.limited = filter.is_empty() || matches!(self.path, Path::Index(_) | Path::Union(_));
     }
 
     /// The same with these columns in its rows. The position after the table's last column, which must come last,
     /// stands for the row's key.
-    pub fn wanting(mut self, mut columns: Vec<usize>) -> Access {
+    pub fn with_columns(mut self, mut columns: Vec<usize>) -> Access {
         self.with_key = columns.pop_if(|column| *column == self.table.columns.len()).is_some();
-        self.ordinals = columns.iter().map(|column| self.table.columns[*column].id).collect();
+        self.stored_ordinals = columns.iter().map(|column| self.table.columns[*column].id).collect();
         self.columns = columns;
         self
     }

@@ -1,6 +1,6 @@
 //! Finds the calls of routines in physical plans.
 
-use super::operator::{Computed, Operator, SubplanKind};
+use super::operator::{Operator, SubplanExpr, SubplanKind};
 use super::select::{SelectPlan, Source};
 use super::statement::{ChangePlan, InsertPlan, InsertSource, MergePlan, RowCheck};
 use crate::logical::routine_call::{Callee, Calls, any};
@@ -21,18 +21,18 @@ impl Calls for SelectPlan {
     }
 }
 
-impl Calls for Computed {
+impl Calls for SubplanExpr {
     fn any_call(&self, test: fn(&Callee) -> bool) -> bool {
         match self {
-            Computed::Plain(expr) => expr.any_call(test),
-            Computed::Subplan(subplan) => {
+            SubplanExpr::Plain(expr) => expr.any_call(test),
+            SubplanExpr::Subplan(subplan) => {
                 matches!(&subplan.kind, SubplanKind::In(members) if any(members.iter().map(|(it, _)| it), test))
                     || subplan.query.plan.any_call(test)
             }
-            Computed::Over { inputs, expr } => expr.any_call(test) || any(inputs, test),
-            Computed::Let { input, value } => any([&**input, &**value], test),
-            Computed::And(parts) | Computed::Or(parts) | Computed::Coalesce(parts) => any(parts, test),
-            Computed::Case { branches, otherwise } => {
+            SubplanExpr::Over { inputs, expr } => expr.any_call(test) || any(inputs, test),
+            SubplanExpr::Let { input, value } => any([&**input, &**value], test),
+            SubplanExpr::And(parts) | SubplanExpr::Or(parts) | SubplanExpr::Coalesce(parts) => any(parts, test),
+            SubplanExpr::Case { branches, otherwise } => {
                 any(branches.iter().flat_map(|(when, then)| [when, then]).chain([&**otherwise]), test)
             }
         }
@@ -62,14 +62,14 @@ impl Calls for InsertPlan {
 
 impl Calls for ChangePlan {
     fn any_call(&self, test: fn(&Callee) -> bool) -> bool {
-        any(self.new_row.iter().flatten(), test) || self.any_call_beside_assignments(test)
+        any(self.new_row.iter().flatten(), test) || self.any_call_outside_assignments(test)
     }
 }
 
 impl ChangePlan {
     /// As [`Calls::any_call`], without the new values of rows that are read directly from the table.
-    pub fn any_call_beside_assignments(&self, test: fn(&Callee) -> bool) -> bool {
-        any(self.found_by.as_deref(), test)
+    pub fn any_call_outside_assignments(&self, test: fn(&Callee) -> bool) -> bool {
+        any(self.source_query.as_deref(), test)
             || any(&self.returning, test)
             || any(&self.checks, test)
             || self.target.any_call(test)

@@ -13,9 +13,9 @@ use crate::error::Error;
 use crate::functions::BinaryOp;
 use crate::key;
 use crate::logical::conditions::{
-    KeyValues, conjuncts, equal_to, is_fixed, one_of, ordered_bound, ordered_operand, same,
+    KeyValues, conjuncts, equal_to, is_row_independent, one_of, ordered_bound, ordered_operand, same,
 };
-use crate::logical::expression::{Expr, Scope, Special};
+use crate::logical::expression::{Expr, Scope, SpecialForm};
 use crate::logical::implication::implies;
 use crate::logical::inverted::search::{SearchCondition, TermQuery};
 use crate::logical::query::SortKey;
@@ -66,7 +66,7 @@ pub struct Span {
 
 impl Span {
     /// Each once.
-    pub fn put_in_order(spans: &mut Vec<Span>) {
+    pub fn sort_and_dedup(spans: &mut Vec<Span>) {
         spans.sort_unstable_by(|a, b| a.range.start.cmp(&b.range.start));
         spans.dedup_by(|a, b| a.range == b.range);
     }
@@ -92,13 +92,13 @@ fn value_in(condition: &Expr, key: &Expr, ty: &Type) -> Option<Option<KeyValues>
 fn pattern_in(condition: &Expr, key: &Expr) -> Option<(Expr, Option<char>)> {
     let (text, pattern, escape) = match condition {
         Expr::Binary(binary) if binary.0.op == BinaryOp::Like => (&binary.1, &binary.2, Some('\\')),
-        Expr::Special(Special::Like { operands, escape, insensitive: false, negated: false }) => {
+        Expr::Special(SpecialForm::Like { operands, escape, insensitive: false, negated: false }) => {
             (&operands.0, &operands.1, *escape)
         }
         _ => return None,
     };
     let is_open = matches!(pattern, Expr::Constant(Value::Text(text)) if text.starts_with(['%', '_']));
-    (same(text, key) && is_fixed(pattern) && !is_open).then(|| (pattern.clone(), escape))
+    (same(text, key) && is_row_independent(pattern) && !is_open).then(|| (pattern.clone(), escape))
 }
 
 /// The values that bound `parts` from below (`true`) or above, if `condition` is a row comparison over them:
@@ -130,7 +130,7 @@ fn row_bound(condition: &Expr, keys: &[Expr], parts: &[IndexKey]) -> Option<(boo
 }
 
 /// With what all texts begin that match a pattern.
-fn fixed_beginning(pattern: &str, escape: Option<char>) -> String {
+fn fixed_prefix(pattern: &str, escape: Option<char>) -> String {
     let mut characters = pattern.chars();
     let next = || match characters.next()? {
         character if Some(character) == escape => characters.next(),
@@ -242,7 +242,7 @@ impl IndexPath {
         self.search.is_empty()
             && columns.iter().all(|position| {
                 let column = &table.columns[*position];
-                let in_key = index.part_of(column.id).is_some() || table.key_columns().contains(position);
+                let in_key = index.key_position(column.id).is_some() || table.key_columns().contains(position);
                 index.include.contains(&column.id) || (in_key && key::is_exact(&column.ty))
             })
     }
@@ -297,7 +297,7 @@ impl IndexPath {
             }
             spans.extend((!span.range.is_empty()).then_some(span));
         }
-        Span::put_in_order(&mut spans);
+        Span::sort_and_dedup(&mut spans);
         Ok(spans)
     }
 
@@ -331,7 +331,7 @@ impl IndexPath {
         if let Some((pattern, escape)) = &self.pattern {
             let pattern = pattern.value(scope, &[])?;
             let Some(pattern) = pattern.as_str() else { return Ok(Range::default()) };
-            let whole = with(&fixed_beginning(pattern, *escape).into())?;
+            let whole = with(&fixed_prefix(pattern, *escape).into())?;
             // Without the two bytes that end a text.
             let like = key::prefix_range(whole.slice(..whole.len() - 2));
             (start, end) = (start.max(like.start), end.min(like.end));

@@ -22,27 +22,27 @@ pub enum Origin<'p> {
 /// The place of the column whose value `expr` has.
 pub fn column_of(expr: &Expr) -> Option<usize> {
     match expr {
-        Expr::Column(place) => Some(*place),
+        Expr::Column(ordinal) => Some(*ordinal),
         Expr::Cast(cast) if matches!((&cast.0.from, &cast.0.to), (Type::Varchar(_), Type::Text)) => column_of(&cast.1),
         _ => None,
     }
 }
 
-/// One step of the route from the result column at `place`; `None` if a filter cannot go further.
-pub fn origin(plan: &SelectPlan, place: usize) -> Option<Origin<'_>> {
+/// One step of the route from the result column at `ordinal`; `None` if a filter cannot go further.
+pub fn origin(plan: &SelectPlan, ordinal: usize) -> Option<Origin<'_>> {
     if plan.limit.is_some() || plan.offset.is_some() {
         return None;
     }
-    let mut place = column_of(plan.output.get(place)?)?;
+    let mut ordinal = column_of(plan.output.get(ordinal)?)?;
     if let Some(grouping) = &plan.grouping {
-        place = column_of(grouping.keys.get(place).filter(|_| grouping.sets.is_none())?)?;
+        ordinal = column_of(grouping.keys.get(ordinal).filter(|_| grouping.sets.is_none())?)?;
     }
     let input = match &plan.source {
         Source::Table(access) => {
             let is_scan = matches!(access.path, Path::Range(_)) && access.lock.is_none() && !access.with_key;
-            return (is_scan && plan.estimates.source.total >= SCAN_COST_MIN).then_some(Origin::Scan(place));
+            return (is_scan && plan.estimates.source.total >= SCAN_COST_MIN).then_some(Origin::Scan(ordinal));
         }
-        Source::Subquery(input, wanted) => return Some(Origin::Input(input, *wanted.get(place)?)),
+        Source::Subquery(input, wanted) => return Some(Origin::Input(input, *wanted.get(ordinal)?)),
         Source::Operator(operator) => match &**operator {
             Operator::HashJoin(join) if !matches!(join.join_type, JoinType::Right | JoinType::Full) => &join.outer,
             Operator::NestedLoop(join) => &join.outer,
@@ -50,18 +50,18 @@ pub fn origin(plan: &SelectPlan, place: usize) -> Option<Origin<'_>> {
         },
         _ => return None,
     };
-    (place < input.columns.len()).then_some(Origin::Input(input, place))
+    (ordinal < input.columns.len()).then_some(Origin::Input(input, ordinal))
 }
 
-/// Whether a filter on the result column at `place` reaches a scan that is worth filtering.
-pub(crate) fn reaches_scan(top: &SelectPlan, mut place: usize) -> bool {
+/// Whether a filter on the result column at `ordinal` reaches a scan that is worth filtering.
+pub(crate) fn reaches_scan(top: &SelectPlan, mut ordinal: usize) -> bool {
     let mut plan = top;
     loop {
-        match origin(plan, place) {
+        match origin(plan, ordinal) {
             None => return false,
             // Volatile functions must be called for the same rows as without a filter.
             Some(Origin::Scan(_)) => return !top.is_volatile(),
-            Some(Origin::Input(input, at)) => (plan, place) = (input, at),
+            Some(Origin::Input(input, at)) => (plan, ordinal) = (input, at),
         }
     }
 }

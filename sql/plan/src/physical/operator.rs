@@ -30,7 +30,7 @@ pub enum Operator {
     Recursive(Recursive),
     /// The rows that a [`Recursive`] or [`Segments`] around it has put into the work table with this number.
     WorkTable(usize),
-    Expand(Expand),
+    ProjectSet(ProjectSet),
     Window(Window),
     Unique(Unique),
     Segments(Segments),
@@ -66,7 +66,7 @@ impl JoinType {
 
 /// A plan that runs once per outer row. The runs for a batch of outer rows share their requests to storage.
 #[derive(Clone, Debug)]
-pub struct Correlated {
+pub struct CorrelatedPlan {
     pub plan: SelectPlan,
     /// Each argument with the column of the outer row that supplies it.
     pub arguments: Vec<(usize, usize)>,
@@ -80,7 +80,7 @@ pub struct Correlated {
 #[derive(Clone, Debug)]
 pub struct NestedLoop {
     pub outer: SelectPlan,
-    pub inner: Correlated,
+    pub inner: CorrelatedPlan,
     /// Never right or full.
     pub join_type: JoinType,
     /// One side has side effects, so no outer row is read before it is needed.
@@ -114,7 +114,7 @@ pub enum JoinSide {
 #[derive(Clone, Debug)]
 pub struct Subplans {
     pub input: SelectPlan,
-    pub values: Vec<Computed>,
+    pub values: Vec<SubplanExpr>,
     /// As [`NestedLoop::is_lazy`].
     pub is_lazy: bool,
     /// It may run a VOLATILE routine, so it finishes each row before it reads the next.
@@ -123,26 +123,26 @@ pub struct Subplans {
 
 /// An expression that may read storage. The conditional forms run a subplan only for the rows that reach it.
 #[derive(Clone, Debug)]
-pub enum Computed {
+pub enum SubplanExpr {
     /// An expression without subqueries. It may call routines.
     Plain(Expr),
     Subplan(Box<Subplan>),
     /// An expression over the row followed by the values of `inputs`.
     Over {
-        inputs: Vec<Computed>,
+        inputs: Vec<SubplanExpr>,
         expr: Expr,
     },
     /// A value over the row followed by the value of `input`.
     Let {
-        input: Box<Computed>,
-        value: Box<Computed>,
+        input: Box<SubplanExpr>,
+        value: Box<SubplanExpr>,
     },
-    And(Vec<Computed>),
-    Or(Vec<Computed>),
-    Coalesce(Vec<Computed>),
+    And(Vec<SubplanExpr>),
+    Or(Vec<SubplanExpr>),
+    Coalesce(Vec<SubplanExpr>),
     Case {
-        branches: Vec<(Computed, Computed)>,
-        otherwise: Box<Computed>,
+        branches: Vec<(SubplanExpr, SubplanExpr)>,
+        otherwise: Box<SubplanExpr>,
     },
 }
 
@@ -152,7 +152,7 @@ pub struct Subplan {
     /// Unique within the statement.
     pub id: usize,
     pub kind: SubplanKind,
-    pub query: Correlated,
+    pub query: CorrelatedPlan,
 }
 
 /// How the rows of a subquery become one value.
@@ -164,7 +164,7 @@ pub enum SubplanKind {
     /// An array with this element type.
     Array(crate::types::Type),
     /// Three-valued IN: an operand and its equality operator for each column.
-    In(Vec<(Computed, BinaryFn)>),
+    In(Vec<(SubplanExpr, BinaryFn)>),
 }
 
 /// Reads an uncorrelated input once per statement, for a correlated plan that would otherwise read it once per row.
@@ -179,7 +179,7 @@ pub struct Materialize {
     /// The same rows read from storage, for the first run. `None` if the input is volatile or deeply nested.
     pub direct: Option<SelectPlan>,
     /// The input has a choice among ties, so the first run uses the kept rows too.
-    pub has_choice: bool,
+    pub has_ambiguous_ties: bool,
 }
 
 /// One of several plans of a statement that have the same rows. The first to run keeps them for the others, if they fit
@@ -231,9 +231,9 @@ pub struct Recursive {
     pub all: bool,
 }
 
-/// Set-returning functions, as [`Node::Expand`](crate::logical::relational::Node::Expand).
+/// Set-returning functions, as [`Node::ProjectSet`](crate::logical::relational::Node::Expand).
 #[derive(Clone, Debug)]
-pub struct Expand {
+pub struct ProjectSet {
     pub input: SelectPlan,
     pub arrays: Vec<Expr>,
 }
@@ -287,7 +287,7 @@ impl Operator {
             Operator::Subplans(Subplans { input, .. })
             | Operator::Materialize(Materialize { input, .. })
             | Operator::Shared(Shared { input, .. })
-            | Operator::Expand(Expand { input, .. })
+            | Operator::ProjectSet(ProjectSet { input, .. })
             | Operator::Window(Window { input, .. })
             | Operator::Unique(Unique { input, .. })
             | Operator::LimitWithTies(LimitWithTies { input, .. }) => vec![input],
@@ -297,7 +297,7 @@ impl Operator {
     pub(crate) fn is_volatile(&self) -> bool {
         match self {
             Operator::NestedLoop(NestedLoop { is_lazy, .. }) | Operator::Subplans(Subplans { is_lazy, .. }) => *is_lazy,
-            Operator::Expand(expand) if expand.arrays.iter().any(Expr::is_volatile) => true,
+            Operator::ProjectSet(expand) if expand.arrays.iter().any(Expr::is_volatile) => true,
             _ => self.inputs().into_iter().any(SelectPlan::is_volatile),
         }
     }

@@ -1,23 +1,23 @@
-//! Which part of a query is done where its rows are read (see [`crate::program`]).
+//! Which part of a query is done where its rows are read (see [`crate::pushdown_plan`]).
 //!
 //! The first conditions of WHERE that can travel; with all of them and no others, the grouping too, if all of it can travel. Conditions behind the
 //! first one that cannot stay with it, so that no row is asked what an earlier condition keeps from it. Of the columns, those go to the gateway that
 //! something there refers to. Reads by key and reads under locks are as they are: there is little to gain, and a lock is about the row as it is then.
 
 use super::access::{Access, Path};
-use super::portable::{self, Fixed, Takes};
+use super::pushdown_expr::{self, ConstEvaluator, SessionInputs};
 use super::select::{SelectPlan, Source};
 use crate::corrections::{Correction, Semantics};
-use crate::logical::conditions::is_fixed;
+use crate::logical::conditions::is_row_independent;
 use crate::logical::corrections::Analysis;
 use crate::logical::corrections::regex::has_rust_pattern;
 use crate::logical::expression::Expr;
 use crate::types::Type;
 
 /// Bytes a row that have to be saved before leaving out columns is worth a program of its own.
-const WORTH: usize = 16;
+const SAVED_BYTES_MIN: usize = 16;
 /// The assumed width of a column of varying length.
-const VARYING: usize = 16;
+const VARYING_WIDTH: usize = 16;
 
 /// The work that replicas do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct Pushdown {
     /// Each page may return only its first rows by ORDER BY.
     pub top_n: bool,
     /// The places of the columns that come, in order.
-    pub places: Vec<usize>,
+    pub projection: Vec<usize>,
 }
 
 /// The parts of a filter that all have to hold.
@@ -42,7 +42,7 @@ pub fn conditions(filter: &Option<Expr>) -> &[Expr] {
 }
 
 /// Whether replicas that implement only `replicas` compute `expr` over the rows of `access` as this gateway does.
-pub fn replicas_agree(expr: &Expr, access: &Access, replicas: Semantics, fixed: Fixed<'_>) -> bool {
+pub fn replicas_agree(expr: &Expr, access: &Access, replicas: Semantics, eval_const: ConstEvaluator<'_>) -> bool {
     if replicas == Semantics::CURRENT {
         return true;
     }
@@ -50,7 +50,7 @@ pub fn replicas_agree(expr: &Expr, access: &Access, replicas: Semantics, fixed: 
     let mut expr = expr.clone();
     expr.rewrite(&mut |part| match part {
         Expr::Constant(_) => None,
-        _ if is_fixed(part) => fixed(part).map(Expr::Constant),
+        _ if is_row_independent(part) => eval_const(part).map(Expr::Constant),
         _ => None,
     });
     let columns = access.columns.iter().map(|column| &access.table.columns[*column].ty).collect();
@@ -64,75 +64,82 @@ pub fn replicas_agree(expr: &Expr, access: &Access, replicas: Semantics, fixed: 
 }
 
 /// The part of a query that is pushed down to replicas with the semantics `replicas`; `None` if there is none.
-pub fn pushdown(plan: &SelectPlan, replicas: Semantics, fixed: Fixed<'_>) -> Option<Pushdown> {
+pub fn pushdown(plan: &SelectPlan, replicas: Semantics, eval_const: ConstEvaluator<'_>) -> Option<Pushdown> {
     let Source::Table(access) = &plan.source else { return None };
-    let pushdown = possible_pushdown(plan, replicas, fixed)?;
+    let pushdown = possible_pushdown(plan, replicas, eval_const)?;
     let saves_rows = pushdown.groups || pushdown.conditions > 0 || (pushdown.top_n && access.path.is_full_scan());
-    (saves_rows || is_narrow(access, &pushdown.places)).then_some(pushdown)
+    (saves_rows || is_worth_projecting(access, &pushdown.projection)).then_some(pushdown)
 }
 
 /// The same, even if it saves nothing by itself.
-pub fn possible_pushdown(plan: &SelectPlan, replicas: Semantics, fixed: Fixed<'_>) -> Option<Pushdown> {
+pub fn possible_pushdown(plan: &SelectPlan, replicas: Semantics, eval_const: ConstEvaluator<'_>) -> Option<Pushdown> {
     let Source::Table(access) = &plan.source else { return None };
     if access.lock.is_some() || access.with_key || !matches!(access.path, Path::Range(_)) {
         return None;
     }
     let all = conditions(&plan.filter);
-    let mut agree = |expr: &Expr| replicas_agree(expr, access, replicas, fixed);
-    let pushed = all.iter().take_while(|part| portable::travels(part, Takes::Nothing) && agree(part)).count();
+    let mut agree = |expr: &Expr| replicas_agree(expr, access, replicas, eval_const);
+    let pushed =
+        all.iter().take_while(|part| pushdown_expr::can_push_down(part, SessionInputs::Nothing) && agree(part)).count();
     let mut used = vec![false; access.columns.len()];
     for condition in &all[pushed..] {
-        note(condition, &mut used);
+        mark_used(condition, &mut used);
     }
     let mut groups = false;
     match &plan.grouping {
-        None => plan.output.iter().for_each(|expr| note(expr, &mut used)),
+        None => plan.output.iter().for_each(|expr| mark_used(expr, &mut used)),
         Some(grouping) => {
             groups = pushed == all.len()
                 && grouping.sets.is_none()
                 && grouping.groupings.is_empty()
-                && grouping.keys.iter().all(|key| portable::travels(key, Takes::Nothing) && agree(key))
+                && grouping
+                    .keys
+                    .iter()
+                    .all(|key| pushdown_expr::can_push_down(key, SessionInputs::Nothing) && agree(key))
                 && grouping.aggregates.iter().all(|call| {
-                    portable::call_travels(call)
+                    pushdown_expr::can_push_down_aggregate(call)
                         && Semantics::of_level(call.function.feature_level) <= replicas
                         && call.arguments.iter().chain(&call.filter).all(&mut agree)
                 });
             if !groups {
-                grouping.keys.iter().for_each(|expr| note(expr, &mut used));
+                grouping.keys.iter().for_each(|expr| mark_used(expr, &mut used));
                 for call in &grouping.aggregates {
                     let keys = call.order_by.iter().map(|(key, ..)| key);
-                    call.arguments.iter().chain(&call.filter).chain(keys).for_each(|expr| note(expr, &mut used));
+                    call.arguments.iter().chain(&call.filter).chain(keys).for_each(|expr| mark_used(expr, &mut used));
                 }
             }
         }
     }
-    let places = Vec::from_iter((0..used.len()).filter(|place| used[*place]));
+    let projection = Vec::from_iter((0..used.len()).filter(|index| used[*index]));
     let top_n = replicas >= Semantics::of_level(4)
         && pushed == all.len()
         && (plan.grouping.is_none() && !plan.distinct && !plan.order_by.is_empty())
-        && !(access.ordered || access.reverse || places.is_empty())
-        && plan.limit.as_ref().is_some_and(is_fixed)
-        && plan.order_by.iter().all(|key| portable::travels(&plan.output[key.place], Takes::Nothing));
-    Some(Pushdown { conditions: pushed, groups, top_n, places })
+        && !(access.ordered || access.reverse || projection.is_empty())
+        && plan.limit.as_ref().is_some_and(is_row_independent)
+        && plan
+            .order_by
+            .iter()
+            .all(|key| pushdown_expr::can_push_down(&plan.output[key.ordinal], SessionInputs::Nothing));
+    Some(Pushdown { conditions: pushed, groups, top_n, projection })
 }
 
-fn note(expr: &Expr, used: &mut [bool]) {
+fn mark_used(expr: &Expr, used: &mut [bool]) {
     expr.walk(&mut |part| {
-        if let Expr::Column(place) = part {
-            used[*place] = true;
+        if let Expr::Column(index) = part {
+            used[*index] = true;
         }
     });
 }
 
 /// Whether rows with these columns alone are so much smaller that cutting them pays. Not for ranges of keys, which tend to be short.
-fn is_narrow(access: &Access, places: &[usize]) -> bool {
+fn is_worth_projecting(access: &Access, projection: &[usize]) -> bool {
     let Path::Range(range) = &access.path else { return false };
     if !range.prefix.is_empty() {
         return false;
     }
-    let kept: Vec<usize> = places.iter().map(|place| access.ordinals[*place]).collect();
+    let kept: Vec<usize> = projection.iter().map(|index| access.stored_ordinals[*index]).collect();
     let left_out = access.codec.layout().enumerate().filter(|(ordinal, _)| !kept.contains(ordinal));
-    left_out.map(|(_, (ty, _))| width(ty)).sum::<usize>() >= WORTH
+    left_out.map(|(_, (ty, _))| width(ty)).sum::<usize>() >= SAVED_BYTES_MIN
 }
 
 fn width(ty: &Type) -> usize {
@@ -141,6 +148,6 @@ fn width(ty: &Type) -> usize {
         Type::Int16 => 2,
         Type::Int32 | Type::Float4 | Type::Date | Type::Oid | Type::Regclass | Type::Regtype => 4,
         Type::Int64 | Type::Float8 | Type::Time(_) | Type::Timestamp(_) | Type::TimestampTz(_) => 8,
-        _ => VARYING,
+        _ => VARYING_WIDTH,
     }
 }

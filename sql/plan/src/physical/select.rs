@@ -9,11 +9,11 @@ use std::sync::Arc;
 use super::access::Access;
 use super::estimate::Estimates;
 use super::operator::Operator;
-use crate::answer::Column;
 use crate::logical::cte::{CteHeader, CteScan};
 use crate::logical::expression::Expr;
 use crate::logical::query::{Grouping, SortKey};
 use crate::logical::series::SeriesPlan;
+use crate::response::Column;
 use crate::storage::RowLock;
 use crate::types::Type;
 use crate::virtual_tables::VirtualTable;
@@ -73,7 +73,7 @@ impl SelectPlan {
     pub fn add_row_keys(&mut self) {
         let is_simple = self.grouping.is_none() && !self.distinct;
         let keys = match &mut self.source {
-            Source::Table(access) if is_simple && access.past.is_none() => vec![access.row_key()],
+            Source::Table(access) if is_simple && access.as_of.is_none() => vec![access.row_key()],
             Source::Locked(locked) => {
                 locked.with_keys = true;
                 let first = locked.rows.columns.len();
@@ -82,14 +82,14 @@ impl SelectPlan {
             _ => return,
         };
         let visible = self.columns.len();
-        self.order_by.iter_mut().filter(|key| key.place >= visible).for_each(|key| key.place += keys.len());
+        self.order_by.iter_mut().filter(|key| key.ordinal >= visible).for_each(|key| key.ordinal += keys.len());
         let columns = keys.iter().map(|_| Column::plain("?column?", Type::Bytea));
         self.columns = self.columns.iter().cloned().chain(columns).collect();
         self.output.splice(visible..visible, keys);
     }
 
     /// Whether rows come out as the source gives them: no sorting, grouping or DISTINCT, which hold rows back.
-    pub fn streams(&self) -> bool {
+    pub fn is_streaming(&self) -> bool {
         self.grouping.is_none() && !self.distinct && self.order_by.is_empty()
     }
 }
@@ -113,7 +113,7 @@ pub struct LockedTable {
     /// The lock mode.
     pub lock: RowLock,
     /// The place of their first column. If the table's columns do not determine it, the row's key follows the last one.
-    pub place: usize,
+    pub ordinal: usize,
 }
 
 /// The physical plan of a query: a source, followed by fixed stages.
@@ -156,7 +156,7 @@ pub enum Source {
     /// A stored table.
     Table(Box<Access>),
     /// The rows in the slot with this number.
-    Kept(usize),
+    InitPlanRows(usize),
     /// A materialized CTE.
     Cte(CteScan),
     /// A table of the system, with the columns wanted.

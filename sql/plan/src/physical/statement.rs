@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use super::access::Access;
 use super::estimate::Estimate;
-use super::operator::Computed;
+use super::operator::SubplanExpr;
 use super::select::SelectPlan;
-use crate::answer::Column;
 use crate::catalog::Table;
 use crate::error::Error;
 use crate::logical::expression::Expr;
@@ -15,13 +14,14 @@ use crate::logical::statement::{CheckStage, CopyInPlan, InsertRows, Returning, R
 use crate::logical::target::{BoundIndex, Target};
 use crate::parse::Statement;
 use crate::parse::ddl::TriggerEvent;
+use crate::response::Column;
 use crate::types::Type;
 
 /// A planned [`InitPlan`].
-pub type Prerequisite = InitPlan<SelectPlan, Body>;
+pub type PlannedInitPlan = InitPlan<SelectPlan, Body>;
 
 /// A planned [`TimedInitPlan`].
-pub type Calling = TimedInitPlan<SelectPlan, Body>;
+pub type PlannedTimedInitPlan = TimedInitPlan<SelectPlan, Body>;
 
 /// The physical plan of a statement.
 #[derive(Clone, Debug)]
@@ -170,7 +170,7 @@ pub struct Upsert {
     /// Its WHERE, over the same.
     pub filter: Option<Expr>,
     /// If either has a correlated subquery: the plans of the condition and of each column of the new row.
-    pub computed: Vec<Computed>,
+    pub computed: Vec<SubplanExpr>,
 }
 
 /// A condition that new rows must meet.
@@ -179,7 +179,7 @@ pub struct RowCheck {
     /// Over the whole row. NULL counts as false.
     pub condition: Expr,
     /// The plan of a condition with correlated subqueries.
-    pub computed: Option<Computed>,
+    pub computed: Option<SubplanExpr>,
     pub error: Error,
     /// Whether the error's detail may show the row.
     pub shows_row: bool,
@@ -194,7 +194,7 @@ pub struct InsertPlan {
     /// The source of the rows.
     pub source: InsertSource,
     /// Whether the source reads the table that gets its rows.
-    pub reads_itself: bool,
+    pub reads_target: bool,
     /// ON CONFLICT.
     pub upsert: Option<Upsert>,
     /// The conditions for each new row, whether it is inserted or updated.
@@ -226,9 +226,9 @@ pub struct ChangePlan {
     /// With FROM, USING, or subqueries that refer to the row: a query that finds the rows instead. Its columns are the
     /// whole old row, then for UPDATE the whole new one, then the other columns of RETURNING, and last the row's key if
     /// [`Table::needs_row_key`]. The rows are locked when all are found.
-    pub found_by: Option<Box<SelectPlan>>,
+    pub source_query: Option<Box<SelectPlan>>,
     /// The scan that finds which rows to lock, where neither keys nor a query name them, or an index names too many.
-    pub search: Option<Search>,
+    pub candidate_scan: Option<CandidateScan>,
     /// Of `access` and `filter`.
     pub estimate: Estimate,
     /// The conditions for each new row.
@@ -239,7 +239,7 @@ pub struct ChangePlan {
 
 /// A scan for rows to change. It passes over most, so it decodes only what its condition needs.
 #[derive(Clone, Debug)]
-pub struct Search {
+pub struct CandidateScan {
     /// The rows, with the columns of the condition.
     pub access: Access,
     /// The condition over those.

@@ -7,7 +7,7 @@ use super::estimate::elements;
 use crate::cast::Cast;
 use crate::catalog::Catalog;
 use crate::functions::BinaryOp;
-use crate::logical::conditions::is_fixed;
+use crate::logical::conditions::is_row_independent;
 use crate::logical::expression::{Expr, Scope};
 use crate::name_pattern::NamePattern;
 use crate::types::Type;
@@ -55,8 +55,8 @@ impl<'e> SystemLookup<'e> {
             while let Expr::Cast(cast) = operand {
                 operand = is_transparent(&cast.0).then_some(&cast.1)?;
             }
-            let Expr::Column(place) = operand else { return None };
-            let column = *wanted.get(*place)?;
+            let Expr::Column(ordinal) = operand else { return None };
+            let column = *wanted.get(*ordinal)?;
             let key = table.key(column)?;
             values.is_usable().then_some(SystemLookup(Shape::Column(column, key, values)))
         };
@@ -169,7 +169,7 @@ impl Values<'_> {
     fn is_usable(&self) -> bool {
         match self {
             Values::Pattern(Expr::Constant(pattern), parse) => pattern.as_str().and_then(parse).is_some(),
-            _ => self.expressions().iter().all(|value| is_fixed(value)),
+            _ => self.expressions().iter().all(|value| is_row_independent(value)),
         }
     }
 

@@ -24,7 +24,7 @@ pub struct Effects {
     /// It signals other sessions, which cannot be rolled back.
     pub signals: bool,
     /// It draws from sequences.
-    pub draws: bool,
+    pub uses_sequences: bool,
     /// It calls user-defined routines.
     pub calls_routines: bool,
     /// One of them is STABLE, and may read any table.
@@ -68,7 +68,7 @@ impl Effects {
             locks,
             may_wait: binder.may_wait || calls_volatile,
             signals: binder.signals,
-            draws: !binder.sequences.is_empty(),
+            uses_sequences: !binder.sequences.is_empty(),
             calls_routines: runs_code || !called.is_empty(),
             calls_stable: called.contains(&RoutineVolatility::Stable),
             calls_volatile,
@@ -76,7 +76,7 @@ impl Effects {
     }
 
     /// Whether it does nothing but read. Other effects of built-in functions are up to the transaction.
-    pub fn only_reads(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         !self.writes_or_locks() && !self.calls_volatile
     }
 
@@ -97,7 +97,8 @@ impl Effects {
 
     /// Whether it locks rows only to change them, and leaves no trace when it is retried.
     pub fn is_plain_change(&self) -> bool {
-        self.is_single_change && !(self.locks || self.may_wait || self.signals || self.draws || self.calls_stable)
+        self.is_single_change
+            && !(self.locks || self.may_wait || self.signals || self.uses_sequences || self.calls_stable)
     }
 }
 

@@ -14,7 +14,6 @@ use definition::Definition;
 use crate::bind::routine_result::{ResultRule, ResultType};
 use crate::bind::variables::{RoutineScope, Variables};
 use crate::bind::views::pinned::with_oids;
-use crate::board::locked;
 use crate::catalog::definition::qualified_name;
 use crate::catalog::{Address, Catalog, PinnedNames, Routine};
 use crate::context::EvalContext;
@@ -23,6 +22,7 @@ use crate::parse::ddl::{RoutineBody, RoutineKind, is_temporary_schema};
 use crate::parse::qualify::with_schemas;
 use crate::parse::{Parsed, Statement, parse_in};
 use crate::plan::Plan;
+use crate::session_registry::locked;
 use crate::types::{Field, Type};
 use crate::value::Value;
 use crate::virtual_tables::relation_name;
@@ -127,7 +127,7 @@ fn texts(body: &RoutineBody) -> Vec<String> {
 }
 
 /// 0A000 for a statement that the body cannot contain.
-fn admit(routine: &Routine, parsed: &Parsed) -> Result<(), Error> {
+fn check_allowed(routine: &Routine, parsed: &Parsed) -> Result<(), Error> {
     let statement = &*parsed.statement;
     let command = match statement {
         _ if !parsed.positions.as_of().is_empty() => "AS OF SYSTEM TIME",
@@ -145,7 +145,7 @@ fn admit(routine: &Routine, parsed: &Parsed) -> Result<(), Error> {
         Statement::Role(statement) => statement.tag,
         Statement::Database(_) => "managing databases",
         Statement::CreateEpoch => "epoch_create()",
-        _ if statement.is_about_rows() || !is_standard(routine) => return Ok(()),
+        _ if statement.is_query_or_dml() || !is_standard(routine) => return Ok(()),
         _ => {
             let hint = "Write the body as a string constant.";
             return Err(Error::unsupported("a utility statement in an unquoted SQL function body", hint));
@@ -166,7 +166,7 @@ pub fn statements(routine: &Routine, database: &str) -> Result<Vec<BodyStatement
             None => (text.into(), database),
         };
         for parsed in parse_in(&text, Some(database)).map_err(|error| error.within_query(&text, 0))? {
-            admit(routine, &parsed)?;
+            check_allowed(routine, &parsed)?;
             statements.push(BodyStatement { parsed, text: text.clone() });
         }
     }
@@ -195,8 +195,8 @@ pub fn result_type(
     };
     let result = ResultType { ty: ty.clone(), domain: None, field_domains, rule };
     match statements.last() {
-        Some(last) if last.parsed.statement.is_about_rows() => Ok(Some(result)),
-        _ => Err(result.lacks_rows()),
+        Some(last) if last.parsed.statement.is_query_or_dml() => Ok(Some(result)),
+        _ => Err(result.no_rows_error()),
     }
 }
 
@@ -232,7 +232,8 @@ fn bind(
     let (result, count) = (result_type(routine, &result, &statements, catalog)?, statements.len());
     let mut bound = Vec::with_capacity(count);
     for (number, BodyStatement { parsed, text }) in (1..).zip(statements) {
-        if !parsed.statement.is_about_rows() && !matches!(*parsed.statement, Statement::Call(_) | Statement::Explain(_))
+        if !parsed.statement.is_query_or_dml()
+            && !matches!(*parsed.statement, Statement::Call(_) | Statement::Explain(_))
         {
             continue;
         }
@@ -310,7 +311,7 @@ pub fn validate(routine: &mut Routine, catalog: &Arc<Catalog>, context: &dyn Eva
         return Err(Error::unsupported(feature, "Write the schema of each function and relation."));
     }
     routine.body = Definition::new(routine, catalog, context).body_with_fixed_literals()?;
-    routine.names = Definition::new(routine, catalog, context).present_names()?;
+    routine.names = Definition::new(routine, catalog, context).current_names()?;
     let mut used = uses(routine, catalog, context)?;
     used.extend(pinned_relations(routine, catalog));
     let is_temporary = |used: &Address| {

@@ -6,9 +6,9 @@
 use sqlparser::ast::{self, BinaryOperator, FunctionArguments, UnaryOperator};
 
 use super::query::Layout;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::expressions::domains::Declaration;
-use crate::bind::expressions::operators::{all_of, binary_operator, like_operator, unnested};
+use crate::bind::expressions::operators::{all_of, binary_operator, like_operator, strip_parentheses};
 use crate::bind::expressions::records::row_items;
 use crate::bind::name_scope::Clause;
 use crate::bind::writes::triggers::trigger_level;
@@ -29,8 +29,8 @@ const DEPTH_MAX: usize = 64;
 
 /// How tightly a piece of text holds together.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
-pub(crate) enum Rank {
-    Loose,
+pub(crate) enum Precedence {
+    Lowest,
     Or,
     And,
     Operator,
@@ -39,7 +39,7 @@ pub(crate) enum Rank {
     Atom,
 }
 
-pub(crate) type Piece = (String, Rank);
+pub(crate) type PrintedExpr = (String, Precedence);
 
 pub(crate) struct Printer<'a> {
     pub(crate) binder: Binder<'a>,
@@ -56,36 +56,36 @@ impl Binder<'_> {
     pub fn deparse(&self, table: &Table, text: &str, ty: Option<&Type>, pretty: bool) -> Option<String> {
         let is_of_domain = self.catalog.type_definition(table.id).is_some();
         let mut printer =
-            Printer { binder: self.over(table, Clause::Check), pretty, layout: None, is_of_domain, depth: 0 };
+            Printer { binder: self.for_table(table, Clause::Check), pretty, layout: None, is_of_domain, depth: 0 };
         let expr = parse_expression(text).ok()?;
         let piece = match ty {
             Some(ty) if printer.bind(&expr)?.ty == Type::Unknown => printer.converted(&expr, ty),
             _ => printer.piece(&expr),
         };
-        Some(printer.within(piece?, Rank::Loose))
+        Some(printer.parenthesize(piece?, Precedence::Lowest))
     }
 
     /// See [`crate::context::EvalContext::deparse_trigger_condition`].
     pub fn deparse_trigger_condition(&self, table: &Table, text: &str, pretty: bool) -> Option<String> {
-        let mut binder = self.over(table, Clause::TriggerCondition);
+        let mut binder = self.for_table(table, Clause::TriggerCondition);
         binder.level = trigger_level(table);
         let mut printer = Printer { binder, pretty, layout: None, is_of_domain: false, depth: 0 };
         let piece = printer.converted(&parse_expression(text).ok()?, &Type::Bool)?;
-        Some(printer.within(piece, Rank::Loose))
+        Some(printer.parenthesize(piece, Precedence::Lowest))
     }
 }
 
-fn constant(binder: &Binder<'_>, value: &Value, ty: &Type) -> Piece {
+fn constant(binder: &Binder<'_>, value: &Value, ty: &Type) -> PrintedExpr {
     let settings = FormatSettings::default();
     if *ty == Type::Regclass
         && let Some(name) = value.as_str().and_then(|oid| binder.context.relation_name(oid.parse().ok()?))
     {
-        return (format!("'{}'::regclass", name.replace('\'', "''")), Rank::Atom);
+        return (format!("'{}'::regclass", name.replace('\'', "''")), Precedence::Atom);
     }
     if *ty == Type::Regtype
         && let Some(name) = named_type(binder, value)
     {
-        return (format!("'{}'::regtype", name.replace('\'', "''")), Rank::Atom);
+        return (format!("'{}'::regtype", name.replace('\'', "''")), Precedence::Atom);
     }
     // Words are left as they are stored: a default of an earlier release may be 'now', which is read anew each time.
     let is_time = ty.category() == Category::DateTime;
@@ -103,7 +103,7 @@ fn constant(binder: &Binder<'_>, value: &Value, ty: &Type) -> Piece {
         Value::Numeric(_) if text.contains('.') && !text.starts_with('-') && ty.modifier() < 0 => text,
         _ => format!("'{}'::{name}", text.replace('\'', "''")),
     };
-    (text, Rank::Atom)
+    (text, Precedence::Atom)
 }
 
 /// The session's name for the type that a `regtype` literal names.
@@ -133,12 +133,12 @@ pub(crate) fn operand_type(ty: &Type) -> Type {
 }
 
 impl Printer<'_> {
-    pub(crate) fn bind(&mut self, expr: &ast::Expr) -> Option<Typed> {
+    pub(crate) fn bind(&mut self, expr: &ast::Expr) -> Option<TypedExpr> {
         self.binder.expression(expr).ok()
     }
 
     /// `None` unless the operator is user-defined.
-    fn defined_operator(&mut self, left: &ast::Expr, op: &BinaryOperator, right: &ast::Expr) -> Option<Piece> {
+    fn defined_operator(&mut self, left: &ast::Expr, op: &BinaryOperator, right: &ast::Expr) -> Option<PrintedExpr> {
         if !self.binder.catalog.has_routines() {
             return None;
         }
@@ -151,38 +151,45 @@ impl Printer<'_> {
             true => routine.name.clone(),
             false => format!("OPERATOR({}.{})", crate::keywords::quote_ident(&routine.schema.name), routine.name),
         };
-        Some((format!("{} {symbol} {}", self.within(left, Rank::Atom), self.within(right, Rank::Atom)), Rank::Operator))
+        Some((
+            format!(
+                "{} {symbol} {}",
+                self.parenthesize(left, Precedence::Atom),
+                self.parenthesize(right, Precedence::Atom)
+            ),
+            Precedence::Operator,
+        ))
     }
 
     /// As an operand of what needs at least this rank.
-    pub(crate) fn within(&self, (text, rank): Piece, least: Rank) -> String {
-        if rank == Rank::Atom || (self.pretty && rank >= least) { text } else { format!("({text})") }
+    pub(crate) fn parenthesize(&self, (text, precedence): PrintedExpr, least: Precedence) -> String {
+        if precedence == Precedence::Atom || (self.pretty && precedence >= least) { text } else { format!("({text})") }
     }
 
-    pub(crate) fn operand(&mut self, expr: &ast::Expr, least: Rank) -> Option<String> {
-        self.piece(expr).map(|piece| self.within(piece, least))
+    pub(crate) fn operand(&mut self, expr: &ast::Expr, least: Precedence) -> Option<String> {
+        self.piece(expr).map(|piece| self.parenthesize(piece, least))
     }
 
-    fn cast(&self, piece: Piece, ty: &Type) -> Piece {
-        let (text, name) = (self.within(piece, Rank::Atom), type_name(&self.binder, ty));
-        (if self.pretty { format!("{text}::{name}") } else { format!("({text})::{name}") }, Rank::Atom)
+    fn cast(&self, piece: PrintedExpr, ty: &Type) -> PrintedExpr {
+        let (text, name) = (self.parenthesize(piece, Precedence::Atom), type_name(&self.binder, ty));
+        (if self.pretty { format!("{text}::{name}") } else { format!("({text})::{name}") }, Precedence::Atom)
     }
 
     /// With the conversion to `ty` that it gets unasked.
-    pub(crate) fn converted(&mut self, expr: &ast::Expr, ty: &Type) -> Option<Piece> {
+    pub(crate) fn converted(&mut self, expr: &ast::Expr, ty: &Type) -> Option<PrintedExpr> {
         match self.bind(expr)? {
-            Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } if *ty == Type::Unknown => {
+            TypedExpr { expr: Expr::Constant(value), ty: Type::Unknown, .. } if *ty == Type::Unknown => {
                 let quoted = value.as_str().map(|text| format!("'{}'", text.replace('\'', "''")));
-                Some((quoted.unwrap_or_else(|| "NULL".to_owned()), Rank::Atom))
+                Some((quoted.unwrap_or_else(|| "NULL".to_owned()), Precedence::Atom))
             }
-            Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } => {
+            TypedExpr { expr: Expr::Constant(value), ty: Type::Unknown, .. } => {
                 Some(constant(&self.binder, &value, &ty.base()))
             }
             // Operators and functions take the base type of a domain.
-            Typed { declaration: Declaration::Domain(_), .. } if *ty != Type::Unknown => {
+            TypedExpr { declaration: Declaration::Domain(_), .. } if *ty != Type::Unknown => {
                 self.piece(expr).map(|piece| self.cast(piece, &ty.base()))
             }
-            Typed { ty: own, .. }
+            TypedExpr { ty: own, .. }
                 if own.same_base(ty) || (own.is_integer() && ty.is_integer()) || *ty == Type::Unknown =>
             {
                 self.piece(expr)
@@ -198,19 +205,19 @@ impl Printer<'_> {
             true => self.piece(expr).map(|piece| self.cast(piece, &ty.base()))?,
             false => self.converted(expr, ty)?,
         };
-        Some(self.within(piece, Rank::Loose))
+        Some(self.parenthesize(piece, Precedence::Lowest))
     }
 
-    fn array(&mut self, items: &[ast::Expr], ty: &Type) -> Option<Piece> {
+    fn array(&mut self, items: &[ast::Expr], ty: &Type) -> Option<PrintedExpr> {
         let has_subarrays = items.iter().any(|item| self.bind(item).is_some_and(|item| item.ty.element().is_some()));
         let ty = if has_subarrays && ty.element().is_none() { &ty.clone().array() } else { ty };
         let items = items.iter().map(|item| self.unified(item, ty)).collect::<Option<Vec<_>>>()?;
-        Some((format!("ARRAY[{}]", items.join(", ")), Rank::Atom))
+        Some((format!("ARRAY[{}]", items.join(", ")), Precedence::Atom))
     }
 
     /// The items of an array constructor, if none has a type of its own.
     fn literal_items<'e>(&mut self, expr: &'e ast::Expr) -> Option<&'e [ast::Expr]> {
-        let ast::Expr::Array(array) = unnested(expr) else { return None };
+        let ast::Expr::Array(array) = strip_parentheses(expr) else { return None };
         array
             .elem
             .iter()
@@ -219,58 +226,61 @@ impl Printer<'_> {
     }
 
     pub(crate) fn list<'e>(&mut self, items: impl Iterator<Item = (&'e ast::Expr, &'e Type)>) -> Option<String> {
-        let items = items.map(|(item, ty)| self.converted(item, ty).map(|piece| self.within(piece, Rank::Loose)));
+        let items =
+            items.map(|(item, ty)| self.converted(item, ty).map(|piece| self.parenthesize(piece, Precedence::Lowest)));
         Some(items.collect::<Option<Vec<_>>>()?.join(", "))
     }
 
-    pub(crate) fn piece(&mut self, expr: &ast::Expr) -> Option<Piece> {
+    pub(crate) fn piece(&mut self, expr: &ast::Expr) -> Option<PrintedExpr> {
         if self.layout.is_some() {
-            return crate::parse::depth::with_statement_stack(|| self.query_piece(unnested(expr)));
+            return crate::parse::depth::with_statement_stack(|| self.query_piece(strip_parentheses(expr)));
         }
         self.depth += 1;
-        let piece = if self.depth < DEPTH_MAX { self.form(unnested(expr)) } else { None };
+        let piece = if self.depth < DEPTH_MAX { self.expression_node(strip_parentheses(expr)) } else { None };
         self.depth -= 1;
         piece
     }
 
-    pub(crate) fn form(&mut self, expr: &ast::Expr) -> Option<Piece> {
+    pub(crate) fn expression_node(&mut self, expr: &ast::Expr) -> Option<PrintedExpr> {
         use ast::Expr as E;
 
         if let Some(items) = row_items(expr) {
             return Some((
                 format!("ROW({})", self.list(items.iter().zip(std::iter::repeat(&Type::Unknown)))?),
-                Rank::Atom,
+                Precedence::Atom,
             ));
         }
-        let Typed { expr: bound, ty, .. } = self.bind(expr)?;
+        let TypedExpr { expr: bound, ty, .. } = self.bind(expr)?;
         let test = |printer: &mut Self, operand, words| {
-            Some((format!("{} IS {words}", printer.operand(operand, Rank::Atom)?), Rank::Operator))
+            Some((format!("{} IS {words}", printer.operand(operand, Precedence::Atom)?), Precedence::Operator))
         };
         if let E::Cast { expr: operand, data_type, .. } = expr
             && let Some(domain) = self.binder.visible_domain_name(data_type)
         {
-            let text = self.converted(operand, &ty).map(|piece| self.within(piece, Rank::Atom))?;
+            let text = self.converted(operand, &ty).map(|piece| self.parenthesize(piece, Precedence::Atom))?;
             return Some((
                 if self.pretty { format!("{text}::{domain}") } else { format!("({text})::{domain}") },
-                Rank::Atom,
+                Precedence::Atom,
             ));
         }
         let is_of_trigger = self.binder.level.scope.clause == Clause::TriggerCondition;
         Some(match (expr, &bound) {
             (E::CompoundIdentifier(parts), Expr::Column(_)) if is_of_trigger => {
-                (Vec::from_iter(parts.iter().map(|part| quote_ident(&fold(part)))).join("."), Rank::Atom)
+                (Vec::from_iter(parts.iter().map(|part| quote_ident(&fold(part)))).join("."), Precedence::Atom)
             }
             (E::QualifiedWildcard(name, _), _) if is_of_trigger => {
-                (format!("{}.*", fold(name.0.last()?.as_ident()?)), Rank::Atom)
+                (format!("{}.*", fold(name.0.last()?.as_ident()?)), Precedence::Atom)
             }
-            (E::Identifier(name), _) if is_of_trigger && ty.is_record() => (format!("{}.*", fold(name)), Rank::Atom),
+            (E::Identifier(name), _) if is_of_trigger && ty.is_record() => {
+                (format!("{}.*", fold(name)), Precedence::Atom)
+            }
             (E::IsDistinctFrom(left, right), _) if is_of_trigger => self.distinct(left, right)?,
             (E::IsNotDistinctFrom(left, right), _) if is_of_trigger => {
                 let piece = self.distinct(left, right)?;
-                (format!("NOT {}", self.within(piece, Rank::Operator)), Rank::And)
+                (format!("NOT {}", self.parenthesize(piece, Precedence::Operator)), Precedence::And)
             }
-            (E::Identifier(_), Expr::Column(_)) if self.is_of_domain => ("VALUE".to_owned(), Rank::Atom),
-            (E::Identifier(name), Expr::Column(_)) => (quote_ident(&fold(name)), Rank::Atom),
+            (E::Identifier(_), Expr::Column(_)) if self.is_of_domain => ("VALUE".to_owned(), Precedence::Atom),
+            (E::Identifier(name), Expr::Column(_)) => (quote_ident(&fold(name)), Precedence::Atom),
             (E::Value(_) | E::Interval(_) | E::UnaryOp { .. }, Expr::Constant(value)) => {
                 constant(&self.binder, value, if ty == Type::Unknown { &Type::Text } else { &ty })
             }
@@ -279,8 +289,8 @@ impl Printer<'_> {
             }
             (E::TypedString(typed), _) => self.converted(&E::Value(typed.value.clone()), &ty)?,
             (E::Interval(interval), _) => self.converted(&interval.value, &ty)?,
-            (E::Cast { expr: operand, .. }, _) if matches!(unnested(operand), E::Array(array) if array.elem.is_empty()) => {
-                (format!("ARRAY[]::{}", self.binder.visible_type_name(&ty)), Rank::Atom)
+            (E::Cast { expr: operand, .. }, _) if matches!(strip_parentheses(operand), E::Array(array) if array.elem.is_empty()) => {
+                (format!("ARRAY[]::{}", self.binder.visible_type_name(&ty)), Precedence::Atom)
             }
             // A cast of the whole array would convert from text, which is not immutable for every type.
             (E::Cast { expr: operand, .. }, _) if ty.modifier() < 0 && self.literal_items(operand).is_some() => {
@@ -291,17 +301,17 @@ impl Printer<'_> {
                 }
             }
             (E::Cast { expr: operand, .. }, _) => match self.bind(operand)? {
-                Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. } => constant(&self.binder, &value, &ty),
+                TypedExpr { expr: Expr::Constant(value), ty: Type::Unknown, .. } => constant(&self.binder, &value, &ty),
                 own if own.ty == ty && !matches!(own.declaration, Declaration::Domain(_)) => self.piece(operand)?,
                 _ => self.piece(operand).map(|piece| self.cast(piece, &ty))?,
             },
             (E::BinaryOp { left, op: op @ (BinaryOperator::And | BinaryOperator::Or), right }, _) => {
-                let rank = if *op == BinaryOperator::And { Rank::And } else { Rank::Or };
-                let first = match unnested(left) {
+                let precedence = if *op == BinaryOperator::And { Precedence::And } else { Precedence::Or };
+                let first = match strip_parentheses(left) {
                     E::BinaryOp { op: before, .. } if before == op => self.piece(left)?.0,
-                    _ => self.condition(left, rank)?,
+                    _ => self.condition(left, precedence)?,
                 };
-                (format!("{first} {op} {}", self.condition(right, rank)?), rank)
+                (format!("{first} {op} {}", self.condition(right, precedence)?), precedence)
             }
             (E::BinaryOp { left, op, right }, _) => match self.defined_operator(left, op, right) {
                 Some(piece) => piece,
@@ -317,10 +327,17 @@ impl Printer<'_> {
             (E::Between { expr, negated: false, low, high }, _) => {
                 let (low, high) =
                     (self.binary(expr, BinaryOp::GreaterEqual, low)?, self.binary(expr, BinaryOp::LessEqual, high)?);
-                (format!("{} AND {}", self.within(low, Rank::And), self.within(high, Rank::And)), Rank::And)
+                (
+                    format!(
+                        "{} AND {}",
+                        self.parenthesize(low, Precedence::And),
+                        self.parenthesize(high, Precedence::And)
+                    ),
+                    Precedence::And,
+                )
             }
             (E::In { expr, target: ast::InTarget::List(list), negated, .. }, _) if row_items(expr).is_none() => {
-                self.among(expr, list, *negated)?
+                self.in_list(expr, list, *negated)?
             }
             (E::AnyOp { left, right, .. } | E::AllOp { left, right, .. }, Expr::Quantified(any)) => {
                 self.quantified(left, &any.op, any.all, right)?
@@ -330,20 +347,24 @@ impl Printer<'_> {
             }
             (E::Array(array), _) => self.array(&array.elem, ty.element()?)?,
             (E::UnaryOp { op: UnaryOperator::Not, expr }, _) => {
-                (format!("NOT {}", self.condition(expr, Rank::Operator)?), Rank::And)
+                (format!("NOT {}", self.condition(expr, Precedence::Operator)?), Precedence::And)
             }
-            (E::UnaryOp { op, expr }, _) => (format!("{op} {}", self.operand(expr, Rank::Atom)?), Rank::Operator),
+            (E::UnaryOp { op, expr }, _) => {
+                (format!("{op} {}", self.operand(expr, Precedence::Atom)?), Precedence::Operator)
+            }
             (E::IsNull(operand), _) => test(self, operand, "NULL")?,
             (E::IsNotNull(operand), _) => test(self, operand, "NOT NULL")?,
-            (E::IsTrue(operand), _) => (self.condition(operand, Rank::Atom)? + " IS TRUE", Rank::Operator),
-            (E::IsFalse(operand), _) => (self.condition(operand, Rank::Atom)? + " IS FALSE", Rank::Operator),
-            (E::Function(call), _) => (self.call(call, &bound, &ty)?, Rank::Atom),
+            (E::IsTrue(operand), _) => (self.condition(operand, Precedence::Atom)? + " IS TRUE", Precedence::Operator),
+            (E::IsFalse(operand), _) => {
+                (self.condition(operand, Precedence::Atom)? + " IS FALSE", Precedence::Operator)
+            }
+            (E::Function(call), _) => (self.call(call, &bound, &ty)?, Precedence::Atom),
             _ if self.layout.is_some() => return None,
-            _ => self.as_in_query(expr).unwrap_or_else(|| (expr.to_string(), Rank::Loose)),
+            _ => self.as_in_query(expr).unwrap_or_else(|| (expr.to_string(), Precedence::Lowest)),
         })
     }
 
-    pub(crate) fn binary(&mut self, left: &ast::Expr, op: BinaryOp, right: &ast::Expr) -> Option<Piece> {
+    pub(crate) fn binary(&mut self, left: &ast::Expr, op: BinaryOp, right: &ast::Expr) -> Option<PrintedExpr> {
         let function = resolve_binary(op, &self.bind(left)?.ty, &self.bind(right)?.ty).ok()?;
         let mut side = |side: &ast::Expr, ty: &Type| {
             let own = self.bind(side)?.ty;
@@ -359,26 +380,31 @@ impl Printer<'_> {
             }
         };
         let (left, right) = (side(left, &function.left)?, side(right, &function.right)?);
-        let (rank, on_left, on_right) = match op {
-            BinaryOp::Add | BinaryOp::Subtract => (Rank::Sum, Rank::Sum, Rank::Product),
-            BinaryOp::Multiply | BinaryOp::Divide | BinaryOp::Modulo => (Rank::Product, Rank::Product, Rank::Atom),
-            _ => (Rank::Operator, Rank::Atom, Rank::Atom),
+        let (precedence, on_left, on_right) = match op {
+            BinaryOp::Add | BinaryOp::Subtract => (Precedence::Sum, Precedence::Sum, Precedence::Product),
+            BinaryOp::Multiply | BinaryOp::Divide | BinaryOp::Modulo => {
+                (Precedence::Product, Precedence::Product, Precedence::Atom)
+            }
+            _ => (Precedence::Operator, Precedence::Atom, Precedence::Atom),
         };
         let symbol = self.operator_symbol(&function);
-        Some((format!("{} {symbol} {}", self.within(left, on_left), self.within(right, on_right)), rank))
+        Some((
+            format!("{} {symbol} {}", self.parenthesize(left, on_left), self.parenthesize(right, on_right)),
+            precedence,
+        ))
     }
 
     /// `left op ANY (array)` or `left op ALL (array)`.
-    fn quantified(&mut self, left: &ast::Expr, op: &BinaryFn, is_all: bool, array: &ast::Expr) -> Option<Piece> {
+    fn quantified(&mut self, left: &ast::Expr, op: &BinaryFn, is_all: bool, array: &ast::Expr) -> Option<PrintedExpr> {
         let left = if op.left.is_record() { self.piece(left)? } else { self.converted(left, &operand_type(&op.left))? };
         let array = match self.bind(array)?.ty {
             Type::Unknown => self.converted(array, &operand_type(&op.right).array())?,
             _ => self.piece(array)?,
         };
-        let (left, array) = (self.within(left, Rank::Atom), self.within(array, Rank::Loose));
+        let (left, array) = (self.parenthesize(left, Precedence::Atom), self.parenthesize(array, Precedence::Lowest));
         Some((
             format!("{left} {} {} ({array})", self.operator_symbol(op), if is_all { "ALL" } else { "ANY" }),
-            Rank::Loose,
+            Precedence::Lowest,
         ))
     }
 
@@ -407,7 +433,7 @@ impl Printer<'_> {
     }
 
     /// IS DISTINCT FROM. PostgreSQL compares two row constructors field by field.
-    fn distinct(&mut self, left: &ast::Expr, right: &ast::Expr) -> Option<Piece> {
+    fn distinct(&mut self, left: &ast::Expr, right: &ast::Expr) -> Option<PrintedExpr> {
         let is_plain = |items: &[ast::Expr]| !items.iter().any(|it| matches!(it, ast::Expr::QualifiedWildcard(..)));
         if let (Some(left), Some(right)) = (row_items(left), row_items(right))
             && left.len() > 1
@@ -417,8 +443,8 @@ impl Printer<'_> {
             let pairs = left
                 .iter()
                 .zip(right.iter())
-                .map(|(left, right)| self.distinct(left, right).map(|piece| self.within(piece, Rank::Or)));
-            return Some((pairs.collect::<Option<Vec<_>>>()?.join(" OR "), Rank::Or));
+                .map(|(left, right)| self.distinct(left, right).map(|piece| self.parenthesize(piece, Precedence::Or)));
+            return Some((pairs.collect::<Option<Vec<_>>>()?.join(" OR "), Precedence::Or));
         }
         let (left_type, right_type) = (self.bind(left)?.ty, self.bind(right)?.ty);
         let (left, right) = if left_type.is_record() || right_type.is_record() {
@@ -427,11 +453,11 @@ impl Printer<'_> {
             let equal = resolve_binary(BinaryOp::Equal, &left_type, &right_type).ok()?;
             (self.converted(left, &operand_type(&equal.left))?, self.converted(right, &operand_type(&equal.right))?)
         };
-        let (left, right) = (self.within(left, Rank::Atom), self.within(right, Rank::Atom));
-        Some((format!("{left} IS DISTINCT FROM {right}"), Rank::Operator))
+        let (left, right) = (self.parenthesize(left, Precedence::Atom), self.parenthesize(right, Precedence::Atom));
+        Some((format!("{left} IS DISTINCT FROM {right}"), Precedence::Operator))
     }
 
-    fn among(&mut self, operand: &ast::Expr, list: &[ast::Expr], negated: bool) -> Option<Piece> {
+    fn in_list(&mut self, operand: &ast::Expr, list: &[ast::Expr], negated: bool) -> Option<PrintedExpr> {
         if let [one] = list {
             return self.binary(operand, if negated { BinaryOp::NotEqual } else { BinaryOp::Equal }, one);
         }
@@ -446,7 +472,10 @@ impl Printer<'_> {
         let operand = self.converted(operand, &compared)?;
         let (symbol, quantifier) = if negated { ("<>", "ALL") } else { ("=", "ANY") };
         let symbol = self.operator_name(symbol, Extension::of_type(&compared));
-        Some((format!("{} {symbol} {quantifier} ({})", self.within(operand, Rank::Atom), array.0), Rank::Loose))
+        Some((
+            format!("{} {symbol} {quantifier} ({})", self.parenthesize(operand, Precedence::Atom), array.0),
+            Precedence::Lowest,
+        ))
     }
 
     /// Whether a call with the name of an SQL/JSON function means a user-defined one.

@@ -15,11 +15,11 @@ mod text;
 
 use std::sync::Arc;
 
-use crate::answer::Column;
 use crate::context::EvalContext;
 use crate::parse::{ExplainFormat, ExplainOptions};
 use crate::physical::measurements::Measurements;
 use crate::plan::{Explanation, Plan};
+use crate::response::Column;
 use crate::types::Type;
 
 /// The result columns of EXPLAIN.
@@ -42,6 +42,6 @@ impl Explanation {
 }
 
 /// Runs a recursive step with enough stack: trees are as deep as their queries.
-fn deeper<T>(step: impl FnOnce() -> T) -> T {
+fn grow_stack<T>(step: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(256 << 10, 2 << 20, step)
 }

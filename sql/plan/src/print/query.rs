@@ -13,9 +13,9 @@ mod statements;
 use names::LevelNames;
 use sqlparser::ast::{self, SelectItem, SetExpr};
 
-use super::definitions::{Printer, Rank};
+use super::definitions::{Precedence, Printer};
 use crate::bind::binder::Binder;
-use crate::bind::expressions::operators::unnested;
+use crate::bind::expressions::operators::strip_parentheses;
 use crate::bind::expressions::records::is_all_fields;
 use crate::bind::level::{Level, Star};
 use crate::bind::name_scope::Clause;
@@ -56,7 +56,7 @@ pub(crate) struct Layout {
 
 /// The requirements on the result columns of a query.
 #[derive(Clone, Copy, Default)]
-struct Results<'r> {
+struct ResultColumns<'r> {
     /// The names that they must have, if not their own.
     names: &'r [String],
     /// The types that a set operation gives to their literals.
@@ -79,18 +79,18 @@ impl Binder<'_> {
     pub fn print_view(mut self, table: &Table, pretty: bool, width: Option<usize>) -> Option<String> {
         let view = table.view.as_ref()?;
         let query = stored_query(&view.query, &view.names).ok()?;
-        (self.views.pinned, self.views.only_describes) = (Some(view.names.clone()), true);
+        (self.views.pinned, self.views.is_describe_only) = (Some(view.names.clone()), true);
         let layout = Layout { width, levels: vec![LevelNames::default()], ..Layout::default() };
         let mut printer = Printer { binder: self, pretty, layout: Some(layout), is_of_domain: false, depth: 0 };
         let names = Vec::from_iter(table.columns.iter().map(|column| column.name.clone()));
-        let text = printer.query(&query, Results { names: &names, types: &[], are_names_visible: true })?;
+        let text = printer.query(&query, ResultColumns { names: &names, types: &[], are_names_visible: true })?;
         Some(with_line_breaks(&text) + ";")
     }
 
     /// See [`crate::context::EvalContext::policy_definition`].
     pub fn print_policy(mut self, table: &Table, condition: &PolicyCondition) -> Option<String> {
         let parsed = parse_condition(condition).ok()?;
-        (self.views.pinned, self.views.only_describes) = (Some(condition.names.clone().into()), true);
+        (self.views.pinned, self.views.is_describe_only) = (Some(condition.names.clone().into()), true);
         self.level = Level::of_policy(table, &condition.table);
         let layout = Layout {
             width: Some(0),
@@ -99,7 +99,7 @@ impl Binder<'_> {
             ..Layout::default()
         };
         let mut printer = Printer { binder: self, pretty: false, layout: Some(layout), is_of_domain: false, depth: 0 };
-        printer.condition(&parsed, Rank::Loose).map(|text| with_line_breaks(&text))
+        printer.condition(&parsed, Precedence::Lowest).map(|text| with_line_breaks(&text))
     }
 }
 
@@ -130,13 +130,13 @@ fn quoted_list<'n>(names: impl IntoIterator<Item = &'n String>) -> String {
 
 impl Printer<'_> {
     /// Prints a part of a table's expression whose form only the printer of queries knows.
-    pub(crate) fn as_in_query(&mut self, expr: &ast::Expr) -> Option<(String, Rank)> {
+    pub(crate) fn as_in_query(&mut self, expr: &ast::Expr) -> Option<(String, Precedence)> {
         let [relation] = &self.binder.level.relations[..] else { return None };
         let levels = vec![LevelNames::of_table(self.binder.catalog.table_by_id(relation.table)?)];
         self.layout = Some(Layout { width: Some(0), levels, is_of_policy: true, ..Layout::default() });
         let piece = self.piece(expr);
         self.layout = None;
-        piece.map(|(text, rank)| (with_line_breaks(&text), rank))
+        piece.map(|(text, precedence)| (with_line_breaks(&text), precedence))
     }
 
     fn layout(&mut self) -> &mut Layout {
@@ -168,22 +168,22 @@ impl Printer<'_> {
     fn subquery(&mut self, query: &ast::Query, are_names_visible: bool) -> Option<String> {
         self.binder.outer.push(std::mem::replace(&mut self.binder.level, Level::new(None, Clause::From)));
         self.layout().levels.push(LevelNames::default());
-        let text = self.query(query, Results { are_names_visible, ..Results::default() });
+        let text = self.query(query, ResultColumns { are_names_visible, ..ResultColumns::default() });
         self.layout().levels.pop();
         self.binder.level = self.binder.outer.pop()?;
         Some(format!("({})", text?))
     }
 
-    fn query(&mut self, query: &ast::Query, results: Results<'_>) -> Option<String> {
-        let around = (self.layout().indent, self.layout().ctes.len(), self.binder.with.len());
+    fn query(&mut self, query: &ast::Query, results: ResultColumns<'_>) -> Option<String> {
+        let around = (self.layout().indent, self.layout().ctes.len(), self.binder.visible_ctes.len());
         let text = stacker::maybe_grow(256 << 10, 2 << 20, || self.query_clauses(query, results));
         self.layout().indent = around.0;
         self.layout().ctes.truncate(around.1);
-        self.binder.with.truncate(around.2);
+        self.binder.visible_ctes.truncate(around.2);
         text
     }
 
-    fn query_clauses(&mut self, query: &ast::Query, results: Results<'_>) -> Option<String> {
+    fn query_clauses(&mut self, query: &ast::Query, results: ResultColumns<'_>) -> Option<String> {
         let mut text =
             query.with.as_ref().map_or(Some(String::new()), |with| self.with_before(with, Some(&query.body)))?;
         if is_modifying(query) {
@@ -204,7 +204,7 @@ impl Printer<'_> {
             }
             body => {
                 let types = Vec::from_iter(self.binder.arm(body).ok()?.columns.iter().map(|it| it.ty.clone()));
-                text += &self.set_term(body, Results { types: &types, ..results })?;
+                text += &self.set_term(body, ResultColumns { types: &types, ..results })?;
                 None
             }
         };
@@ -229,7 +229,7 @@ impl Printer<'_> {
 
     /// As in PostgreSQL, the relations of the main query have the first choice of names.
     fn with_before(&mut self, with: &ast::With, body: Option<&SetExpr>) -> Option<String> {
-        let around = (self.layout().ctes.len(), self.binder.with.len());
+        let around = (self.layout().ctes.len(), self.binder.visible_ctes.len());
         *self.layout().levels.last_mut()? = LevelNames::default();
         if let Some(SetExpr::Select(select)) = body.map(without_parentheses) {
             self.bind_with(with)?;
@@ -238,7 +238,7 @@ impl Printer<'_> {
             self.binder.bind_from(&select.from).ok()?;
             self.name_relations(&select.from)?;
             self.layout().ctes.truncate(around.0);
-            self.binder.with.truncate(around.1);
+            self.binder.visible_ctes.truncate(around.1);
         }
         self.binder.level = Level::new(None, Clause::From);
         self.binder.outer.push(Level::new(None, Clause::From));
@@ -256,11 +256,12 @@ impl Printer<'_> {
     }
 
     fn with_clause(&mut self, with: &ast::With) -> Option<String> {
-        let visible = self.binder.with.len();
+        let visible = self.binder.visible_ctes.len();
         self.bind_with(with)?;
         let names = Vec::from_iter(with.cte_tables.iter().map(|cte| fold(&cte.alias.name)));
         // Without RECURSIVE, each CTE sees only the earlier ones.
-        let mut later = self.binder.with.split_off(if with.recursive { self.binder.with.len() } else { visible });
+        let mut later =
+            self.binder.visible_ctes.split_off(if with.recursive { self.binder.visible_ctes.len() } else { visible });
         if with.recursive {
             self.layout().ctes.extend(names.clone());
         }
@@ -275,15 +276,16 @@ impl Printer<'_> {
             let columns = Vec::from_iter(cte.alias.columns.iter().map(|column| fold(&column.name)));
             let columns = if columns.is_empty() { String::new() } else { format!("({})", quoted_list(&columns)) };
             let how = cte.materialized.as_ref().map_or_else(String::new, |how| format!("{how} "));
-            let query = self.query(&cte.query, Results { are_names_visible: true, ..Results::default() })?;
+            let query =
+                self.query(&cte.query, ResultColumns { are_names_visible: true, ..ResultColumns::default() })?;
             let line = self.line("", 0, 0, 0);
             if let Some(outside) = outside {
-                self.binder.with = outside;
+                self.binder.visible_ctes = outside;
             }
             let clauses = clauses.map(|clauses| clauses.to_string()).unwrap_or_default();
             parts.push(format!("{}{columns} AS {how}({line}{query}{line}){clauses}", quote_ident(&name)));
             if !with.recursive {
-                self.binder.with.push(later.remove(0));
+                self.binder.visible_ctes.push(later.remove(0));
                 self.layout().ctes.push(name);
             }
         }
@@ -291,7 +293,7 @@ impl Printer<'_> {
         Some(format!(" {keyword} {}{}", parts.join(", "), self.line("", -STEP, 0, 0)))
     }
 
-    fn set_term(&mut self, term: &SetExpr, results: Results<'_>) -> Option<String> {
+    fn set_term(&mut self, term: &SetExpr, results: ResultColumns<'_>) -> Option<String> {
         let (left, op, set_quantifier, right) = match without_parentheses(term) {
             SetExpr::SetOperation { left, op, set_quantifier, right } => (left, op, set_quantifier, right),
             SetExpr::Query(inner) => return Some(format!("({})", self.query(inner, results)?)),
@@ -301,12 +303,14 @@ impl Printer<'_> {
             SetExpr::SetOperation { op, set_quantifier, .. } => Some((*op, *set_quantifier == ast::SetQuantifier::All)),
             _ => None,
         };
-        let side = |printer: &mut Self, side: &SetExpr, results: Results<'_>| {
+        let side = |printer: &mut Self, side: &SetExpr, results: ResultColumns<'_>| {
             let mut types = results.types.to_vec();
             if kind(side).is_some() {
                 types = printer.binder.arm(side).ok()?.columns.iter().map(|column| column.ty.clone()).collect();
             }
-            stacker::maybe_grow(256 << 10, 2 << 20, || printer.set_term(side, Results { types: &types, ..results }))
+            stacker::maybe_grow(256 << 10, 2 << 20, || {
+                printer.set_term(side, ResultColumns { types: &types, ..results })
+            })
         };
         let mut text = String::new();
         if kind(left).is_some() && kind(left) != kind(term) {
@@ -316,7 +320,7 @@ impl Printer<'_> {
             text += &(side(self, left, results)? + &self.line("", 0, 0, 0));
         }
         text += &format!("{op} {}", if *set_quantifier == ast::SetQuantifier::All { "ALL " } else { "" });
-        let results = Results { are_names_visible: false, ..results };
+        let results = ResultColumns { are_names_visible: false, ..results };
         if kind(right).is_none() {
             return Some(text + &self.line("", 0, 0, 0) + &side(self, right, results)?);
         }
@@ -324,7 +328,7 @@ impl Printer<'_> {
         Some(text + &self.line(")", -STEP, 0, 0))
     }
 
-    fn values(&mut self, values: &ast::Values, results: Results<'_>) -> Option<String> {
+    fn values(&mut self, values: &ast::Values, results: ResultColumns<'_>) -> Option<String> {
         self.binder.level = Level::new(None, Clause::Values);
         *self.layout().levels.last_mut()? = LevelNames::default();
         self.layout().indent += STEP;
@@ -347,7 +351,7 @@ impl Printer<'_> {
         Some(format!("{text}{}({}) \"*VALUES*\"", self.clause(" FROM ", 2), list.trim_start()))
     }
 
-    fn select(&mut self, select: &ast::Select, results: Results<'_>, text: &mut String) -> Option<Vec<Item>> {
+    fn select(&mut self, select: &ast::Select, results: ResultColumns<'_>, text: &mut String) -> Option<Vec<Item>> {
         self.binder.level = Level::new(None, Clause::From);
         self.binder.bind_from(&select.from).ok()?;
         self.binder.define_windows(&select.named_window).ok()?;
@@ -379,7 +383,7 @@ impl Printer<'_> {
         }
         self.append_from(&select.from, text)?;
         if let Some(condition) = &select.selection {
-            *text += &(self.clause(" WHERE ", 1) + &self.condition(condition, Rank::Loose)?);
+            *text += &(self.clause(" WHERE ", 1) + &self.condition(condition, Precedence::Lowest)?);
         }
         if let ast::GroupByExpr::Expressions(keys, _) = &select.group_by
             && !keys.is_empty()
@@ -387,7 +391,7 @@ impl Printer<'_> {
             *text += &(self.clause(" GROUP BY ", 1) + &self.keys(keys, &items, true)?);
         }
         if let Some(condition) = &select.having {
-            *text += &(self.clause(" HAVING ", 0) + &self.condition(condition, Rank::Loose)?);
+            *text += &(self.clause(" HAVING ", 0) + &self.condition(condition, Precedence::Lowest)?);
         }
         for (at, ast::NamedWindowDefinition(name, window)) in select.named_window.iter().enumerate() {
             let separator = if at == 0 { self.clause(" WINDOW ", 1) } else { ", ".to_owned() };
@@ -477,7 +481,7 @@ impl Printer<'_> {
         if let Some(item) = item {
             return Some(item.key.clone());
         }
-        let text = self.operand(key, Rank::Loose)?;
+        let text = self.operand(key, Precedence::Lowest)?;
         Some(self.key_text(key, text))
     }
 
@@ -487,7 +491,7 @@ impl Printer<'_> {
 
     /// Keeps the text of a key from being read as the number of a column.
     fn key_text(&mut self, key: &ast::Expr, text: String) -> String {
-        match unnested(key) {
+        match strip_parentheses(key) {
             _ if text.parse::<i32>().is_ok() => format!("{text}::integer"),
             _ if text.parse::<f64>().is_ok() => format!("{text}::numeric"),
             ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) | ast::Expr::Value(_) => text,

@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use super::{Definition, Sources, system_table};
-use crate::board::{Lock, LockTarget};
+use super::{Definition, TableContext, system_table};
 use crate::error::Error;
-use crate::statistics::{Shown, State, TableUse};
+use crate::session_registry::{Lock, LockTarget};
+use crate::statistics::{SessionActivity, State, TableCounters};
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&ACTIVITY, &LOCKS, &STATEMENTS, &USER_TABLES, &ALL_TABLES];
@@ -24,7 +24,7 @@ pub(super) fn milliseconds(time: Duration) -> f64 {
     time.as_secs_f64() * 1000.0
 }
 
-impl Sources<'_> {
+impl TableContext<'_> {
     pub(super) fn may_see(&self, user: &str) -> bool {
         let inherited = &self.rights.inherited;
         self.rights.is_superuser
@@ -33,13 +33,13 @@ impl Sources<'_> {
     }
 
     pub(super) fn user_oid(&self, user: &str) -> Value {
-        Value::Oid(self.rights.shown(Some(user)).0)
+        Value::Oid(self.rights.displayed_owner(Some(user)).0)
     }
 
     /// Each with the kind of lock that it waits for.
-    fn sessions(&self) -> Result<Vec<(Shown, Option<&'static str>)>, Error> {
-        let (sessions, locks) = (self.others.sessions()?, self.others.locks()?);
-        let awaited = |session: &Shown| {
+    fn sessions(&self) -> Result<Vec<(SessionActivity, Option<&'static str>)>, Error> {
+        let (sessions, locks) = (self.gateways.sessions()?, self.gateways.locks()?);
+        let awaited = |session: &SessionActivity| {
             locks.iter().find(|lock| !lock.is_granted && lock.process_id == session.process_id).map(kind)
         };
         Ok(sessions.iter().map(|session| (session.clone(), awaited(session))).collect())
@@ -64,7 +64,7 @@ system_table! {
         "state_change" "timestamptz" = Value::TimestampTz(session.state.1);
         "wait_event_type" "text" = if session.state.0 == State::Active { awaited.map(|_| "Lock") } else { Some("Client") };
         "wait_event" "text" = if session.state.0 == State::Active { awaited } else { Some("ClientRead") };
-        "state" "text" = session.state.0.words();
+        "state" "text" = session.state.0.as_str();
         "backend_xid" "int8" = Value::Null;
         "backend_xmin" "int8" = Value::Null;
         "query_id" "int8" = Value::Null;
@@ -72,7 +72,7 @@ system_table! {
         "backend_type" "text" = "client backend";
         "memory_bytes" "int8" = count(session.memory);
         "temp_bytes" "int8" = count(session.spilled);
-        "cpu_time" "float8" = milliseconds(session.processor);
+        "cpu_time" "float8" = milliseconds(session.cpu_time);
     }
 }
 
@@ -91,7 +91,7 @@ fn advisory(lock: &Lock) -> Option<(u32, u32, i16)> {
 }
 
 system_table! {
-    LOCKS = "pg_catalog"."pg_locks"(12073), |sources| sources.others.locks()?, |lock| {
+    LOCKS = "pg_catalog"."pg_locks"(12073), |sources| sources.gateways.locks()?, |lock| {
         "locktype" "text" = kind(&lock);
         "database" "oid" = (kind(&lock) != "transactionid").then(|| Value::Oid(sources.context.database_oid()));
         "relation" "oid" = if let LockTarget::Relation(oid, _) = lock.target { Value::Oid(oid) } else { Value::Null };
@@ -117,7 +117,7 @@ system_table! {
 }
 
 system_table! {
-    STATEMENTS = "pg_catalog"."pg_stat_statements"(19997), |sources| sources.others.statements()?, |sums| {
+    STATEMENTS = "pg_catalog"."pg_stat_statements"(19997), |sources| sources.gateways.statements()?, |sums| {
         "userid" "oid" = sources.user_oid(&sums.user);
         "dbid" "oid" = Value::Oid(sources.context.database_oid());
         "toplevel" "bool" = true;
@@ -125,12 +125,12 @@ system_table! {
         "query" "text" = if sources.may_see(&sums.user) { sums.text.as_str() } else { HIDDEN };
         "calls" "int8" = count(sums.calls);
         "total_exec_time" "float8" = milliseconds(sums.time);
-        "max_exec_time" "float8" = milliseconds(sums.longest);
+        "max_exec_time" "float8" = milliseconds(sums.max_time);
         "mean_exec_time" "float8" = milliseconds(sums.time) / sums.calls.max(1) as f64;
         "rows" "int8" = count(sums.rows);
         "temp_blks_written" "int8" = count(sums.spilled.div_ceil(BLOCK_BYTES));
         "failures" "int8" = count(sums.failures);
-        "total_cpu_time" "float8" = milliseconds(sums.processor);
+        "total_cpu_time" "float8" = milliseconds(sums.cpu_time);
         "min_exec_time" "float8" = Value::Null;
         "stddev_exec_time" "float8" = Value::Null;
         "plans" "int8" = Value::Null;
@@ -159,10 +159,11 @@ system_table! {
 }
 
 /// A table's id, name and use, and this gateway's estimates for it.
-type Used<'a> = (u32, &'a str, TableUse, Option<std::sync::Arc<crate::table_statistics::TableStatistics>>);
+type TableUsageRow<'a> =
+    (u32, &'a str, TableCounters, Option<std::sync::Arc<crate::table_statistics::TableStatistics>>);
 
-fn used<'a>(sources: &Sources<'a>) -> Result<Vec<Used<'a>>, Error> {
-    let used = sources.others.tables()?;
+fn table_usage<'a>(sources: &TableContext<'a>) -> Result<Vec<TableUsageRow<'a>>, Error> {
+    let used = sources.gateways.tables()?;
     let row = |table: &'a std::sync::Arc<crate::catalog::Table>| {
         let estimates = sources.context.displayed_statistics(table);
         (table.id, table.name.as_str(), used.get(&table.id).copied().unwrap_or_default(), estimates)
@@ -172,13 +173,13 @@ fn used<'a>(sources: &Sources<'a>) -> Result<Vec<Used<'a>>, Error> {
 
 system_table! {
     USER_TABLES = "pg_catalog"."pg_stat_user_tables"(12161, PerObject(1)),
-    |sources| used(sources)?, |(oid, name, used, stats)| {
+    |sources| table_usage(sources)?, |(oid, name, used, stats)| {
         "relid" "oid" by Oid = Value::Oid(oid);
         "schemaname" "name" by SchemaName = sources.catalog.relation_schema(oid).map(|schema| &*schema.name);
         "relname" "name" by Name = name;
         "seq_scan" "int8" = count(used.scans);
         "seq_tup_read" "int8" = Value::Null;
-        "idx_scan" "int8" = count(used.look_ups);
+        "idx_scan" "int8" = count(used.lookups);
         "idx_tup_fetch" "int8" = Value::Null;
         "n_tup_ins" "int8" = count(used.inserted);
         "n_tup_upd" "int8" = count(used.updated);

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use super::{Definition, Sources, system_table};
+use super::{Definition, TableContext, system_table};
 use crate::cast::{CastContext, resolve_cast};
 use crate::catalog::{Extension, oids};
 use crate::functions::support_function;
@@ -42,7 +42,7 @@ fn cast(from: &Type, to: &Type) -> Option<Cast> {
     is_listed.then(|| Cast { from: from.clone(), to: to.clone(), context, is_binary: found.is_identity() })
 }
 
-fn casts<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (u32, &'static Cast)> + 'a {
+fn casts<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (u32, &'static Cast)> + 'a {
     static ALL: LazyLock<Vec<Cast>> = LazyLock::new(|| {
         let types = Type::built_in().filter(|ty| !matches!(ty.category(), Category::Pseudo | Category::Unknown));
         let types = Vec::from_iter(types.map(|ty| ty.base()));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Definition, Sources, system_table, types};
+use super::{Definition, TableContext, system_table, types};
 use crate::catalog::{IndexKey, Object, Table, oids};
 use crate::value::Value;
 
@@ -28,7 +28,7 @@ pub(super) fn of_key(table: &Table, key: &IndexKey) -> Value {
 }
 
 /// OID, name and provider.
-fn collations<'a>(sources: &Sources<'a>) -> Vec<(u32, &'a str, &'static str)> {
+fn collations<'a>(sources: &TableContext<'a>) -> Vec<(u32, &'a str, &'static str)> {
     let columns = sources.catalog.objects().filter_map(Object::shape).flat_map(|shape| &shape.columns);
     let keys = sources.catalog.tables().flat_map(|table| &table.indexes).flat_map(|index| &index.keys);
     let of_keys = keys.filter_map(|key| key.order.written.as_deref());

@@ -4,7 +4,7 @@ use super::information_schema::yes;
 use super::partitions::constraint_origin;
 use super::partitions::parent_constraint;
 use super::relations::number;
-use super::{Definition, Sources, array, system_table};
+use super::{Definition, TableContext, array, system_table};
 use crate::catalog::{Catalog, Check, Constraint, Index, Link, Role, Table, oids};
 use crate::functions::{BinaryOp, operator_oid};
 use crate::parse::ddl::{Action, Timing};
@@ -22,7 +22,7 @@ fn check_of<'c>(constraint: &Constraint<'c>) -> Option<&'c Check> {
     if let Constraint::Check(check) = constraint { Some(check) } else { None }
 }
 
-fn constraints<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, Constraint<'a>)> + use<'a> {
+fn constraints<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a Table, Constraint<'a>)> + use<'a> {
     with_triggers(sources).filter(|(_, it)| !matches!(it, Constraint::Trigger(_)) && it.kind() != "EXCLUDE")
 }
 
@@ -32,7 +32,7 @@ fn exclusion_of<'c>(constraint: &'c Constraint<'_>) -> Option<&'c Index> {
 
 /// `contype`. For version 15, pg_dump would write a key WITHOUT OVERLAPS as a plain key. It copies the definition of an
 /// exclusion constraint instead.
-fn kind_letter(sources: &Sources<'_>, constraint: &Constraint<'_>) -> String {
+fn kind_letter(sources: &TableContext<'_>, constraint: &Constraint<'_>) -> String {
     match exclusion_of(constraint) {
         Some(index) if index.temporal_role.is_none() || !sources.settings.reports_18() => "x".to_owned(),
         _ => constraint.kind()[..1].to_lowercase(),
@@ -48,25 +48,27 @@ fn exclusion_operators(index: &Index) -> Value {
 }
 
 /// Only `pg_constraint` lists constraint triggers and exclusion constraints.
-fn with_triggers<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, Constraint<'a>)> + use<'a> {
+fn with_triggers<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a Table, Constraint<'a>)> + use<'a> {
     // The key of a materialized view is only an index in PostgreSQL's terms.
     let tables = sources.tables().filter(|table| !table.view.as_ref().is_some_and(|view| view.is_materialized));
     tables.flat_map(|table| table.constraints().map(move |constraint| (&**table, constraint)))
 }
 
-fn all<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
+fn all<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
     constraints(sources).map(|(table, constraint)| (link_of(sources.catalog, table, &constraint), table, constraint))
 }
 
 /// The constraints of tables and the checks of domains.
-fn with_domains<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
+fn with_domains<'a>(
+    sources: &'a TableContext<'_>,
+) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
     let shapes = sources.type_definitions().map(|definition| &definition.shape);
     let of_tables = with_triggers(sources).map(|(table, it)| (link_of(sources.catalog, table, &it), table, it));
     of_tables.chain(shapes.flat_map(|shape| shape.constraints().map(move |check| (None, shape, check))))
 }
 
 /// From version 18 on, `pg_constraint` has a row for each NOT NULL column.
-fn not_null<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
+fn not_null<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
     let tables = sources.tables().filter(|_| sources.settings.reports_18());
     tables.flat_map(|table| table.not_null_constraints().map(move |constraint| (None, &**table, constraint)))
 }
@@ -79,11 +81,11 @@ fn is_not_inherited(table: &Table, constraint: &Constraint<'_>) -> bool {
     }
 }
 
-fn is_domain(sources: &Sources<'_>, owner: &Table) -> bool {
+fn is_domain(sources: &TableContext<'_>, owner: &Table) -> bool {
     sources.catalog.type_definition(owner.id).is_some()
 }
 
-fn keys<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
+fn keys<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (Option<Link<'a>>, &'a Table, Constraint<'a>)> {
     all(sources).filter(|(.., constraint)| check_of(constraint).is_none())
 }
 
@@ -94,7 +96,7 @@ fn column_numbers(ids: &[usize]) -> Value {
 
 fn letter(action: Action) -> &'static str {
     match action {
-        Action::Refuse => "a",
+        Action::NoAction => "a",
         Action::Restrict => "r",
         Action::Cascade => "c",
         Action::SetNull => "n",
@@ -177,7 +179,7 @@ system_table! {
         "table_name" "name" by OwnerName = table.name.as_str();
         "column_name" "name" = table.column_by_id(id).name.as_str();
         "ordinal_position" "int4" = at as i32 + 1;
-        "position_in_unique_constraint" "int4" = link.and_then(|link| Some(link.index.part_of(link.key.referenced[at])? as i32 + 1));
+        "position_in_unique_constraint" "int4" = link.and_then(|link| Some(link.index.key_position(link.key.referenced[at])? as i32 + 1));
     }
 }
 

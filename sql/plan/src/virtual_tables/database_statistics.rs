@@ -4,10 +4,10 @@
 //! A counter that Quorate does not have is NULL.
 
 use super::activity::{count, milliseconds};
-use super::{Definition, Sources, system_table};
+use super::{Definition, TableContext, system_table};
 use crate::databases::DatabaseInfo;
 use crate::error::Error;
-use crate::statistics::{DatabaseUse, TableUse};
+use crate::statistics::{DatabaseCounters, TableCounters};
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] =
@@ -15,15 +15,18 @@ pub(super) const TABLES: &[&Definition] =
 
 struct Counters {
     connected: usize,
-    database: DatabaseUse,
-    rows: TableUse,
+    database: DatabaseCounters,
+    rows: TableCounters,
 }
 
-fn databases(sources: &Sources<'_>) -> Result<Vec<(Option<Counters>, DatabaseInfo)>, Error> {
-    let mut rows = TableUse::default();
-    sources.others.tables()?.into_values().for_each(|used| rows += used);
-    let mut own =
-        Some(Counters { connected: sources.others.sessions()?.len(), database: sources.others.database_use()?, rows });
+fn databases(sources: &TableContext<'_>) -> Result<Vec<(Option<Counters>, DatabaseInfo)>, Error> {
+    let mut rows = TableCounters::default();
+    sources.gateways.tables()?.into_values().for_each(|used| rows += used);
+    let mut own = Some(Counters {
+        connected: sources.gateways.sessions()?.len(),
+        database: sources.gateways.database_usage()?,
+        rows,
+    });
     let all = sources.context.databases()?.into_iter();
     Ok(all.map(|(info, _)| (own.take_if(|_| info.name == sources.database), info)).collect())
 }
@@ -127,7 +130,7 @@ system_table! {
 
 system_table! {
     GSSAPI = "pg_catalog"."pg_stat_gssapi"(12253),
-    |sources| sources.others.sessions()?,
+    |sources| sources.gateways.sessions()?,
     |session| {
         "pid" "int4" = session.process_id;
         "gss_authenticated" "bool" = false;

@@ -7,7 +7,7 @@ use super::relations::{CLASS, DEFAULTS};
 use super::schemas::NAMESPACE;
 use super::types::TYPE;
 use super::user_types::EXTENSION;
-use super::{Definition, Sources, system_table};
+use super::{Definition, TableContext, system_table};
 use crate::catalog::{Address, Catalog, CatalogType, Dependency, DependencyKind, Object, Part, TypeKind, oids};
 use crate::parse::ddl::RoutineKind;
 use crate::value::Value;
@@ -79,7 +79,7 @@ fn internal_edges(object: &Object) -> Vec<Edge> {
     edges
 }
 
-fn dependencies<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = Edge> + 'a {
+fn dependencies<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = Edge> + 'a {
     let catalog = sources.catalog;
     // PostgreSQL's identity columns have no default.
     let is_shown = |edge: &Dependency| match (edge.dependent.part, catalog.table_by_id(edge.dependent.object)) {
@@ -115,14 +115,14 @@ system_table! {
 
 /// The owners of tables and views, and the roles of policies, each with its `deptype`. PostgreSQL records no
 /// dependency on the first superuser.
-fn role_dependencies(sources: &Sources<'_>) -> Vec<(Identity, u32, &'static str)> {
+fn role_dependencies(sources: &TableContext<'_>) -> Vec<(Identity, u32, &'static str)> {
     let mut rows = Vec::new();
     for table in sources.tables() {
         let part = |part| identity(sources.catalog, Address { object: table.id, part });
-        rows.push((part(Part::Whole), sources.rights.shown(table.acl.owner.as_deref()).0, "o"));
+        rows.push((part(Part::Whole), sources.rights.displayed_owner(table.acl.owner.as_deref()).0, "o"));
         for policy in &table.policies {
             for role in &policy.roles {
-                rows.push((part(Part::Policy(policy.id)), sources.rights.shown(Some(role.as_str())).0, "r"));
+                rows.push((part(Part::Policy(policy.id)), sources.rights.displayed_owner(Some(role.as_str())).0, "r"));
             }
         }
     }
@@ -142,7 +142,7 @@ system_table! {
     }
 }
 
-fn comments<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (Identity, String)> + use<'a> {
+fn comments<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (Identity, String)> + use<'a> {
     let catalog = sources.catalog;
     sources.objects().flat_map(move |object| {
         let mut comments = object.comments().clone();

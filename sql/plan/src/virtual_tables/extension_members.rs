@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use super::operators::OPERATOR;
 use super::procedures::PROCEDURE;
 use super::types::TYPE;
-use super::{Definition, Sources};
+use super::{Definition, TableContext};
 use crate::catalog::{Extension, SchemaName, oids};
 use crate::functions::{listed, listed_operators};
 use crate::types::Type;
@@ -27,7 +27,7 @@ static MEMBERS: LazyLock<Vec<Member>> = LazyLock::new(|| {
 });
 
 /// The members of installed extensions, each with the id of its extension.
-pub(super) fn members<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'static Member, u32)> + 'a {
+pub(super) fn members<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (&'static Member, u32)> + 'a {
     sources.catalog.extensions().flat_map(move |extension| {
         let is_selected = sources.selects_object(extension.id);
         let own = MEMBERS.iter().filter(move |member| member.extension == extension.name);
@@ -36,7 +36,7 @@ pub(super) fn members<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'s
 }
 
 /// The OID of the schema of a built-in object, which may belong to an extension.
-pub(super) fn schema_of_member(sources: &Sources<'_>, extension: Option<&str>) -> u32 {
+pub(super) fn schema_of_member(sources: &TableContext<'_>, extension: Option<&str>) -> u32 {
     let schema = extension.and_then(|name| sources.catalog.extension(name)?.schema.as_ref());
     schema.map_or(oids::PG_CATALOG, SchemaName::oid)
 }

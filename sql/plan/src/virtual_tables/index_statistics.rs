@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use super::activity::count;
 use super::indexes::indexes;
-use super::{Definition, Sources, system_table};
+use super::{Definition, TableContext, system_table};
 use crate::catalog::{Index, Table};
 use crate::error::Error;
 use crate::value::Value;
@@ -15,15 +15,15 @@ pub(super) const TABLES: &[&Definition] =
     &[&USER_INDEXES, &ALL_INDEXES, &USER_INDEX_IO, &ALL_INDEX_IO, &USER_TABLE_IO, &ALL_TABLE_IO];
 
 /// Each index with the number of its scans.
-fn scanned<'a>(
-    sources: &Sources<'a>,
+fn scan_counts<'a>(
+    sources: &TableContext<'a>,
 ) -> Result<impl Iterator<Item = (&'a Table, Cow<'a, Index>, u64)> + use<'a>, Error> {
-    let used = sources.others.tables()?;
+    let used = sources.gateways.tables()?;
     Ok(indexes(sources).map(move |(table, index)| {
         let of = |id: u32| used.get(&id).copied().unwrap_or_default();
-        let scans = match index.is_of_rows() {
+        let scans = match index.is_row_index() {
             // Reads by primary key are the most frequent ones, and are counted only with their table.
-            true => of(table.id).look_ups.saturating_sub(table.indexes.iter().map(|it| of(it.id).scans).sum()),
+            true => of(table.id).lookups.saturating_sub(table.indexes.iter().map(|it| of(it.id).scans).sum()),
             false => of(index.id).scans,
         };
         (table, index, scans)
@@ -32,7 +32,7 @@ fn scanned<'a>(
 
 system_table! {
     USER_INDEXES = "pg_catalog"."pg_stat_user_indexes"(12192, PerObject(2)),
-    |sources| scanned(sources)?, |(table, index, scans)| {
+    |sources| scan_counts(sources)?, |(table, index, scans)| {
         "relid" "oid" by OwnerOid = Value::Oid(table.id);
         "indexrelid" "oid" by Oid = Value::Oid(index.id);
         "schemaname" "name" by SchemaName = &*table.schema.name;

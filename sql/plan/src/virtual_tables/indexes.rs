@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::relations::number;
-use super::{Definition, Sources, server, system_table, vector};
+use super::{Definition, TableContext, server, system_table, vector};
 use crate::catalog::definition::index_definition;
 use crate::catalog::{Index, IndexKey, Role, Table};
 use crate::parse::ddl::Timing;
@@ -12,7 +12,7 @@ use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&INDEX, &PG_INDEXES, &PROGRESS];
 
-pub(super) fn indexes<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, Cow<'a, Index>)> + use<'a> {
+pub(super) fn indexes<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a Table, Cow<'a, Index>)> + use<'a> {
     sources.tables().flat_map(|table| table.visible_indexes().map(move |index| (&**table, Index::as_written(index))))
 }
 
@@ -22,7 +22,7 @@ fn column_numbers(index: &Index) -> Value {
     vector(Extended::Int2Vector, ids.map(|id| number(id.map_or(0, |id| id + 1))))
 }
 
-fn expressions(sources: &Sources<'_>, table: &Table, index: &Index) -> Option<String> {
+fn expressions(sources: &TableContext<'_>, table: &Table, index: &Index) -> Option<String> {
     let all: Vec<_> =
         index.keys.iter().filter_map(IndexKey::expression).map(|text| sources.show(table, text)).collect();
     (!all.is_empty()).then(|| all.join(", "))

@@ -1,7 +1,7 @@
 //! The standard's `information_schema`, as far as tables and columns have something to say in it.
 
 use super::relations::kind_of;
-use super::{Definition, Sources, system_table};
+use super::{Definition, TableContext, system_table};
 use crate::catalog::{Sequence, Table, system_schema};
 use crate::parse::ddl::Generated;
 use crate::types::Type;
@@ -20,19 +20,24 @@ system_table! {
 }
 
 /// The standard knows no materialized views.
-fn standard_tables<'a>(sources: &Sources<'a>) -> impl Iterator<Item = &'a std::sync::Arc<Table>> + use<'a> {
+fn standard_tables<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = &'a std::sync::Arc<Table>> + use<'a> {
     sources.tables().filter(|table| table.view.as_ref().is_none_or(|view| !view.is_materialized))
 }
 
 /// Schema, name, and whether rows can be put in.
-fn tables<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a str, &'a str, &'a str, bool)> {
+fn tables<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (&'a str, &'a str, &'a str, bool)> {
     let stored = standard_tables(sources)
         .map(|table| (sources.database, &*table.schema.name, table.name.as_str(), table.view.is_none()));
     stored.chain(sources.system_tables().map(|table| (sources.database, table.schema, table.name, false)))
 }
 
 /// The commands that can change a relation or one of its columns without a trigger.
-fn writable(sources: &Sources<'_>, schema: &str, name: &str, column: Option<&str>) -> crate::catalog::WritableEvents {
+fn writable(
+    sources: &TableContext<'_>,
+    schema: &str,
+    name: &str,
+    column: Option<&str>,
+) -> crate::catalog::WritableEvents {
     let Some(table) = sources.catalog.table(schema, name) else { return Default::default() };
     let column = column.and_then(|name| table.column(name)).map(|position| table.columns[position].id);
     sources.catalog.writable_events(table.id, column, false)
@@ -62,7 +67,7 @@ system_table! {
 }
 
 /// A row of `columns`.
-struct Place<'a> {
+struct ColumnRow<'a> {
     database: &'a str,
     schema: &'a str,
     table: &'a str,
@@ -77,10 +82,10 @@ struct Place<'a> {
     identity: Option<&'a Sequence>,
 }
 
-fn columns<'a>(sources: &'a Sources<'_>) -> Vec<Place<'a>> {
-    let mut found: Vec<Place<'a>> = Vec::new();
+fn columns<'a>(sources: &'a TableContext<'_>) -> Vec<ColumnRow<'a>> {
+    let mut found: Vec<ColumnRow<'a>> = Vec::new();
     for table in standard_tables(sources) {
-        found.extend(table.columns.iter().map(|column| Place {
+        found.extend(table.columns.iter().map(|column| ColumnRow {
             database: sources.database,
             schema: &table.schema.name,
             table: &table.name,
@@ -97,7 +102,7 @@ fn columns<'a>(sources: &'a Sources<'_>) -> Vec<Place<'a>> {
         }));
     }
     for table in sources.system_tables() {
-        found.extend((1..).zip(table.columns()).map(|(number, (name, ty))| Place {
+        found.extend((1..).zip(table.columns()).map(|(number, (name, ty))| ColumnRow {
             database: sources.database,
             schema: table.schema,
             table: table.name,
@@ -122,7 +127,7 @@ pub(super) struct TypeColumns<'a> {
 }
 
 impl<'a> TypeColumns<'a> {
-    pub fn of(sources: &Sources<'a>, ty: &Type) -> TypeColumns<'a> {
+    pub fn of(sources: &TableContext<'a>, ty: &Type) -> TypeColumns<'a> {
         let defined = sources.catalog.type_by_oid(ty.oid());
         let data_type = match defined {
             _ if ty.element().is_some() => "ARRAY".to_owned(),
@@ -207,10 +212,10 @@ system_table! {
         "is_identity" "varchar" = yes(column.identity.is_some());
         "identity_generation" "varchar" = column.identity.map(|_| if column.generated == Some(Generated::IdentityAlways) { "ALWAYS" } else { "BY DEFAULT" });
         "identity_start" "varchar" = column.identity.map(|sequence| sequence.start.to_string());
-        "identity_increment" "varchar" = column.identity.map(|sequence| sequence.steps.increment.to_string());
-        "identity_maximum" "varchar" = column.identity.map(|sequence| sequence.steps.max.to_string());
-        "identity_minimum" "varchar" = column.identity.map(|sequence| sequence.steps.min.to_string());
-        "identity_cycle" "varchar" = yes(column.identity.is_some_and(|sequence| sequence.steps.cycle));
+        "identity_increment" "varchar" = column.identity.map(|sequence| sequence.params.increment.to_string());
+        "identity_maximum" "varchar" = column.identity.map(|sequence| sequence.params.max.to_string());
+        "identity_minimum" "varchar" = column.identity.map(|sequence| sequence.params.min.to_string());
+        "identity_cycle" "varchar" = yes(column.identity.is_some_and(|sequence| sequence.params.cycle));
         "is_generated" "varchar" = if column.generated == Some(Generated::Stored) { "ALWAYS" } else { "NEVER" };
         "generation_expression" "varchar" = column.default.as_deref().filter(|_| column.generated.is_some());
         "is_updatable" "varchar" = yes(writable(sources, column.schema, column.table, Some(column.name)).update);

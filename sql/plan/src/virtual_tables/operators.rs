@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::extension_members::schema_of_member;
-use super::{Definition, Sources, VirtualTable, system_table};
+use super::{Definition, TableContext, VirtualTable, system_table};
 use crate::catalog::Composition;
 use crate::catalog::oids;
 use crate::error::Error;
@@ -37,7 +37,7 @@ struct Operator<'a> {
     function: Value,
 }
 
-fn operators<'a>(sources: &'a Sources<'_>) -> Result<Vec<Operator<'a>>, Error> {
+fn operators<'a>(sources: &'a TableContext<'_>) -> Result<Vec<Operator<'a>>, Error> {
     let built_in = listed_operators().iter().filter(|it| it.is_installed(sources.catalog));
     let mut all = Vec::from_iter(built_in.map(|it| Operator {
         oid: it.oid(),
@@ -103,7 +103,7 @@ struct Family {
 }
 
 /// The families by their OIDs.
-fn families(sources: &Sources<'_>) -> Result<BTreeMap<u32, Family>, Error> {
+fn families(sources: &TableContext<'_>) -> Result<BTreeMap<u32, Family>, Error> {
     let classes = VirtualTable::find(None, "pg_opclass").ok_or_else(|| Error::internal("pg_opclass is missing"))?;
     let columns = classes.columns();
     let position = |name| columns.iter().position(|(column, _)| *column == name);
@@ -139,7 +139,7 @@ fn strategy(family: u32, operator: &ListedOperator) -> Option<i16> {
 }
 
 /// The operators of the B-tree families, each with its family and strategy.
-fn family_operators(sources: &Sources<'_>) -> Result<Vec<(u32, &'static ListedOperator, i16)>, Error> {
+fn family_operators(sources: &TableContext<'_>) -> Result<Vec<(u32, &'static ListedOperator, i16)>, Error> {
     let mut found = Vec::new();
     for (oid, family) in families(sources)?.into_iter().filter(|(_, family)| family.method == oids::BTREE) {
         let operators = listed_operators().iter();

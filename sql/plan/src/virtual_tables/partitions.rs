@@ -1,7 +1,7 @@
 //! Partitioned tables and indexes: `pg_inherits`, `pg_partitioned_table`, and the columns about them in other tables.
 
 use super::relations::number;
-use super::{Definition, Sources, server, system_table, vector};
+use super::{Definition, TableContext, server, system_table, vector};
 use crate::catalog::Column;
 use crate::catalog::{Constraint, IndexKey, PartitionKey, Partitioning, Table, oids};
 use crate::parse::ddl::Indexed;
@@ -11,7 +11,7 @@ use crate::value::Value;
 pub(super) const TABLES: &[&Definition] = &[&INHERITS, &PARTITIONED_TABLE];
 
 /// Whether the table or index with this OID is a partition.
-pub(super) fn is_partition(sources: &Sources<'_>, oid: u32) -> bool {
+pub(super) fn is_partition(sources: &TableContext<'_>, oid: u32) -> bool {
     match sources.catalog.table_by_id(oid) {
         Some(table) => table.parent.is_some(),
         None => sources.catalog.index(oid).is_some_and(|(table, _)| table.inherited_from(oid).is_some()),
@@ -19,7 +19,7 @@ pub(super) fn is_partition(sources: &Sources<'_>, oid: u32) -> bool {
 }
 
 /// Whether the table or index with this OID has partitions.
-pub(super) fn has_partitions(sources: &Sources<'_>, oid: u32) -> bool {
+pub(super) fn has_partitions(sources: &TableContext<'_>, oid: u32) -> bool {
     match sources.catalog.table_by_id(oid) {
         Some(table) => !table.partitions().is_empty() || table.has_children(),
         None => sources.catalog.index(oid).is_some_and(|(it, _)| !sources.catalog.index_partitions(it, oid).is_empty()),
@@ -27,7 +27,7 @@ pub(super) fn has_partitions(sources: &Sources<'_>, oid: u32) -> bool {
 }
 
 /// The OID of the parent's constraint that a constraint of a partition is inherited from.
-pub(super) fn parent_constraint(sources: &Sources<'_>, table: &Table, constraint: &Constraint<'_>) -> Option<u32> {
+pub(super) fn parent_constraint(sources: &TableContext<'_>, table: &Table, constraint: &Constraint<'_>) -> Option<u32> {
     let source =
         table.inherited_from(if let Constraint::Key(index) = constraint { index.id } else { constraint.id() })?;
     let oid = oids::constraint(oids::table_of_index(source).unwrap_or(source));
@@ -35,7 +35,7 @@ pub(super) fn parent_constraint(sources: &Sources<'_>, table: &Table, constraint
 }
 
 /// `attislocal` and `attinhcount` of a column of the relation with this OID.
-pub(super) fn column_origin(sources: &Sources<'_>, oid: u32, column: Option<&Column>) -> (bool, i32) {
+pub(super) fn column_origin(sources: &TableContext<'_>, oid: u32, column: Option<&Column>) -> (bool, i32) {
     match (column, sources.catalog.table_by_id(oid)) {
         (None, _) => (true, 0),
         _ if is_partition(sources, oid) => (false, 1),
@@ -47,7 +47,7 @@ pub(super) fn column_origin(sources: &Sources<'_>, oid: u32, column: Option<&Col
 }
 
 /// `conislocal` and `coninhcount`.
-pub(super) fn constraint_origin(sources: &Sources<'_>, table: &Table, constraint: &Constraint<'_>) -> (bool, i32) {
+pub(super) fn constraint_origin(sources: &TableContext<'_>, table: &Table, constraint: &Constraint<'_>) -> (bool, i32) {
     match constraint {
         _ if parent_constraint(sources, table, constraint).is_some() => (false, 1),
         Constraint::NotNull { column, .. } => {
@@ -65,7 +65,7 @@ pub(super) fn constraint_origin(sources: &Sources<'_>, table: &Table, constraint
 }
 
 /// Each partition or child with a parent, and that parent's ordinal.
-fn links<'a>(sources: &Sources<'a>) -> impl Iterator<Item = ((u32, u32), i32)> + use<'a> {
+fn links<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = ((u32, u32), i32)> + use<'a> {
     sources.tables().flat_map(|table| {
         let indexes = table.visible_indexes().filter_map(|index| Some((index.id, table.inherited_from(index.id)?)));
         let of_partition = table.parent.iter().map(|parent| (table.id, parent.table)).chain(indexes);
@@ -83,7 +83,7 @@ system_table! {
     }
 }
 
-fn partitioned<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, &'a Partitioning)> + use<'a> {
+fn partitioned<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a Table, &'a Partitioning)> + use<'a> {
     sources.tables().filter_map(|table| Some((&**table, table.partitioning.as_deref()?)))
 }
 
@@ -104,7 +104,7 @@ fn column_number(key: IndexKey) -> Value {
     number(key.column().map_or(0, |id| id + 1))
 }
 
-fn expressions(sources: &Sources<'_>, table: &Table, partitioning: &Partitioning) -> Option<String> {
+fn expressions(sources: &TableContext<'_>, table: &Table, partitioning: &Partitioning) -> Option<String> {
     let texts = partitioning.keys.iter().filter_map(|key| match &key.source {
         Indexed::Expression(text) => Some(sources.show(table, text)),
         Indexed::Column(_) => None,

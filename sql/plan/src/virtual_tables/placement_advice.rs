@@ -1,18 +1,18 @@
 //! `quorate_placement_advice`. A role sees the proposals for its own tables, or all with `pg_read_all_stats`.
 
-use super::{Definition, Sources, system_table};
+use super::{Definition, TableContext, system_table};
 use crate::catalog::predefined_roles::READ_ALL_STATS;
 use crate::error::Error;
 use crate::statistics::advice::PlacementAdvice;
 
 pub(super) const TABLES: &[&Definition] = &[&PLACEMENT_ADVICE];
 
-fn visible(sources: &Sources<'_>) -> Result<Vec<PlacementAdvice>, Error> {
+fn visible(sources: &TableContext<'_>) -> Result<Vec<PlacementAdvice>, Error> {
     let rights = sources.rights;
     if !rights.inherited.contains(READ_ALL_STATS) && !sources.tables().any(|table| rights.owns(&table.acl)) {
         return Ok(Vec::new());
     }
-    let mut advice = sources.others.placement_advice()?;
+    let mut advice = sources.gateways.placement_advice()?;
     let owns = |id| sources.catalog.table_by_id(id).is_some_and(|table| rights.owns(&table.acl));
     advice.retain(|it| rights.inherited.contains(READ_ALL_STATS) || owns(it.table));
     Ok(advice)

@@ -1,23 +1,23 @@
 //! Row-level security policies: `pg_policy` and `pg_policies`.
 
-use super::{Definition, Sources, array, system_table};
+use super::{Definition, TableContext, array, system_table};
 use crate::catalog::{Policy, PolicyCondition, Table};
 use crate::types::Type;
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&POLICY, &POLICIES];
 
-fn policies<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, &'a Policy)> + use<'a> {
+fn policies<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a Table, &'a Policy)> + use<'a> {
     sources.tables().flat_map(|table| table.policies.iter().map(move |policy| (&**table, policy)))
 }
 
-fn printed(sources: &Sources<'_>, table: &Table, condition: &PolicyCondition) -> String {
+fn printed(sources: &TableContext<'_>, table: &Table, condition: &PolicyCondition) -> String {
     sources.context.policy_definition(table, condition).unwrap_or_else(|| format!("({})", condition.text))
 }
 
 /// 0 stands for PUBLIC.
-fn role_oids(sources: &Sources<'_>, policy: &Policy) -> Value {
-    let oids = policy.roles.iter().map(|role| sources.rights.shown(Some(role)).0);
+fn role_oids(sources: &TableContext<'_>, policy: &Policy) -> Value {
+    let oids = policy.roles.iter().map(|role| sources.rights.displayed_owner(Some(role)).0);
     array(Type::Oid, oids.chain(policy.roles.is_empty().then_some(0)).map(Value::Oid))
 }
 

@@ -3,7 +3,7 @@
 use super::extension_members::schema_of_member;
 use super::relations::number;
 use super::routines::{routines, source};
-use super::{Definition, Sources, array, system_table, text_array, vector};
+use super::{Definition, TableContext, array, system_table, text_array, vector};
 use crate::catalog::AggregateDefinition;
 use crate::catalog::{Acl, CatalogType, Routine, RoutineParameter, SignatureType, oids};
 use crate::error::Error;
@@ -115,7 +115,7 @@ impl<'a> Entry<'a> {
 }
 
 /// The built-in functions and aggregates that exist in the database.
-fn installed<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = &'static Procedure> + 'a {
+fn installed<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = &'static Procedure> + 'a {
     let selected: Vec<_> = match sources.selected_built_ins() {
         Some(oids) => oids.iter().filter_map(|oid| procedure_by_oid(*oid)).collect(),
         None => listed().collect(),
@@ -123,7 +123,7 @@ fn installed<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = &'static Proc
     selected.into_iter().filter(|it| it.extension().is_none_or(|name| sources.catalog.extension(name).is_some()))
 }
 
-fn entries<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = Entry<'a>> {
+fn entries<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = Entry<'a>> {
     let support = support_functions().iter().filter(|it| sources.selects_built_in(it.oid)).map(Entry::Support);
     installed(sources).map(Entry::BuiltIn).chain(support).chain(routines(sources).map(Entry::Defined))
 }
@@ -137,7 +137,7 @@ fn variadic_type(function: &Procedure) -> u32 {
     }
 }
 
-fn variadic_element(sources: &Sources<'_>, routine: &Routine) -> u32 {
+fn variadic_element(sources: &TableContext<'_>, routine: &Routine) -> u32 {
     match routine.inputs().find(|it| it.mode == ParameterMode::Variadic).map(|it| &it.ty) {
         None => 0,
         Some(SignatureType::BuiltIn(ty)) => ty.element().map_or(0, Type::oid),
@@ -147,7 +147,7 @@ fn variadic_element(sources: &Sources<'_>, routine: &Routine) -> u32 {
     }
 }
 
-fn defaults(sources: &Sources<'_>, routine: &Routine) -> Option<String> {
+fn defaults(sources: &TableContext<'_>, routine: &Routine) -> Option<String> {
     let texts = Vec::from_iter(routine.inputs().filter_map(|it| parameter_default(sources.context, it)));
     (!texts.is_empty()).then(|| texts.join(", "))
 }
@@ -157,11 +157,11 @@ fn settings(routine: &Routine) -> Value {
 }
 
 /// NULL for the privileges of a new routine.
-fn privileges(sources: &Sources<'_>, Routine { acl, .. }: &Routine) -> Value {
+fn privileges(sources: &TableContext<'_>, Routine { acl, .. }: &Routine) -> Value {
     if *acl == Acl::initial(ObjectKind::Function, acl.owner.clone()) {
         return Value::Null;
     }
-    Sources::explicit_acl_items(acl, sources.owner(Some(acl)).1, ObjectKind::Function)
+    TableContext::explicit_acl_items(acl, sources.owner(Some(acl)).1, ObjectKind::Function)
 }
 
 system_table! {
@@ -227,7 +227,7 @@ struct Aggregate<'a> {
     functions: [Value; 3],
 }
 
-fn aggregates<'a>(sources: &'a Sources<'_>) -> Result<Vec<Aggregate<'a>>, Error> {
+fn aggregates<'a>(sources: &'a TableContext<'_>) -> Result<Vec<Aggregate<'a>>, Error> {
     let functions = |[own, transition, finalizer]: [u32; 3]| -> Result<[Value; 3], Error> {
         Ok([
             regproc(sources.context, own)?,

@@ -1,7 +1,7 @@
 //! Relations and their columns: `pg_class`, `pg_attribute` and their kin.
 
 use super::statistics::RelationSize;
-use super::{Definition, Sources, collations, partitions, system_table, text_array, types};
+use super::{Definition, TableContext, collations, partitions, system_table, text_array, types};
 use crate::catalog::{Column, Distribution, SchemaName, Table, TypeKind, View, oids, system_schema};
 use crate::parse::ddl::{Generated, RelationKind};
 use crate::parse::privileges::ObjectKind;
@@ -49,7 +49,7 @@ impl Relation<'_> {
         self.table?.view.as_deref()
     }
 
-    fn method(&self, sources: &Sources<'_>) -> u32 {
+    fn method(&self, sources: &TableContext<'_>) -> u32 {
         match self.kind {
             "r" | "m" => oids::HEAP,
             "i" | "I" => sources.catalog.index(self.oid).map_or(oids::BTREE, |(_, index)| index.method.kind.oid()),
@@ -63,11 +63,11 @@ pub(super) fn kind_of(schema: &str) -> &'static str {
     if schema == "information_schema" { "v" } else { "r" }
 }
 
-fn composite_types<'a>(sources: &Sources<'a>) -> impl Iterator<Item = &'a Table> + use<'a> {
+fn composite_types<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = &'a Table> + use<'a> {
     sources.type_definitions().filter(|it| it.kind == TypeKind::Composite).map(|it| &it.shape)
 }
 
-fn relations<'a>(sources: &'a Sources<'_>) -> Vec<Relation<'a>> {
+fn relations<'a>(sources: &'a TableContext<'_>) -> Vec<Relation<'a>> {
     let stored = |schema: &SchemaName, oid, name: &str, kind, columns, storage| Relation {
         oid,
         name: name.to_owned(),
@@ -215,7 +215,7 @@ fn numbered<'a>(
     })
 }
 
-fn attributes<'a>(sources: &'a Sources<'_>) -> Vec<Attribute<'a>> {
+fn attributes<'a>(sources: &'a TableContext<'_>) -> Vec<Attribute<'a>> {
     let mut found = Vec::new();
     for table in sources.tables().map(|table| &**table).chain(composite_types(sources)) {
         let mut columns = table.columns.iter().peekable();
@@ -250,7 +250,7 @@ system_table! {
         "attstorage" "char" = types::storage(&attribute.ty);
         "attcompression" "char" = "";
         "attnotnull" "bool" = attribute.column.is_some_and(|column| column.not_null);
-        "atthasdef" "bool" = attribute.column.is_some_and(|column| column.shown_default().is_some());
+        "atthasdef" "bool" = attribute.column.is_some_and(|column| column.displayed_default().is_some());
         "atthasmissing" "bool" = attribute.column.and_then(|column| column.missing.as_deref()).is_some();
         "attidentity" "char" = match attribute.column.and_then(|column| column.generated) {
             Some(Generated::IdentityAlways) => "a",
@@ -271,7 +271,7 @@ system_table! {
     }
 }
 
-fn defaults<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (u32, usize, String)> + 'a {
+fn defaults<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (u32, usize, String)> + 'a {
     sources.tables().flat_map(|table| {
         table.columns.iter().filter_map(|column| Some((table.id, column.id + 1, sources.default_of(table, column)?)))
     })

@@ -3,11 +3,11 @@
 use quorate_sql_catalog::replication::{ConsumerProgress, SlotStatus};
 
 use super::activity::count;
-use super::{Definition, Sources, array, system_table, vector};
+use super::{Definition, TableContext, array, system_table, vector};
 use crate::catalog::{Publication, PublishedAs};
 use crate::error::Error;
 use crate::extended::lsn::Lsn;
-use crate::statistics::Shown;
+use crate::statistics::SessionActivity;
 use crate::types::{Extended, Type};
 use crate::value::Value;
 
@@ -30,7 +30,7 @@ system_table! {
 }
 
 /// The OIDs of the entry, the publication and the schema.
-fn published_schemas(sources: &Sources<'_>) -> Vec<[u32; 3]> {
+fn published_schemas(sources: &TableContext<'_>) -> Vec<[u32; 3]> {
     let entries = sources.catalog.publications().flat_map(|it| it.schemas.iter().map(|entry| (it.id, entry)));
     let existing = |(publication, (schema, oid)): (u32, (&u32, &u32))| {
         Some([*oid, publication, sources.catalog.schema_by_id(*schema)?.oid()])
@@ -61,7 +61,9 @@ system_table! {
     }
 }
 
-fn published_tables<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Publication, PublishedAs<'a>)> + use<'a> {
+fn published_tables<'a>(
+    sources: &TableContext<'a>,
+) -> impl Iterator<Item = (&'a Publication, PublishedAs<'a>)> + use<'a> {
     let catalog = sources.catalog;
     catalog.publications().flat_map(|it| catalog.published_tables(it).map(move |table| (&**it, table)))
 }
@@ -84,7 +86,7 @@ system_table! {
 }
 
 system_table! {
-    SLOTS = "pg_catalog"."pg_replication_slots"(12257), |sources| sources.others.replication_slots()?, |slot| {
+    SLOTS = "pg_catalog"."pg_replication_slots"(12257), |sources| sources.gateways.replication_slots()?, |slot| {
         "slot_name" "name" = slot.name.as_str();
         "plugin" "name" = slot.plugin.as_str();
         "slot_type" "text" = "logical";
@@ -110,10 +112,10 @@ system_table! {
 }
 
 /// The streaming sessions, each with its progress if the user may see that.
-fn consumers(sources: &Sources<'_>) -> Result<Vec<(Shown, Option<ConsumerProgress>)>, Error> {
-    let mut slots = sources.others.replication_slots()?;
+fn consumers(sources: &TableContext<'_>) -> Result<Vec<(SessionActivity, Option<ConsumerProgress>)>, Error> {
+    let mut slots = sources.gateways.replication_slots()?;
     slots.retain(|slot| slot.active.is_some() && slot.progress.is_some());
-    let sessions = if slots.is_empty() { Vec::new() } else { sources.others.sessions()? };
+    let sessions = if slots.is_empty() { Vec::new() } else { sources.gateways.sessions()? };
     let consumer = |slot: &SlotStatus| {
         let session = sessions.iter().find(|session| Some(session.process_id) == slot.active)?;
         Some((session.clone(), slot.progress.filter(|_| sources.may_see(&session.user))))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Definition, Sources, array, system_table, text_array};
+use super::{Definition, TableContext, array, system_table, text_array};
 use crate::catalog::{Acl, GridRole, Table, oids};
 use crate::error::Error;
 use crate::parse::privileges::ObjectKind;
@@ -23,7 +23,7 @@ pub(super) const TABLES: &[&Definition] = &[
     &TABLE_GRANTS,
 ];
 
-fn roles<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a str, GridRole)> {
+fn roles<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a str, GridRole)> {
     let rights = sources.rights;
     let login = rights.first_superuser() == rights.session_user;
     let first = GridRole {
@@ -114,7 +114,7 @@ system_table! {
     MEMBERS = "pg_catalog"."pg_auth_members"(1261),
     |sources| sources.rights.roles.iter().flat_map(|(_, member)| member.member_of.iter().map(move |of| (member, of))),
     |(member, (role, admin))| {
-        "roleid" "oid" = Value::Oid(sources.rights.shown(Some(role)).0);
+        "roleid" "oid" = Value::Oid(sources.rights.displayed_owner(Some(role)).0);
         "member" "oid" = Value::Oid(member.oid);
         "grantor" "oid" = Value::Oid(oids::USER);
         "admin_option" "bool" = *admin;
@@ -125,10 +125,10 @@ system_table! {
 }
 
 /// The settings that sessions of this database start with, by the OID of their role; 0 stands for all roles.
-fn role_settings(sources: &Sources<'_>) -> Result<BTreeMap<u32, Vec<String>>, Error> {
+fn role_settings(sources: &TableContext<'_>) -> Result<BTreeMap<u32, Vec<String>>, Error> {
     let mut by_role = BTreeMap::<u32, Vec<String>>::new();
-    for default in sources.others.session_defaults()? {
-        let role = match default.role.as_deref().map(|name| (name, sources.rights.shown(Some(name)))) {
+    for default in sources.gateways.session_defaults()? {
+        let role = match default.role.as_deref().map(|name| (name, sources.rights.displayed_owner(Some(name)))) {
             None => 0,
             Some((name, (oid, shown))) if name == shown => oid,
             // The role was dropped.
@@ -148,7 +148,7 @@ system_table! {
 }
 
 /// The default privileges, each with the OID of its schema or 0.
-fn defaults<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (u32, &'a (ObjectKind, Acl))> + use<'a> {
+fn defaults<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (u32, &'a (ObjectKind, Acl))> + use<'a> {
     let schemas = sources.catalog.schemas();
     let in_schemas = schemas.flat_map(|schema| schema.defaults.iter().map(|default| (schema.oid(), default)));
     let global =
@@ -157,10 +157,10 @@ fn defaults<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (u32, &'a (Object
 }
 
 /// The defaults of a schema only add to those of the database, so they have no item for the owner.
-fn default_items(sources: &Sources<'_>, schema: u32, kind: ObjectKind, acl: &Acl) -> Value {
+fn default_items(sources: &TableContext<'_>, schema: u32, kind: ObjectKind, acl: &Acl) -> Value {
     let owner = sources.owner(Some(acl)).1;
     match schema {
-        0 => Sources::explicit_acl_items(acl, owner, kind),
+        0 => TableContext::explicit_acl_items(acl, owner, kind),
         _ => text_array(acl.items(owner, Ok(kind)).into_iter().skip(1).collect()),
     }
 }
@@ -183,13 +183,23 @@ system_table! {
 }
 
 /// Table, grantor, grantee, privilege and grant option, of the grants on whole tables.
-fn granted<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a Table, &'a str, &'a str, &'static str, bool)> {
+fn granted<'a>(
+    sources: &'a TableContext<'_>,
+) -> impl Iterator<Item = (&'a Table, &'a str, &'a str, &'static str, bool)> {
     sources.tables().flat_map(|table| {
         let owner = sources.owner(Some(&table.acl)).1;
-        let others =
-            table.acl.grants.iter().filter(move |known| known.column.is_none() && known.to.as_deref() != Some(owner));
+        let others = table
+            .acl
+            .grants
+            .iter()
+            .filter(move |known| known.column.is_none() && known.grantee.as_deref() != Some(owner));
         let others = others.map(move |it| {
-            (it.by.as_deref().unwrap_or(owner), it.to.as_deref().unwrap_or("PUBLIC"), it.privileges, it.grantable)
+            (
+                it.grantor.as_deref().unwrap_or(owner),
+                it.grantee.as_deref().unwrap_or("PUBLIC"),
+                it.privileges,
+                it.grantable,
+            )
         });
         let own = ObjectKind::Table.privileges().without(table.acl.withheld);
         [(owner, owner, own, own)].into_iter().chain(others).flat_map(move |(by, to, privileges, grantable)| {

@@ -1,7 +1,7 @@
 //! Routines in `information_schema`: `routines` and `parameters`.
 
 use super::information_schema::{TypeColumns, yes};
-use super::{Definition, Sources, system_table};
+use super::{Definition, TableContext, system_table};
 use crate::catalog::{Object, Routine, RoutineParameter, SignatureType};
 use crate::functions::parameter_default;
 use crate::functions::{Volatility, listed};
@@ -12,11 +12,11 @@ use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&ROUTINES, &PARAMETERS];
 
-pub(super) fn routines<'a>(sources: &Sources<'a>) -> impl Iterator<Item = &'a Routine> + use<'a> {
+pub(super) fn routines<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = &'a Routine> + use<'a> {
     with_operators(sources).filter(|routine| routine.kind != RoutineKind::Operator)
 }
 
-pub(super) fn with_operators<'a>(sources: &Sources<'a>) -> impl Iterator<Item = &'a Routine> + use<'a> {
+pub(super) fn with_operators<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = &'a Routine> + use<'a> {
     sources.objects().filter_map(|object| if let Object::Routine(routine) = object { Some(&**routine) } else { None })
 }
 
@@ -31,7 +31,7 @@ struct TypeName<'a> {
     name: String,
 }
 
-fn type_name<'a>(sources: &Sources<'a>, ty: &SignatureType) -> Option<TypeName<'a>> {
+fn type_name<'a>(sources: &TableContext<'a>, ty: &SignatureType) -> Option<TypeName<'a>> {
     Some(match ty {
         SignatureType::BuiltIn(ty) => TypeName {
             data_type: TypeColumns::of(sources, ty).data_type,
@@ -52,11 +52,11 @@ fn type_name<'a>(sources: &Sources<'a>, ty: &SignatureType) -> Option<TypeName<'
     })
 }
 
-fn result<'a>(sources: &Sources<'a>, routine: &Routine) -> Option<TypeName<'a>> {
+fn result<'a>(sources: &TableContext<'a>, routine: &Routine) -> Option<TypeName<'a>> {
     type_name(sources, &routine.result).filter(|_| routine.kind != RoutineKind::Procedure)
 }
 
-fn parameters<'a>(sources: &Sources<'a>) -> Vec<(&'a Routine, i32, &'a RoutineParameter, Option<TypeName<'a>>)> {
+fn parameters<'a>(sources: &TableContext<'a>) -> Vec<(&'a Routine, i32, &'a RoutineParameter, Option<TypeName<'a>>)> {
     let all = routines(sources).flat_map(|routine| {
         (1..).zip(&routine.parameters).map(move |(number, it)| (routine, number, it, type_name(sources, &it.ty)))
     });
@@ -64,7 +64,7 @@ fn parameters<'a>(sources: &Sources<'a>) -> Vec<(&'a Routine, i32, &'a RoutinePa
 }
 
 /// A row of `routines`.
-struct Listed<'a> {
+struct RoutineRow<'a> {
     schema: &'a str,
     name: &'a str,
     oid: u32,
@@ -76,9 +76,9 @@ struct Listed<'a> {
     routine: Option<&'a Routine>,
 }
 
-fn all_listed<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Listed<'a>, Option<TypeName<'a>>)> {
+fn all_listed<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (RoutineRow<'a>, Option<TypeName<'a>>)> {
     let defined = routines(sources).map(|it| {
-        let listed = Listed {
+        let listed = RoutineRow {
             schema: &it.schema.name,
             name: &it.name,
             oid: it.id,
@@ -96,7 +96,7 @@ fn all_listed<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (Listed<'a>,
             Some(pseudo) => Some(SignatureType::Pseudo(pseudo)),
             None => Type::from_oid(it.result.oid()).map(SignatureType::BuiltIn),
         };
-        let listed = Listed {
+        let listed = RoutineRow {
             schema: "pg_catalog",
             name: it.name,
             oid: it.oid(),

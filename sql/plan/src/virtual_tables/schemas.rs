@@ -1,6 +1,6 @@
 //! Schemas: `pg_namespace` and `information_schema.schemata`.
 
-use super::{Definition, Sources, system_table};
+use super::{Definition, TableContext, system_table};
 use crate::catalog::{Acl, Object, SYSTEM_SCHEMAS, oids};
 use crate::parse::privileges::ObjectKind;
 use crate::value::Value;
@@ -8,7 +8,7 @@ use crate::value::Value;
 pub(super) const TABLES: &[&Definition] = &[&NAMESPACE, &SCHEMATA];
 
 /// The OID and name of each schema, with its privileges unless it is the system's.
-fn schemas<'a>(sources: &Sources<'a>) -> Vec<(u32, &'a str, Option<&'a Acl>)> {
+fn schemas<'a>(sources: &TableContext<'a>) -> Vec<(u32, &'a str, Option<&'a Acl>)> {
     let as_schema = |object: &'a Object| if let Object::Schema(schema) = object { Some(schema) } else { None };
     let selected: Vec<_> = match sources.selection {
         Some(_) => sources.objects().filter_map(as_schema).collect(),
@@ -21,17 +21,17 @@ fn schemas<'a>(sources: &Sources<'a>) -> Vec<(u32, &'a str, Option<&'a Acl>)> {
 }
 
 /// The OID and name of a schema's owner. The initial schema follows the database's owner until it gets another.
-fn owner<'a>(sources: &'a Sources<'_>, oid: u32, acl: Option<&Acl>) -> (u32, &'a str) {
+fn owner<'a>(sources: &'a TableContext<'_>, oid: u32, acl: Option<&Acl>) -> (u32, &'a str) {
     if oid == oids::PUBLIC && acl.is_some_and(|acl| acl.owner == sources.catalog.acl().database.owner) {
         return (oids::DATABASE_OWNER, oids::DATABASE_OWNER_NAME);
     }
     sources.owner(acl)
 }
 
-fn privileges(sources: &Sources<'_>, oid: u32, acl: Option<&Acl>) -> Value {
+fn privileges(sources: &TableContext<'_>, oid: u32, acl: Option<&Acl>) -> Value {
     match acl {
         Some(acl) if oid == oids::PUBLIC => {
-            Sources::explicit_acl_items(acl, owner(sources, oid, Some(acl)).1, ObjectKind::Schema)
+            TableContext::explicit_acl_items(acl, owner(sources, oid, Some(acl)).1, ObjectKind::Schema)
         }
         _ => sources.acl_items(acl, Ok(ObjectKind::Schema)),
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::types::{built_in_types, pseudo_types};
-use super::{Definition, Sources, definitions};
+use super::{Definition, TableContext, definitions};
 use crate::catalog::{Catalog, Object, SYSTEM_SCHEMAS, Sequence, Table, TypeDefinition, oids};
 use crate::name_pattern::NamePattern;
 
@@ -147,7 +147,7 @@ impl Selection {
 }
 
 /// A table with lookup columns takes its objects from these, not from the catalog. The order is the catalog's.
-impl<'a> Sources<'a> {
+impl<'a> TableContext<'a> {
     pub(super) fn objects(&self) -> Box<dyn Iterator<Item = &'a Object> + 'a> {
         let catalog = self.catalog;
         match self.selection {

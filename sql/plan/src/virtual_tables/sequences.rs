@@ -1,7 +1,7 @@
 //! Sequences: `pg_sequence` and the views of it.
 
 use super::information_schema::{precision, yes};
-use super::{Definition, Sources, system_table};
+use super::{Definition, TableContext, system_table};
 use crate::catalog::Sequence;
 use crate::context::SequenceCall;
 use crate::error::{Error, SqlState};
@@ -16,16 +16,16 @@ system_table! {
         "seqrelid" "oid" by Oid = Value::Oid(sequence.id);
         "seqtypid" "oid" = Value::Oid(sequence.ty.oid());
         "seqstart" "int8" = sequence.start;
-        "seqincrement" "int8" = sequence.steps.increment;
-        "seqmax" "int8" = sequence.steps.max;
-        "seqmin" "int8" = sequence.steps.min;
-        "seqcache" "int8" = sequence.steps.cache;
-        "seqcycle" "bool" = sequence.steps.cycle;
+        "seqincrement" "int8" = sequence.params.increment;
+        "seqmax" "int8" = sequence.params.max;
+        "seqmin" "int8" = sequence.params.min;
+        "seqcache" "int8" = sequence.params.cache;
+        "seqcycle" "bool" = sequence.params.cycle;
     }
 }
 
 /// NULL for a sequence that the user may not read.
-fn last_value(sources: &Sources<'_>, sequence: &Sequence) -> Result<Value, Error> {
+fn last_value(sources: &TableContext<'_>, sequence: &Sequence) -> Result<Value, Error> {
     match sources.context.sequence(SequenceCall::Position(sequence.id, false)) {
         Err(error) if error.code == SqlState::INSUFFICIENT_PRIVILEGE => Ok(Value::Null),
         result => result,
@@ -41,11 +41,11 @@ system_table! {
         "sequenceowner" "name" = sources.owner(Some(&sequence.acl)).1;
         "data_type" "regtype" = Value::Oid(sequence.ty.oid());
         "start_value" "int8" = sequence.start;
-        "min_value" "int8" = sequence.steps.min;
-        "max_value" "int8" = sequence.steps.max;
-        "increment_by" "int8" = sequence.steps.increment;
-        "cycle" "bool" = sequence.steps.cycle;
-        "cache_size" "int8" = sequence.steps.cache;
+        "min_value" "int8" = sequence.params.min;
+        "max_value" "int8" = sequence.params.max;
+        "increment_by" "int8" = sequence.params.increment;
+        "cycle" "bool" = sequence.params.cycle;
+        "cache_size" "int8" = sequence.params.cache;
         "last_value" "int8" = last_value(sources, sequence)?;
     }
 }
@@ -62,9 +62,9 @@ system_table! {
         "numeric_precision_radix" "int4" = 2;
         "numeric_scale" "int4" = 0;
         "start_value" "varchar" = sequence.start.to_string();
-        "minimum_value" "varchar" = sequence.steps.min.to_string();
-        "maximum_value" "varchar" = sequence.steps.max.to_string();
-        "increment" "varchar" = sequence.steps.increment.to_string();
-        "cycle_option" "varchar" = yes(sequence.steps.cycle);
+        "minimum_value" "varchar" = sequence.params.min.to_string();
+        "maximum_value" "varchar" = sequence.params.max.to_string();
+        "increment" "varchar" = sequence.params.increment.to_string();
+        "cycle_option" "varchar" = yes(sequence.params.cycle);
     }
 }

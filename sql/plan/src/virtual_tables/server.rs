@@ -1,6 +1,6 @@
 //! What is not about single tables: the database, access methods, tablespaces and settings.
 
-use super::{Definition, Sources, system_table};
+use super::{Definition, TableContext, system_table};
 use crate::catalog::{IndexKey, OperatorClass, oids};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::AccessMethod;
@@ -28,8 +28,12 @@ system_table! {
 }
 
 /// The owner of the session's own database is read from its transaction's catalog.
-fn database_owner(sources: &Sources<'_>, name: &str, listed: Option<&str>) -> u32 {
-    if name == sources.database { sources.owner(sources.database_acl(name)).0 } else { sources.rights.shown(listed).0 }
+fn database_owner(sources: &TableContext<'_>, name: &str, listed: Option<&str>) -> u32 {
+    if name == sources.database {
+        sources.owner(sources.database_acl(name)).0
+    } else {
+        sources.rights.displayed_owner(listed).0
+    }
 }
 
 system_table! {
@@ -50,7 +54,7 @@ system_table! {
         "daticulocale" "text" = database.locale.icu.clone();
         "datcollversion" "text" = database.locale.collation_version;
         "datacl" "text[]" = sources.database_acl(&database.name).map(|acl| {
-            Sources::explicit_acl_items(acl, sources.owner(Some(acl)).1, ObjectKind::Database)
+            TableContext::explicit_acl_items(acl, sources.owner(Some(acl)).1, ObjectKind::Database)
         });
         "dathasloginevt" "bool" = false;
         "datlocale" "text" = database.locale.icu;
@@ -58,7 +62,7 @@ system_table! {
     }
 }
 
-fn index_methods(sources: &Sources<'_>) -> impl Iterator<Item = AccessMethod> + use<> {
+fn index_methods(sources: &TableContext<'_>) -> impl Iterator<Item = AccessMethod> + use<> {
     let has_vectors = sources.catalog.extension("vector").is_some();
     AccessMethod::ALL.into_iter().filter(move |method| has_vectors || !method.is_for_vectors())
 }
@@ -135,7 +139,7 @@ pub fn operator_class_name(written: String, ty: &Type) -> Result<Option<String>,
 }
 
 /// The classes of all index methods, without those of extensions that are not installed.
-fn classes(sources: &Sources<'_>) -> Vec<OperatorClass> {
+fn classes(sources: &TableContext<'_>) -> Vec<OperatorClass> {
     let of_btree =
         KEY_CLASSES.into_iter().chain(TEXT_CLASSES).map(|class @ (input, oid, name, family)| OperatorClass {
             oid,
@@ -178,7 +182,7 @@ system_table! {
 }
 
 system_table! {
-    SETTINGS = "pg_catalog"."pg_settings"(12104), |sources| sources.settings.described(), |setting| {
+    SETTINGS = "pg_catalog"."pg_settings"(12104), |sources| sources.settings.pg_settings(), |setting| {
         "name" "text" = setting.name;
         "setting" "text" = setting.value;
         "unit" "text" = Value::Null;
@@ -188,9 +192,9 @@ system_table! {
         "context" "text" = setting.context;
         "vartype" "text" = setting.kind;
         "source" "text" = if setting.is_default { "default" } else { "session" };
-        "min_val" "text" = setting.least;
-        "max_val" "text" = setting.greatest;
-        "enumvals" "text[]" = match setting.words {
+        "min_val" "text" = setting.min;
+        "max_val" "text" = setting.max;
+        "enumvals" "text[]" = match setting.enum_values {
             [] => Value::Null,
             words => super::array(crate::types::Type::Text, words.iter().map(|word| Value::from(*word))),
         };

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::{Definition, Sources, array, system_table};
+use super::{Definition, TableContext, array, system_table};
 use crate::catalog::{Column, Index, Table};
 use crate::format::to_text;
 use crate::parse::privileges::Privileges;
@@ -29,7 +29,7 @@ impl RelationSize {
     pub(super) const UNKNOWN: RelationSize = RelationSize { pages: 0, tuples: -1.0 };
 
     /// The size of a table, or of one of its indexes.
-    pub(super) fn of(sources: &Sources<'_>, table: &Table, index: Option<&Index>) -> RelationSize {
+    pub(super) fn of(sources: &TableContext<'_>, table: &Table, index: Option<&Index>) -> RelationSize {
         let Some(estimates) = sources.context.displayed_statistics(table) else { return RelationSize::UNKNOWN };
         let (tuples, bytes) = match index {
             Some(index) => (estimates.index_entries(index), estimates.index_bytes(index)),
@@ -40,7 +40,7 @@ impl RelationSize {
 }
 
 /// The columns that have estimates and that the role may read, each with its table's row count.
-fn readable<'a>(sources: &Sources<'a>) -> Vec<(&'a Arc<Table>, &'a Column, ColumnStatistics, f64)> {
+fn readable<'a>(sources: &TableContext<'a>) -> Vec<(&'a Arc<Table>, &'a Column, ColumnStatistics, f64)> {
     let mut found = Vec::new();
     for table in sources.tables().filter(|table| table.has_storage() && !table.enforces_policies(sources.rights)) {
         let may_read = |column: &&Column| sources.rights.has(&table.acl, Privileges::SELECT, |id| id == column.id);
@@ -60,7 +60,7 @@ fn list(element: Type, values: Vec<Value>) -> Value {
     if values.is_empty() { Value::Null } else { array(element, values) }
 }
 
-fn texts<'a>(sources: &Sources<'_>, values: impl Iterator<Item = &'a Value>) -> Value {
+fn texts<'a>(sources: &TableContext<'_>, values: impl Iterator<Item = &'a Value>) -> Value {
     list(Type::Text, values.map(|value| to_text(value, sources.context.format()).into()).collect())
 }
 

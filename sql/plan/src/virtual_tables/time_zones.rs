@@ -1,11 +1,11 @@
 //! The time zones and their abbreviations, with their offsets at the start of the transaction.
 
-use super::{Definition, Sources, system_table};
+use super::{Definition, TableContext, system_table};
 use crate::value::{Interval, NamedZone, TimeZone, USECS_PER_SEC, Value, zone_abbreviations};
 
 pub(super) const TABLES: &[&Definition] = &[&NAMES, &ABBREVIATIONS];
 
-fn offset(sources: &Sources<'_>, zone: &TimeZone) -> Value {
+fn offset(sources: &TableContext<'_>, zone: &TimeZone) -> Value {
     let seconds = zone.offset_at(sources.context.transaction_timestamp());
     Value::Interval(Interval { months: 0, days: 0, micros: i64::from(seconds) * USECS_PER_SEC })
 }

@@ -1,7 +1,7 @@
 //! Triggers: `pg_trigger` and `information_schema.triggers`.
 
 use super::relations::number;
-use super::{Definition, Sources, system_table, vector};
+use super::{Definition, TableContext, system_table, vector};
 use crate::catalog::{Table, Trigger, oids};
 use crate::functions::trigger_action;
 use crate::parse::ddl::{Timing, TriggerEvent};
@@ -10,7 +10,7 @@ use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&TRIGGER, &STANDARD];
 
-fn triggers<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, &'a Trigger)> + use<'a> {
+fn triggers<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a Table, &'a Trigger)> + use<'a> {
     sources.tables().flat_map(|table| table.triggers.iter().map(move |trigger| (&**table, trigger)))
 }
 
@@ -25,12 +25,12 @@ fn arguments(trigger: &Trigger) -> Value {
     Value::Bytes(Vec::from_iter(trigger.arguments.iter().flat_map(|text| text.bytes().chain([0]))).into())
 }
 
-fn condition(sources: &Sources<'_>, table: &Table, trigger: &Trigger) -> Option<String> {
+fn condition(sources: &TableContext<'_>, table: &Table, trigger: &Trigger) -> Option<String> {
     trigger.condition.as_ref().map(|text| sources.context.deparse_trigger_condition(table, text, false))
 }
 
 /// A row for each event that the standard knows.
-fn events<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, &'a Trigger, TriggerEvent)> + use<'a> {
+fn events<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a Table, &'a Trigger, TriggerEvent)> + use<'a> {
     let all =
         triggers(sources).flat_map(|(table, trigger)| trigger.events.iter().map(move |event| (table, trigger, *event)));
     all.filter(|(.., event)| *event != TriggerEvent::Truncate)

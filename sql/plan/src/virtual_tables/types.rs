@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use super::collations;
-use super::{Definition, Sources, system_table};
+use super::{Definition, TableContext, system_table};
 use crate::catalog::{Acl, CatalogType, Column, Extension, Object, SchemaName, Table, TypeDefinition, oids};
 use crate::functions::{SUPPORT_TYPES, io_function, support_function};
 use crate::parse::ddl::PseudoType;
@@ -175,7 +175,7 @@ impl<'a> TypeRow<'a> {
     }
 }
 
-fn types<'a>(sources: &Sources<'a>) -> impl Iterator<Item = TypeRow<'a>> + use<'a> {
+fn types<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = TypeRow<'a>> + use<'a> {
     let selected = sources.selected_types();
     let built_in = built_in_types().filter(move |ty| selected.is_none_or(|oids| oids.contains(&ty.oid())));
     let defined = sources.objects().flat_map(CatalogType::all_of).flat_map(|source| {
@@ -226,7 +226,7 @@ system_table! {
         "typdefaultbin" "text" = row.domain().and_then(|(domain, value)| sources.default_of(domain, value));
         "typdefault" "text" = row.domain().and_then(|(domain, value)| sources.default_of(domain, value));
         "typacl" "text[]" =
-            row.acl().map(|acl| Sources::explicit_acl_items(acl, sources.owner(Some(acl)).1, ObjectKind::Type));
+            row.acl().map(|acl| TableContext::explicit_acl_items(acl, sources.owner(Some(acl)).1, ObjectKind::Type));
     }
 }
 

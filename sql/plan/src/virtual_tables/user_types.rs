@@ -1,7 +1,7 @@
 //! Enums, domains and extensions: `pg_enum`, `information_schema.domains`, `pg_extension` and their kin.
 
 use super::information_schema::{TypeColumns, digits_of_seconds, lengths, precision, yes};
-use super::{Definition, Sources, system_table};
+use super::{Definition, TableContext, system_table};
 use crate::catalog::{AVAILABLE_EXTENSIONS, Column, Extension, LabelEntry, PLPGSQL, Table, TypeKind, oids};
 use crate::types::Type;
 use crate::value::Value;
@@ -18,7 +18,7 @@ pub(super) const TABLES: &[&Definition] = &[
 ];
 
 /// The labels with the ids of their enums, in the order of their OIDs.
-fn labels<'a>(sources: &Sources<'a>) -> Vec<(u32, &'a LabelEntry)> {
+fn labels<'a>(sources: &TableContext<'a>) -> Vec<(u32, &'a LabelEntry)> {
     let mut found = Vec::new();
     for definition in sources.type_definitions() {
         if let TypeKind::Enum(labels) = &definition.kind {
@@ -38,7 +38,7 @@ system_table! {
     }
 }
 
-fn domains<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, &'a Column)> + use<'a> {
+fn domains<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a Table, &'a Column)> + use<'a> {
     sources.type_definitions().filter_map(|definition| Some((&definition.shape, definition.domain_value()?)))
 }
 
@@ -128,7 +128,7 @@ system_table! {
 }
 
 /// The columns of tables and views that hold arrays, each with the type of its elements.
-fn array_columns<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, &'a Column, &'a Type)> + use<'a> {
+fn array_columns<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a Table, &'a Column, &'a Type)> + use<'a> {
     sources.tables().flat_map(|table| {
         let columns = table.columns.iter().filter(|column| column.domain.is_none());
         columns.filter_map(move |column| Some((&**table, column, column.ty.element()?)))
@@ -172,7 +172,7 @@ system_table! {
 }
 
 /// PL/pgSQL is always there. Its OID is that of a built-in object, so dumps leave it out.
-fn installed_extensions(sources: &Sources<'_>) -> Vec<Extension> {
+fn installed_extensions(sources: &TableContext<'_>) -> Vec<Extension> {
     const PLPGSQL_OID: u32 = 13_496;
     let (acl, comments) = Default::default();
     let built_in = Extension { id: PLPGSQL_OID, name: PLPGSQL.to_owned(), schema: None, acl, comments };

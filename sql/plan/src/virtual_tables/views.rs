@@ -2,23 +2,23 @@
 
 use super::information_schema::yes;
 use super::relations::has_indexes;
-use super::{Definition, Sources, system_table};
+use super::{Definition, TableContext, system_table};
 use crate::catalog::{Part, Table, View, oids};
 use crate::parse::ddl::{RelationKind, TriggerEvent};
 use crate::value::Value;
 
 pub(super) const TABLES: &[&Definition] = &[&VIEWS, &MATERIALIZED, &REWRITE, &STANDARD, &TABLE_USAGE, &COLUMN_USAGE];
 
-fn views<'a>(sources: &Sources<'a>) -> impl Iterator<Item = (&'a Table, &'a View)> + use<'a> {
+fn views<'a>(sources: &TableContext<'a>) -> impl Iterator<Item = (&'a Table, &'a View)> + use<'a> {
     sources.tables().filter_map(|table| Some((&**table, table.view.as_deref()?)))
 }
 
-fn definition(sources: &Sources<'_>, view: &Table) -> Option<String> {
+fn definition(sources: &TableContext<'_>, view: &Table) -> Option<String> {
     sources.context.view_definition(view, false, Some(0))
 }
 
 /// Each plain view with the tables and views that it uses and the user owns, and the part that it uses.
-fn usages<'a>(sources: &'a Sources<'_>) -> impl Iterator<Item = (&'a Table, &'a Table, Part)> {
+fn usages<'a>(sources: &'a TableContext<'_>) -> impl Iterator<Item = (&'a Table, &'a Table, Part)> {
     views(sources).filter(|(_, view)| !view.is_materialized).flat_map(move |(view, _)| {
         view.uses.iter().filter(|(part, _)| *part == Part::Query).filter_map(move |(_, used)| {
             let table = sources.catalog.table_by_id(used.object).filter(|table| sources.rights.owns(&table.acl))?;

@@ -55,7 +55,7 @@ pub(super) fn take_inputs<'r>(call: &AggregateCall, rest: &mut &'r [Value]) -> O
 fn order_of(call: &AggregateCall) -> impl Iterator<Item = SortKey> {
     let keys = (call.arguments.len()..).zip(&call.order_by);
     keys.map(|(place, (_, _, descending, nulls_first))| SortKey {
-        place,
+        ordinal: place,
         descending: *descending,
         nulls_first: *nulls_first,
     })

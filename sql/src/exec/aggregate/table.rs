@@ -18,7 +18,7 @@ use crate::exec::spill::{Partitions, Reservation, SortedRows, Sorter, Spool};
 use crate::exec::{BATCH_BYTES, BATCH_ROWS, Frame};
 use crate::logical::query::Grouping;
 use crate::logical::relational::AggregateCall;
-use crate::program::Partial;
+use crate::pushdown_plan::PartialGroup;
 use crate::value::{Row, Value, row_memory};
 
 /// Guesses at the memory of a group besides its key, and of one aggregate's state.
@@ -92,7 +92,12 @@ impl Aggregation {
         self.table.add(key, inputs, calls, frame)
     }
 
-    pub(super) fn merge(&mut self, partial: Partial, calls: &[AggregateCall], frame: &Frame<'_>) -> Result<(), Error> {
+    pub(super) fn merge(
+        &mut self,
+        partial: PartialGroup,
+        calls: &[AggregateCall],
+        frame: &Frame<'_>,
+    ) -> Result<(), Error> {
         self.table.merge(&partial.key, partial.states.iter().map(Vec::as_slice), calls, frame)
     }
 
@@ -201,7 +206,7 @@ impl Table {
                     if let Some(sorter) = deferred.filter(|_| added > 0 && !key.is_empty())
                         && !call.function.merges_exactly()
                     {
-                        *sorter = Some(deferring(call, calls));
+                        *sorter = Some(deferred_sorter(call, calls));
                     }
                 }
             }
@@ -253,7 +258,7 @@ impl Table {
     fn begin_overflow(&mut self, calls: &[AggregateCall], frame: &Frame<'_>) -> Result<(), Error> {
         let mut deferred = Vec::with_capacity(calls.len());
         for (number, call) in calls.iter().enumerate() {
-            let mut sorter = (call.distinct || !call.order_by.is_empty()).then(|| deferring(call, calls));
+            let mut sorter = (call.distinct || !call.order_by.is_empty()).then(|| deferred_sorter(call, calls));
             if let Some(sorter) = &mut sorter {
                 for (group, state) in (0..).zip(self.states.iter_mut().skip(number).step_by(calls.len())) {
                     for mut inputs in state.take_unsorted() {
@@ -287,7 +292,7 @@ impl Table {
     }
 }
 
-fn deferring(call: &AggregateCall, calls: &[AggregateCall]) -> Sorter {
+fn deferred_sorter(call: &AggregateCall, calls: &[AggregateCall]) -> Sorter {
     let may_defer =
         |call: &&AggregateCall| call.distinct || !call.order_by.is_empty() || !call.function.merges_exactly();
     Sorter::new(deferred_order(call)).sharing(calls.iter().filter(may_defer).count())

@@ -1,6 +1,5 @@
 //! Decodes the data of COPY FROM, in any format and encoding, into the columns of rows.
 
-use crate::answer::Notice;
 use crate::cancel::check_interrupt;
 use crate::cast::{CastContext, cast};
 use crate::error::{Error, SqlState};
@@ -10,6 +9,7 @@ use crate::format::copy_binary::BinaryReader;
 use crate::format::{Charset, FormatSettings, decode_binary, decode_text};
 use crate::logical::expression::Expr;
 use crate::logical::statement::CopyInPlan;
+use crate::response::Notice;
 use crate::types::Type;
 use crate::value::{Row, Value};
 
@@ -144,7 +144,7 @@ fn context(plan: &CopyInPlan, line: u64) -> String {
 fn notify(session: &StatementContext, message: String) {
     if session.settings.shows_notice("NOTICE") {
         session
-            .remembered
+            .session_state
             .routines
             .add_notice(Notice { severity: "NOTICE", code: "00000", message: message.into(), hint: None }.into());
     }

@@ -9,13 +9,12 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{insert_all, new_table, require_same_tables};
-use crate::answer::{CommandTag, Notice};
 use crate::bind::names::find_table;
 use crate::cancel::{check_interrupt, yield_now};
-use crate::catalog::{Rights, denied};
+use crate::catalog::{Rights, permission_denied};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
-use crate::exec::collected::Collected;
+use crate::exec::input_spool::InputSpool;
 use crate::exec::source::TableRows;
 use crate::exec::write::Changes;
 use crate::exec::{Run, SelectStream, StatementContext, ddl};
@@ -25,6 +24,7 @@ use crate::parse::{Ddl, Statement};
 use crate::physical::access::Access;
 use crate::physical::select::SelectPlan;
 use crate::physical::statement::Body;
+use crate::response::{CommandTag, Notice};
 use crate::settings::Mark;
 use crate::storage::Transaction;
 use crate::value::Row;
@@ -44,7 +44,7 @@ impl StatementContext {
     /// 42501 while a materialized view is filled.
     pub(in crate::exec) fn refuse_if_restricted(&self, action: &str) -> Result<(), Error> {
         match self.nesting.restricted {
-            Some(_) => Err(denied(format!("cannot {action} within security-restricted operation"))),
+            Some(_) => Err(permission_denied(format!("cannot {action} within security-restricted operation"))),
             None => Ok(()),
         }
     }
@@ -60,7 +60,7 @@ pub(in crate::exec) fn become_view_owner(run: &mut Run) -> Result<(), Error> {
         Change::Refresh { name, .. } => {
             let table = find_table(&context.catalog, &*context, name)?;
             caller.require_maintainer(&table.acl, table.kind().word(), &table.name)?;
-            (Arc::new(caller.of(table.acl.owner.as_deref().unwrap_or(caller.first_superuser()))?), Some(table.id))
+            (Arc::new(caller.for_role(table.acl.owner.as_deref().unwrap_or(caller.first_superuser()))?), Some(table.id))
         }
         _ => return Ok(()),
     };
@@ -103,7 +103,9 @@ async fn fill(
             let planned = find_table(&caller.catalog, caller, name)?;
             let table = find_table(&context.catalog, &context, name)?;
             if planned.acl.owner != table.acl.owner {
-                return Err(Error::retry("the owner of the materialized view was changed by a concurrent transaction"));
+                return Err(Error::serialization_failure(
+                    "the owner of the materialized view was changed by a concurrent transaction",
+                ));
             }
             // A materialized view cannot be replaced, so the same id means the same query.
             require_same_tables(run, &context, (planned.id == table.id).then_some(table.id))?;
@@ -145,7 +147,7 @@ async fn write_differences(
         quorate_budget::check()?;
         check_interrupt()?;
     }
-    let (mut added, mut stream) = (Collected::default(), SelectStream::new(query, run)?);
+    let (mut added, mut stream) = (InputSpool::default(), SelectStream::new(query, run)?);
     while let Some(rows) = stream.next(query, run, transaction).await? {
         for row in rows {
             if !take_one(&mut obsolete, digest(&row)?) {
@@ -160,7 +162,7 @@ async fn write_differences(
     {
         for found in page {
             if take_one(&mut obsolete, digest(&found.row)?) {
-                changes.make(Some(found), None, Row::new(), transaction).await?;
+                changes.change_row(Some(found), None, Row::new(), transaction).await?;
             }
         }
         check_interrupt()?;
@@ -168,7 +170,7 @@ async fn write_differences(
     for part in added.into_parts()? {
         for row in part.rows()? {
             check_interrupt()?;
-            changes.make(None, Some(row), Row::new(), transaction).await?;
+            changes.change_row(None, Some(row), Row::new(), transaction).await?;
         }
     }
     changes.finish(transaction, None).await.map(drop)

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Editor;
-use crate::catalog::{Description, Role};
+use crate::catalog::{ObjectDescriptor, Role};
 use crate::error::Error;
 use crate::parse::TableName;
 use crate::sampling::{self, TransactionSource};
@@ -53,12 +53,12 @@ impl Editor<'_> {
                 }
             }
             match old.is_temporary() {
-                true => self.context.remembered.temporary.store_statistics(old, estimates),
+                true => self.context.session_state.temporary.store_statistics(old, estimates),
                 false => sampling::store(&*self.context.database, old, estimates, origin),
             }
             // Its version stays.
             if table != **old {
-                self.context.catalog = Arc::new(self.context.catalog.with(Description::Table(table)));
+                self.context.catalog = Arc::new(self.context.catalog.with(ObjectDescriptor::Table(table)));
             }
         }
         Ok(())

@@ -65,7 +65,7 @@ impl Editor<'_> {
         types.try_for_each(|definition| check_size(size(&definition.value_type(), changed)))?;
         self.save(shape)?;
         self.follow_changes(&before, [id])?;
-        self.renew_dependents(id)?;
+        self.invalidate_dependents(id)?;
 
         // An SQL-standard body names attributes in its text, and must keep its meaning.
         let (after, renames) = (self.catalog(), matches!(changes, [AttributeChange::Rename { .. }]));

@@ -55,8 +55,8 @@ impl Editor<'_> {
             Indexed::Column(id) => quote_ident(&table.column_by_id(*id).name),
             Indexed::Expression(text) => text.clone(),
         };
-        let mut binder = self.context.binder().over(table, Clause::Index);
-        let value = binder.stored(&text).and_then(|value| binder.settle(value))?;
+        let mut binder = self.context.binder().for_table(table, Clause::Index);
+        let value = binder.stored(&text).and_then(|value| binder.resolve_unknown(value))?;
         Ok(binder.order_of_key(&value, order.written.as_deref())?.map(|name| (name, value.ty)))
     }
 

@@ -1,7 +1,7 @@
 //! Adding and changing columns.
 
 use super::Editor;
-use super::names::spell_out_row;
+use super::names::expand_whole_row_references;
 use crate::bind::name_scope::Clause;
 use crate::catalog::{Column, Table};
 use crate::error::{Error, SqlState};
@@ -9,46 +9,48 @@ use crate::exec::evaluate::StoredEvaluator;
 use crate::exec::old_rows::contains_nulls;
 use crate::exec::row_limits;
 use crate::format::{FormatSettings, encode_text};
-use crate::parse::ddl::{ColumnChange, ColumnDefinition, Filling, Generated, SequenceOptions};
+use crate::parse::ddl::{ColumnChange, ColumnDefinition, Generated, SequenceOptions, ValueSource};
 
 fn column_error(code: SqlState, table: &Table, column: &str, what: &str) -> Error {
     Error::new(code, format!("column \"{column}\" of relation \"{}\" {what}", table.name))
 }
 
 impl Editor<'_> {
-    /// To be followed by [`Editor::check_fillings`].
-    pub(super) async fn set_filling(
+    /// To be followed by [`Editor::check_column_expressions`].
+    pub(super) async fn set_default_or_generated(
         &mut self,
         table: &mut Table,
         position: usize,
-        filling: Option<&Filling>,
+        filling: Option<&ValueSource>,
     ) -> Result<(), Error> {
         let column = &mut table.columns[position];
         match filling {
             None => {}
-            Some(Filling::Default(text)) => {
+            Some(ValueSource::Default(text)) => {
                 column.default = Some(self.context.binder().default_to_store(text, column)?)
             }
-            Some(Filling::Stored(text)) => {
+            Some(ValueSource::Stored(text)) => {
                 (column.generated, column.semantics) = (Some(Generated::Stored), self.semantics);
                 table.columns[position].default =
                     Some(self.context.binder().to_store(table, Clause::Generation, text)?);
             }
-            Some(Filling::Serial) => self.give_sequence(table, position, &SequenceOptions::default()).await?,
-            Some(Filling::Identity(generated, options)) => {
+            Some(ValueSource::Serial) => {
+                self.create_owned_sequence(table, position, &SequenceOptions::default()).await?
+            }
+            Some(ValueSource::Identity(generated, options)) => {
                 column.generated = Some(*generated);
-                self.give_sequence(table, position, options).await?;
+                self.create_owned_sequence(table, position, options).await?;
             }
         }
         Ok(())
     }
 
     /// Whether all defaults and generation expressions make sense.
-    pub(super) fn check_fillings(&self, table: &Table) -> Result<(), Error> {
+    pub(super) fn check_column_expressions(&self, table: &Table) -> Result<(), Error> {
         for (position, column) in table.columns.iter().enumerate() {
             self.context.binder().default_of(table, position)?;
             let Some(text) = column.generation() else { continue };
-            let expr = self.context.binder().over(table, Clause::Generation).stored_value(text, column)?;
+            let expr = self.context.binder().for_table(table, Clause::Generation).stored_value(text, column)?;
             let message = match expr
                 .columns()
                 .into_iter()
@@ -74,7 +76,7 @@ impl Editor<'_> {
         let mut table = self.table(id);
         let position = table.columns.len();
         if table.row_name() == Some(&definition.name) {
-            spell_out_row(&mut table);
+            expand_whole_row_references(&mut table);
         }
         match self.append_column(&mut table, definition) {
             Err(error) if if_not_exists && error.code == SqlState::DUPLICATE_COLUMN => {
@@ -83,8 +85,8 @@ impl Editor<'_> {
             }
             added => added?,
         }
-        self.set_filling(&mut table, position, definition.filling.as_ref()).await?;
-        self.check_fillings(&table)?;
+        self.set_default_or_generated(&mut table, position, definition.value_source.as_ref()).await?;
+        self.check_column_expressions(&table)?;
         let default = self.context.binder().default_of(&table, position)?;
         let column = &table.columns[position];
         if default.is_volatile() || column.generated.is_some() || column.domain.is_some() {
@@ -104,7 +106,7 @@ impl Editor<'_> {
     }
 
     async fn refuse_nulls(&mut self, table: &Table, position: usize) -> Result<(), Error> {
-        let mut rows = self.held_rows(table).await?;
+        let mut rows = self.rows_with_writers_blocked(table).await?;
         while let Some(page) = rows.next(self.transaction).await? {
             if page.iter().any(|found| found.row[position].is_null()) {
                 return Err(contains_nulls(table, &table.columns[position].name));
@@ -141,14 +143,16 @@ impl Editor<'_> {
             }
             ColumnChange::NotNull(false)
                 if old.key_columns().contains(&position)
-                    || old.temporal_primary_key().is_some_and(|key| key.part_of(was.id).is_some()) =>
+                    || old.temporal_primary_key().is_some_and(|key| key.key_position(was.id).is_some()) =>
             {
                 return Err(Error::new(
                     SqlState::INVALID_TABLE_DEFINITION,
                     format!("column \"{name}\" is in a primary key"),
                 ));
             }
-            ColumnChange::NotNull(false) if old.identity_index().is_some_and(|it| it.part_of(was.id).is_some()) => {
+            ColumnChange::NotNull(false)
+                if old.identity_index().is_some_and(|it| it.key_position(was.id).is_some()) =>
+            {
                 let message = format!("column \"{name}\" is in index used as replica identity");
                 return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
             }
@@ -167,7 +171,7 @@ impl Editor<'_> {
             }
             ColumnChange::AddIdentity(generated, options) => {
                 column.generated = Some(*generated);
-                self.give_sequence(&mut table, position, options).await?;
+                self.create_owned_sequence(&mut table, position, options).await?;
             }
             ColumnChange::SetIdentity(generated, options) => {
                 self.alter_sequence(identity?, options).await?;
@@ -181,8 +185,8 @@ impl Editor<'_> {
             }
             ColumnChange::SetExpression(text) => {
                 was.generation().ok_or_else(|| unready("is not a generated column"))?;
-                self.set_filling(&mut table, position, Some(&Filling::Stored(text.clone()))).await?;
-                self.check_fillings(&table)?;
+                self.set_default_or_generated(&mut table, position, Some(&ValueSource::Stored(text.clone()))).await?;
+                self.check_column_expressions(&table)?;
                 let placeholder = self.context.binder().default_of(&table, position)?;
                 Box::pin(self.rewrite(table, &[(position, placeholder)])).await?;
                 for (child, key) in super::types::foreign_keys_over(&old, &|ids| ids.contains(&was.id)) {
@@ -199,7 +203,7 @@ impl Editor<'_> {
                 }
             }
         }
-        self.check_fillings(&table)?;
+        self.check_column_expressions(&table)?;
         self.save(table)
     }
 

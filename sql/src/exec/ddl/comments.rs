@@ -2,7 +2,9 @@
 
 use super::Editor;
 use super::names::of_kind;
-use crate::catalog::{Address, Comments, Distribution, IndexPlacement, Object, Part, Role, Table, TypeKind, admit_key};
+use crate::catalog::{
+    Address, Comments, Distribution, IndexPlacement, Object, Part, Role, Table, TypeKind, check_key_types,
+};
 use crate::error::Error;
 use crate::parse::ddl::{CommentTarget, TypeName};
 use crate::virtual_tables::{Marker, awaits_key, split_marker};
@@ -142,7 +144,7 @@ impl Editor<'_> {
             if columns.iter().any(|at| !table.columns[*at].not_null) {
                 return Ok(());
             }
-            admit_key("a distribution key", columns.iter().map(|at| &table.columns[*at].ty))?;
+            check_key_types("a distribution key", columns.iter().map(|at| &table.columns[*at].ty))?;
             self.extend_row_key(table, &columns).await?;
             self.pin(table, Distribution::Hash(columns));
         }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::Editor;
-use super::names::admit_constraint;
+use super::names::require_unused_constraint_name;
 use crate::bind::name_scope::Clause;
 use crate::catalog::{Check, Constraint, ForeignKey, Index, IndexKey, Reference, Role, Table};
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
 use crate::exec::evaluate::StoredEvaluator;
-use crate::exec::integrity::{needs_parent, orphan, without_parent};
+use crate::exec::integrity::{missing_parent_error, needs_parent, without_parent};
 use crate::exec::old_rows::violated_by_some_row;
 use crate::exec::source::TableRows;
 use crate::parse::TableName;
@@ -33,7 +33,7 @@ fn column_ids(table: &Table, names: &Names) -> Result<Vec<usize>, Error> {
     names.iter().map(id).collect()
 }
 
-fn is_not(what: &str, table: &Table, name: &str) -> Error {
+fn wrong_constraint_kind(what: &str, table: &Table, name: &str) -> Error {
     Error::new(
         SqlState::WRONG_OBJECT_TYPE,
         format!("constraint \"{name}\" of relation \"{}\" is not a {what} constraint", table.name),
@@ -103,15 +103,15 @@ impl Editor<'_> {
         if let Some(name) = name.filter(|_| !matches!(definition.rule, Rule::NotNull(_))) {
             // Primary keys may share their names, as they could before there were other indexes.
             if let Rule::Unique(_) | Rule::Exclude(..) | Rule::TemporalKey { .. } = definition.rule {
-                self.is_free(&table.schema, name, false)?;
+                self.is_name_available(&table.schema, name, false)?;
             }
             if self.merge_with_inherited_check(&table, name, definition)? {
                 return Ok(());
             }
-            admit_constraint(&table, name)?;
+            require_unused_constraint_name(&table, name)?;
         }
         let named = |editor: &Self, table: &Table, columns: &[String], label| {
-            name.map_or_else(|| editor.made_up_name(table, columns, label), str::to_owned)
+            name.map_or_else(|| editor.choose_name(table, columns, label), str::to_owned)
         };
         match &definition.rule {
             Rule::PrimaryKey { columns, include } => {
@@ -128,11 +128,11 @@ impl Editor<'_> {
                 self.add_index(table, Index { timing: definition.timing, ..index }).await
             }
             Rule::TemporalKey { is_primary, index } => {
-                refuse_repeated_column(index)?;
+                refuse_duplicate_column(index)?;
                 Box::pin(self.add_temporal_key(id, definition, index, *is_primary)).await
             }
             Rule::Unique(unique) => {
-                refuse_repeated_column(unique)?;
+                refuse_duplicate_column(unique)?;
                 let index =
                     Index { timing: definition.timing, ..self.new_index(&table, name, Role::Unique, unique).await? };
                 let essence =
@@ -157,7 +157,7 @@ impl Editor<'_> {
             Rule::UniqueUsingIndex(index) => self.adopt_index(table, index, name),
             Rule::Check(text) => {
                 let expression = self.context.binder().to_store(&table, Clause::Check, text)?;
-                self.context.binder().over(&table, Clause::Check).stored_condition(&expression)?;
+                self.context.binder().for_table(&table, Clause::Check).stored_condition(&expression)?;
                 let columns =
                     Some(table.columns_in(&expression)).filter(|columns| columns.len() == 1).unwrap_or_default();
                 let name = named(self, &table, &columns, "check");
@@ -170,7 +170,7 @@ impl Editor<'_> {
                     is_unenforced,
                 };
                 table.checks.push(check.clone());
-                if definition.is_private && !table.is_partitioned() && self.allows(Feature::Inheritance) {
+                if definition.is_no_inherit && !table.is_partitioned() && self.allows(Feature::Inheritance) {
                     table.inheritance.private_checks.push(check.id);
                 }
                 // A row that fails several is refused in the name of the first.
@@ -216,7 +216,7 @@ impl Editor<'_> {
         let position = adoptable_index(&table, name)?;
         table.indexes[position].role = Role::Unique;
         let id = table.indexes[position].id;
-        admit_constraint(&self.table(table.id), constraint.unwrap_or(name))?;
+        require_unused_constraint_name(&self.table(table.id), constraint.unwrap_or(name))?;
         self.save(table)?;
         constraint
             .filter(|constraint| *constraint != name)
@@ -286,7 +286,7 @@ impl Editor<'_> {
         if let Some(anchor) = anchor {
             self.add_index(self.table(parent.id), anchor).await?;
         }
-        Box::pin(self.pass_references_down(parent.id)).await?;
+        Box::pin(self.propagate_references(parent.id)).await?;
         self.check_foreign_key(child.id, id).await
     }
 
@@ -300,7 +300,7 @@ impl Editor<'_> {
         let fits = |index: &Index| {
             let same = index.keys.len() == columns.len()
                 && index.keys.iter().all(|part| part.column().is_some_and(|id| columns.contains(&id)));
-            same && columns.iter().all(|id| index.part_of(*id).is_some())
+            same && columns.iter().all(|id| index.key_position(*id).is_some())
                 && index.unique
                 && index.predicate.is_none()
                 && !index.building
@@ -319,14 +319,14 @@ impl Editor<'_> {
                     "cannot use a deferrable unique constraint",
                 );
             }
-            Some(index) if index.is_of_rows() => index.into_owned(),
+            Some(index) if index.is_row_index() => index.into_owned(),
             Some(index) => return Ok((index.id, None)),
         };
         if let Some(anchor) = parent.indexes.iter().find(|index| index.role == Role::Anchor) {
             return Ok((anchor.id, None));
         }
         // The foreign key needs it at once.
-        self.alone = false;
+        self.single_statement = false;
         let id = self.transaction.new_storage_id().await?;
         Ok((id, Some(Index { id, storage_id: id, role: Role::Anchor, ..of_rows })))
     }
@@ -359,12 +359,12 @@ impl Editor<'_> {
             let parent = self.table(key.parent);
             // DDL locks come first: their holder needs the lock on the parent's row for its commit.
             self.publish().await?;
-            self.transaction.hold_writers(&parent).await?;
+            self.transaction.block_writers(&parent).await?;
             for partition in self.catalog().descendants_of(&parent) {
-                self.transaction.hold_writers(partition).await?;
+                self.transaction.block_writers(partition).await?;
             }
         }
-        let rows = self.held_rows(table).await?;
+        let rows = self.rows_with_writers_blocked(table).await?;
         Box::pin(refuse_violations(table, constraint, rows, &self.context, self.transaction)).await
     }
 
@@ -374,7 +374,9 @@ impl Editor<'_> {
             return Ok(());
         }
         match table.find_constraint(name)? {
-            Constraint::Key(_) | Constraint::Trigger(_) => return Err(is_not("foreign key or check", &table, name)),
+            Constraint::Key(_) | Constraint::Trigger(_) => {
+                return Err(wrong_constraint_kind("foreign key or check", &table, name));
+            }
             constraint if constraint.is_valid() => return Ok(()),
             constraint if !constraint.is_enforced() => {
                 let message = "cannot validate NOT ENFORCED constraint";
@@ -408,7 +410,7 @@ impl Editor<'_> {
         let mut table = self.table(id);
         table.find_constraint(name)?;
         let Some(key) = table.foreign_keys.iter_mut().find(|key| key.name == name) else {
-            return Err(is_not("foreign key", &table, name));
+            return Err(wrong_constraint_kind("foreign key", &table, name));
         };
         key.timing = timing.unwrap_or(key.timing);
         let Some(is_enforced) = is_enforced.filter(|wanted| *wanted == key.is_unenforced) else {
@@ -422,7 +424,7 @@ impl Editor<'_> {
             let references = parent.references.iter_mut().filter(|reference| reference.foreign_key == own);
             references.for_each(|reference| reference.is_unenforced = !is_enforced);
         })?;
-        Box::pin(self.pass_references_down(parent)).await?;
+        Box::pin(self.propagate_references(parent)).await?;
         self.check_foreign_key(id, own).await
     }
 }
@@ -435,7 +437,7 @@ async fn refuse_violations(
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
     if let Constraint::Check(check) = constraint {
-        let condition = context.binder().over(table, Clause::Check).stored_condition(&check.expression)?;
+        let condition = context.binder().for_table(table, Clause::Check).stored_condition(&check.expression)?;
         let mut evaluator = StoredEvaluator::default();
         while let Some(page) = rows.next(transaction).await? {
             for found in page {
@@ -450,18 +452,18 @@ async fn refuse_violations(
     while let Some(page) = rows.next(transaction).await? {
         let mut referring = Vec::new();
         for found in page {
-            let values = table.pick(&link.key.columns, &found.row);
+            let values = table.column_values(&link.key.columns, &found.row);
             referring.extend(needs_parent(table, link.key, &values)?.then_some(values));
         }
         if let Some(values) = without_parent(&context.catalog, link, referring, transaction).await?.first() {
-            return Err(orphan(link, values));
+            return Err(missing_parent_error(link, values));
         }
     }
     Ok(())
 }
 
 /// An index may name a column twice; a constraint may not.
-fn refuse_repeated_column(unique: &IndexDefinition) -> Result<(), Error> {
+fn refuse_duplicate_column(unique: &IndexDefinition) -> Result<(), Error> {
     for (at, part) in unique.keys.iter().enumerate() {
         if let Indexed::Column(name) = &part.indexed
             && unique.keys[..at].iter().any(|earlier| earlier.indexed == part.indexed)

@@ -7,7 +7,7 @@ use crate::catalog::{Catalog, Check, Table};
 use crate::error::{Error, SqlState};
 use crate::exec::evaluate::StoredEvaluator;
 use crate::logical::expression::Expr;
-use crate::parse::ddl::{ColumnDefinition, ConstraintDefinition, DomainChange, Filling, Rule};
+use crate::parse::ddl::{ColumnDefinition, ConstraintDefinition, DomainChange, Rule, ValueSource};
 use crate::types::Type;
 
 /// The most domains that can be based on one another.
@@ -20,7 +20,7 @@ fn find_check(domain: &Table, name: &str) -> Result<usize, Error> {
     })
 }
 
-fn admit_check_name(domain: &Table, name: &str) -> Result<(), Error> {
+fn require_unused_check_name(domain: &Table, name: &str) -> Result<(), Error> {
     let message = format!("constraint \"{name}\" for domain \"{}\" already exists", domain.name);
     if find_check(domain, name).is_ok() { Err(Error::new(SqlState::DUPLICATE_OBJECT, message)) } else { Ok(()) }
 }
@@ -50,8 +50,8 @@ impl Editor<'_> {
             let message = format!("domains can be nested at most {MAX_DEPTH} deep");
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        column.default = match &value.filling {
-            Some(Filling::Default(text)) => Some(self.context.binder().default_to_store(text, column)?),
+        column.default = match &value.value_source {
+            Some(ValueSource::Default(text)) => Some(self.context.binder().default_to_store(text, column)?),
             _ => bases.first().and_then(|base| base.domain_value()?.default.clone()),
         };
         for check in checks {
@@ -65,11 +65,11 @@ impl Editor<'_> {
         let Rule::Check(text) = &written.rule else { return Err(Error::internal("a domain's constraint is no check")) };
         let made_up = || {
             let labels = (0..).map(|number| if number == 0 { "check".to_owned() } else { format!("check{number}") });
-            let mut names = labels.map(|label| self.made_up_name(domain, &[], &label));
+            let mut names = labels.map(|label| self.choose_name(domain, &[], &label));
             names.find(|name| find_check(domain, name).is_err()).unwrap_or_default()
         };
         let name = written.name.clone().unwrap_or_else(made_up);
-        admit_check_name(domain, &name)?;
+        require_unused_check_name(domain, &name)?;
         let expression = self.context.binder().to_store(domain, Clause::Check, text)?;
         self.context.binder().domain_condition(domain, &expression)?;
         let id = self.transaction.new_storage_id().await?;
@@ -103,7 +103,7 @@ impl Editor<'_> {
             }
             DomainChange::RenameCheck { from, to } => {
                 let position = find_check(&domain, from)?;
-                admit_check_name(&domain, to)?;
+                require_unused_check_name(&domain, to)?;
                 domain.checks[position].name.clone_from(to);
                 domain.checks.sort_by(|a, b| a.name.cmp(&b.name));
             }
@@ -113,7 +113,7 @@ impl Editor<'_> {
             }
         }
         self.save(domain.clone())?;
-        self.renew_dependents(id)?;
+        self.invalidate_dependents(id)?;
         if let Some(name) = validated {
             let text = &domain.checks[find_check(&domain, &name)?].expression;
             let condition = self.context.binder().domain_condition(&domain, text)?;
@@ -152,7 +152,7 @@ impl Editor<'_> {
             if columns.is_empty() {
                 continue;
             }
-            let (mut rows, mut evaluator) = (self.held_rows(table).await?, StoredEvaluator::default());
+            let (mut rows, mut evaluator) = (self.rows_with_writers_blocked(table).await?, StoredEvaluator::default());
             while let Some(page) = rows.next(self.transaction).await? {
                 for cell in 0..page.len() * columns.len() {
                     let (position, column) = columns[cell % columns.len()];

@@ -139,7 +139,7 @@ impl Editor<'_> {
                 let hint = format!("Drop type {} first.", table.name);
                 return Err(Error::unsupported("dropping an attribute of a composite type", hint));
             }
-            self.context.remembered.temporary.use_temporary_ids(table.is_temporary());
+            self.context.session_state.temporary.use_temporary_ids(table.is_temporary());
             Box::pin(self.drop_column(object, &column.name, cascade)).await?;
         }
         self.drop_all(dropped, cascade)
@@ -161,7 +161,7 @@ impl Editor<'_> {
         for part in parts {
             self.drop_dependent_part(part)?;
             if catalog.type_definition(part.object).is_some() {
-                self.renew_dependents(part.object)?;
+                self.invalidate_dependents(part.object)?;
             }
         }
         for table in dropped.iter().filter_map(|id| catalog.table_by_id(*id)) {

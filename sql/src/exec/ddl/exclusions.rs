@@ -67,14 +67,14 @@ impl Editor<'_> {
             require_range(&table.columns[table.find_column(period)?].ty)?;
         }
         if is_primary {
-            table.admit_primary_key()?;
+            table.require_no_primary_key()?;
             for name in &names {
                 Box::pin(self.alter_column(id, name, &ColumnChange::NotNull(true))).await?;
             }
         }
         let (role, name) = match is_primary {
-            true => (Role::Primary, self.made_up_name(&table, &[], "pkey")),
-            false => (Role::Unique, self.made_up_name(&table, &names, "key")),
+            true => (Role::Primary, self.choose_name(&table, &[], "pkey")),
+            false => (Role::Unique, self.choose_name(&table, &names, "key")),
         };
         let (table, name) = (self.table(id), constraint.name.as_ref().unwrap_or(&name));
         let symbols = Vec::from_iter(names.iter().skip(1).map(|_| "=").chain(["&&"]).map(str::to_owned));

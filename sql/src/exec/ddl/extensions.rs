@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Editor;
-use crate::catalog::{AVAILABLE_EXTENSIONS, Acl, Description, Extension, PLPGSQL, Part};
+use crate::catalog::{AVAILABLE_EXTENSIONS, Acl, Extension, ObjectDescriptor, PLPGSQL, Part};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::is_temporary_schema;
 use crate::parse::privileges::Privileges;
@@ -20,7 +20,7 @@ impl Editor<'_> {
     pub(super) fn edit_extension(&mut self, extension: &Extension, change: impl FnOnce(&mut Extension)) {
         let mut new = extension.clone();
         change(&mut new);
-        self.store(Description::Extension(new));
+        self.store(ObjectDescriptor::Extension(new));
     }
 
     pub(super) async fn create_extension(
@@ -71,13 +71,13 @@ impl Editor<'_> {
             id: self.transaction.new_storage_id().await?,
             name: name.to_owned(),
             schema,
-            acl: Acl::owned_by(self.rights.existing(&RoleName::Current).ok()),
+            acl: Acl::owned_by(self.rights.existing_role(&RoleName::Current).ok()),
             comments: [(Part::Whole, available.comment.to_owned())].into(),
         };
         if let Some(schema) = &extension.schema {
-            extension.provided_types().try_for_each(|kind| self.admit_type_name(schema, kind.name()))?;
+            extension.provided_types().try_for_each(|kind| self.require_unused_type_name(schema, kind.name()))?;
         }
-        self.store(Description::Extension(extension));
+        self.store(ObjectDescriptor::Extension(extension));
         Ok(())
     }
 

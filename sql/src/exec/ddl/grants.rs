@@ -7,62 +7,68 @@ use quorate_levels::Feature;
 
 use super::Editor;
 use super::privileges::edit_default;
-use crate::answer::Notice;
-use crate::catalog::{Acl, Granted, Rights, Table};
+use crate::catalog::{Acl, AclItem, Rights, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::RelationKind;
 use crate::parse::privileges::{Grant, ObjectKind, Objects, Privileges};
 use crate::parse::roles::RoleName;
+use crate::response::Notice;
 
 fn invalid_grant(message: &str) -> Error {
     Error::new(SqlState::INVALID_GRANT_OPERATION, message)
 }
 
 /// Applies the `changes` of a statement. Before `has_withheld`, an owner keeps all its privileges.
-fn apply(acl: &mut Acl, grant: &Grant, changes: &[Granted], has_withheld: bool) {
+fn apply(acl: &mut Acl, grant: &Grant, changes: &[AclItem], has_withheld: bool) {
     for change in changes {
-        if grant.gives {
+        if grant.is_grant {
             acl.grant(change.clone());
         } else {
             acl.revoke(change);
         }
         if has_withheld {
-            acl.change_own(change, grant.gives);
+            acl.change_owner_privileges(change, grant.is_grant);
         }
     }
 }
 
 impl Editor<'_> {
     /// The changes that a statement asks for on one object, as the owner would make them.
-    fn requested(&self, grant: &Grant, kind: ObjectKind, table: Option<&Table>) -> Result<Vec<Granted>, Error> {
+    fn requested(&self, grant: &Grant, kind: ObjectKind, table: Option<&Table>) -> Result<Vec<AclItem>, Error> {
         let mut all = Vec::new();
         let all_with_maintain =
-            !grant.gives || (self.context.settings.reports_18() && self.allows(Feature::GrantOptions));
+            !grant.is_grant || (self.context.settings.reports_18() && self.allows(Feature::GrantOptions));
         for grantee in &grant.grantees {
             let to = match grantee {
-                RoleName::Public if grant.gives && grant.of_option => {
+                RoleName::Public if grant.is_grant && grant.grant_option => {
                     return Err(invalid_grant("grant options can only be granted to roles"));
                 }
                 RoleName::Public => None,
                 // Superusers have every privilege anyway, but dumps name them.
                 role if self.rights.name(role) == self.rights.first_superuser() => continue,
                 // A dropped role may have left privileges behind.
-                role if !grant.gives => Some(self.rights.name(role).to_owned()),
-                role => Some(self.rights.existing(role)?),
+                role if !grant.is_grant => Some(self.rights.name(role).to_owned()),
+                role => Some(self.rights.existing_role(role)?),
             };
             let mut add = |column, privileges| {
-                let grantable = if grant.of_option { privileges } else { Privileges::default() };
-                let privileges = if grant.of_option && !grant.gives { Privileges::default() } else { privileges };
-                all.push(Granted { to: to.clone(), column, privileges, grantable, by: None });
+                let grantable = if grant.grant_option { privileges } else { Privileges::default() };
+                let privileges = if grant.grant_option && !grant.is_grant { Privileges::default() } else { privileges };
+                all.push(AclItem { grantee: to.clone(), column, privileges, grantable, grantor: None });
             };
             for (written, columns) in &grant.privileges {
                 if columns.is_empty() {
-                    add(None, kind.admit(written.or(all_with_maintain.then(|| kind.valid_privileges())))?);
+                    add(
+                        None,
+                        kind.validate_privileges(written.or(all_with_maintain.then(|| kind.valid_privileges())))?,
+                    );
                 }
                 for name in columns {
                     let only_tables = || invalid_grant("column privileges are only valid for explicitly named tables");
                     let table = table.ok_or_else(only_tables)?;
-                    add(Some(table.columns[table.find_column(name)?].id), ObjectKind::Column.admit(*written)?);
+                    add(
+                        Some(table.columns[table.find_column(name)?].id),
+                        ObjectKind::Column.validate_privileges(*written)?,
+                    );
                 }
             }
         }
@@ -74,12 +80,12 @@ impl Editor<'_> {
         &mut self,
         grant: &Grant,
         (acl, kind, name): (&Acl, ObjectKind, &str),
-        changes: &mut Vec<Granted>,
+        changes: &mut Vec<AclItem>,
     ) -> Result<(), Error> {
         let rights = self.rights.clone();
-        let wanted = |change: &Granted| change.privileges | change.grantable;
+        let wanted = |change: &AclItem| change.privileges | change.grantable;
         let count = |role: &&String| -> usize {
-            changes.iter().map(|it| acl.grantable_by(role, it.column).among(wanted(it)).names().count()).sum()
+            changes.iter().map(|it| acl.grantable_by(role, it.column).intersection(wanted(it)).names().count()).sum()
         };
         // Among equals the last wins, which is the user itself.
         let grantor = rights.inherited.iter().chain([&rights.user]).max_by_key(count).unwrap_or(&rights.user).clone();
@@ -87,16 +93,17 @@ impl Editor<'_> {
         for change in changes.iter_mut() {
             let allowed = acl.grantable_by(&grantor, change.column);
             is_partial |= !wanted(change).without(allowed).is_empty();
-            (change.privileges, change.grantable) = (change.privileges.among(allowed), change.grantable.among(allowed));
-            change.by = Some(grantor.clone());
+            (change.privileges, change.grantable) =
+                (change.privileges.intersection(allowed), change.grantable.intersection(allowed));
+            change.grantor = Some(grantor.clone());
         }
         changes.retain(|change| !wanted(change).is_empty());
         if changes.is_empty() && !rights.has(acl, kind.valid_privileges(), |_| true) {
-            return Err(Rights::refusal(kind, name));
+            return Err(Rights::permission_error(kind, name));
         }
         let is_all = grant.privileges.iter().all(|(written, _)| written.is_none());
         if changes.is_empty() || (is_partial && !is_all) {
-            let (code, verb) = if grant.gives { ("01007", "were granted") } else { ("01006", "could be revoked") };
+            let (code, verb) = if grant.is_grant { ("01007", "were granted") } else { ("01006", "could be revoked") };
             let message =
                 format!("{} privileges {verb} for \"{name}\"", if changes.is_empty() { "no" } else { "not all" });
             self.notices.push(Notice { severity: "WARNING", code, message: message.into(), hint: None });
@@ -116,7 +123,7 @@ impl Editor<'_> {
             self.restrict_to_options(grant, object, &mut changes)?;
         }
         apply(&mut acl, grant, &changes, self.allows(Feature::WithheldPrivileges));
-        if acl.drop_unsupported() && !grant.cascade {
+        if acl.drop_abandoned_grants() && !grant.cascade {
             return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, "dependent privileges exist")
                 .with_hint("Use CASCADE to revoke them too."));
         }
@@ -129,10 +136,10 @@ impl Editor<'_> {
         }
         let names_maintain =
             grant.privileges.iter().any(|(it, _)| it.is_some_and(|it| it.has_any(Privileges::MAINTAIN)));
-        if grant.gives && (grant.of_option || names_maintain) {
+        if grant.is_grant && (grant.grant_option || names_maintain) {
             self.require_level(
                 Feature::GrantOptions.level(),
-                if grant.of_option { "GRANT OPTION" } else { "MAINTAIN" },
+                if grant.grant_option { "GRANT OPTION" } else { "MAINTAIN" },
             )?;
         }
         let of_relation = |(kind, id): (RelationKind, u32)| {
@@ -159,7 +166,9 @@ impl Editor<'_> {
                     self.changed_acl(grant, (&self.catalog().acl().database, ObjectKind::Database, name), None)?;
                 return self.edit_database(|all| all.database = acl);
             }
-            Objects::Future(kind, owners, schemas) => return self.grant_by_default(grant, *kind, owners, schemas),
+            Objects::Future(kind, owners, schemas) => {
+                return self.alter_default_privileges(grant, *kind, owners, schemas);
+            }
         };
         for (kind, id) in objects? {
             let catalog = self.catalog();
@@ -174,7 +183,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    fn grant_by_default(
+    fn alter_default_privileges(
         &mut self,
         grant: &Grant,
         kind: ObjectKind,
@@ -188,13 +197,13 @@ impl Editor<'_> {
         let changes = self.requested(grant, kind, None)?;
         let mut owners = owners.iter().map(|owner| self.rights.as_owner(owner)).collect::<Result<Vec<_>, _>>()?;
         // The defaults of the open grid hold for every superuser.
-        let is_superuser = |owner: &String| self.rights.of(owner).is_ok_and(|rights| rights.is_superuser);
-        if !grant.gives && self.rights.is_superuser && owners.iter().flatten().any(is_superuser) {
+        let is_superuser = |owner: &String| self.rights.for_role(owner).is_ok_and(|rights| rights.is_superuser);
+        if !grant.is_grant && self.rights.is_superuser && owners.iter().flatten().any(is_superuser) {
             owners.push(None);
         }
         // The defaults of a schema only add privileges.
         let has_withheld = schemas.is_empty() && self.allows(Feature::WithheldPrivileges);
-        self.edit_defaults(schemas, kind, grant.gives, |defaults| {
+        self.edit_defaults(schemas, kind, grant.is_grant, |defaults| {
             for owner in &owners {
                 edit_default(defaults, kind, owner, schemas.is_empty(), |acl| {
                     apply(acl, grant, &changes, has_withheld)

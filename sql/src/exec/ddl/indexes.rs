@@ -2,11 +2,11 @@
 
 use super::Editor;
 use crate::bind::name_scope::Clause;
-use crate::catalog::{Index, IndexKey, Role, Table, TermKind, admit_key};
+use crate::catalog::{Index, IndexKey, Role, Table, TermKind, check_key_types};
 use crate::error::{Error, SqlState};
 use crate::exec::exclusion::Exclusion;
 use crate::exec::index_build::ExternalSort;
-use crate::exec::old_rows::of_old_row;
+use crate::exec::old_rows::reword_for_existing_row;
 use crate::logical::expression::Scope;
 use crate::parse::TableName;
 use crate::parse::ddl::{AccessMethod, IndexDefinition, IndexElement, Indexed, Timing};
@@ -18,7 +18,7 @@ use crate::virtual_tables::operator_class_name;
 const SMALL_TABLE: usize = 500;
 
 /// The notice for an index whose access method is served by another structure.
-fn substitute(index: &Index) -> Option<String> {
+fn substitute_method_notice(index: &Index) -> Option<String> {
     let served = match index.method.kind {
         method if method.is_for_vectors() => "stores nothing: searches are exact, and scan the table",
         _ if index.stores_nothing() => "stores nothing: its definition is kept, and queries scan the table",
@@ -60,8 +60,8 @@ impl Editor<'_> {
     ) -> Result<(), Error> {
         let table = self.table(self.find_stored_table(table)?);
         let index = self.new_index(&table, name, Role::Plain, definition).await?;
-        if self.is_free(&table.schema, &index.name, if_not_exists)? {
-            if let Some(message) = substitute(&index) {
+        if self.is_name_available(&table.schema, &index.name, if_not_exists)? {
+            if let Some(message) = substitute_method_notice(&index) {
                 self.notice("00000", message);
             }
             self.add_index(table, index).await
@@ -122,17 +122,17 @@ impl Editor<'_> {
             Role::Exclusion => "excl",
             _ => "idx",
         };
-        let made_up = || self.made_up_name(table, &columns, label);
+        let made_up = || self.choose_name(table, &columns, label);
         self.typed_index(table, Index { name: name.map_or_else(made_up, str::to_owned), ..index })
     }
 
     /// With the types that its parts have in `table`, if it makes sense there.
     pub(super) fn typed_index(&self, table: &Table, mut index: Index) -> Result<Index, Error> {
-        let mut binder = self.context.binder().over(table, Clause::Index);
+        let mut binder = self.context.binder().for_table(table, Clause::Index);
         for part in &mut index.keys {
             part.ty = match &part.indexed {
                 Indexed::Column(id) => table.layout[*id].clone(),
-                Indexed::Expression(text) => binder.stored(text).and_then(|typed| binder.settle(typed))?.ty,
+                Indexed::Expression(text) => binder.stored(text).and_then(|typed| binder.resolve_unknown(typed))?.ty,
             };
         }
         self.resolve_classes(&mut index)?;
@@ -147,7 +147,10 @@ impl Editor<'_> {
         // The values of these parts are never encoded as keys.
         let is_split =
             |part: &IndexKey| index.is_inverted() && matches!(index.term_kind(part), None | Some(TermKind::Lexemes));
-        admit_key("an index", index.keys.iter().map(|part| if is_split(part) { &Type::Bytea } else { &part.ty }))?;
+        check_key_types(
+            "an index",
+            index.keys.iter().map(|part| if is_split(part) { &Type::Bytea } else { &part.ty }),
+        )?;
         let bound = binder.bound_index(table, &index)?;
         for (what, expressions) in [("expression", &bound.keys[..]), ("predicate", bound.predicate.as_slice())] {
             if !index.semantics.apply(|| expressions.iter().all(|expr| expr.is_immutable())) {
@@ -180,17 +183,18 @@ impl Editor<'_> {
 
     /// Saves a table with one more index, and sees to it that its rows get their entries.
     pub(super) async fn add_index(&mut self, mut table: Table, mut index: Index) -> Result<(), Error> {
-        index.building = !index.is_checked_by_scan() && !index.stores_nothing() && self.goes_online(&table).await?;
+        index.building =
+            !index.is_checked_by_scan() && !index.stores_nothing() && self.should_build_online(&table).await?;
         table.indexes.push(index.clone());
         self.save(table.clone())?;
         if !index.building {
-            return Box::pin(self.fill(&table, &index)).await.map_err(|error| of_old_row(&table, error));
+            return Box::pin(self.fill(&table, &index)).await.map_err(|error| reword_for_existing_row(&table, error));
         }
         self.begin_build(table.id, index.id).await
     }
 
     /// Whether a table may be gone through after the commit, and has enough rows for that. They are counted apart, since nothing rests on it.
-    pub(super) async fn goes_online(&mut self, table: &Table) -> Result<bool, Error> {
+    pub(super) async fn should_build_online(&mut self, table: &Table) -> Result<bool, Error> {
         let Some(mut apart) = self.snapshot()? else { return Ok(false) };
         let mut pages = Scan { limit: Some(SMALL_TABLE as u64), ..Scan::of_all(table, table.storage_id) }.pages();
         let mut rows = 0;
@@ -213,14 +217,15 @@ impl Editor<'_> {
         }
         let context = self.context.for_table(table, &self.context.catalog)?.into_owned();
         let bound = context.binder().bound_index(table, index)?;
-        let (mut rows, mut sort) = (self.held_rows(table).await?, ExternalSort::new(&self.context, usize::MAX));
+        let (mut rows, mut sort) =
+            (self.rows_with_writers_blocked(table).await?, ExternalSort::new(&self.context, usize::MAX));
         while let Some(page) = rows.next(self.transaction).await? {
             for found in page {
                 for entry in bound.entries(table, &Scope::of(&context), &found.key, &found.row)? {
                     sort.push(entry.placement, &entry.key, &entry.value, entry.exclusive);
                 }
             }
-            self.make_room(&mut sort).await?;
+            self.spill_or_flush(&mut sort).await?;
         }
         self.write_sorted(&mut sort).await?;
         if index.role == Role::Exclusion {
@@ -233,7 +238,7 @@ impl Editor<'_> {
             (Scan { ordered: true, ..Scan::of_all(table, index.storage_id) }.pages(), Vec::new());
         while let Some(page) = pages.next(self.transaction).await? {
             for entry in page {
-                if std::mem::replace(&mut before, index.values(&entry.key)?) == before && index.is_whole(&before) {
+                if std::mem::replace(&mut before, index.values(&entry.key)?) == before && index.is_full_key(&before) {
                     return Err(table.duplicate_key(&entry.key));
                 }
             }
@@ -247,14 +252,14 @@ impl Editor<'_> {
         let one = catalog.index(self.find(name)?.1);
         let id = one.as_ref().map_or_else(|| self.find_stored_table(name), |(table, _)| Ok(table.id))?;
         for (at, old) in self.table(id).indexes.into_iter().enumerate() {
-            let is_named = |one: &Index| one.id == old.id || (one.is_of_rows() && old.role == Role::Anchor);
+            let is_named = |one: &Index| one.id == old.id || (one.is_row_index() && old.role == Role::Anchor);
             // A replacement is left to its build, which is what removes it from the table.
             if old.replaces.is_none() && one.as_ref().is_none_or(|(_, one)| is_named(one)) {
                 let mut index = Index { building: false, ..old };
                 index.renew_storage(self.transaction.new_storage_id().await?, self.semantics);
                 self.edit(id, |table| table.indexes[at] = index.clone())?;
                 let table = self.table(id);
-                Box::pin(self.fill(&table, &index)).await.map_err(|error| of_old_row(&table, error))?;
+                Box::pin(self.fill(&table, &index)).await.map_err(|error| reword_for_existing_row(&table, error))?;
             }
         }
         Ok(())

@@ -15,7 +15,7 @@ use crate::catalog::{Catalog, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
 use crate::parse::ddl::OnCommit;
-use crate::parse::ddl::{ColumnDefinition, ConstraintDefinition, CreateTable, Filling, Rule};
+use crate::parse::ddl::{ColumnDefinition, ConstraintDefinition, CreateTable, Rule, ValueSource};
 
 fn wrong_type(message: impl Into<String>) -> Error {
     Error::new(SqlState::WRONG_OBJECT_TYPE, message.into())
@@ -26,8 +26,8 @@ fn inherited_twice(parent: &Table) -> Error {
     Error::new(SqlState::DUPLICATE_TABLE, message)
 }
 
-fn default_text(filling: &Filling) -> Option<&str> {
-    if let Filling::Default(text) | Filling::Stored(text) = filling { Some(text) } else { None }
+fn default_text(filling: &ValueSource) -> Option<&str> {
+    if let ValueSource::Default(text) | ValueSource::Stored(text) = filling { Some(text) } else { None }
 }
 
 impl Editor<'_> {
@@ -86,7 +86,7 @@ impl Editor<'_> {
         own: Vec<ColumnDefinition>,
     ) -> Result<Vec<ColumnDefinition>, Error> {
         let (mut merged, mut conflicts) = (Vec::<ColumnDefinition>::new(), BTreeSet::new());
-        let is_generated = |column: &ColumnDefinition| matches!(column.filling, Some(Filling::Stored(_)));
+        let is_generated = |column: &ColumnDefinition| matches!(column.value_source, Some(ValueSource::Stored(_)));
         for column in parents.iter().flat_map(|parent| &parent.columns) {
             let (new, name) = (self.inherited_column(column), &column.name);
             let Some(known) = merged.iter_mut().find(|known| known.name == *name) else {
@@ -100,9 +100,9 @@ impl Editor<'_> {
                 return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
             }
             known.not_null |= new.not_null;
-            match (&known.filling, new.filling) {
+            match (&known.value_source, new.value_source) {
                 (Some(old), Some(new)) if default_text(old) != default_text(&new) => drop(conflicts.insert(name)),
-                (None, filling) => known.filling = filling,
+                (None, filling) => known.value_source = filling,
                 _ => {}
             }
         }
@@ -118,14 +118,14 @@ impl Editor<'_> {
             self.notice("00000", format!("{verb} column \"{}\" with inherited definition", new.name));
             self.require_same_type("column", [known, &new])?;
             known.not_null |= new.not_null;
-            if new.filling.is_some() {
+            if new.value_source.is_some() {
                 if is_generated(known) {
                     let message =
                         format!("column \"{}\" inherits from generated column but specifies default", new.name);
                     return Err(Error::new(SqlState::new("42611"), message));
                 }
                 conflicts.remove(&new.name);
-                known.filling = new.filling;
+                known.value_source = new.value_source;
             }
         }
         conflicts.first().map_or(Ok(merged), |name| {
@@ -149,13 +149,13 @@ impl Editor<'_> {
         let mut checks = Vec::from_iter(parents.iter().flat_map(|parent| parent.inheritable_checks()));
         checks.sort_by_key(|check| check.is_unenforced);
         for check in checks {
-            self.pass_check(id, &crate::catalog::Check { valid: !check.is_unenforced, ..check.clone() }).await?;
+            self.propagate_check(id, &crate::catalog::Check { valid: !check.is_unenforced, ..check.clone() }).await?;
         }
         parents.iter().try_for_each(|parent| self.link_to_parent(id, parent))
     }
 
     /// Gives a child a parent's check, unless it has an equal one. Returns whether it is new.
-    async fn pass_check(&mut self, id: u32, check: &crate::catalog::Check) -> Result<bool, Error> {
+    async fn propagate_check(&mut self, id: u32, check: &crate::catalog::Check) -> Result<bool, Error> {
         let child = self.table(id);
         if let Some(own) = self.has_check(&child, check) {
             if child.inheritance.private_checks.contains(&own) {
@@ -180,7 +180,7 @@ impl Editor<'_> {
     ) -> Result<bool, Error> {
         let nonlocal = &table.inheritance.nonlocal_checks;
         let known = table.checks.iter().find(|check| check.name == name && nonlocal.contains(&check.id));
-        let (Some(known), Rule::Check(text), false) = (known, &definition.rule, definition.is_private) else {
+        let (Some(known), Rule::Check(text), false) = (known, &definition.rule, definition.is_no_inherit) else {
             return Ok(false);
         };
         let text = self.context.binder().to_store(table, crate::bind::name_scope::Clause::Check, text)?;
@@ -195,7 +195,7 @@ impl Editor<'_> {
 
     fn link_to_parent(&mut self, id: u32, parent: &Table) -> Result<(), Error> {
         // The commit drops such a table without DDL, which would leave the other with a dangling link.
-        if [id, parent.id].into_iter().any(|id| self.context.remembered.temporary.on_commit(id) == OnCommit::Drop) {
+        if [id, parent.id].into_iter().any(|id| self.context.session_state.temporary.on_commit(id) == OnCommit::Drop) {
             return Err(Error::unsupported("inheritance with ON COMMIT DROP", "Drop the table yourself."));
         }
         match (parent.is_temporary(), self.table(id).is_temporary()) {
@@ -218,7 +218,9 @@ impl Editor<'_> {
             let kind = if child.is_partitioned() { "partitioned table" } else { "a partition" };
             return Err(wrong_type(format!("cannot change inheritance of {kind}")));
         }
-        if parent.id == id || self.catalog().heirs_of(&child).iter().any(|heir| heir.id == parent.id) {
+        if parent.id == id
+            || self.catalog().child_tables_of(&child).iter().any(|child_table| child_table.id == parent.id)
+        {
             return Err(Error::new(SqlState::DUPLICATE_TABLE, "circular inheritance not allowed")
                 .with_detail(format!("\"{}\" is already a child of \"{}\".", parent.name, child.name)));
         }

@@ -9,7 +9,7 @@ use crate::parse::ddl::{
     AlterOperation, Change, CommentTarget, PartitionAction, PublicationStatement, RoutineName, RoutineStatement, Rule,
     TriggerAction, TypeName, TypeStatement,
 };
-use crate::parse::privileges::{Grant, Objects, Owned};
+use crate::parse::privileges::{Grant, Objects, OwnerTarget};
 use crate::parse::{Ddl, TableName};
 use crate::storage::{ExcludedReaders, locked_catalog};
 
@@ -85,7 +85,7 @@ impl Editor<'_> {
         if excludes_all_readers(ddl) {
             return ExcludedReaders::OfAll;
         }
-        if !excludes_readers(ddl, self.alone) {
+        if !excludes_readers(ddl, self.single_statement) {
             return ExcludedReaders::None;
         }
         // A table that gains a child stays open to readers.
@@ -154,7 +154,7 @@ impl Editor<'_> {
             | Change::AlterSequence { name, .. }
             | Change::Rename { name, .. }
             | Change::SetSchema { name, .. }
-            | Change::Owner(Owned::Relation { name, .. }, _)
+            | Change::Owner(OwnerTarget::Relation { name, .. }, _)
             | Change::Comment(
                 CommentTarget::Relation(_, name)
                 | CommentTarget::Column(name, _)

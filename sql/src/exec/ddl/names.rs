@@ -4,11 +4,11 @@ mod stored_expressions;
 
 use super::Editor;
 use crate::bind::names::no_table;
-use crate::catalog::{Constraint, ExpressionKind, Role, SchemaName, Table, no_schema};
+use crate::catalog::{Constraint, ExpressionKind, Role, SchemaName, Table, undefined_schema};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{Change, RelationKind};
-use crate::parse::privileges::Owned;
+use crate::parse::privileges::OwnerTarget;
 use crate::parse::{MAX_NAME_BYTES, TableName, stored};
 use crate::virtual_tables::{Resolved, VirtualTable, resolve};
 
@@ -20,13 +20,13 @@ pub(super) fn of_kind(kind: RelationKind, name: &TableName, found: (RelationKind
 }
 
 /// 42710 if the table has a constraint of this name.
-pub(super) fn admit_constraint(table: &Table, name: &str) -> Result<(), Error> {
+pub(super) fn require_unused_constraint_name(table: &Table, name: &str) -> Result<(), Error> {
     let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
     if table.constraint(name).is_some() { Err(Error::new(SqlState::DUPLICATE_OBJECT, message)) } else { Ok(()) }
 }
 
 /// Rewrites the expressions of a table that is about to get a column of its own name, which will hide the whole row.
-pub(super) fn spell_out_row(table: &mut Table) {
+pub(super) fn expand_whole_row_references(table: &mut Table) {
     let name = table.name.clone();
     for (_, text) in table.expressions_mut().filter(|(kind, _)| *kind != ExpressionKind::TriggerCondition) {
         *text = stored::with_row_of(text, Some(&name), &name, true);
@@ -39,7 +39,7 @@ impl Editor<'_> {
         let (name, path) = (name.in_database(self.context.database()), self.context.search_path()?);
         let (catalog, schema) = (&self.context.catalog, name.schema.as_deref());
         if let Some(missing) = schema.filter(|schema| catalog.schema_oid(schema).is_none()) {
-            return Err(no_schema(missing));
+            return Err(undefined_schema(missing));
         }
         path.require_usage(catalog, schema)?;
         match resolve(catalog, &path, schema, &name.name) {
@@ -73,7 +73,7 @@ impl Editor<'_> {
         let (Change::AlterTable { name, .. }
         | Change::Rename { name, .. }
         | Change::SetSchema { name, .. }
-        | Change::Owner(Owned::Relation { name, .. }, _)) = change
+        | Change::Owner(OwnerTarget::Relation { name, .. }, _)) = change
         else {
             return Ok(());
         };
@@ -81,7 +81,12 @@ impl Editor<'_> {
     }
 
     /// Whether no relation in the schema has this name; if one has, that is 42P07 but for IF NOT EXISTS.
-    pub(super) fn is_free(&mut self, schema: &SchemaName, name: &str, if_not_exists: bool) -> Result<bool, Error> {
+    pub(super) fn is_name_available(
+        &mut self,
+        schema: &SchemaName,
+        name: &str,
+        if_not_exists: bool,
+    ) -> Result<bool, Error> {
         if self.context.catalog.relation(schema.id, name).is_none() {
             return Ok(true);
         }
@@ -101,11 +106,11 @@ impl Editor<'_> {
                 .with_detail("The prefix \"pg_\" is reserved for system catalogs.")
                 .located(name.position));
         }
-        Ok(self.is_free(&schema, &name.name, if_not_exists)?.then_some(schema))
+        Ok(self.is_name_available(&schema, &name.name, if_not_exists)?.then_some(schema))
     }
 
     /// `table_columns_label`, cut to fit, with the first number that makes it new.
-    pub(super) fn made_up_name(&self, table: &Table, columns: &[String], label: &str) -> String {
+    pub(super) fn choose_name(&self, table: &Table, columns: &[String], label: &str) -> String {
         let (catalog, schema) = (&self.context.catalog, table.schema.id);
         let mut number = 0;
         loop {
@@ -133,9 +138,9 @@ impl Editor<'_> {
             return self.rename_index(id, to);
         }
         let before = self.catalog();
-        before.relation_schema(id).map(|schema| self.is_free(schema, to, false)).transpose()?;
+        before.relation_schema(id).map(|schema| self.is_name_available(schema, to, false)).transpose()?;
         if kind != RelationKind::Sequence {
-            self.admit_type_name(&self.table(id).schema, to)?;
+            self.require_unused_type_name(&self.table(id).schema, to)?;
             self.edit(id, |table| table.name = to.to_owned())?;
         } else {
             self.edit_sequence(id, |sequence| sequence.name = to.to_owned());
@@ -146,9 +151,9 @@ impl Editor<'_> {
     pub(super) fn rename_index(&mut self, oid: u32, to: &str) -> Result<(), Error> {
         let catalog = self.catalog();
         let Some((table, index)) = catalog.index(oid) else { return Ok(()) };
-        self.is_free(&table.schema, to, false)?;
+        self.is_name_available(&table.schema, to, false)?;
         if index.is_constraint() {
-            admit_constraint(table, to)?;
+            require_unused_constraint_name(table, to)?;
         }
         self.edit(table.id, |table| {
             let of_key = table.primary_key.iter_mut().filter(|_| index.role == Role::Primary).map(|key| &mut key.name);
@@ -166,7 +171,7 @@ impl Editor<'_> {
                 let message = format!("constraint \"{to}\" for relation \"{}\" already exists", table.name);
                 return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
             }
-            admit_constraint(&table, to)?;
+            require_unused_constraint_name(&table, to)?;
             table.not_null_names.insert(column as u32, to.to_owned());
             return self.save(table);
         }
@@ -179,7 +184,7 @@ impl Editor<'_> {
                 "Use ALTER TRIGGER ... RENAME.",
             ));
         }
-        admit_constraint(&table, to)?;
+        require_unused_constraint_name(&table, to)?;
         let names = table
             .checks
             .iter_mut()

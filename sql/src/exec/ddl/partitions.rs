@@ -56,7 +56,7 @@ impl Editor<'_> {
 
     /// An action of ALTER TABLE or ALTER INDEX on the relation `name`.
     pub(super) async fn partition_action(&mut self, name: &TableName, action: &PartitionAction) -> Result<(), Error> {
-        self.alone = false;
+        self.single_statement = false;
         match action {
             PartitionAction::Only => Ok(()),
             PartitionAction::AttachIndex(index) => self.attach_index(name, index),
@@ -88,7 +88,7 @@ impl Editor<'_> {
                 self.detach(&parent, child)?;
 
                 if !references.is_empty() {
-                    self.pass_references_down(detached).await?;
+                    self.propagate_references(detached).await?;
                 }
                 self.check_references(&references).await
             }
@@ -117,7 +117,7 @@ impl Editor<'_> {
             let message = format!("partitions can be nested at most {LEVELS_MAX} levels deep");
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         }
-        self.renew_descendants(child)?;
+        self.invalidate_descendants(child)?;
         self.check_partition_rows(child, false).await?;
         if let Some(default) = partitioning_of(&old)?.default_partition() {
             self.check_partition_rows(default, true).await?;
@@ -134,7 +134,7 @@ impl Editor<'_> {
         child.triggers.retain(|trigger| link.inherited.iter().all(|(own, _)| *own != trigger.id));
         let id = child.id;
         self.save(child)?;
-        self.renew_descendants(id)?;
+        self.invalidate_descendants(id)?;
         self.remove_partition(parent.id, id)
     }
 
@@ -148,13 +148,13 @@ impl Editor<'_> {
         change(&mut partitioning);
         if let Some(default) = partitioning.default_partition().filter(|id| self.catalog().table_by_id(*id).is_some()) {
             self.edit(default, |_| {})?;
-            self.renew_descendants(default)?;
+            self.invalidate_descendants(default)?;
         }
         self.edit(id, |table| table.partitioning = Some(Arc::new(partitioning)))
     }
 
     /// Invalidates the plans that use the partitions below a table.
-    fn renew_descendants(&mut self, id: u32) -> Result<(), Error> {
+    fn invalidate_descendants(&mut self, id: u32) -> Result<(), Error> {
         self.catalog().descendants_of(&self.table(id)).iter().try_for_each(|table| self.edit(table.id, |_| {}))
     }
 
@@ -166,10 +166,10 @@ impl Editor<'_> {
                 continue;
             }
             let constraint = self.context.binder().partition_constraint(table)?;
-            let mut rows = self.held_rows(table).await?;
+            let mut rows = self.rows_with_writers_blocked(table).await?;
             while let Some(page) = rows.next(self.transaction).await? {
                 for found in page {
-                    if constraint.holds(&Scope::of(&self.context), &found.row)? {
+                    if constraint.contains(&Scope::of(&self.context), &found.row)? {
                         continue;
                     }
                     let name = &table.name;
@@ -212,7 +212,7 @@ impl Editor<'_> {
                 unready,
                 format!("Index \"{}\" is not an index on any partition of table \"{}\".", index.name, parent.name),
             )
-        } else if child.inheritor_of(source.id).is_some() {
+        } else if child.inherited_part_of(source.id).is_some() {
             (unready, format!("Another index is already attached for partition \"{}\".", child.name))
         } else if child.inherited_from(index.id).is_some() {
             (unready, format!("Index \"{}\" is already attached to another index.", index.name))

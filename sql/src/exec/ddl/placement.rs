@@ -7,7 +7,7 @@ use quorate_levels::Feature;
 
 use super::Editor;
 use super::names::of_kind;
-use crate::catalog::{Distribution, HOME_SLOT, Index, IndexPlacement, SLOTS, Sequence, Successor, Table};
+use crate::catalog::{Distribution, HOME_SLOT, Index, IndexPlacement, SLOTS, Sequence, ShadowTable, Table};
 use crate::error::{Error, SqlState};
 use crate::exec::index_build::replacement;
 use crate::parse::TableName;
@@ -16,7 +16,7 @@ use crate::storage::system_rows::SystemRow;
 use crate::storage::{ExcludedReaders, Placement};
 
 /// The distribution of a table without a DISTRIBUTE clause.
-fn by_key(table: &Table) -> Distribution {
+fn default_distribution(table: &Table) -> Distribution {
     if table.primary_key.is_some() { Distribution::Hash(table.declared_key()) } else { Distribution::RowId }
 }
 
@@ -39,7 +39,7 @@ impl Editor<'_> {
 
     /// Whether a table is in an automatic move that this statement cancels, rather than fail with 55006.
     pub(super) fn cancels_move(&self, table: &Table) -> bool {
-        table.successor.as_ref().is_some_and(Successor::is_automatic) && !self.is_automatic()
+        table.shadow_table.as_ref().is_some_and(ShadowTable::is_automatic) && !self.is_automatic()
     }
 
     /// Cancels the automatic moves of these tables, before a statement can write their shadow rows.
@@ -47,7 +47,7 @@ impl Editor<'_> {
         let catalog = self.catalog();
         let tables = ids.iter().filter_map(|id| catalog.table_by_id(*id));
         let moving = Vec::from_iter(tables.filter(|table| self.cancels_move(table)));
-        moving.into_iter().try_for_each(|table| self.edit(table.id, |table| table.successor = None))
+        moving.into_iter().try_for_each(|table| self.edit(table.id, |table| table.shadow_table = None))
     }
 
     /// The home that DISTRIBUTE BY HOME gives a table.
@@ -77,20 +77,23 @@ impl Editor<'_> {
         self.require_level(Feature::HomePlacement.level(), "changing the distribution of a table")?;
         let (old, mut new) = (self.table(id), self.table(id));
         match by {
-            None => (new.distribution, new.home, new.is_pinned) = (by_key(&old), self.default_home(&old), false),
+            None => {
+                (new.distribution, new.home, new.is_pinned) =
+                    (default_distribution(&old), self.default_home(&old), false)
+            }
             Some(DistributeBy::Home(slot)) => {
-                self.pin(&mut new, by_key(&old));
+                self.pin(&mut new, default_distribution(&old));
                 new.home = self.chosen_home(&old, *slot)?;
             }
             Some(DistributeBy::Duplicate) => self.pin(&mut new, Distribution::Duplicate),
-            Some(DistributeBy::Hash(names)) if names.is_empty() => self.pin(&mut new, by_key(&old)),
+            Some(DistributeBy::Hash(names)) if names.is_empty() => self.pin(&mut new, default_distribution(&old)),
             Some(DistributeBy::Hash(names)) => self.pin(&mut new, Distribution::Hash(old.distribution_columns(names)?)),
             Some(DistributeBy::Reference(_)) if old.is_partitioned() || old.parent.is_some() => {
                 let hint = "Use DISTRIBUTE BY HASH with the columns of the foreign key.";
                 return Err(Error::unsupported("DISTRIBUTE BY REFERENCE for a partitioned table or a partition", hint));
             }
             Some(DistributeBy::Reference(key)) => {
-                let (columns, home) = self.follow_parent(&mut new, key.as_deref()).await?;
+                let (columns, home) = self.distribute_by_reference(&mut new, key.as_deref()).await?;
                 self.pin(&mut new, Distribution::Hash(columns));
                 new.home = home;
                 // A shadow row must have the key of its row.
@@ -112,13 +115,14 @@ impl Editor<'_> {
         if rows_stay || old.is_partitioned() {
             return self.save(new);
         }
-        if !may_have_twins || !self.goes_online(&old).await? {
+        if !may_have_twins || !self.should_build_online(&old).await? {
             return self.rewrite(new, &[]).await;
         }
         self.renew_storage(&mut new).await?;
         new.indexes.iter_mut().for_each(|index| index.building = true);
-        let (storage_id, successor) = (new.storage_id, Successor::moving_to(new, self.semantics, self.is_automatic()));
-        self.edit(id, |table| table.successor = Some(successor))?;
+        let (storage_id, shadow_table) =
+            (new.storage_id, ShadowTable::moving_to(new, self.semantics, self.is_automatic()));
+        self.edit(id, |table| table.shadow_table = Some(shadow_table))?;
         self.begin_build(id, storage_id).await
     }
 
@@ -163,7 +167,7 @@ impl Editor<'_> {
         let new = Index { placement: placement.filter(|_| !table.is_temporary()), global: false, ..Index::clone(&old) };
         let entries_stay = (new.placement, new.is_global(table)) == (old.placement, old.is_global(table))
             || Placement::of_all(table) != Placement::AllSlots;
-        if entries_stay || new.is_checked_by_scan() || !self.goes_online(table).await? {
+        if entries_stay || new.is_checked_by_scan() || !self.should_build_online(table).await? {
             self.edit(table.id, |table| {
                 table.indexes.iter_mut().filter(|it| it.id == oid).for_each(|it| *it = new.clone())
             })?;

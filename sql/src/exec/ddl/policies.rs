@@ -1,14 +1,14 @@
 //! CREATE, ALTER and DROP POLICY, and enabling row-level security. A table keeps its policies sorted by name.
 
 use super::Editor;
-use crate::answer::Notice;
 use crate::catalog::{Address, Part, Policy, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
 use crate::parse::ddl::{PolicyAction, PolicyClauses, PolicyCommand};
 use crate::parse::roles::RoleName;
+use crate::response::Notice;
 
-fn admit_name(table: &Table, name: &str) -> Result<(), Error> {
+fn check_policy_name(table: &Table, name: &str) -> Result<(), Error> {
     let message = format!("policy \"{name}\" for table \"{}\" already exists", table.name);
     if table.find_policy(name).is_ok() { Err(Error::new(SqlState::DUPLICATE_OBJECT, message)) } else { Ok(()) }
 }
@@ -26,7 +26,7 @@ impl Editor<'_> {
         let policy = match action {
             PolicyAction::Create { is_permissive, command, clauses } => {
                 self.require_descriptors("CREATE POLICY")?;
-                admit_name(&table, name)?;
+                check_policy_name(&table, name)?;
                 let new = Policy {
                     id: self.transaction.new_storage_id().await?,
                     name: name.to_owned(),
@@ -43,7 +43,7 @@ impl Editor<'_> {
                 Some(self.with_clauses(&mut table, old, clauses)?)
             }
             PolicyAction::Rename(to) => {
-                admit_name(&table, to)?;
+                check_policy_name(&table, to)?;
                 Some(Policy { name: to.clone(), ..table.find_policy(name)?.clone() })
             }
             PolicyAction::Drop { .. } if if_exists && table.find_policy(name).is_err() => {
@@ -90,7 +90,7 @@ impl Editor<'_> {
                 policy.roles.clear();
             }
             Some(roles) => {
-                policy.roles = roles.iter().map(|role| self.rights.existing(role)).collect::<Result<_, _>>()?
+                policy.roles = roles.iter().map(|role| self.rights.existing_role(role)).collect::<Result<_, _>>()?
             }
             None => {}
         }

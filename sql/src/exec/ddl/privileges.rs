@@ -1,11 +1,11 @@
 //! The privileges that DDL needs, the privileges of new objects, and changes of owners.
 
 use super::Editor;
-use crate::catalog::{Acl, DatabaseAcl, Description, Object, Schema, SchemaName, Table};
+use crate::catalog::{Acl, DatabaseAcl, Object, ObjectDescriptor, Schema, SchemaName, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
 use crate::parse::ddl::{Change, CommentTarget, RelationKind, TriggerAction};
-use crate::parse::privileges::{Grant, ObjectKind, Objects, Owned, Privileges};
+use crate::parse::privileges::{Grant, ObjectKind, Objects, OwnerTarget, Privileges};
 use crate::parse::roles::RoleName;
 
 /// Changes the default privileges of one owner for one kind of object.
@@ -43,7 +43,7 @@ impl Editor<'_> {
             | Change::AlterSequence { name, .. }
             | Change::Rename { name, .. }
             | Change::SetSchema { name, .. }
-            | Change::Owner(Owned::Relation { name, .. }, _)
+            | Change::Owner(OwnerTarget::Relation { name, .. }, _)
             | Change::Comment(
                 CommentTarget::Relation(_, name)
                 | CommentTarget::Column(name, _)
@@ -66,7 +66,7 @@ impl Editor<'_> {
             | Change::CreateSchema { .. }
             | Change::RenameSchema { .. }
             | Change::DropSchemas { .. }
-            | Change::Owner(Owned::Schema(_), _)
+            | Change::Owner(OwnerTarget::Schema(_), _)
             | Change::Type(_)
             | Change::Routine(_)
             | Change::Publication(_)
@@ -78,12 +78,12 @@ impl Editor<'_> {
             | Change::Grant(Grant { on: Objects::Nothing | Objects::Schemas(_) | Objects::Types(_), .. })
             | Change::Grant(Grant { on: Objects::Relations(_) | Objects::All(..), .. }) => Ok(()),
             Change::Grant(Grant { on: Objects::Database(name), .. }) => self.context.require_own_database(name),
-            Change::Owner(Owned::Database(name), _) | Change::Comment(CommentTarget::Database(name), _) => {
+            Change::Owner(OwnerTarget::Database(name), _) | Change::Comment(CommentTarget::Database(name), _) => {
                 self.context.require_own_database(name)?;
                 self.rights.require_owner(&self.context.catalog.acl().database, "database", name)
             }
             Change::Grant(Grant { on: Objects::Future(_, roles, _), .. })
-            | Change::Owner(Owned::By(roles), _)
+            | Change::Owner(OwnerTarget::By(roles), _)
             | Change::DropOwned { roles, .. } => roles.iter().try_for_each(|role| self.rights.as_owner(role).map(drop)),
         }
     }
@@ -109,7 +109,7 @@ impl Editor<'_> {
 
     /// The privileges of an object that the current user creates.
     pub(super) fn new_acl(&self, kind: ObjectKind, schema: Option<&SchemaName>) -> Acl {
-        let mut acl = self.default_acl(kind, schema, self.rights.existing(&RoleName::Current).ok());
+        let mut acl = self.default_acl(kind, schema, self.rights.existing_role(&RoleName::Current).ok());
         // Defaults that were set while the grid was open apply to every superuser.
         if self.rights.is_superuser {
             let (shared, initial) = (self.default_acl(kind, schema, None).grants, Acl::initial(kind, None).grants);
@@ -123,7 +123,7 @@ impl Editor<'_> {
     /// An owner's default privileges in the database, plus those in the schema.
     pub(super) fn default_acl(&self, kind: ObjectKind, schema: Option<&SchemaName>, owner: Option<String>) -> Acl {
         let catalog = &self.context.catalog;
-        let mut acl = catalog.acl().of_new(kind, owner);
+        let mut acl = catalog.acl().for_new_relation(kind, owner);
         let defaults = schema.and_then(|schema| catalog.schema_by_id(schema.id)).map(|schema| &schema.defaults);
         let own = defaults.into_iter().flatten().find(|(of, default)| *of == kind && default.owner == acl.owner);
         own.into_iter().flat_map(|(_, default)| &default.grants).for_each(|granted| acl.grant(granted.clone()));
@@ -171,11 +171,11 @@ impl Editor<'_> {
         change(&mut acl);
         acl.schema.owner.clone_from(&acl.database.owner);
         acl.defaults.retain(|(kind, default)| *default != Acl::initial(*kind, default.owner.clone()));
-        if old.has_implicit_schema() && old.acl().schema.gives_more(&acl.schema, Privileges::USAGE) {
+        if old.has_implicit_schema() && old.acl().schema.grants_more_than(&acl.schema, Privileges::USAGE) {
             self.edit_contents(Schema::INITIAL, None)?;
         }
         if acl != *old.acl() {
-            self.store(Description::Acl(acl));
+            self.store(ObjectDescriptor::Acl(acl));
         }
         Ok(())
     }
@@ -205,7 +205,7 @@ impl Editor<'_> {
     }
 
     /// OWNER TO and REASSIGN OWNED. The sequences of a table's columns go with it.
-    pub(super) fn change_owner(&mut self, owned: &Owned, to: &RoleName) -> Result<(), Error> {
+    pub(super) fn change_owner(&mut self, owned: &OwnerTarget, to: &RoleName) -> Result<(), Error> {
         let catalog = self.catalog();
         let owner = match (to, &catalog.acl().database.owner) {
             (RoleName::Named(name), owner) if name == crate::catalog::oids::DATABASE_OWNER_NAME => {
@@ -219,24 +219,24 @@ impl Editor<'_> {
             _ => self.rights.as_owner(to)?,
         };
         let (objects, database) = match owned {
-            Owned::Database(_) if self.has_descriptors() && !self.rights.creates_databases() => {
+            OwnerTarget::Database(_) if self.has_descriptors() && !self.rights.creates_databases() => {
                 return Err(Error::new(
                     SqlState::INSUFFICIENT_PRIVILEGE,
                     "permission denied to change owner of database",
                 ));
             }
-            Owned::Database(_) => (Vec::new(), true),
-            Owned::Schema(name) => {
+            OwnerTarget::Database(_) => (Vec::new(), true),
+            OwnerTarget::Schema(name) => {
                 let id = self.own_schema(name)?.id;
                 self.require_schema_creation()?;
                 (vec![id], false)
             }
-            Owned::Relation { name, if_exists } => {
+            OwnerTarget::Relation { name, if_exists } => {
                 let Some((_, id)) = self.if_exists(*if_exists, self.find(name))? else { return Ok(()) };
                 let schema = catalog.relation_schema(id).and_then(|schema| catalog.schema_by_id(schema.id));
                 let changes = catalog.acl_of(id).is_some_and(|acl| acl.owner != owner) && !self.rights.is_superuser;
                 if let (Some(schema), Some(owner), true) = (schema, &owner, changes) {
-                    self.rights.of(owner)?.require(
+                    self.rights.for_role(owner)?.require(
                         &schema.acl,
                         Privileges::CREATE,
                         ObjectKind::Schema,
@@ -245,18 +245,18 @@ impl Editor<'_> {
                 }
                 (catalog.owned_sequences(id).map(|sequence| sequence.id).chain([id]).collect(), false)
             }
-            Owned::By(roles) => {
-                let roles = roles.iter().map(|role| self.rights.existing(role)).collect::<Result<Vec<_>, _>>()?;
+            OwnerTarget::By(roles) => {
+                let roles = roles.iter().map(|role| self.rights.existing_role(role)).collect::<Result<Vec<_>, _>>()?;
                 (self.owned_by(&roles), catalog.acl().database.is_owned_by(&roles))
             }
         };
         if database {
             if self.database_owns_initial_schema() && !catalog.has_implicit_schema() {
-                self.edit_acl(Schema::INITIAL, |acl| acl.give_to(owner.clone()))?;
+                self.edit_acl(Schema::INITIAL, |acl| acl.change_owner(owner.clone()))?;
             }
-            self.edit_database(|acl| acl.database.give_to(owner.clone()))?;
+            self.edit_database(|acl| acl.database.change_owner(owner.clone()))?;
         }
-        objects.into_iter().try_for_each(|id| self.edit_acl(id, |acl| acl.give_to(owner.clone())))
+        objects.into_iter().try_for_each(|id| self.edit_acl(id, |acl| acl.change_owner(owner.clone())))
     }
 
     /// Whether the initial schema has the database's owner. It then belongs to the database, not to that role.
@@ -272,7 +272,7 @@ impl Editor<'_> {
 
     /// DROP OWNED: their objects, and all that they were granted.
     pub(super) async fn drop_owned_by(&mut self, roles: &[RoleName], cascade: bool) -> Result<(), Error> {
-        let roles = roles.iter().map(|role| self.rights.existing(role)).collect::<Result<Vec<_>, _>>()?;
+        let roles = roles.iter().map(|role| self.rights.existing_role(role)).collect::<Result<Vec<_>, _>>()?;
         self.remove_from_policies(&roles)?;
         self.drop_with_columns(&self.owned_by(&roles), cascade).await?;
         let (catalog, rights) = (self.catalog(), self.rights.clone());

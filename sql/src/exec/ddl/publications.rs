@@ -7,7 +7,9 @@ use quorate_levels::Feature;
 
 use super::Editor;
 use crate::bind::name_scope::Clause;
-use crate::catalog::{Acl, Description, IndexKey, Membership, Publication, PublishedActions, Table, denied};
+use crate::catalog::{
+    Acl, IndexKey, Membership, ObjectDescriptor, Publication, PublishedActions, Table, permission_denied,
+};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{
@@ -63,7 +65,7 @@ fn set_options(publication: &mut Publication, options: &[(String, Option<String>
     Ok(())
 }
 
-fn admit_table(table: &Table) -> Result<(), Error> {
+fn check_publishable(table: &Table) -> Result<(), Error> {
     let kind = match &table.view {
         Some(_) => table.kind().word(),
         None if table.is_temporary() => "temporary table",
@@ -90,7 +92,7 @@ fn column_list(table: &Table, names: &Names) -> Result<Vec<usize>, Error> {
 }
 
 /// Checks that a publication's options and schemas allow a table's row filter and column list.
-fn admit_membership(publication: &Publication, table: &Table, membership: &Membership) -> Result<(), Error> {
+fn check_membership(publication: &Publication, table: &Table, membership: &Membership) -> Result<(), Error> {
     let lacks_root = table.is_partitioned() && !publication.is_via_root;
     let for_roots = "cannot be used for partitioned tables when publish_via_partition_root is false";
     if lacks_root && membership.filter.is_some() {
@@ -115,14 +117,14 @@ impl Editor<'_> {
         match statement {
             PublicationStatement::Create { name, objects, options } => {
                 self.require_level(Feature::LogicalReplication.level(), "CREATE PUBLICATION")?;
-                self.admit_publication_name(name)?;
+                self.check_publication_name(name)?;
                 if objects.is_none() && !self.rights.is_superuser {
-                    return Err(denied("must be superuser to create FOR ALL TABLES publication"));
+                    return Err(permission_denied("must be superuser to create FOR ALL TABLES publication"));
                 }
                 let mut publication = Publication {
                     id: self.transaction.new_storage_id().await?,
                     name: name.clone(),
-                    acl: Acl::owned_by(self.rights.existing(&RoleName::Current).ok()),
+                    acl: Acl::owned_by(self.rights.existing_role(&RoleName::Current).ok()),
                     has_all_tables: objects.is_none(),
                     actions: PublishedActions { insert: true, update: true, delete: true, truncate: true },
                     ..Publication::default()
@@ -150,10 +152,10 @@ impl Editor<'_> {
     pub(super) fn edit_publication(&mut self, publication: &Publication, change: impl FnOnce(&mut Publication)) {
         let mut new = publication.clone();
         change(&mut new);
-        self.store(Description::Publication(new));
+        self.store(ObjectDescriptor::Publication(new));
     }
 
-    fn admit_publication_name(&self, name: &str) -> Result<(), Error> {
+    fn check_publication_name(&self, name: &str) -> Result<(), Error> {
         self.require_schema_creation()?;
         match self.context.catalog.find_publication(name) {
             Ok(_) => Err(duplicate(format!("publication \"{name}\" already exists"))),
@@ -166,10 +168,10 @@ impl Editor<'_> {
         publication.schemas.retain(|id, _| catalog.schema_by_id(*id).is_some());
         match action {
             PublicationAction::Rename(to) => {
-                self.admit_publication_name(to)?;
+                self.check_publication_name(to)?;
                 publication.name.clone_from(to);
             }
-            PublicationAction::Owner(role) => self.give_publication(&mut publication, role)?,
+            PublicationAction::Owner(role) => self.change_publication_owner(&mut publication, role)?,
             PublicationAction::SetOptions(options) => set_options(&mut publication, options)?,
             _ if publication.has_all_tables => {
                 let message = format!("publication \"{name}\" is defined as FOR ALL TABLES");
@@ -189,26 +191,26 @@ impl Editor<'_> {
 
     fn save_publication(&mut self, publication: Publication) -> Result<(), Error> {
         for table in self.context.catalog.members_of(publication.id) {
-            table.membership_in(publication.id).map_or(Ok(()), |it| admit_membership(&publication, table, it))?;
+            table.membership_in(publication.id).map_or(Ok(()), |it| check_membership(&publication, table, it))?;
         }
-        self.store(Description::Publication(publication));
+        self.store(ObjectDescriptor::Publication(publication));
         Ok(())
     }
 
-    fn give_publication(&self, publication: &mut Publication, role: &RoleName) -> Result<(), Error> {
+    fn change_publication_owner(&self, publication: &mut Publication, role: &RoleName) -> Result<(), Error> {
         let owner = self.rights.as_owner(role)?;
         if let Some(owner) = owner.as_ref().filter(|_| !self.rights.is_superuser) {
-            let (rights, acl) = (self.rights.of(owner)?, &self.context.catalog.acl().database);
+            let (rights, acl) = (self.rights.for_role(owner)?, &self.context.catalog.acl().database);
             rights.require(acl, Privileges::CREATE, ObjectKind::Database, self.context.database())?;
             if (publication.has_all_tables || !publication.schemas.is_empty()) && !rights.is_superuser {
-                return Err(denied(format!(
+                return Err(permission_denied(format!(
                     "permission denied to change owner of publication \"{}\"",
                     publication.name
                 ))
                 .with_hint("The owner of a FOR ALL TABLES or TABLES IN SCHEMA publication must be a superuser."));
             }
         }
-        publication.acl.give_to(owner);
+        publication.acl.change_owner(owner);
         Ok(())
     }
 
@@ -231,8 +233,8 @@ impl Editor<'_> {
         let mut tables = std::collections::BTreeMap::new();
         for item in &objects.tables {
             let named = self.table(self.find_table_or_view(&item.name)?);
-            let heirs = if item.only { Vec::new() } else { self.context.catalog.heirs_of(&named) };
-            for table in [&named].into_iter().chain(heirs.into_iter().map(|heir| &**heir)) {
+            let child_tables = if item.only { Vec::new() } else { self.context.catalog.child_tables_of(&named) };
+            for table in [&named].into_iter().chain(child_tables.into_iter().map(|child_table| &**child_table)) {
                 match tables.insert(table.id, item) {
                     Some(earlier) if !is_plain(earlier) || !is_plain(item) => {
                         let what = if earlier.filter.is_some() || item.filter.is_some() {
@@ -251,7 +253,7 @@ impl Editor<'_> {
 
     async fn add_objects(&mut self, mut publication: Publication, objects: &PublishedObjects) -> Result<(), Error> {
         if !objects.schemas.is_empty() && !self.rights.is_superuser {
-            return Err(denied("must be superuser to add schemas to a publication"));
+            return Err(permission_denied("must be superuser to add schemas to a publication"));
         }
         let name = publication.name.clone();
         for (id, schema) in self.published_schemas(objects)? {
@@ -263,7 +265,7 @@ impl Editor<'_> {
         for (id, item) in self.published_tables(objects)? {
             let mut table = self.table(id);
             self.rights.require_owner(&table.acl, table.kind().word(), &table.name)?;
-            admit_table(&table)?;
+            check_publishable(&table)?;
             if table.membership_in(publication.id).is_some() {
                 return Err(duplicate(format!(
                     "relation \"{}\" is already member of publication \"{name}\"",
@@ -276,7 +278,7 @@ impl Editor<'_> {
                 columns: column_list(&table, &item.columns)?,
                 filter: item.filter.as_ref().map(|text| self.row_filter(&table, text)).transpose()?,
             };
-            admit_membership(&publication, &table, &membership)?;
+            check_membership(&publication, &table, &membership)?;
             table.memberships.push(membership);
             self.save(table)?;
         }
@@ -286,7 +288,7 @@ impl Editor<'_> {
     /// The stored form of a row filter. It is evaluated long after its row has changed, and outside any transaction.
     fn row_filter(&self, table: &Table, text: &str) -> Result<String, Error> {
         let stored = self.context.binder().to_store(table, Clause::Where, text)?;
-        let filter = self.context.binder().over(table, Clause::Where).stored_condition(&stored)?;
+        let filter = self.context.binder().for_table(table, Clause::Where).stored_condition(&stored)?;
         let has_own_type = |at: &usize| {
             let column = &table.columns[*at];
             column.domain.is_some() || self.context.catalog.type_by_oid(column.ty.oid()).is_some()

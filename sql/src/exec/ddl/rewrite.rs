@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use super::Editor;
 use crate::cancel::yield_now;
-use crate::catalog::{Column, Successor, Table};
+use crate::catalog::{Column, ShadowTable, Table};
 use crate::error::Error;
 use crate::exec::Build;
 use crate::exec::evaluate::StoredEvaluator;
 use crate::exec::index_build::ExternalSort;
-use crate::exec::old_rows::of_old_row;
+use crate::exec::old_rows::reword_for_existing_row;
 use crate::exec::row_writer::RowWriter;
 use crate::key;
 use crate::logical::expression::Expr;
@@ -66,7 +66,7 @@ impl Editor<'_> {
         } else {
             Box::pin(self.copy_rows(&old, &table, changed)).await
         };
-        copied.map_err(|error| of_old_row(&table, error))
+        copied.map_err(|error| reword_for_existing_row(&table, error))
     }
 
     /// Leaves the rewrite of one column to a [`Build`], after which the table is `new`.
@@ -78,7 +78,7 @@ impl Editor<'_> {
         self.edit(new.id, |table| {
             // It means the same under both types.
             table.columns[column].default.clone_from(&new.columns[column].default);
-            table.successor = Some(Successor {
+            table.shadow_table = Some(ShadowTable {
                 storage_id: new.storage_id,
                 column,
                 ty,
@@ -97,7 +97,7 @@ impl Editor<'_> {
     }
 
     /// Prepares a sort for another page of records: spills it if it is full, or else writes its records.
-    pub(super) async fn make_room(&mut self, sort: &mut ExternalSort) -> Result<(), Error> {
+    pub(super) async fn spill_or_flush(&mut self, sort: &mut ExternalSort) -> Result<(), Error> {
         yield_now().await;
         while sort.spill_chunk() {
             yield_now().await;
@@ -122,7 +122,7 @@ impl Editor<'_> {
         let mut writer = RowWriter::for_rewrite(as_owner.binder().target(Arc::new(new.clone()))?, true);
         let (codec, mut sort, mut values) = (codec(old), ExternalSort::new(&self.context, usize::MAX), Vec::new());
         let mut null_key = None;
-        self.hold_rows(old).await?;
+        self.block_writers(old).await?;
         let mut pages = Scan::of_all(old, old.storage_id).pages();
         while let Some(page) = pages.next(self.transaction).await? {
             for StoredRow { value, .. } in page {
@@ -137,10 +137,10 @@ impl Editor<'_> {
                     continue;
                 }
                 let key = key::encode_key(new.storage_id, &values)?;
-                key::admit_length(key.len(), format_args!("the primary key of a row of \"{}\"", new.name))?;
+                key::check_length(key.len(), format_args!("the primary key of a row of \"{}\"", new.name))?;
                 sort.push(Placement::of_key(new, &key)?, &key, &value, true);
             }
-            self.make_room(&mut sort).await?;
+            self.spill_or_flush(&mut sort).await?;
         }
         self.write_sorted(&mut sort).await?;
         // The writer rejects this row. It comes last because PostgreSQL reports a duplicate before a NULL.
@@ -153,7 +153,7 @@ impl Editor<'_> {
     async fn copy_rows(&mut self, old: &Table, new: &Table, changed: &[(usize, Expr)]) -> Result<(), Error> {
         let as_owner = self.context.for_table(new, &self.context.catalog)?.into_owned();
         let mut writer = RowWriter::for_rewrite(as_owner.binder().target(Arc::new(new.clone()))?, changed.is_empty());
-        let (mut rows, mut evaluator) = (self.held_rows(old).await?, StoredEvaluator::default());
+        let (mut rows, mut evaluator) = (self.rows_with_writers_blocked(old).await?, StoredEvaluator::default());
         while let Some(page) = rows.next(self.transaction).await? {
             for found in page {
                 let mut row = found.row.clone();

@@ -7,7 +7,9 @@ mod create;
 use std::sync::Arc;
 
 use super::Editor;
-use crate::catalog::{Description, Estimate, Object, Routine, SchemaName, SignatureType, denied, temporary};
+use crate::catalog::{
+    Estimate, Object, ObjectDescriptor, Routine, SchemaName, SignatureType, permission_denied, temporary,
+};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{
@@ -152,7 +154,7 @@ impl Editor<'_> {
     pub(super) fn edit_routine(&mut self, routine: &Routine, change: impl FnOnce(&mut Routine)) {
         let mut new = routine.clone();
         change(&mut new);
-        self.store(Description::Routine(Box::new(new)));
+        self.store(ObjectDescriptor::Routine(Box::new(new)));
     }
 
     /// The routine with this name in a schema that has the same input types as `routine`.
@@ -175,7 +177,7 @@ impl Editor<'_> {
             return Err(invalid_definition("invalid attribute in procedure definition"));
         }
         if *is_leakproof == Some(true) && !self.rights.is_superuser {
-            return Err(denied("only superuser can define a leakproof function"));
+            return Err(permission_denied("only superuser can define a leakproof function"));
         }
         if rows.is_some() && !routine.returns_set {
             return Err(Error::new(
@@ -222,7 +224,7 @@ impl Editor<'_> {
                 new.name.clone_from(to);
             }
             RoutineAction::SetSchema(to) if old.schema.id == temporary::SCHEMA_ID || is_temporary_schema(to) => {
-                return Err(temporary::moved_across());
+                return Err(temporary::cross_schema_move_error());
             }
             RoutineAction::SetSchema(to) => new.schema = self.creation_schema(Some(to))?,
             RoutineAction::Owner(role) => {
@@ -230,14 +232,14 @@ impl Editor<'_> {
                 if let (Some(owner), Some(schema), false) =
                     (&owner, before.schema_by_id(old.schema.id), self.rights.is_superuser)
                 {
-                    self.rights.of(owner)?.require(
+                    self.rights.for_role(owner)?.require(
                         &schema.acl,
                         Privileges::CREATE,
                         ObjectKind::Schema,
                         &schema.name,
                     )?;
                 }
-                new.acl.give_to(owner);
+                new.acl.change_owner(owner);
             }
             RoutineAction::Options(options) => self.apply_options(&mut new, options)?,
         }
@@ -249,8 +251,8 @@ impl Editor<'_> {
                 format!("function {}({types}) already exists in schema \"{}\"", new.name, new.schema.name),
             ));
         }
-        self.store(Description::Routine(Box::new(new)));
-        if is_moved { self.follow_changes(&before, [old.id]) } else { self.renew_dependents(old.id) }
+        self.store(ObjectDescriptor::Routine(Box::new(new)));
+        if is_moved { self.follow_changes(&before, [old.id]) } else { self.invalidate_dependents(old.id) }
     }
 
     async fn drop_routines(&mut self, names: &[RoutineName], if_exists: bool, cascade: bool) -> Result<(), Error> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Editor;
 use super::names::of_kind;
-use crate::catalog::{Description, Object, Rights, Schema, SchemaName, no_schema, system_schema};
+use crate::catalog::{Object, ObjectDescriptor, Rights, Schema, SchemaName, system_schema, undefined_schema};
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
@@ -18,9 +18,11 @@ impl Editor<'_> {
     /// A schema that is to be changed or filled. Errors: 3F000, and 42501 for a system schema.
     pub(super) fn find_schema(&self, name: &str) -> Result<Arc<Schema>, Error> {
         if system_schema(name).is_some() {
-            return Err(Rights::refusal(ObjectKind::Schema, name).with_detail("System schemas cannot be changed."));
+            return Err(
+                Rights::permission_error(ObjectKind::Schema, name).with_detail("System schemas cannot be changed.")
+            );
         }
-        self.context.catalog.schema(name).cloned().ok_or_else(|| no_schema(name))
+        self.context.catalog.schema(name).cloned().ok_or_else(|| undefined_schema(name))
     }
 
     /// As [`Editor::find_schema`], and 42501 unless the user owns it.
@@ -57,10 +59,10 @@ impl Editor<'_> {
             return self.edit_database(|acl| acl.schema = new.acl);
         }
         self.require_descriptors("changing a schema")?;
-        if old.acl.gives_more(&new.acl, Privileges::USAGE) {
+        if old.acl.grants_more_than(&new.acl, Privileges::USAGE) {
             self.edit_contents(id, None)?;
         }
-        self.store(Description::Schema(new));
+        self.store(ObjectDescriptor::Schema(new));
         Ok(())
     }
 
@@ -93,7 +95,7 @@ impl Editor<'_> {
     }
 
     /// 42939 or 42P06 unless a schema may take this name.
-    fn admit_schema_name(&self, name: &str) -> Result<(), Error> {
+    fn check_schema_name(&self, name: &str) -> Result<(), Error> {
         if name.starts_with("pg_") {
             return Err(Error::new(SqlState::RESERVED_NAME, format!("unacceptable schema name \"{name}\""))
                 .with_detail("The prefix \"pg_\" is reserved for system schemas."));
@@ -117,10 +119,12 @@ impl Editor<'_> {
         self.require_schema_creation()?;
         let name = name.unwrap_or_else(|| self.rights.name(owner.unwrap_or(&RoleName::Current))).to_owned();
         let acl = match owner {
-            Some(owner) => self.context.catalog.acl().of_new(ObjectKind::Schema, self.rights.as_owner(owner)?),
+            Some(owner) => {
+                self.context.catalog.acl().for_new_relation(ObjectKind::Schema, self.rights.as_owner(owner)?)
+            }
             None => self.new_acl(ObjectKind::Schema, None),
         };
-        match self.admit_schema_name(&name) {
+        match self.check_schema_name(&name) {
             Err(error) if if_not_exists && error.code == SqlState::DUPLICATE_SCHEMA => {
                 self.notice("42P06", format!("{}, skipping", error.message));
                 return Ok(());
@@ -130,7 +134,7 @@ impl Editor<'_> {
         self.require_descriptors("CREATE SCHEMA")?;
         let id = self.transaction.new_storage_id().await?;
         let schema = Schema { id, name: name.into(), acl, defaults: Vec::new(), comments: Default::default() };
-        self.store(Description::Schema(schema.clone()));
+        self.store(ObjectDescriptor::Schema(schema.clone()));
         self.create_elements(&schema, elements).await
     }
 
@@ -145,7 +149,7 @@ impl Editor<'_> {
         let path = ("search_path".to_owned(), path.trim_end_matches(", ").to_owned());
         context.settings = context.settings.with_clauses(&[path])?;
         if let Some(owner) = schema.acl.owner.as_deref().filter(|owner| *owner != self.rights.user) {
-            context.nesting.definer = Some(Arc::new(self.rights.of(owner)?));
+            context.nesting.definer = Some(Arc::new(self.rights.for_role(owner)?));
         }
         for SchemaElement { statement, offset } in elements {
             let mut statement = statement.clone();
@@ -161,7 +165,7 @@ impl Editor<'_> {
     pub(super) fn rename_schema(&mut self, name: &str, to: &str) -> Result<(), Error> {
         let (before, id) = (self.catalog(), self.own_schema(name)?.id);
         self.require_schema_creation()?;
-        self.admit_schema_name(to)?;
+        self.check_schema_name(to)?;
         self.edit_schema(id, |schema| schema.name = to.into())?;
         self.edit_contents(id, Some(&SchemaName { id, name: to.into() }))?;
         self.follow_changes(&before, before.dependent_objects(id).map(Object::id))
@@ -221,7 +225,7 @@ impl Editor<'_> {
             let message = format!("relation \"{taken}\" already exists in schema \"{to}\"");
             return Err(Error::new(SqlState::DUPLICATE_TABLE, message));
         }
-        before.table_by_id(id).map(|table| self.admit_type_name(&schema, &table.name)).transpose()?;
+        before.table_by_id(id).map(|table| self.require_unused_type_name(&schema, &table.name)).transpose()?;
         moved.iter().filter_map(|id| before.object(*id)).try_for_each(|object| self.place_in(object, &schema))?;
         self.follow_changes(&before, moved.iter().copied())
     }

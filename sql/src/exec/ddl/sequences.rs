@@ -26,7 +26,7 @@ impl Editor<'_> {
     }
 
     /// Makes a column draw from a new sequence of its own.
-    pub(super) async fn give_sequence(
+    pub(super) async fn create_owned_sequence(
         &mut self,
         table: &mut Table,
         position: usize,
@@ -53,7 +53,7 @@ impl Editor<'_> {
                 let qualified = TableName { schema: Some(table.schema.name.to_string()), ..name.clone() };
                 self.may_create(&qualified, false).map(|_| qualified.name)?
             }
-            None => self.made_up_name(table, std::slice::from_ref(&column.name), "seq"),
+            None => self.choose_name(table, std::slice::from_ref(&column.name), "seq"),
         };
         let options = SequenceOptions { ty: Some(column.ty.clone()), ..options.clone() };
         let sequence = Sequence::new(self.transaction.new_storage_id().await?, name, &options)?;
@@ -83,11 +83,11 @@ impl Editor<'_> {
     pub(super) async fn alter_sequence(&mut self, id: u32, options: &SequenceOptions) -> Result<(), Error> {
         let (old, mut sequence) = (self.sequence(id), self.sequence(id));
         sequence.alter(options)?;
-        if options.restart.is_none() && sequence.steps != old.steps {
-            let position = self.context.remembered.numbers.position(&*self.context.database, &old).await?;
-            sequence.admit("RESTART", position.0)?;
+        if options.restart.is_none() && sequence.params != old.params {
+            let position = self.context.session_state.sequences.position(&*self.context.database, &old).await?;
+            sequence.check_bounds("RESTART", position.0)?;
             // A counter goes one way only, whoever still has the old options.
-            if sequence.steps.increment.signum() != old.steps.increment.signum() {
+            if sequence.params.increment.signum() != old.params.increment.signum() {
                 (sequence.counter, sequence.first) = (rand::random(), position);
             }
         }

@@ -4,20 +4,20 @@ mod like;
 mod storage_options;
 
 use super::Editor;
-use super::views::admit_operation;
+use super::views::check_operation;
 use crate::catalog::{Distribution, Index, Table};
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
 use crate::parse::ddl::{
-    AlterOperation, ColumnChange, ConstraintDefinition, CreateTable, DistributeBy, Filling, OnCommit, PartitionAction,
-    Rule, SequenceOptions,
+    AlterOperation, ColumnChange, ConstraintDefinition, CreateTable, DistributeBy, OnCommit, PartitionAction, Rule,
+    SequenceOptions, ValueSource,
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::storage::changes::{self, Entry};
 use quorate_levels::Feature;
 
 /// Keys come before what may refer to them.
-fn turn(constraint: &ConstraintDefinition) -> u8 {
+fn constraint_order(constraint: &ConstraintDefinition) -> u8 {
     match constraint.rule {
         Rule::PrimaryKey { .. } | Rule::PrimaryKeyUsingIndex(_) | Rule::TemporalKey { .. } => 1,
         Rule::Unique(_) | Rule::UniqueUsingIndex(_) | Rule::Exclude(..) | Rule::Check(_) | Rule::NotNull(_) => 2,
@@ -28,7 +28,7 @@ fn turn(constraint: &ConstraintDefinition) -> u8 {
 impl Editor<'_> {
     pub(super) async fn create_table(&mut self, create: &CreateTable) -> Result<(), Error> {
         let Some(schema) = self.may_create(&create.name, create.if_not_exists)? else { return Ok(()) };
-        self.admit_type_name(&schema, &create.name.name)?;
+        self.require_unused_type_name(&schema, &create.name.name)?;
         let (mut definitions, likes) = self.expand_likes(create)?;
         let mut parent = None;
         if let Some(of) = &create.partition_of {
@@ -40,7 +40,7 @@ impl Editor<'_> {
             definitions = self.merge_columns(&parents, definitions)?;
         }
         let id = self.transaction.new_storage_id().await?;
-        (self.created, self.alone) = (Some(id), false);
+        (self.created, self.single_statement) = (Some(id), false);
         let acl = self.new_acl(ObjectKind::Table, Some(&schema));
         let mut table = Table { acl, schema, ..Table::new(id, &create.name.name) };
         table.home = parent.as_ref().map_or_else(|| self.default_home(&table), |parent| parent.home);
@@ -54,17 +54,17 @@ impl Editor<'_> {
                 let message = "ON COMMIT can only be used on temporary tables";
                 return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
             }
-            Some(action) => self.context.remembered.temporary.set_on_commit(id, action),
+            Some(action) => self.context.session_state.temporary.set_on_commit(id, action),
             None => {}
         }
         definitions.iter().try_for_each(|column| self.append_column(&mut table, column))?;
         // A default may name the sequence of a later column.
         let mut columns: Vec<_> = definitions.iter().enumerate().collect();
-        columns.sort_by_key(|(_, column)| matches!(column.filling, Some(Filling::Default(_))));
+        columns.sort_by_key(|(_, column)| matches!(column.value_source, Some(ValueSource::Default(_))));
         for (position, column) in columns {
-            self.set_filling(&mut table, position, column.filling.as_ref()).await?;
+            self.set_default_or_generated(&mut table, position, column.value_source.as_ref()).await?;
         }
-        self.check_fillings(&table)?;
+        self.check_column_expressions(&table)?;
         if let Some(by) = &create.partition_by {
             self.set_partition_key(&mut table, by)?;
         }
@@ -101,7 +101,7 @@ impl Editor<'_> {
             Some(DistributeBy::Hash(columns)) => Distribution::Hash(table.distribution_columns(columns)?),
             Some(DistributeBy::Reference(name)) => {
                 let columns;
-                (columns, home) = self.follow_parent(&mut table, name.as_deref()).await?;
+                (columns, home) = self.distribute_by_reference(&mut table, name.as_deref()).await?;
                 Distribution::Hash(columns)
             }
         };
@@ -116,7 +116,7 @@ impl Editor<'_> {
         constraints: &[ConstraintDefinition],
     ) -> Result<(), Error> {
         let mut constraints: Vec<_> = constraints.iter().collect();
-        constraints.sort_by_key(|constraint| turn(constraint));
+        constraints.sort_by_key(|constraint| constraint_order(constraint));
         for constraint in constraints {
             if let Rule::ForeignKey(key) = &constraint.rule {
                 let referenced = self.table(self.find_table(&key.parent)?);
@@ -140,7 +140,7 @@ impl Editor<'_> {
             let message = format!("constraints on {kind} tables may reference only {kind} tables");
             return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
         }
-        let on_commit = |table: &Table| self.context.remembered.temporary.on_commit(table.id);
+        let on_commit = |table: &Table| self.context.session_state.temporary.on_commit(table.id);
         if on_commit(parent) == OnCommit::DeleteRows && on_commit(child) == OnCommit::PreserveRows {
             return Err(Error::new(
                 SqlState::FEATURE_NOT_SUPPORTED,
@@ -156,7 +156,7 @@ impl Editor<'_> {
 
     /// DISTRIBUTE BY REFERENCE: the columns whose hash is the parent's. They become part of the rows' key; a primary key that lacks them is a global
     /// index from then on. Also returns the parent's home.
-    pub(super) async fn follow_parent(
+    pub(super) async fn distribute_by_reference(
         &mut self,
         table: &mut Table,
         name: Option<&str>,
@@ -237,10 +237,10 @@ impl Editor<'_> {
         }
         let id = self.find_table_or_view(name)?;
         let table = self.table(id);
-        operations.iter().try_for_each(|operation| admit_operation(&table, operation))?;
-        operations.iter().try_for_each(|operation| self.admit_in_tree(&table, operation, only))?;
-        operations.iter().try_for_each(|operation| self.admit_for_children(&table, operation, only))?;
-        self.alone &= !table.is_partitioned()
+        operations.iter().try_for_each(|operation| check_operation(&table, operation))?;
+        operations.iter().try_for_each(|operation| self.check_allowed_in_tree(&table, operation, only))?;
+        operations.iter().try_for_each(|operation| self.check_allowed_with_children(&table, operation, only))?;
+        self.single_statement &= !table.is_partitioned()
             && (!table.has_children() || matches!(operations, [AlterOperation::Distribute(_)]))
             && matches!(
                 operations,
@@ -388,10 +388,10 @@ impl Editor<'_> {
         // The privilege on a partitioned table or a parent covers the tables below it.
         let (mut done, mut visited, mut covered) = (0, 0, Vec::new());
         let whole = (0..names.len()).filter(|at| !only.contains(at)).filter_map(|at| catalog.table_by_id(ids[at]));
-        for heir in Vec::from_iter(whole.flat_map(|table| catalog.heirs_of(table))) {
-            if !ids.contains(&heir.id) {
-                ids.push(heir.id);
-                covered.push(heir.id);
+        for child_table in Vec::from_iter(whole.flat_map(|table| catalog.child_tables_of(table))) {
+            if !ids.contains(&child_table.id) {
+                ids.push(child_table.id);
+                covered.push(child_table.id);
             }
         }
         while let Some(id) = ids.get(done) {
@@ -423,7 +423,7 @@ impl Editor<'_> {
                 self.notice("00000", format!("truncate cascades to table \"{child}\""));
                 ids.push(link.child.id);
             }
-            self.context.remembered.temporary.use_temporary_ids(table.is_temporary());
+            self.context.session_state.temporary.use_temporary_ids(table.is_temporary());
             self.renew_storage(&mut table).await?;
             self.save(table)?;
             done += 1;

@@ -1,9 +1,9 @@
 //! CREATE, ALTER and DROP TRIGGER, and enabling triggers. A table keeps its triggers in firing order: by name.
 
 use super::Editor;
-use super::names::admit_constraint;
+use super::names::require_unused_constraint_name;
 use super::routines::written_name;
-use crate::catalog::{BuiltInTrigger, Catalog, Part, Table, Trigger, denied};
+use crate::catalog::{BuiltInTrigger, Catalog, Part, Table, Trigger, permission_denied};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{
     Change, CreateTrigger, RelationKind, RoutineKind, RoutineName, TriggerAction, TriggerEvent, TriggerSelection,
@@ -90,7 +90,7 @@ impl Editor<'_> {
                     return Err(duplicate(&table, to));
                 }
                 if to != name && table.find_trigger(name)?.constraint.is_some() {
-                    admit_constraint(&table, to)?;
+                    require_unused_constraint_name(&table, to)?;
                 }
                 table
                     .triggers
@@ -149,7 +149,7 @@ impl Editor<'_> {
             Ok(old) => old.id,
         };
         if create.constraint.is_some() {
-            admit_constraint(table, name)?;
+            require_unused_constraint_name(table, name)?;
         }
         let CreateTrigger { time, events, for_each_row, constraint, old_table, new_table, arguments, .. } =
             create.clone();
@@ -231,8 +231,11 @@ impl Editor<'_> {
         let named = if let TriggerSelection::Named(name) = selection { Some(old.find_trigger(name)?.id) } else { None };
         if matches!(selection, TriggerSelection::All) && !(old.foreign_keys.is_empty() && old.references.is_empty()) {
             if !self.rights.is_superuser {
-                return Err(denied(format!("permission denied: table \"{}\" has system triggers", old.name))
-                    .with_hint("Use TRIGGER USER."));
+                return Err(permission_denied(format!(
+                    "permission denied: table \"{}\" has system triggers",
+                    old.name
+                ))
+                .with_hint("Use TRIGGER USER."));
             }
             let keys = old.foreign_keys.iter().map(|key| key.id).chain(old.references.iter().map(|it| it.foreign_key));
             if state == TriggerState::Origin {

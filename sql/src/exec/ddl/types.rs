@@ -2,7 +2,7 @@
 
 use super::Editor;
 use crate::bind::name_scope::Clause;
-use crate::catalog::{Address, Column, Part, Table, admit_key};
+use crate::catalog::{Address, Column, Part, Table, check_key_types};
 use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
 use crate::logical::expression::Expr;
@@ -24,7 +24,7 @@ fn widens(from: &Type, to: &Type) -> bool {
 }
 
 /// Whether rows can be converted one by one: nothing that names other rows or counts changes with the column, unless its `keys_stay` as they are.
-fn may_have_twins(table: &Table, position: usize, keys_stay: bool) -> bool {
+fn may_use_shadow_table(table: &Table, position: usize, keys_stay: bool) -> bool {
     let column = &table.columns[position];
     let mut linked =
         table.foreign_keys.iter().map(|key| &key.columns).chain(table.references.iter().map(|key| &key.referenced));
@@ -52,8 +52,8 @@ impl Editor<'_> {
         let (old, mut table) = (self.table(id), self.table(id));
         let mut converted =
             changes.iter().map(|change| self.retype(&old, &mut table, change)).collect::<Result<Vec<_>, _>>()?;
-        self.check_fillings(&table)?;
-        admit_key("a primary key", table.key_columns().iter().map(|column| &table.columns[*column].ty))?;
+        self.check_column_expressions(&table)?;
+        check_key_types("a primary key", table.key_columns().iter().map(|column| &table.columns[*column].ty))?;
         table.indexes =
             old.indexes.iter().map(|index| self.typed_index(&table, index.clone())).collect::<Result<_, _>>()?;
         let orders = |table: &Table| {
@@ -78,13 +78,15 @@ impl Editor<'_> {
             // All integers are alike in keys.
             let keys_stay =
                 is_cast(value, *position, to) && from.is_integer() && to.is_integer() && from.length() < to.length();
-            let is_convertible =
-                value.is_immutable() && !has_domain && keeps_collation && may_have_twins(&old, *position, keys_stay);
+            let is_convertible = value.is_immutable()
+                && !has_domain
+                && keeps_collation
+                && may_use_shadow_table(&old, *position, keys_stay);
             // An online rewrite evaluates expressions without a transaction.
             let must_await = value.must_await()
                 || (self.context.catalog.has_routines()
                     && self.context.binder().target(old.clone().into())?.must_await);
-            if is_convertible && !must_await && self.goes_online(&old).await? {
+            if is_convertible && !must_await && self.should_build_online(&old).await? {
                 let using = self.context.binder().with_stored_names(&conversion(change));
                 return self.rewrite_online(table, *position, &using).await;
             }
@@ -109,7 +111,7 @@ impl Editor<'_> {
             .iter()
             .map(|(_, key)| *key)
             .chain(indexes.map(|index| index.id))
-            .any(|id| self.context.deferred().doubts(id))
+            .any(|id| self.context.deferred().is_pending(id))
         {
             let message = format!("cannot ALTER TABLE \"{}\" because it has pending trigger events", old.name);
             return Err(
@@ -169,7 +171,7 @@ impl Editor<'_> {
         match self
             .context
             .binder()
-            .over(old, if is_iso { Clause::Generation } else { Clause::Set })
+            .for_table(old, if is_iso { Clause::Generation } else { Clause::Set })
             .stored_value(&self.context.binder().with_stored_names(&conversion(change)), &table.columns[position])
         {
             Err(error) if using.is_none() => {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::Editor;
 use super::attributes::{check_size, size};
 use crate::catalog::{
-    Catalog, CatalogType, Description, Labels, Object, SchemaName, Table, TypeDefinition, TypeKind, temporary,
+    Catalog, CatalogType, Labels, Object, ObjectDescriptor, SchemaName, Table, TypeDefinition, TypeKind, temporary,
 };
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
@@ -91,7 +91,7 @@ impl Editor<'_> {
     }
 
     /// 42710 if a type in the schema, or the row type of a table, has this name.
-    pub(super) fn admit_type_name(&self, schema: &SchemaName, name: &str) -> Result<(), Error> {
+    pub(super) fn require_unused_type_name(&self, schema: &SchemaName, name: &str) -> Result<(), Error> {
         match self.context.catalog.type_in(schema.id, name) {
             Some(_) => Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("type \"{name}\" already exists"))),
             None => Ok(()),
@@ -128,13 +128,13 @@ impl Editor<'_> {
 
     async fn create_type(&mut self, name: &TableName, definition: &NewType) -> Result<(), Error> {
         let schema = self.creation_schema(name.schema.as_deref())?;
-        self.admit_type_name(&schema, &name.name)?;
+        self.require_unused_type_name(&schema, &name.name)?;
         self.require_descriptors(if matches!(definition, NewType::Domain(..)) {
             "CREATE DOMAIN"
         } else {
             "CREATE TYPE"
         })?;
-        let acl = TypeDefinition::initial_acl(self.rights.existing(&RoleName::Current).ok());
+        let acl = TypeDefinition::initial_acl(self.rights.existing_role(&RoleName::Current).ok());
         let mut shape = Table { acl, schema, ..Table::new(self.transaction.new_storage_id().await?, &name.name) };
         let kind = match definition {
             NewType::Enum(names) => {
@@ -143,7 +143,7 @@ impl Editor<'_> {
                 TypeKind::Enum(labels)
             }
             NewType::Composite(attributes) => {
-                self.is_free(&shape.schema, &shape.name, false)?;
+                self.is_name_available(&shape.schema, &shape.name, false)?;
                 self.add_attributes(&mut shape, attributes).map(|()| TypeKind::Composite)?
             }
             NewType::Domain(value, checks) => {
@@ -151,7 +151,7 @@ impl Editor<'_> {
             }
         };
         self.record_routine_uses(&mut shape);
-        self.store(Description::Type(TypeDefinition { shape, kind }));
+        self.store(ObjectDescriptor::Type(TypeDefinition { shape, kind }));
         Ok(())
     }
 
@@ -165,12 +165,12 @@ impl Editor<'_> {
         let Table { id, schema, name, .. } = &old.shape;
         match action {
             TypeAction::Rename(to) => {
-                self.admit_type_name(schema, to)?;
+                self.require_unused_type_name(schema, to)?;
                 self.edit(*id, |shape| shape.name.clone_from(to))?;
             }
             TypeAction::SetSchema(to) => {
                 if schema.id == temporary::SCHEMA_ID || crate::parse::ddl::is_temporary_schema(to) {
-                    return Err(temporary::moved_across());
+                    return Err(temporary::cross_schema_move_error());
                 }
                 let target = self.creation_schema(Some(to))?;
                 if target == *schema {
@@ -187,16 +187,16 @@ impl Editor<'_> {
                 if let (Some(owner), Some(schema), false) =
                     (&owner, before.schema_by_id(schema.id), self.rights.is_superuser)
                 {
-                    self.rights.of(owner)?.require(
+                    self.rights.for_role(owner)?.require(
                         &schema.acl,
                         Privileges::CREATE,
                         ObjectKind::Schema,
                         &schema.name,
                     )?;
                 }
-                return self.edit_acl(*id, |acl| acl.give_to(owner));
+                return self.edit_acl(*id, |acl| acl.change_owner(owner));
             }
-            TypeAction::Labels(change) if self.change_labels(&old, change)? => self.renew_dependents(*id)?,
+            TypeAction::Labels(change) if self.change_labels(&old, change)? => self.invalidate_dependents(*id)?,
             TypeAction::Labels(_) => return Ok(()),
             TypeAction::Attributes(changes) => return self.alter_attributes(&old, changes),
             TypeAction::Domain(change) => return self.alter_domain(*id, change).await,
@@ -226,12 +226,12 @@ impl Editor<'_> {
                     None => labels.iter().len(),
                 };
                 let key = labels.insert(position, label)?.sort_key.clone();
-                self.context.remembered.new_labels().insert((old.shape.id, key));
-                self.store(Description::Type(new));
+                self.context.session_state.new_labels().insert((old.shape.id, key));
+                self.store(ObjectDescriptor::Type(new));
             }
             LabelChange::Rename { from, to } => {
                 labels.rename(from, to)?;
-                self.store(Description::Type(new));
+                self.store(ObjectDescriptor::Type(new));
                 let after = self.catalog();
                 for id in with_dependents(&before, [old.shape.id]).into_iter().filter(|id| *id != old.shape.id) {
                     if after.routine(id).is_some() {
@@ -252,7 +252,7 @@ impl Editor<'_> {
 
     /// Writes a new version of everything that depends on a type. Statements compare only the rows of their tables
     /// with a gateway's catalog, so they would not notice a change of the type alone.
-    pub(super) fn renew_dependents(&mut self, id: u32) -> Result<(), Error> {
+    pub(super) fn invalidate_dependents(&mut self, id: u32) -> Result<(), Error> {
         let mut dependents = with_dependents(&self.context.catalog, [id]);
         dependents.retain(|other| self.context.catalog.routine(*other).is_none());
         dependents.into_iter().filter(|other| *other != id).try_for_each(|other| self.edit(other, |_| {}))

@@ -42,7 +42,7 @@ fn apply_options(view: &mut View, options: &[ViewOption]) -> Result<(), Error> {
         view.option_order.retain(|earlier| earlier != name);
         view.option_order.push(name.to_owned());
     }
-    match view.check_option.and(view.updatability.obstacle(true)) {
+    match view.check_option.and(view.updatability.not_updatable_reason(true)) {
         Some(reason) => {
             let message = "WITH CHECK OPTION is supported only on automatically updatable views";
             Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(reason))
@@ -84,7 +84,7 @@ fn check_replacement(old: &[Column], new: &[Column], catalog: &Catalog) -> Resul
 }
 
 /// 42809 unless an action of ALTER applies to this kind of relation.
-pub(super) fn admit_operation(table: &Table, operation: &AlterOperation) -> Result<(), Error> {
+pub(super) fn check_operation(table: &Table, operation: &AlterOperation) -> Result<(), Error> {
     let kind = table.kind();
     let is_allowed = match operation {
         AlterOperation::SetViewOptions(_) => kind == RelationKind::View,
@@ -138,9 +138,9 @@ impl Editor<'_> {
             }
             None => {
                 let Some(schema) = self.may_create(&name, create.if_not_exists)? else { return Ok(()) };
-                self.admit_type_name(&schema, &name.name)?;
+                self.require_unused_type_name(&schema, &name.name)?;
                 let id = self.transaction.new_storage_id().await?;
-                (self.created, self.alone) = (Some(id), false);
+                (self.created, self.single_statement) = (Some(id), false);
                 Table { id, storage_id: id, acl: self.new_acl(ObjectKind::Table, Some(&schema)), schema, ..shape }
             }
         };
@@ -151,7 +151,7 @@ impl Editor<'_> {
             Some(DistributeBy::Duplicate) => self.pin(&mut table, Distribution::Duplicate),
             // Only key columns can be hashed, and this statement has no other way to declare a key.
             Some(DistributeBy::Hash(columns)) => {
-                table.set_primary_key(self.made_up_name(&table, &[], "pkey"), columns)?;
+                table.set_primary_key(self.choose_name(&table, &[], "pkey"), columns)?;
                 table.is_pinned = self.default_home(&table).is_some();
             }
             Some(DistributeBy::Reference(_)) => {
@@ -192,7 +192,8 @@ impl Editor<'_> {
         for (at, column) in query.columns.iter().enumerate() {
             let name = create.column_names.get(at).map_or(&column.name, |(name, _)| name).clone();
             let (ty, collation) = (column.ty.clone(), stored_collation(column, &self.context)?);
-            let definition = ColumnDefinition { name, position: None, ty, collation, not_null: false, filling: None };
+            let definition =
+                ColumnDefinition { name, position: None, ty, collation, not_null: false, value_source: None };
             self.append_column(shape, &definition)?;
             let origin = self.context.catalog.table_by_id(column.table_oid).and_then(|table| {
                 table.columns.iter().find(|it| it.number() == column.column_no && it.ty == column.ty)

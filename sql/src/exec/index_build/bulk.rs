@@ -7,11 +7,11 @@
 use bytes::Bytes;
 use futures::future::join;
 
-use super::{Build, ExternalSort, Listed, Listing};
+use super::{Build, ExternalSort, RowPage, RowScan};
 use crate::cancel::yield_now;
 use crate::error::Error;
 use crate::exec::StatementContext;
-use crate::exec::index_reader::rows_named;
+use crate::exec::index_reader::row_keys_of;
 use crate::logical::expression::Scope;
 use crate::logical::target::{BoundIndex, Record, codec};
 use crate::row::RowCodec;
@@ -23,7 +23,7 @@ type Rows = Vec<(Placement, Bytes)>;
 
 /// One pass: entries from one snapshot, which are loaded in one ascending order.
 pub(crate) struct BulkLoad {
-    listing: Listing,
+    row_scan: RowScan,
     context: StatementContext,
     bound: BoundIndex,
     codec: RowCodec,
@@ -46,17 +46,27 @@ impl Build {
         runs_max: usize,
         context: &StatementContext,
     ) -> Result<Option<BulkLoad>, Error> {
-        let Some(mut listing) = self.listing(&*context.database).await? else { return Ok(None) };
-        let table = listing.table.clone();
-        let Some(index) = table.index(self.index).filter(|_| listing.transaction.can_backfill(&table)) else {
+        let Some(mut row_scan) = self.begin_row_scan(&*context.database).await? else { return Ok(None) };
+        let table = row_scan.table.clone();
+        let Some(index) = table.index(self.index).filter(|_| row_scan.transaction.can_backfill(&table)) else {
             return Ok(None);
         };
-        let context = context.for_table(&table, &listing.transaction.catalog().await?)?.into_owned();
+        let context = context.for_table(&table, &row_scan.transaction.catalog().await?)?.into_owned();
         let bound = context.binder().bound_index(&table, index)?;
         let is_used = |at: &usize| index.has_expressions() || index.predicate.is_some() || index.uses(&table, *at);
         let columns = (0..table.columns.len()).filter(is_used).map(|at| (at, table.columns[at].id)).collect();
         let (codec, sort) = (codec(&table), ExternalSort::new(&context, runs_max));
-        Ok(Some(BulkLoad { listing, context, bound, codec, columns, sort, next_chunk: None, rows: 0, entries_left: 0 }))
+        Ok(Some(BulkLoad {
+            row_scan,
+            context,
+            bound,
+            codec,
+            columns,
+            sort,
+            next_chunk: None,
+            rows: 0,
+            entries_left: 0,
+        }))
     }
 }
 
@@ -76,8 +86,8 @@ impl BulkLoad {
     }
 
     /// Adds the entries of a page to the sort. Returns the rows that need the locking path, and where the scan resumes.
-    pub(crate) async fn read_page(&mut self, from: Option<Bytes>) -> Result<Listed, Error> {
-        let Listing { table, transaction } = &mut self.listing;
+    pub(crate) async fn read_page(&mut self, from: Option<Bytes>) -> Result<RowPage, Error> {
+        let RowScan { table, transaction } = &mut self.row_scan;
         let page = transaction.scan(&Scan::of_all(table, table.storage_id), from.map(ScanCursor)).await?;
         let (mut row, mut failed) = (vec![Value::Null; table.columns.len()], Vec::new());
         self.rows += page.rows.len() as u64;
@@ -109,7 +119,7 @@ impl BulkLoad {
                 entries.push((placement, StoredRow { key, value }));
             }
         }
-        let Listing { table, transaction } = &mut self.listing;
+        let RowScan { table, transaction } = &mut self.row_scan;
         let sort_next = async {
             // Lets the batches leave first.
             yield_now().await;
@@ -118,7 +128,7 @@ impl BulkLoad {
         let (left_out, next_chunk) = join(transaction.backfill(table, entries), sort_next).await;
         self.next_chunk = next_chunk?;
         repeated.extend(left_out?);
-        let mut rows = rows_named(table, &self.bound.index, &repeated)?;
+        let mut rows = row_keys_of(table, &self.bound.index, &repeated)?;
         // Many entries of an inverted index name the same row.
         rows.sort_unstable_by(|a, b| a.1.cmp(&b.1));
         rows.dedup();

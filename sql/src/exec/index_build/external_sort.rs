@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use quorate_budget::aside;
+use quorate_budget::run_blocking;
 
 use super::sorted_run::{CHUNK_BYTES, CHUNK_RECORDS, SortedRun, run_bytes};
 use crate::error::Error;
@@ -93,7 +93,7 @@ impl Eq for Head {}
 impl ExternalSort {
     /// A sort whose passes have at most `runs_max` runs. With one, it spills nothing.
     pub(in crate::exec) fn new(context: &StatementContext, runs_max: usize) -> ExternalSort {
-        let scratch = context.remembered.scratch.clone();
+        let scratch = context.session_state.scratch.clone();
         ExternalSort { scratch, run_bytes: run_bytes(), runs_max, pass: Pass::default() }
     }
 
@@ -136,7 +136,7 @@ impl ExternalSort {
     /// The next records in key order, or `None` at the end. Fails if the temporary file cannot be read.
     pub(in crate::exec) fn next_chunk(&mut self) -> Result<Option<Vec<Record>>, Error> {
         let chunk =
-            if self.pass.spilled.is_empty() { self.pass.run.next_chunk() } else { aside(|| self.pass.merge())? };
+            if self.pass.spilled.is_empty() { self.pass.run.next_chunk() } else { run_blocking(|| self.pass.merge())? };
         if chunk.is_none() {
             self.pass = Pass::default();
         }
@@ -149,7 +149,7 @@ impl Pass {
     fn append(&mut self, scratch: &Arc<Scratch>, records: &[Record]) -> Result<(), Error> {
         let mut bytes = Vec::with_capacity(records.iter().map(encoded_length).sum());
         records.iter().for_each(|record| encode(record, &mut bytes));
-        aside(|| match &mut self.file {
+        run_blocking(|| match &mut self.file {
             Some(file) => file.append(&bytes),
             None => self.file.insert(scratch.create_file(SpillPurpose::BulkLoad)?).append(&bytes),
         })?;

@@ -11,8 +11,8 @@ use super::Pulled;
 use crate::error::Error;
 use crate::exec::reader::{Batcher, RANGE_ROWS, Reader};
 use crate::exec::{BATCH_ROWS, Frame, SelectStream, memory};
-use crate::logical::expression::Slot;
-use crate::physical::operator::Correlated;
+use crate::logical::expression::ExecParam;
+use crate::physical::operator::CorrelatedPlan;
 use crate::value::{Row, Value};
 
 /// The outer rows of the first batch, without a LIMIT.
@@ -43,7 +43,7 @@ pub(super) struct Probe {
     /// The rows read so far.
     pub rows: Vec<Row>,
     /// `None` once there are no further rows, or as many as were wanted.
-    rest: Option<(Box<SelectStream>, Vec<Slot>)>,
+    rest: Option<(Box<SelectStream>, Vec<ExecParam>)>,
 }
 
 impl Probe {
@@ -53,14 +53,14 @@ impl Probe {
 
     /// Starts a run for the outer `row`, and reads its first rows. At most `wanted` rows are of interest.
     pub(super) async fn start(
-        plan: &Correlated,
+        plan: &CorrelatedPlan,
         row: &[Value],
         wanted: Option<usize>,
         frame: &Frame<'_>,
         reader: &mut Reader<'_>,
     ) -> Result<Probe, Error> {
         let arguments =
-            frame.bind(plan.arguments.iter().map(|(number, place)| (*number, Slot::Value(row[*place].clone()))));
+            frame.bind(plan.arguments.iter().map(|(number, place)| (*number, ExecParam::Value(row[*place].clone()))));
         let own = frame.with(&arguments);
         let mut stream = SelectStream::start(&plan.plan, &own, wanted.map(|wanted| wanted as u64))?;
         let mut rows: Vec<Row> = Vec::new();
@@ -77,7 +77,7 @@ impl Probe {
     }
 
     /// Reads further rows, which it does not keep.
-    pub(super) async fn more(&mut self, plan: &Correlated, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
+    pub(super) async fn more(&mut self, plan: &CorrelatedPlan, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
         let Some((stream, arguments)) = &mut self.rest else { return Ok(None) };
         let rows = stream.pull(&plan.plan, &frame.with(arguments), reader, usize::MAX).await?;
         self.rest.take_if(|_| rows.is_none());
@@ -89,17 +89,17 @@ impl Probe {
 pub(super) struct Probes {
     pub probes: Vec<Probe>,
     /// By outer row: the place of its run. Rows with equal arguments share one if the plan allows.
-    pub places: Vec<usize>,
+    pub probe_indexes: Vec<usize>,
 }
 
 /// The values that `row` passes to `plan`.
-pub(super) fn arguments_of(plan: &Correlated, row: &[Value]) -> Row {
+pub(super) fn arguments_of(plan: &CorrelatedPlan, row: &[Value]) -> Row {
     plan.arguments.iter().map(|(_, place)| row[*place].clone()).collect()
 }
 
 impl Probes {
     pub(super) async fn start(
-        plan: &Correlated,
+        plan: &CorrelatedPlan,
         rows: &[&[Value]],
         wanted: Option<usize>,
         frame: &Frame<'_>,
@@ -118,7 +118,10 @@ impl Probes {
             places.push(place);
         }
         if let [row] = distinct[..] {
-            return Ok(Probes { probes: vec![Probe::start(plan, row, wanted, frame, reader).await?], places });
+            return Ok(Probes {
+                probes: vec![Probe::start(plan, row, wanted, frame, reader).await?],
+                probe_indexes: places,
+            });
         }
         let batcher = &Batcher::default();
         let mut runs = Vec::with_capacity(distinct.len());
@@ -127,7 +130,10 @@ impl Probes {
                 async move { Probe::start(plan, row, wanted, frame, &mut Reader::Batched(batcher)).await },
             ));
         }
-        Ok(Probes { probes: batcher.drive(futures::future::try_join_all(runs), frame, reader).await?, places })
+        Ok(Probes {
+            probes: batcher.drive(futures::future::try_join_all(runs), frame, reader).await?,
+            probe_indexes: places,
+        })
     }
 
     pub(super) fn bytes(&self) -> usize {

@@ -16,7 +16,7 @@ use crate::exec::spill::Reservation;
 use crate::exec::{Frame, SelectStream, memory};
 use crate::physical::join_filter::column_of;
 use crate::physical::operator::{HashJoin, JoinSide};
-use crate::program::KeyFilter;
+use crate::pushdown_plan::KeyFilter;
 
 /// The outer rows that are read ahead for a key filter, at most.
 const READ_AHEAD_BYTES_MAX: usize = 64 << 20;

@@ -19,19 +19,19 @@ use crate::value::Value;
 #[derive(Default)]
 pub struct Materialized {
     /// By the id of their operator.
-    inputs: Mutex<HashMap<usize, Arc<futures::lock::Mutex<Kept>>>>,
+    inputs: Mutex<HashMap<usize, Arc<futures::lock::Mutex<MaterializedInput>>>>,
     pub(in crate::exec) ctes: OnceLock<StatementCtes>,
     pub(in crate::exec) space: OnceLock<Arc<SpoolSpace>>,
 }
 
 impl Materialized {
-    pub(super) fn entry(&self, id: usize) -> Arc<futures::lock::Mutex<Kept>> {
+    pub(super) fn entry(&self, id: usize) -> Arc<futures::lock::Mutex<MaterializedInput>> {
         self.inputs.lock().unwrap_or_else(PoisonError::into_inner).entry(id).or_default().clone()
     }
 }
 
 #[derive(Default)]
-pub(super) enum Kept {
+pub(super) enum MaterializedInput {
     #[default]
     Unread,
     /// A single run does not need the rows to be kept.
@@ -50,7 +50,7 @@ pub(in crate::exec) enum State {
     Unstarted(Option<u64>),
     Direct(Box<SelectStream>),
     /// With the key, and the next row that has it.
-    Kept(Arc<RowTable>, Vec<Value>, Option<usize>),
+    InMemory(Arc<RowTable>, Vec<Value>, Option<usize>),
     Spilled(Arc<DiskTable>, Lookup),
 }
 
@@ -61,7 +61,7 @@ impl State {
         }
         match (self, &plan.direct) {
             (State::Direct(stream), Some(direct)) => stream.pull(direct, frame, reader, usize::MAX).await,
-            (State::Kept(table, key, next @ Some(_)), _) => {
+            (State::InMemory(table, key, next @ Some(_)), _) => {
                 let mut output = Output::default();
                 while let Some(place) = next.filter(|_| !output.is_full()) {
                     output.push(table.rows[place].clone());
@@ -84,32 +84,34 @@ impl State {
         // Concurrent runs wait here for the one that reads the input.
         let mut kept = kept.lock().await;
         match (&*kept, &plan.direct) {
-            (Kept::Unread, Some(direct)) if !plan.has_choice => {
-                *kept = Kept::ReadOnce;
+            (MaterializedInput::Unread, Some(direct)) if !plan.has_ambiguous_ties => {
+                *kept = MaterializedInput::ReadOnce;
                 return Ok(State::Direct(Box::new(SelectStream::start(direct, frame, hint)?)));
             }
-            (Kept::Unread | Kept::ReadOnce, _) => *kept = Box::pin(keep(plan, frame, reader)).await?,
+            (MaterializedInput::Unread | MaterializedInput::ReadOnce, _) => {
+                *kept = Box::pin(keep(plan, frame, reader)).await?
+            }
             _ => {}
         }
         let mut key = Vec::new();
         Expr::eval_all(&plan.values, &frame.scope(), &[], &mut key)?;
         match &*kept {
-            Kept::Table { rows, .. } => {
+            MaterializedInput::Table { rows, .. } => {
                 let first = rows.find(&key);
-                Ok(State::Kept(rows.clone(), key, first))
+                Ok(State::InMemory(rows.clone(), key, first))
             }
-            Kept::Spilled(table) => Ok(State::Spilled(table.clone(), table.find(key))),
+            MaterializedInput::Spilled(table) => Ok(State::Spilled(table.clone(), table.find(key))),
             _ => Err(Error::internal("the rows of a materialization were not kept")),
         }
     }
 }
 
-async fn keep(plan: &Materialize, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Result<Kept, Error> {
+async fn keep(plan: &Materialize, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Result<MaterializedInput, Error> {
     let mut stream = SelectStream::start(&plan.input, frame, None)?;
     let (mut input, mut reservation) = (TableInput::new(&plan.keys), Reservation::for_hash_table());
     if input.read(&mut stream, &plan.input, &mut reservation, frame, reader).await? {
         let rows = Arc::new(RowTable::new(input.rows, &plan.keys, &frame.scope())?);
-        return Ok(Kept::Table { rows, _reservation: reservation });
+        return Ok(MaterializedInput::Table { rows, _reservation: reservation });
     }
-    Ok(Kept::Spilled(Arc::new(DiskTable::new(input.rows, stream, plan, frame, reader).await?)))
+    Ok(MaterializedInput::Spilled(Arc::new(DiskTable::new(input.rows, stream, plan, frame, reader).await?)))
 }

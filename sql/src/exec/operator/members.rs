@@ -14,15 +14,15 @@ use crate::exec::reader::Reader;
 use crate::exec::spill::{Reservation, Spool};
 use crate::exec::{Frame, memory};
 use crate::functions::{BinaryFn, logic};
-use crate::logical::conditions::alike;
-use crate::physical::operator::{Computed, Correlated};
+use crate::logical::conditions::has_same_key_encoding;
+use crate::physical::operator::{CorrelatedPlan, SubplanExpr};
 use crate::value::{Row, Value};
 
 /// IN searches up to this many rows one by one.
 const UNHASHED_MAX: usize = 8;
 
 /// Each operand with its equality operator.
-type Operands = [(Computed, BinaryFn)];
+type Operands = [(SubplanExpr, BinaryFn)];
 
 pub(super) struct Members {
     resident: MemberSet,
@@ -38,7 +38,7 @@ struct Overflow {
 }
 
 fn can_hash(operands: &Operands) -> bool {
-    operands.iter().all(|(_, equal)| alike(&equal.left, &equal.right))
+    operands.iter().all(|(_, equal)| has_same_key_encoding(&equal.left, &equal.right))
 }
 
 fn has_null(row: &[Value]) -> bool {
@@ -57,7 +57,7 @@ impl Members {
     /// Reads a run of `query` to its end.
     pub(super) async fn read(
         mut probe: Probe,
-        query: &Correlated,
+        query: &CorrelatedPlan,
         operands: &Operands,
         frame: &Frame<'_>,
         reader: &mut Reader<'_>,

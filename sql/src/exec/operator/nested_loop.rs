@@ -67,7 +67,7 @@ impl State {
             let outer: Vec<&[Value]> = rows.iter().map(Vec::as_slice).collect();
             let probes = Probes::start(&plan.inner, &outer, wanted, frame, reader).await?;
             self.size.adjust(probes.bytes());
-            self.batch = rows.into_iter().zip(probes.places).collect();
+            self.batch = rows.into_iter().zip(probes.probe_indexes).collect();
             self.probes = probes.probes.into_iter().map(Some).collect();
         }
         while let Some((mut row, place)) = (!output.is_full()).then(|| self.batch.pop_front()).flatten() {

@@ -16,13 +16,13 @@ use crate::value::Row;
 pub(in crate::exec) struct Append {
     hint: Option<u64>,
     /// The place of the input being read.
-    place: usize,
+    input_index: usize,
     stream: Option<SelectStream>,
 }
 
 impl Append {
     pub(super) fn new(hint: Option<u64>) -> Append {
-        Append { hint, place: 0, stream: None }
+        Append { hint, input_index: 0, stream: None }
     }
 
     pub(super) async fn next(
@@ -32,7 +32,7 @@ impl Append {
         reader: &mut Reader<'_>,
         demand: usize,
     ) -> Pulled {
-        while let Some(plan) = plans.get(self.place) {
+        while let Some(plan) = plans.get(self.input_index) {
             let stream = match &mut self.stream {
                 Some(stream) => stream,
                 none => none.insert(SelectStream::start(plan, frame, self.hint)?),
@@ -40,7 +40,7 @@ impl Append {
             if let Some(rows) = stream.pull(plan, frame, reader, demand).await? {
                 return Ok(Some(rows));
             }
-            (self.place, self.stream) = (self.place + 1, None);
+            (self.input_index, self.stream) = (self.input_index + 1, None);
         }
         Ok(None)
     }
@@ -65,7 +65,7 @@ impl Recursive {
         let rows = match &self.previous {
             None => self.stream.pull(&plan.first, frame, reader, usize::MAX).await?,
             Some(rows) => {
-                let table = WorkTable { number: plan.work_table, rows, around: *frame };
+                let table = WorkTable { number: plan.work_table, rows, outer: *frame };
                 self.stream.pull(&plan.step, &table.frame(), reader, usize::MAX).await?
             }
         };

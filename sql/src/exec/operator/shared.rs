@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::materialize::Kept;
+use super::materialize::MaterializedInput;
 use super::row_table::RowTable;
 use super::{Output, Pulled};
 use crate::exec::reader::Reader;
@@ -15,7 +15,7 @@ pub(in crate::exec) enum State {
     /// The rows do not fit in memory, so each plan reads its own.
     Direct(Box<SelectStream>),
     /// With the number of rows returned so far.
-    Kept(Arc<RowTable>, usize),
+    InMemory(Arc<RowTable>, usize),
 }
 
 impl State {
@@ -23,8 +23,8 @@ impl State {
         match self {
             State::Unstarted => self.start(plan, frame, reader).await,
             State::Direct(stream) => stream.pull(&plan.input, frame, reader, usize::MAX).await,
-            State::Kept(table, given) if *given == table.rows.len() => Ok(None),
-            State::Kept(table, given) => {
+            State::InMemory(table, given) if *given == table.rows.len() => Ok(None),
+            State::InMemory(table, given) => {
                 let mut output = Output::default();
                 while let Some(row) = table.rows.get(*given).filter(|_| !output.is_full()) {
                     output.push(row.clone());
@@ -39,8 +39,8 @@ impl State {
     async fn start(&mut self, plan: &Shared, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
         let kept = frame.materialized.entry(plan.id);
         let mut kept = kept.lock().await;
-        if let Kept::Table { rows, .. } = &*kept {
-            *self = State::Kept(rows.clone(), 0);
+        if let MaterializedInput::Table { rows, .. } = &*kept {
+            *self = State::InMemory(rows.clone(), 0);
             return Ok(Some(Vec::new()));
         }
         let (mut stream, mut rows, mut held) = (SelectStream::start(&plan.input, frame, None)?, Vec::new(), 0);
@@ -48,13 +48,14 @@ impl State {
         while let Some(batch) = stream.pull(&plan.input, frame, reader, usize::MAX).await? {
             held += memory(&batch);
             rows.extend(batch);
-            if matches!(*kept, Kept::TooLarge) || !reservation.fits(held, frame) {
-                (*kept, *self) = (Kept::TooLarge, State::Direct(Box::new(stream)));
+            if matches!(*kept, MaterializedInput::TooLarge) || !reservation.fits(held, frame) {
+                (*kept, *self) = (MaterializedInput::TooLarge, State::Direct(Box::new(stream)));
                 return Ok(Some(rows));
             }
         }
         let table = Arc::new(RowTable::new(rows, &[], &frame.scope())?);
-        (*kept, *self) = (Kept::Table { rows: table.clone(), _reservation: reservation }, State::Kept(table, 0));
+        (*kept, *self) =
+            (MaterializedInput::Table { rows: table.clone(), _reservation: reservation }, State::InMemory(table, 0));
         Ok(Some(Vec::new()))
     }
 }

@@ -75,8 +75,8 @@ impl Segments {
 
     pub(super) async fn next(&mut self, plan: &plan::Segments, frame: &Frame<'_>, reader: &mut Reader<'_>) -> Pulled {
         if let Some(Chunk { rows, is_one_segment, body }) = &mut self.chunk {
-            let mut table = WorkTable { number: plan.work_table, rows, around: *frame };
-            table.around.may_spill = *is_one_segment;
+            let mut table = WorkTable { number: plan.work_table, rows, outer: *frame };
+            table.outer.may_spill = *is_one_segment;
             if let Some(rows) = body.pull(&plan.body, &table.frame(), reader, usize::MAX).await? {
                 return Ok(Some(rows));
             }

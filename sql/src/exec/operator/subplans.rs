@@ -16,7 +16,7 @@ use super::members::Members;
 use crate::error::{Error, SqlState};
 use crate::exec::reader::Reader;
 use crate::exec::{Frame, SelectStream, evaluate, memory};
-use crate::physical::operator::{Computed, Subplan, SubplanKind, Subplans};
+use crate::physical::operator::{Subplan, SubplanExpr, SubplanKind, Subplans};
 use crate::value::{Array, Row, Value, row_memory};
 
 /// Results are remembered for later batches until they take this much.
@@ -62,7 +62,7 @@ impl State {
             self.pending = rows.into_iter();
         }
         let mut rows: Vec<Row> = self.pending.by_ref().take(size).collect();
-        if plan.values.iter().all(|value| matches!(value, Computed::Plain(_))) {
+        if plan.values.iter().all(|value| matches!(value, SubplanExpr::Plain(_))) {
             self.size.adjust(append_plain(&plan.values, &mut rows, frame, reader).await?);
             if rows.len() == size {
                 crate::cancel::yield_now().await;
@@ -86,7 +86,7 @@ impl State {
 
 /// Appends values without subqueries one row after the other, as a select list would. Returns their size.
 async fn append_plain(
-    values: &[Computed],
+    values: &[SubplanExpr],
     rows: &mut [Row],
     frame: &Frame<'_>,
     reader: &mut Reader<'_>,
@@ -94,7 +94,7 @@ async fn append_plain(
     let mut bytes = 0;
     for row in rows {
         for computed in values {
-            let Computed::Plain(expr) = computed else { return Err(Error::internal("a value has a subquery")) };
+            let SubplanExpr::Plain(expr) = computed else { return Err(Error::internal("a value has a subquery")) };
             let value = evaluate::value(expr, row, frame, reader).await?;
             bytes += value.memory();
             row.push(value);
@@ -105,7 +105,7 @@ async fn append_plain(
 
 /// Evaluates expressions for a single row.
 pub(in crate::exec) async fn evaluate_for_row(
-    values: &[Computed],
+    values: &[SubplanExpr],
     row: &Row,
     frame: &Frame<'_>,
     reader: &mut Reader<'_>,
@@ -130,7 +130,7 @@ impl Evaluator<'_> {
     /// The value of `computed` for each of the `selected` rows.
     fn values<'a, 'r: 'a>(
         &'a mut self,
-        computed: &'a Computed,
+        computed: &'a SubplanExpr,
         selected: &'a [usize],
         reader: &'a mut Reader<'r>,
     ) -> BoxFuture<'a, Result<Vec<Value>, Error>> {
@@ -138,7 +138,7 @@ impl Evaluator<'_> {
             let scope = self.frame.scope();
             match computed {
                 _ if selected.is_empty() => Ok(Vec::new()),
-                Computed::Plain(expr) if expr.must_await() => {
+                SubplanExpr::Plain(expr) if expr.must_await() => {
                     let mut values = Vec::with_capacity(selected.len());
                     for row in selected {
                         values.push(evaluate::value(expr, &self.rows[*row], self.frame, reader).await?);
@@ -146,9 +146,9 @@ impl Evaluator<'_> {
                     self.bytes += memory(std::slice::from_ref(&values));
                     Ok(values)
                 }
-                Computed::Plain(expr) => selected.iter().map(|row| expr.eval(&scope, &self.rows[*row])).collect(),
-                Computed::Subplan(subplan) => self.subplan(subplan, selected, reader).await,
-                Computed::Over { inputs, expr } => {
+                SubplanExpr::Plain(expr) => selected.iter().map(|row| expr.eval(&scope, &self.rows[*row])).collect(),
+                SubplanExpr::Subplan(subplan) => self.subplan(subplan, selected, reader).await,
+                SubplanExpr::Over { inputs, expr } => {
                     let (inputs, mut values) =
                         (self.tuples(inputs.iter().collect(), selected, reader).await?, Vec::new());
                     let has_calls = expr.must_await();
@@ -165,17 +165,17 @@ impl Evaluator<'_> {
                     }
                     Ok(values)
                 }
-                Computed::Let { input, value } => {
+                SubplanExpr::Let { input, value } => {
                     let inputs = self.values(input, selected, reader).await?;
                     selected.iter().zip(inputs).for_each(|(row, input)| self.rows[*row].push(input));
                     let values = self.values(value, selected, reader).await;
                     selected.iter().for_each(|row| drop(self.rows[*row].pop()));
                     values
                 }
-                Computed::And(parts) => self.fold(parts, Some(true), selected, reader).await,
-                Computed::Or(parts) => self.fold(parts, Some(false), selected, reader).await,
-                Computed::Coalesce(parts) => self.fold(parts, None, selected, reader).await,
-                Computed::Case { branches, otherwise } => {
+                SubplanExpr::And(parts) => self.fold(parts, Some(true), selected, reader).await,
+                SubplanExpr::Or(parts) => self.fold(parts, Some(false), selected, reader).await,
+                SubplanExpr::Coalesce(parts) => self.fold(parts, None, selected, reader).await,
+                SubplanExpr::Case { branches, otherwise } => {
                     let mut results = vec![Value::Null; selected.len()];
                     let mut open: Vec<usize> = (0..selected.len()).collect();
                     for (when, then) in branches {
@@ -199,7 +199,7 @@ impl Evaluator<'_> {
     /// NULL decides.
     async fn fold(
         &mut self,
-        parts: &[Computed],
+        parts: &[SubplanExpr],
         neutral: Option<bool>,
         selected: &[usize],
         reader: &mut Reader<'_>,
@@ -221,7 +221,7 @@ impl Evaluator<'_> {
     /// The values of all `parts`, by selected row.
     async fn tuples(
         &mut self,
-        parts: Vec<&Computed>,
+        parts: Vec<&SubplanExpr>,
         selected: &[usize],
         reader: &mut Reader<'_>,
     ) -> Result<Vec<Row>, Error> {
@@ -269,7 +269,7 @@ impl Evaluator<'_> {
         let probes = Probes::start(query, &outer, wanted, frame, reader).await?;
         self.bytes += probes.bytes();
         let mut users = vec![Vec::new(); probes.probes.len()];
-        missing.into_iter().zip(probes.places).for_each(|(place, probe)| users[probe].push(place));
+        missing.into_iter().zip(probes.probe_indexes).for_each(|(place, probe)| users[probe].push(place));
         for (probe, users) in probes.probes.into_iter().zip(users) {
             let (outcome, bytes) = outcome(probe, subplan, frame, reader).await?;
             answer(&outcome, &users, &mut results)?;

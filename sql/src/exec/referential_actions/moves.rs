@@ -10,7 +10,7 @@ use super::Firing;
 use crate::catalog::{Catalog, Link, Table};
 use crate::error::Error;
 use crate::exec::StatementContext;
-use crate::exec::integrity::Obligations;
+use crate::exec::integrity::PendingConstraintChecks;
 use crate::exec::row_writer::{KeyCheck, RowWriter};
 use crate::exec::triggers::Triggers;
 use crate::logical::expression::Scope;
@@ -56,7 +56,7 @@ impl MovedRows {
         mut firing: Option<Firing<'_>>,
         context: &StatementContext,
         transaction: &mut dyn Transaction,
-    ) -> Result<Vec<(u32, Obligations)>, Error> {
+    ) -> Result<Vec<(u32, PendingConstraintChecks)>, Error> {
         let target = context.binder().routed_target(self.ancestor)?;
         let routing = target.routing.as_ref().ok_or_else(|| Error::internal("an ancestor has no partitions"))?;
         // The transition tables of the ancestor show a move as an update.
@@ -82,7 +82,7 @@ impl MovedRows {
                 writer.change(None, Some(&mut row), context, transaction).await?;
                 let Some((run, queue)) = &mut firing else { continue };
                 if let Some(triggers) = &triggers {
-                    writer.write_held(transaction).await?;
+                    writer.write_buffered(transaction).await?;
                     triggers.queue_row_triggers(queue, [None, Some(&row)], run, transaction).await?;
                 }
                 if let Some((triggers, old)) = statement_triggers.as_ref().zip(old) {

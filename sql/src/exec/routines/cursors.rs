@@ -9,12 +9,12 @@ use std::sync::{Arc, Mutex, Weak};
 
 use super::nested::{NestedStatement, Suspended};
 use super::{Invocation, RoutineState};
-use crate::answer::Column;
 use crate::bind::variables::RoutineScope;
-use crate::board::locked;
 use crate::catalog::{Catalog, Table};
 use crate::error::{Error, SqlState};
 use crate::key;
+use crate::response::Column;
+use crate::session_registry::locked;
 use crate::value::{Row, Value};
 
 /// The number of cursors that the routines of one transaction may have open.
@@ -34,7 +34,7 @@ pub(crate) enum CursorMove {
 pub(crate) enum Position {
     /// Before the first row or after the last.
     #[default]
-    Nowhere,
+    NoRow,
     /// The keys of the stored rows that the current row was made of.
     Row(Vec<Value>),
     /// Another row has got the key of the current one.
@@ -159,7 +159,7 @@ impl Cursors {
             return Ok(Position::Replaced);
         }
         let current = position.checked_sub(1).and_then(|at| rows.get(at));
-        Ok(current.map_or(Position::Nowhere, |row| Position::Row(row[columns.len()..].to_vec())))
+        Ok(current.map_or(Position::NoRow, |row| Position::Row(row[columns.len()..].to_vec())))
     }
 
     fn refuse_duplicate(&self, name: &str) -> Result<(), Error> {
@@ -195,7 +195,7 @@ impl RoutineState {
         let position = self.state().cursors.position(name)?;
         let keys = match position {
             Position::Row(keys) => keys,
-            Position::Nowhere => return Err(invalid("is not positioned on a row")),
+            Position::NoRow => return Err(invalid("is not positioned on a row")),
             Position::Replaced => return Err(invalid("is on a row whose primary key now belongs to another")),
             Position::Held => return Err(invalid("is held from a previous transaction")),
         };
@@ -329,7 +329,7 @@ impl Invocation<'_> {
         let (rows, rest) = self.start_cursor(statement, scope).await?;
         let lazy = rest.map(|query| Arc::new(Mutex::new(LazyRows { query: Some(query), ..LazyRows::default() })));
         let rows = Arc::new(rows);
-        let (savepoints, cursors) = (self.routines().savepoints_made(), &mut self.routines().state().cursors);
+        let (savepoints, cursors) = (self.routines().savepoint_count(), &mut self.routines().state().cursors);
         if cursors.open.len() >= CURSORS_MAX {
             let message = format!("routines may have at most {CURSORS_MAX} open cursors");
             return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, message).with_hint("Close unused cursors."));

@@ -4,7 +4,6 @@ use std::any::Any;
 use std::sync::Arc;
 
 use super::RoutineState;
-use crate::answer::NoticeMessage;
 use crate::cancel::check_interrupt;
 use crate::catalog::{Catalog, Routine};
 use crate::context::EvalContext as _;
@@ -12,10 +11,11 @@ use crate::coordination;
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
 use crate::exec::deferred::DeferredMark;
-use crate::exec::statement::conceal;
+use crate::exec::statement::redact_error;
 use crate::parse::SetScope;
 use crate::parse::ddl::RoutineVolatility;
 use crate::parse::ddl::{Language, RoutineKind};
+use crate::response::NoticeMessage;
 use crate::settings::{self, AppliedClauses};
 use crate::storage::{Transaction, WriteMark};
 use crate::types::Type;
@@ -85,7 +85,7 @@ impl<'a> Invocation<'a> {
         if routine.is_security_definer {
             let rights = context.rights()?;
             let owner = routine.acl.owner.as_deref().unwrap_or(rights.first_superuser());
-            context.nesting.definer = Some(Arc::new(rights.of(owner)?));
+            context.nesting.definer = Some(Arc::new(rights.for_role(owner)?));
         }
         if !routine.settings.is_empty() {
             let outer = context.top_level.settings.mark();
@@ -120,11 +120,11 @@ impl<'a> Invocation<'a> {
 
     /// The number of bytes that a collected result may take.
     pub(crate) fn work_memory(&self) -> usize {
-        self.context.remembered.work_memory
+        self.context.session_state.work_memory
     }
 
     pub(super) fn routines(&self) -> &RoutineState {
-        &self.context.remembered.routines
+        &self.context.session_state.routines
     }
 
     /// Fails after a cancel request or a timeout, and if the session holds too much memory. Loops must call it.
@@ -156,7 +156,7 @@ impl<'a> Invocation<'a> {
 
     /// The mark with which the calling statement reads.
     pub(super) fn caller_mark(&self) -> Option<WriteMark> {
-        self.context.nesting.point.as_ref().and_then(|point| point.mark()).or(self.outer_mark)
+        self.context.nesting.read_point.as_ref().and_then(|point| point.mark()).or(self.outer_mark)
     }
 
     /// Takes over the changes that any statement has made to the settings and the catalog.
@@ -168,7 +168,9 @@ impl<'a> Invocation<'a> {
         if let Some(began) = context.nesting.chain.as_ref().and_then(|chain| chain.began()) {
             (context.transaction_timestamp, context.format.now) = (began, Some(began));
         }
-        if let Some(view) = context.top_level.settings.changed_view().filter(|view| !view.is_same(&context.settings)) {
+        if let Some(view) =
+            context.top_level.settings.changed_snapshot().filter(|view| !view.is_same(&context.settings))
+        {
             self.transaction.set_lock_timeout(view.lock_timeout());
             context.format = view.format().clone();
             context.format.now = Some(context.transaction_timestamp);
@@ -186,7 +188,7 @@ impl<'a> Invocation<'a> {
             number,
             settings: context.top_level.settings.mark(),
             deferred,
-            coordination: context.remembered.coordination.mark(),
+            coordination: context.session_state.coordination.mark(),
             catalog: context.catalog.clone(),
             is_inside_another: std::mem::replace(&mut context.nesting.in_subtransaction, true),
         }
@@ -202,12 +204,12 @@ impl<'a> Invocation<'a> {
     pub(crate) fn may_catch(&self, error: &Error) -> bool {
         let lacks_tables = self.context.nesting.has_no_tables && error.code == SqlState::FEATURE_NOT_SUPPORTED;
         let is_fatal = error.ends_transaction() || matches!(error.code.class(), "53" | "57") || lacks_tables;
-        (error.is_raised || !is_fatal) && self.context.remembered.coordination.wanted().is_none()
+        (error.is_raised || !is_fatal) && self.context.session_state.coordination.awaited_lock().is_none()
     }
 
     /// Undoes the work of a block before its handler runs. The statement that failed has validated its reads.
     pub(crate) async fn roll_back(&mut self, subtransaction: Subtransaction, caught: &mut Error) -> Result<(), Error> {
-        conceal(caught, &self.context.catalog, self.context.rights().ok().as_deref());
+        redact_error(caught, &self.context.catalog, self.context.rights().ok().as_deref());
         let (context, number) = (&self.context, subtransaction.number);
         if let Err(error) = self.transaction.rollback_to(number).await {
             return Err(error.with_context(format!(
@@ -220,13 +222,13 @@ impl<'a> Invocation<'a> {
             self.transaction.release_row_locks().await?;
         }
         self.transaction.release_table_locks().await?;
-        context.remembered.routines.roll_back_to(number, self.transaction);
+        context.session_state.routines.roll_back_to(number, self.transaction);
         context.top_level.settings.restore(subtransaction.settings.clone());
         context.deferred().restore(&subtransaction.deferred);
-        context.remembered.coordination.restore(subtransaction.coordination);
+        context.session_state.coordination.restore(subtransaction.coordination);
         // Failed DDL may have moved the transaction to a newer catalog, or left its scope behind.
         if !context.nesting.has_no_tables && !context.nesting.within_ddl {
-            context.remembered.temporary.set_scope(Default::default());
+            context.session_state.temporary.set_scope(Default::default());
             let catalog = self.transaction.catalog().await?;
             self.context.catalog = subtransaction.catalog.clone();
             if self.context.top_level.changed_catalog().is_some() {
@@ -239,7 +241,7 @@ impl<'a> Invocation<'a> {
         Ok(())
     }
 
-    fn refreshed_view(&self) -> Option<u32> {
+    fn refreshed_read_view(&self) -> Option<u32> {
         self.context.nesting.restricted.as_ref()?.refreshed
     }
 
@@ -251,9 +253,11 @@ impl<'a> Invocation<'a> {
         // DDL has its changes checked when it is complete.
         if !self.context.nesting.within_ddl
             && let Some(name) =
-                self.routines().changed_table_in_use(&self.context.catalog, &catalog, self.refreshed_view())
+                self.routines().changed_table_in_use(&self.context.catalog, &catalog, self.refreshed_read_view())
         {
-            return Err(Error::retry(format!("table \"{name}\" was changed by a concurrent transaction")));
+            return Err(Error::serialization_failure(format!(
+                "table \"{name}\" was changed by a concurrent transaction"
+            )));
         }
         self.context.top_level.set_catalog(catalog.clone());
         self.context.catalog = catalog;

@@ -6,22 +6,24 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use quorate_budget::Kept;
+use quorate_budget::RetainedMemory;
 
 use super::Invocation;
 use super::no_tables::table_access;
-use crate::answer::{Column, CommandTag};
 use crate::bind::variables::{NestedPlan, RoutineScope, Variables};
-use crate::board::locked;
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
-use crate::exec::statement::{Mode, Outcome, Start, authorize, catalog_holds, check_writable, perform, rely_on, valid};
+use crate::exec::statement::{
+    Mode, Outcome, Start, authorize, check_writable, confirm_catalog, declare_dependencies, perform, validate_error,
+};
 use crate::exec::{Frame, Reader, Run, SelectStream, StatementContext, evaluate, memory};
 use crate::logical::expression::Scope;
 use crate::parse::{Parsed, Statement};
 use crate::physical::statement::Body;
 use crate::plan::Plan;
-use crate::storage::{DetachedView, TableUse};
+use crate::response::{Column, CommandTag};
+use crate::session_registry::locked;
+use crate::storage::{DetachedReadView, TableAccess};
 use crate::types::Type;
 use crate::value::{Row, Value};
 
@@ -35,7 +37,7 @@ const LATER_FETCH_ROWS: usize = 50;
 #[derive(Debug)]
 pub(crate) struct NestedStatement {
     pub parsed: Parsed,
-    plan: Mutex<Option<(Arc<Plan>, Kept)>>,
+    plan: Mutex<Option<(Arc<Plan>, RetainedMemory)>>,
     /// Its rows carry the keys of their stored rows.
     is_of_cursor: AtomicBool,
 }
@@ -65,7 +67,7 @@ pub(crate) struct Suspended {
     pub run: Run,
     pub stream: Box<SelectStream>,
     /// Its read view, if it has its own.
-    pub view: Option<DetachedView>,
+    pub read_view: Option<DetachedReadView>,
 }
 
 /// The part of a query's result that is read at once.
@@ -96,16 +98,16 @@ impl NestedStatement {
 
     fn cached(&self, context: &StatementContext, variables: &dyn Variables) -> Option<Arc<Plan>> {
         let plan = locked(&self.plan).as_ref()?.0.clone();
-        let fits = plan.fits(&context.catalog, &context.search_path().ok()?)
-            && plan.nested.as_ref().is_some_and(|nested| nested.fits(variables));
-        (fits && plan.is_current(context)).then_some(plan)
+        let fits = plan.is_valid_for(&context.catalog, &context.search_path().ok()?)
+            && plan.nested.as_ref().is_some_and(|nested| nested.is_valid_for(variables));
+        (fits && plan.has_current_statistics(context)).then_some(plan)
     }
 
     fn planned(&self, context: &StatementContext, scope: RoutineScope<'_>) -> Result<Arc<Plan>, Error> {
         if let Some(plan) = self.cached(context, scope.variables) {
             return Ok(plan);
         }
-        let (plan, memory) = Kept::of(|| {
+        let (plan, memory) = RetainedMemory::of(|| {
             let mut plan = Plan::in_routine(&self.parsed, &context.catalog, context, scope)?;
             if let (true, Body::Select(select)) = (self.is_of_cursor.load(Ordering::Relaxed), &mut plan.body) {
                 select.add_row_keys();
@@ -137,7 +139,7 @@ impl Invocation<'_> {
         scope: RoutineScope<'_>,
     ) -> Result<Arc<Plan>, Error> {
         self.refresh();
-        self.admit(&statement.parsed)?;
+        self.check_allowed_in_routine(&statement.parsed)?;
         if self.context.nesting.has_no_tables {
             let plan = statement.planned(&self.context, scope)?;
             let uses_storage = !plan.tables.is_empty() || !plan.sequences.is_empty() || plan.effects.is_utility;
@@ -147,22 +149,22 @@ impl Invocation<'_> {
             let catalog = self.transaction.catalog().await?;
             self.adopt_catalog(catalog)?;
             let mut planned = statement.planned(&self.context, scope);
-            let (rights, reads_past) = (self.context.rights()?, self.context.nesting.reads_past);
+            let (rights, is_historical) = (self.context.rights()?, self.context.nesting.is_historical);
             if let Ok(plan) = &planned
                 && (!rights.is_superuser || plan.uses_views())
-                && let Err(refusal) = Box::pin(authorize(plan, &rights, reads_past, &self.context)).await
+                && let Err(refusal) = Box::pin(authorize(plan, &rights, is_historical, &self.context)).await
             {
                 planned = Err(refusal);
             }
             // After a COMMIT in a procedure, a statement cannot be retried when it meets DDL on a partition.
             if let Ok(plan) = &planned
-                && self.transaction.meets_ddl()
+                && self.transaction.involves_ddl()
                 && let Some(partitions) = plan.deferred_partitions()
-                && self.transaction.await_tables(partitions, TableUse::Write).await?
+                && self.transaction.acquire_tables(partitions, TableAccess::Write).await?
             {
                 continue;
             }
-            if catalog_holds(&planned, self.transaction).await? {
+            if confirm_catalog(&planned, self.transaction).await? {
                 return planned;
             }
         }
@@ -192,7 +194,8 @@ impl Invocation<'_> {
             && let (true, [expr], [column]) = (nested.is_simple, &select.output[..], &select.columns[..])
         {
             let parameters = nested.parameters(scope.variables);
-            let inputs = Scope { context: &self.context, parameters: &parameters, slots: &[], arguments: &[] };
+            let inputs =
+                Scope { context: &self.context, parameters: &parameters, init_plan_results: &[], arguments: &[] };
             let mut value = expr.eval(&inputs, &[])?;
             if let Some(conversion) = &nested.result {
                 value = conversion.eval(&inputs, &[value])?;
@@ -266,20 +269,20 @@ impl Invocation<'_> {
     }
 
     pub(super) async fn resume(&mut self, rest: &mut Suspended, demand: usize) -> Result<Option<Vec<Row>>, Error> {
-        let Suspended { run, stream, view } = rest;
+        let Suspended { run, stream, read_view: view } = rest;
         let nesting = &mut run.context.nesting;
         nesting.in_subtransaction = self.context.nesting.in_subtransaction;
-        let own_mark = nesting.point.as_ref().and_then(|point| point.mark());
+        let own_mark = nesting.read_point.as_ref().and_then(|point| point.mark());
         let mark = if nesting.shares_snapshot { self.caller_mark() } else { own_mark };
         self.transaction.read_as_of(mark);
-        view.iter_mut().for_each(|view| self.transaction.swap_view(&mut **view));
+        view.iter_mut().for_each(|view| self.transaction.swap_read_view(&mut **view));
         let result = match self.pull(run, stream, demand).await {
             Ok(Some(batch)) => self.converted(batch, run).await.map(Some),
             Ok(None) if view.is_some() => self.transaction.end_statement().await.map(|()| None),
             other => other,
         };
         let result = self.validated(result, view.is_some()).await;
-        view.iter_mut().for_each(|view| self.transaction.swap_view(&mut **view));
+        view.iter_mut().for_each(|view| self.transaction.swap_read_view(&mut **view));
         self.refresh();
         result
     }
@@ -299,19 +302,19 @@ impl Invocation<'_> {
         let mark = if shares_snapshot { self.caller_mark() } else { None };
         self.transaction.read_as_of(mark);
         let reads = !plan.tables.is_empty() || plan.effects.calls_routines || plan.effects.is_utility;
-        let outer_view = if reads && !shares_snapshot { self.transaction.renew_view() } else { None };
-        rely_on(&plan, self.transaction);
+        let outer_view = if reads && !shares_snapshot { self.transaction.renew_read_view() } else { None };
+        declare_dependencies(&plan, self.transaction);
         if plan.effects.writers > 0 {
-            self.context.remembered.routines.before_write(&plan, &self.context.catalog, self.transaction);
+            self.context.session_state.routines.before_write(&plan, &self.context.catalog, self.transaction);
         }
         let chain = self.context.nesting.chain.clone();
         let transactions_ended = || chain.as_ref().map(|chain| chain.ended());
         let ended_before = transactions_ended();
-        let result = self.run_in_view(run, wanted, outer_view.is_some()).await;
+        let result = self.run_in_read_view(run, wanted, outer_view.is_some()).await;
         let result = self.validated(result, outer_view.is_some()).await;
         // A procedure may have ended the transaction that the view belongs to.
         if let Some(mut view) = outer_view.filter(|_| transactions_ended() == ended_before) {
-            self.transaction.swap_view(&mut *view);
+            self.transaction.swap_read_view(&mut *view);
         }
         self.refresh();
         result
@@ -321,7 +324,7 @@ impl Invocation<'_> {
         let (nested, mut context) = (nested_part(plan)?, self.context.clone());
         context.nesting.relations = nested.relations(variables);
         if !context.nesting.shares_snapshot {
-            context.nesting.point = None;
+            context.nesting.read_point = None;
         }
         Ok(Run::within(plan.clone(), context, nested.parameters(variables)))
     }
@@ -329,14 +332,14 @@ impl Invocation<'_> {
     /// Validates the reads that an error rests on, unless the top-level statement will.
     async fn validated<T>(&mut self, result: Result<T, Error>, has_own_view: bool) -> Result<T, Error> {
         let is_due = (has_own_view || self.context.nesting.in_subtransaction)
-            && self.context.remembered.coordination.wanted().is_none();
+            && self.context.session_state.coordination.awaited_lock().is_none();
         match result {
-            Err(error) if is_due => Err(valid(error, self.transaction).await),
+            Err(error) if is_due => Err(validate_error(error, self.transaction).await),
             result => result,
         }
     }
 
-    async fn run_in_view(
+    async fn run_in_read_view(
         &mut self,
         mut run: Run,
         wanted: Wanted,
@@ -369,8 +372,8 @@ impl Invocation<'_> {
             return Ok((executed, None));
         };
         run.ensure_read_point(self.transaction);
-        let view = if has_own_view { self.transaction.detach_view().await? } else { None };
-        Ok((executed, Some(Box::new(Suspended { run, stream, view }))))
+        let view = if has_own_view { self.transaction.detach_read_view().await? } else { None };
+        Ok((executed, Some(Box::new(Suspended { run, stream, read_view: view }))))
     }
 
     /// Runs everything but a query, which is only prepared.
@@ -389,7 +392,8 @@ impl Invocation<'_> {
             Wanted::Nothing => Some(1),
             _ => None,
         };
-        let (mode, mut notices) = (Mode { alone: false, repeated: false, start: Start::Lazily(rows) }, Vec::new());
+        let (mode, mut notices) =
+            (Mode { single_statement: false, is_retry: false, start: Start::Lazy(rows) }, Vec::new());
         let outcome = Box::pin(perform(run, mode, self.transaction, &mut notices)).await;
         if matches!(utility, Some(Statement::Lock(_))) {
             // NOWAIT has changed the transaction's lock timeout, which only a top-level statement resets.
@@ -399,7 +403,7 @@ impl Invocation<'_> {
         let outcome = outcome?;
         if let Some(Statement::Ddl(ddl)) = utility {
             // Its own use of a table is no obstacle.
-            run.context.nesting.point = None;
+            run.context.nesting.read_point = None;
             let catalog = self.transaction.catalog().await?;
             if let Some(name) = self.routines().changed_table_in_use(&self.context.catalog, &catalog, None) {
                 let message =
@@ -469,5 +473,5 @@ impl Invocation<'_> {
 
 /// Whether reading ahead would be noticed.
 fn is_fetched_lazily(plan: &Plan) -> bool {
-    plan.effects.has_effects_per_row() || plan.effects.draws || plan.effects.may_wait
+    plan.effects.has_effects_per_row() || plan.effects.uses_sequences || plan.effects.may_wait
 }

@@ -11,7 +11,7 @@ use crate::catalog::{Catalog, Sequence, Table};
 use crate::error::Error;
 use crate::storage::changes::ChangeLog;
 use crate::storage::{
-    DetachedView, Placement, ReadMode, Scan, ScanCursor, ScanPage, StatementOptions, Transaction, WriteMark,
+    DetachedReadView, Placement, ReadMode, Scan, ScanCursor, ScanPage, StatementOptions, Transaction, WriteMark,
 };
 
 #[derive(Default)]
@@ -43,11 +43,11 @@ impl Transaction for NoTables {
         Err(table_access())
     }
 
-    async fn detach_view(&mut self) -> Result<Option<DetachedView>, Error> {
+    async fn detach_read_view(&mut self) -> Result<Option<DetachedReadView>, Error> {
         Ok(None)
     }
 
-    fn swap_view(&mut self, _: &mut dyn Any) {}
+    fn swap_read_view(&mut self, _: &mut dyn Any) {}
 
     async fn lock_range(&mut self, _: Placement, _: Range<Bytes>, _: bool) -> Result<(), Error> {
         Err(table_access())
@@ -79,7 +79,7 @@ impl Transaction for NoTables {
 
     fn uses_catalog_row(&mut self, _: u32) {}
 
-    fn expects(&mut self, _: Bytes, _: Option<Bytes>) {}
+    fn expect_row(&mut self, _: Bytes, _: Option<Bytes>) {}
 
     async fn get(&mut self, _: &[(Placement, Bytes)], _: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
         Err(table_access())

@@ -23,12 +23,12 @@ use self::raise::{Caught, extra_check};
 use self::variables::State;
 use super::Invocation;
 use super::trigger_call::TriggerCall;
-use crate::answer::{Column, NoticeMessage};
 use crate::bind::variables::NamedRelation;
 use crate::catalog::Routine;
 use crate::context::RoutineCall;
 use crate::error::{Error, SqlState};
 use crate::exec::{Run, StatementContext};
+use crate::response::{Column, NoticeMessage};
 use crate::storage::Transaction;
 use crate::types::Type;
 use crate::value::{Array, Dimension, Row, Value};
@@ -201,7 +201,7 @@ pub(crate) fn validate(routine: &Routine, context: &StatementContext) -> Result<
             return Err(fields);
         }
         if context.settings.shows_notice(severity) {
-            context.remembered.routines.state().notices.push(NoticeMessage { severity, fields });
+            context.session_state.routines.state().notices.push(NoticeMessage { severity, fields });
         }
     }
     Ok(())

@@ -7,11 +7,11 @@
 use std::sync::{Arc, Mutex};
 
 use super::RoutineState;
-use crate::board::locked;
 use crate::catalog::{Catalog, Table};
 use crate::logical::routine_call::Calls as _;
-use crate::physical::statement::{Body, Prerequisite};
+use crate::physical::statement::{Body, PlannedInitPlan};
 use crate::plan::Plan;
+use crate::session_registry::locked;
 use crate::storage::{Transaction, WriteMark};
 
 /// The point of its transaction as of which a statement reads.
@@ -40,8 +40,8 @@ fn storage_ids<'t>(tables: impl IntoIterator<Item = &'t Arc<Table>>) -> Vec<u32>
 }
 
 fn bodies(plan: &Plan) -> impl Iterator<Item = &Body> {
-    let parts = plan.prerequisites.iter().filter_map(|it| match it {
-        Prerequisite::Part(part) => Some(&part.body),
+    let parts = plan.init_plans.iter().filter_map(|it| match it {
+        PlannedInitPlan::Part(part) => Some(&part.body),
         _ => None,
     });
     parts.chain([&plan.body])
@@ -86,8 +86,8 @@ impl ReadPoint {
         }
         // These interleave their reads, calls and writes only under a mark.
         let is_row_by_row = match &plan.body {
-            Body::Insert(insert) => insert.reads_itself && insert.has_calls(),
-            Body::Change(change) => change.any_call_beside_assignments(|_| true),
+            Body::Insert(insert) => insert.reads_target && insert.has_calls(),
+            Body::Change(change) => change.any_call_outside_assignments(|_| true),
             Body::Merge(merge) => merge.has_calls(),
             _ => false,
         };
@@ -167,7 +167,7 @@ impl RoutineState {
             let reads_it =
                 point.plan.effects.calls_stable || point.plan.tables.iter().any(|it| written.contains(&it.id));
             if reads_it && matches!(*watch, Watch::Unmarked) {
-                *watch = Watch::Marked(transaction.mark(&point.read_storage()), self.savepoints_made());
+                *watch = Watch::Marked(transaction.mark(&point.read_storage()), self.savepoint_count());
             }
         }
     }
@@ -179,7 +179,7 @@ impl RoutineState {
         for point in &state.points.0 {
             let mut watch = locked(&point.watch);
             if matches!(*watch, Watch::Unmarked) {
-                *watch = Watch::Marked(transaction.mark(&point.read_storage()), self.savepoints_made());
+                *watch = Watch::Marked(transaction.mark(&point.read_storage()), self.savepoint_count());
             }
         }
     }

@@ -1,7 +1,6 @@
 //! Decides which statements may run inside a routine, and runs those that concern only the session.
 
 use super::Invocation;
-use crate::answer::CommandTag;
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::exec::ddl_scope::creates_temporary;
@@ -11,6 +10,7 @@ use crate::parse::ddl::Change;
 use crate::parse::{Parsed, SetScope, SetValue, Statement};
 use crate::physical::statement::Body;
 use crate::plan::Plan;
+use crate::response::CommandTag;
 use crate::settings::{check_privilege, needs_superuser, unknown_setting};
 
 /// The name of a plan's command in messages.
@@ -52,7 +52,7 @@ fn changes_or_locks_data(plan: &Plan) -> bool {
 
 impl Invocation<'_> {
     /// Refuses the kinds of statements that cannot run inside a routine.
-    pub(super) fn admit(&self, parsed: &Parsed) -> Result<(), Error> {
+    pub(super) fn check_allowed_in_routine(&self, parsed: &Parsed) -> Result<(), Error> {
         let refused = match &*parsed.statement {
             _ if !parsed.positions.as_of().is_empty() => "AS OF SYSTEM TIME",
             Statement::Ddl(ddl) if ddl.concurrently => {
@@ -67,7 +67,7 @@ impl Invocation<'_> {
                 let feature = format!("{} in a routine that another DDL statement calls", ddl.tag);
                 return Err(Error::unsupported(feature, "Run the two statements one after the other."));
             }
-            Statement::Lock(_) if self.context.nesting.reads_past => return Err(Error::read_only("LOCK TABLE")),
+            Statement::Lock(_) if self.context.nesting.is_historical => return Err(Error::read_only("LOCK TABLE")),
             Statement::Begin(..)
             | Statement::Commit { .. }
             | Statement::Rollback { .. }
@@ -112,7 +112,7 @@ impl Invocation<'_> {
         if let Statement::Ddl(ddl) = &**statement
             && creates_temporary(&ddl.change, context)?
         {
-            context.remembered.set_has_temporary();
+            context.session_state.set_has_temporary();
         }
         Ok(())
     }
@@ -132,7 +132,7 @@ impl Invocation<'_> {
         if let Some(definer) = &self.context.nesting.definer
             && let Some(staged) = self.context.settings.staged_roles()
         {
-            let rights = definer.seeing(staged.over(&self.context.database.roles()).into());
+            let rights = definer.with_roles(staged.applied_to(&self.context.database.roles()).into());
             self.context.nesting.definer = Some(rights.into());
         }
         notices.into_iter().try_for_each(|notice| self.notice(notice.into()))?;
@@ -141,7 +141,7 @@ impl Invocation<'_> {
 
     /// Runs a statement that concerns only the session; `None` for all others.
     pub(super) fn run_for_session(&self, statement: &Statement) -> Result<Option<Outcome>, Error> {
-        let (context, coordination) = (&self.context, &self.context.remembered.coordination);
+        let (context, coordination) = (&self.context, &self.context.session_state.coordination);
         let (result, tag) = match statement {
             Statement::Set { scope, name, value } => (self.set(*scope, name, value), "SET"),
             Statement::Reset(Some(name)) => (self.set(SetScope::Session, name, &SetValue::Default), "RESET"),

@@ -5,14 +5,14 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use quorate_budget::Kept;
+use quorate_budget::RetainedMemory;
 
 use super::cursors::Cursors;
 use super::read_points::{ReadPoint, ReadPoints};
-use crate::answer::NoticeMessage;
-use crate::board::locked;
 use crate::catalog::{Catalog, Rights, Routine};
 use crate::error::Error;
+use crate::response::NoticeMessage;
+use crate::session_registry::locked;
 use crate::settings::{Mark, SharedSettings};
 use crate::storage::Transaction;
 use crate::types::Type;
@@ -35,7 +35,7 @@ pub(crate) struct Nesting {
     /// Set while a materialized view is filled.
     pub restricted: Option<Arc<crate::exec::create_as::Restricted>>,
     /// Set if routines may write while it reads.
-    pub point: Option<Arc<ReadPoint>>,
+    pub read_point: Option<Arc<ReadPoint>>,
     /// The rows of its named relations, by slot.
     pub relations: Vec<(usize, Arc<Vec<Row>>)>,
     /// It belongs to a STABLE or IMMUTABLE routine, and shares the snapshot of the calling statement.
@@ -43,7 +43,7 @@ pub(crate) struct Nesting {
     /// A STABLE or IMMUTABLE routine is in progress around it, whose caller was planned not to expect writes.
     pub below_non_volatile: bool,
     /// The transaction reads the past.
-    pub reads_past: bool,
+    pub is_historical: bool,
     /// A DDL statement around it is incomplete.
     pub within_ddl: bool,
     /// Its errors may be caught, so it cannot leave duplicate keys for the commit to find.
@@ -118,7 +118,7 @@ struct CompiledRoutine {
     routine: Arc<Routine>,
     types: Vec<Type>,
     form: Arc<dyn Any + Send + Sync>,
-    _memory: Kept,
+    _memory: RetainedMemory,
 }
 
 impl RoutineState {
@@ -131,13 +131,13 @@ impl RoutineState {
         self.is_used.load(Ordering::Relaxed).then(|| locked(&self.state))
     }
 
-    pub(crate) fn savepoints_made(&self) -> u64 {
+    pub(crate) fn savepoint_count(&self) -> u64 {
         self.savepoints.load(Ordering::Relaxed)
     }
 
     /// The number for a new savepoint. A session runs on one thread at a time.
     pub(crate) fn next_savepoint(&self) -> u64 {
-        let number = self.savepoints_made() + 1;
+        let number = self.savepoint_count() + 1;
         self.savepoints.store(number, Ordering::Relaxed);
         number
     }
@@ -175,7 +175,7 @@ impl RoutineState {
     }
 
     /// At the start and the end of a transaction.
-    pub(crate) fn forget_transaction(&self) {
+    pub(crate) fn reset_transaction_state(&self) {
         if let Some(mut state) = self.state_if_used() {
             state.points = ReadPoints::default();
             state.cursors.close_since(0);
@@ -204,7 +204,7 @@ impl RoutineState {
                 return Ok(form);
             }
         }
-        let (form, memory) = Kept::of(compile);
+        let (form, memory) = RetainedMemory::of(compile);
         let (form, mut cache) = (Arc::new(form?), locked(&self.compiled));
         if cache.stamp != stamp || cache.count >= COMPILED_MAX {
             *cache = CompiledRoutines { stamp, ..CompiledRoutines::default() };

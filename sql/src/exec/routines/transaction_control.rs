@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use super::Invocation;
-use crate::board::locked;
 use crate::error::{Error, SqlState};
-use crate::exec::deferred::clear_doubts;
+use crate::exec::deferred::run_deferred;
+use crate::session_registry::locked;
 
-use crate::exec::statement::valid;
+use crate::exec::statement::validate_error;
 use crate::settings::Mark;
 use crate::storage::{Isolation, StatementOptions, TransactionOptions};
 use crate::value::timestamp_from_system;
@@ -90,13 +90,13 @@ impl Invocation<'_> {
             self.compute_cursor_rows(&name, super::CursorMove::Forward(u64::MAX)).await?;
         }
         let chain = self.chain_to_end(commits)?;
-        let remembered = self.context.remembered.clone();
+        let session_state = self.context.session_state.clone();
         if commits {
             self.transaction.read_as_of(None);
-            if remembered.has_deferred_work()
-                && let Err(error) = Box::pin(clear_doubts(true, &self.context, self.transaction)).await
+            if session_state.has_deferred_work()
+                && let Err(error) = Box::pin(run_deferred(true, &self.context, self.transaction)).await
             {
-                return Err(valid(error, self.transaction).await);
+                return Err(validate_error(error, self.transaction).await);
             }
             if self.context.settings.isolation() != Isolation::Serializable {
                 self.transaction.end_statement().await?;
@@ -108,7 +108,7 @@ impl Invocation<'_> {
             let hint = "Change the roles in a statement of their own.";
             return Err(Error::unsupported("COMMIT in a routine that has changed roles", hint));
         }
-        let options = TransactionOptions { read_only: self.was_read_only, age_of: None, id: Some(chain.id.clone()) };
+        let options = TransactionOptions { read_only: self.was_read_only, retry_age: None, id: Some(chain.id.clone()) };
         let mut next = context.database.begin(&options)?;
         next.savepoint(chain.savepoint);
         let ended = self.transaction.replace(next)?;
@@ -116,7 +116,7 @@ impl Invocation<'_> {
         let outcome = if commits {
             // Set first, because a statement that is interrupted here may have committed.
             let had_committed = chain.has_committed.swap(true, Ordering::Relaxed);
-            let outcome = remembered.coordination.commit(ended).await;
+            let outcome = session_state.coordination.commit(ended).await;
             if outcome.as_ref().is_err_and(Error::is_retryable) {
                 chain.has_committed.store(had_committed, Ordering::Relaxed);
             }
@@ -127,17 +127,17 @@ impl Invocation<'_> {
         };
         chain.id.store(0, Ordering::Relaxed);
         // The cursors of routines hold all their rows, and stay open.
-        let cursors = remembered.routines.checkpoint();
-        remembered.forget_transaction();
-        remembered.routines.rewind(&cursors);
-        if remembered.coordination.is_used() {
-            Box::pin(remembered.coordination.release_unused()).await;
+        let cursors = session_state.routines.checkpoint();
+        session_state.reset_transaction_state();
+        session_state.routines.rewind(&cursors);
+        if session_state.coordination.is_used() {
+            Box::pin(session_state.coordination.release_unused()).await;
         }
         self.transaction.begin_statement(StatementOptions {
             isolation: settings.isolation(),
             lock_timeout: settings.lock_timeout(),
-            alone: false,
-            repeated: false,
+            single_statement: false,
+            is_retry: false,
             locks_tables: false,
             strict_locks: settings.strict_locks(),
             readers_lock: settings.readers_lock(),
@@ -145,12 +145,12 @@ impl Invocation<'_> {
         self.transaction.uses_unplanned_tables();
         outcome?;
         if commits {
-            remembered.coordination.wait_in_place(true);
+            session_state.coordination.set_waits_inline(true);
             context.top_level.settings.commit();
         } else {
             context.top_level.settings.restore(locked(&chain.state).settings.clone());
         }
-        let began = Some(timestamp_from_system(remembered.coordination.timer.now().into()));
+        let began = Some(timestamp_from_system(session_state.coordination.timer.now().into()));
         {
             let mut state = locked(&chain.state);
             (state.began, state.settings) = (began, context.top_level.settings.mark());

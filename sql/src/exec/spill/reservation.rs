@@ -36,7 +36,7 @@ impl Reservation {
     }
 
     fn grow(&mut self, held: usize, frame: &Frame<'_>) -> bool {
-        let (scratch, wanted) = (&frame.context.remembered.scratch, held.next_multiple_of(STEP_BYTES));
+        let (scratch, wanted) = (&frame.context.session_state.scratch, held.next_multiple_of(STEP_BYTES));
         if !frame.may_spill || !scratch.has_disk() {
             self.granted = wanted;
             return true;

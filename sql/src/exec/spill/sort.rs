@@ -27,7 +27,7 @@ const LONG_SORT_ROWS: usize = 50_000;
 /// ORDER BY's order of two values.
 pub(in crate::exec) fn compare_rows(a: &[Value], b: &[Value], keys: &[SortKey]) -> Ordering {
     keys.iter()
-        .map(|key| key.compare(&a[key.place], &b[key.place]))
+        .map(|key| key.compare(&a[key.ordinal], &b[key.ordinal]))
         .find(|order| order.is_ne())
         .unwrap_or(Ordering::Equal)
 }
@@ -63,7 +63,7 @@ fn prefix(value: &Value, key: &SortKey) -> Option<u64> {
 pub(in crate::exec) fn sort_rows(rows: &mut Vec<Row>, keys: &[SortKey]) {
     let (Some(first), count) = (keys.first(), rows.len()) else { return };
     let mut sort = || {
-        let prefixes = rows.iter().map(|row| prefix(&row[first.place], first));
+        let prefixes = rows.iter().map(|row| prefix(&row[first.ordinal], first));
         let Some(prefixes) = (count >= PREFIX_ROWS_MIN).then(|| prefixes.collect::<Option<Vec<u64>>>()).flatten()
         else {
             return rows.sort_by(|a, b| compare_rows(a, b, keys));
@@ -72,7 +72,7 @@ pub(in crate::exec) fn sort_rows(rows: &mut Vec<Row>, keys: &[SortKey]) {
         keyed.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| compare_rows(&a.1, &b.1, keys)));
         *rows = keyed.into_iter().map(|(_, row)| row).collect();
     };
-    if count < LONG_SORT_ROWS { sort() } else { quorate_budget::aside(sort) }
+    if count < LONG_SORT_ROWS { sort() } else { quorate_budget::run_blocking(sort) }
 }
 
 pub(in crate::exec) struct Sorter {
@@ -264,7 +264,7 @@ mod tests {
         for seed in 0..40 {
             let (mut random, mut values) = (StdRng::seed_from_u64(seed), columns[seed as usize % 4].clone());
             values.push(Value::Null);
-            let keys = [SortKey { place: 0, descending: random.random(), nulls_first: random.random() }];
+            let keys = [SortKey { ordinal: 0, descending: random.random(), nulls_first: random.random() }];
             let mut rows =
                 Vec::from_iter((0..300).map(|n| vec![values.choose(&mut random).unwrap().clone(), n.into()]));
             let mut expected = rows.clone();

@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, Weak};
 
 use super::codec::RowCodec;
-use crate::board::locked;
 use crate::cancel::check_interrupt;
 use crate::error::Error;
 use crate::exec::BATCH_ROWS;
 use crate::scratch::{Scratch, SpillFile, SpillPurpose};
+use crate::session_registry::locked;
 use crate::value::{Row, row_memory};
 
 /// A block ends with the row that makes it take this much memory, or this fraction of a small work memory.

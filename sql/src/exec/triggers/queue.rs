@@ -8,7 +8,7 @@ use super::{DeferredEvent, call, firing};
 use crate::cancel::{check_interrupt, yield_now};
 use crate::catalog::Table;
 use crate::error::Error;
-use crate::exec::collected::Collected;
+use crate::exec::input_spool::InputSpool;
 use crate::exec::{BATCH_ROWS, Run};
 use crate::parse::ddl::TriggerEvent;
 use crate::storage::Transaction;
@@ -37,7 +37,7 @@ struct StatementEvent {
 pub(in crate::exec) struct TriggerQueue {
     sets: Vec<ChangeSet>,
     /// Each has the old row and the new row as far as they exist, the triggers, and last the index of its set.
-    rows: Collected,
+    rows: InputSpool,
     row_count: usize,
     statements: Vec<StatementEvent>,
 }
@@ -182,7 +182,7 @@ fn defer(rows: &[Row], sets: &[ChangeSet], is_deferred: &[Vec<bool>], run: &Run)
         let ChangeSet { table, event, .. } = &sets[set];
         for at in triggers.into_iter().filter(|at| is_deferred[set][*at]) {
             run.context.refuse_if_restricted("fire deferred trigger")?;
-            run.context.deferred().keep_event(DeferredEvent::new(table, &table.triggers[at], *event, rows))?;
+            run.context.deferred().queue_event(DeferredEvent::new(table, &table.triggers[at], *event, rows))?;
         }
         quorate_budget::check()?;
     }

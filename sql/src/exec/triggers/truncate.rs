@@ -35,10 +35,10 @@ fn tables_with_triggers(change: &Change, catalog: &Catalog, run: &Run) -> Option
         done += 1;
     }
     let whole = names.iter().enumerate().filter(|(at, _)| !only.contains(at));
-    let heirs = whole
+    let child_tables = whole
         .filter_map(|(_, name)| find_table(catalog, &run.context, name).ok())
-        .flat_map(|table| catalog.heirs_of(table));
-    for partition in tables.clone().iter().flat_map(|table| catalog.descendants_of(table)).chain(heirs) {
+        .flat_map(|table| catalog.child_tables_of(table));
+    for partition in tables.clone().iter().flat_map(|table| catalog.descendants_of(table)).chain(child_tables) {
         if tables.iter().all(|known| known.id != partition.id) {
             tables.push(partition.clone());
         }
@@ -87,7 +87,9 @@ impl Truncation {
         let emptied = tables_with_triggers(change, &catalog, run).unwrap_or_default();
         let all = |tables: &[Arc<Table>]| Vec::from_iter(tables.iter().flat_map(|it| truncate_triggers(it)).cloned());
         if all(&emptied) != all(&self.tables) {
-            return Err(Error::retry("the triggers of a table were changed by a concurrent transaction"));
+            return Err(Error::serialization_failure(
+                "the triggers of a table were changed by a concurrent transaction",
+            ));
         }
         self.queue.fire(run, transaction).await
     }

@@ -13,7 +13,7 @@ use crate::exec::locking::lock_seen;
 use crate::exec::partition_writer::{PartitionWriter, bind_leaf};
 use crate::exec::parts::is_self_modified;
 use crate::exec::row_writer::RowWriter;
-use crate::exec::source::Found;
+use crate::exec::source::FoundRow;
 use crate::exec::source::fetch;
 use crate::exec::triggers::Triggers;
 use crate::exec::upsert::Upserter;
@@ -107,18 +107,18 @@ impl Changes<'_> {
         }
     }
 
-    /// A row that the statement's query has found, for [`Changes::make`].
-    pub(in crate::exec) fn found(&self, access: &Access, key: Bytes, row: Row) -> Result<Found, Error> {
+    /// A row that the statement's query has found, for [`Changes::change_row`].
+    pub(in crate::exec) fn found(&self, access: &Access, key: Bytes, row: Row) -> Result<FoundRow, Error> {
         // The placement in a leaf is computed once the leaf is known.
         let placement =
             if self.partitions.is_some() { Placement::AllSlots } else { Placement::of_key(&access.table, &key)? };
-        Ok(Found::of_row(placement, key, row))
+        Ok(FoundRow::of_row(placement, key, row))
     }
 
-    /// [`Changes::make`] for a partitioned table.
-    pub(super) async fn make_in_partition(
+    /// [`Changes::change_row`] for a partitioned table.
+    pub(super) async fn change_in_partition(
         &mut self,
-        old: Option<Found>,
+        old: Option<FoundRow>,
         new: Option<Row>,
         beside: Row,
         transaction: &mut dyn Transaction,
@@ -131,8 +131,8 @@ impl Changes<'_> {
         };
         partitions.enter(index, run, transaction).await?;
         let (leaf, target) = (partitions.leaf(), partitions.leaf().target.clone());
-        let in_leaf = |Found { key, row, .. }| {
-            Placement::of_key(&target.table, &key).map(|placement| Found::of_row(placement, key, leaf.to_leaf(row)))
+        let in_leaf = |FoundRow { key, row, .. }| {
+            Placement::of_key(&target.table, &key).map(|placement| FoundRow::of_row(placement, key, leaf.to_leaf(row)))
         };
         let mut old = old.map(in_leaf).transpose()?;
         let mut new = match old.as_mut().filter(|_| leaf.has_own_columns()) {
@@ -145,7 +145,7 @@ impl Changes<'_> {
                     return self.refuse_modified(&old.key, new.is_some(), transaction);
                 };
                 *old = whole;
-                new.map(|new| leaf.over(old.row.clone(), new))
+                new.map(|new| leaf.with_ancestor_values(old.row.clone(), new))
             }
         };
         if !self.before_row(old.as_ref(), new.as_mut(), transaction).await? {
@@ -155,7 +155,7 @@ impl Changes<'_> {
             self.check_policies(old.is_some(), new, transaction).await?;
         }
         match (old, new) {
-            (Some(old), Some(new)) if !target.partition_constraint.holds(&run.scope(), &new)? => {
+            (Some(old), Some(new)) if !target.partition_constraint.contains(&run.scope(), &new)? => {
                 Box::pin(self.move_row(old, new, beside, transaction)).await
             }
             (old, new) => self.write(old, new, beside, transaction).await,
@@ -165,7 +165,7 @@ impl Changes<'_> {
     /// Deletes an updated row from the current leaf, and inserts it into the one that its new key belongs to.
     async fn move_row(
         &mut self,
-        old: Found,
+        old: FoundRow,
         mut new: Row,
         beside: Row,
         transaction: &mut dyn Transaction,
@@ -184,7 +184,7 @@ impl Changes<'_> {
         partitions.current.writer.change(Some(&old), None, &run.context, transaction).await?;
 
         if has_effects {
-            partitions.current.writer.write_held(transaction).await?;
+            partitions.current.writer.write_buffered(transaction).await?;
         }
         partitions.after_row([Some(&old.row), None], run, transaction).await?;
         let (source, old) = (partitions.leaf_of_key(&old.key)?, old.row);
@@ -244,13 +244,14 @@ pub(in crate::exec) async fn lock_in_partitions(
     let (leaves, mut are_there) = (run.context.catalog.descendants_of(&access.table), vec![false; keys.len()]);
     for (storage_id, rows) in by_storage {
         let leaf = leaves.iter().find(|leaf| Some(leaf.storage_id) == storage_id);
-        let leaf = *leaf.ok_or_else(|| Error::retry("a partition was changed by a concurrent transaction"))?;
-        let own = Access::everything(leaf.clone()).wanting(leaf.positions_of(&access.table)?);
+        let leaf =
+            *leaf.ok_or_else(|| Error::serialization_failure("a partition was changed by a concurrent transaction"))?;
+        let own = Access::all_rows(leaf.clone()).with_columns(leaf.positions_of(&access.table)?);
         let (own_keys, own_seen): (Vec<_>, Vec<_>) = rows.iter().map(|at| (keys[*at].clone(), seen[*at])).unzip();
         let locked = Box::pin(lock_seen(&own, lock, &own_keys, &own_seen, run, storage)).await?;
         for (at, is_there) in rows.into_iter().zip(locked) {
             if !is_there && lock.if_locked != IfLocked::Skip && !is_own_change(storage, &keys[at])? {
-                return Err(Error::retry("could not serialize access due to concurrent update"));
+                return Err(Error::serialization_failure("could not serialize access due to concurrent update"));
             }
             are_there[at] = is_there;
         }

@@ -127,7 +127,7 @@ impl Published {
                     format!("cannot use different column lists for table \"{name}\" in different publications");
                 return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
-            let mut binder = Binder::new(at.catalog, at.context, Positions::NONE, &[]).over(named, Clause::Where);
+            let mut binder = Binder::new(at.catalog, at.context, Positions::NONE, &[]).for_table(named, Clause::Where);
             let filter =
                 membership.and_then(|it| it.filter.as_deref()).map(|it| binder.stored_condition(it)).transpose()?;
             let kinds = [

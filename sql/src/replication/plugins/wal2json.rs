@@ -115,7 +115,7 @@ fn quoted(text: &str) -> String {
 type Members = Vec<(&'static str, String)>;
 
 /// A row change as both formats describe it.
-struct Described<'r> {
+struct ChangeInfo<'r> {
     action: &'static str,
     new: Option<&'r [Value]>,
     /// The row that has the old identity, and the positions of that.
@@ -144,7 +144,7 @@ impl Config {
     }
 
     /// `None` for a change that is filtered out, or whose old row cannot be identified.
-    fn describe<'r>(&self, table: &Table, change: &'r RowChange) -> Option<Described<'r>> {
+    fn describe<'r>(&self, table: &Table, change: &'r RowChange) -> Option<ChangeInfo<'r>> {
         let (action, old, new) = match change {
             RowChange::Insert(new) => ("insert", None, Some(new)),
             RowChange::Update(old, new) => ("update", Some(old.as_ref().unwrap_or(new)), Some(new)),
@@ -154,7 +154,7 @@ impl Config {
             Some(old) => Some((&old[..], table.identity_columns()?)),
             None => None,
         };
-        self.includes(action, table).then(|| Described { action, new: new.map(|row| &row[..]), old })
+        self.includes(action, table).then(|| ChangeInfo { action, new: new.map(|row| &row[..]), old })
     }
 
     fn names(&self, table: &Table) -> Members {

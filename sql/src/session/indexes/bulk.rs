@@ -5,7 +5,7 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use super::pace::Pacer;
-use super::{REPORT_EVERY, ROWS_AT_FIRST, persist, step};
+use super::{BATCH_ROWS_MIN, REPORT_EVERY, retry_step, step};
 use crate::cancel::Timer;
 use crate::error::Error;
 use crate::exec::{Build, StatementContext};
@@ -30,26 +30,26 @@ pub(super) enum PassEnd {
 struct Driver<'a> {
     build: &'a mut Build,
     /// As in [`super::fill`].
-    saw: &'a mut Option<Build>,
+    last_seen: &'a mut Option<Build>,
     context: &'a StatementContext,
     timer: &'a dyn Timer,
     reported: Option<Instant>,
-    at_once: usize,
+    batch_rows: usize,
     pacer: Pacer,
 }
 
 /// Builds the entries of as many rows as fit into `runs_max` sorted runs. After a retryable error it can be repeated.
-pub(super) async fn fill_pass(
+pub(super) async fn backfill_pass(
     runs_max: usize,
     build: &mut Build,
-    saw: &mut Option<Build>,
+    last_seen: &mut Option<Build>,
     context: &StatementContext,
     timer: &dyn Timer,
 ) -> Result<PassEnd, Error> {
     let Some(mut load) = build.bulk_load(runs_max, context).await? else { return Ok(PassEnd::Unavailable) };
     let (done_before, mut from) = (build.rows_done, build.from.clone());
     let pacer = Pacer::new(Instant::now(), context.database.write_count());
-    let mut driver = Driver { build, saw, context, timer, reported: None, at_once: ROWS_AT_FIRST, pacer };
+    let mut driver = Driver { build, last_seen, context, timer, reported: None, batch_rows: BATCH_ROWS_MIN, pacer };
     // A row counts half when it is read and half when it is written, so that the progress moves in both phases.
     loop {
         let (failed, next) = driver.paced(load.read_page(from), 0).await?;
@@ -87,8 +87,8 @@ impl Driver<'_> {
         let began = Instant::now();
         let result = work.await;
         let commits = self.context.database.write_count();
-        if let Some(rest) = self.pacer.rest_after(began.elapsed(), Instant::now(), commits, own_commits) {
-            self.timer.sleep(rest).await;
+        if let Some(pause) = self.pacer.pause_after(began.elapsed(), Instant::now(), commits, own_commits) {
+            self.timer.sleep(pause).await;
         }
         result
     }
@@ -98,17 +98,17 @@ impl Driver<'_> {
         self.build.rows_done = self.build.rows_done.max(rows_done);
         loop {
             if self.reported.is_none_or(|at| at.elapsed() >= REPORT_EVERY) {
-                let (build, saw) = (&*self.build, self.saw.as_ref());
-                if !persist(self.timer, || build.report(saw, &*self.context.database)).await? {
+                let (build, last_seen) = (&*self.build, self.last_seen.as_ref());
+                if !retry_step(self.timer, || build.report(last_seen, &*self.context.database)).await? {
                     return Ok(false);
                 }
-                *self.saw = saw.map(|_| build.clone());
+                *self.last_seen = last_seen.map(|_| build.clone());
                 self.reported = Some(Instant::now());
             }
             if rows.is_empty() {
                 return Ok(true);
             }
-            let left = step(self.build, rows, &mut self.at_once, self.context, self.timer).await?;
+            let left = step(self.build, rows, &mut self.batch_rows, self.context, self.timer).await?;
             // Progress that stands still is taken for a stalled build.
             self.build.rows_done += u64::from(left.len() < rows.len());
             rows = left;

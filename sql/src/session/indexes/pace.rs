@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 /// Below this many commits per second, the build does not rest.
 const RATE_MIN: f64 = 20.0;
 /// At this rate, it rests for as long as it has worked.
-const RATE_OF_EQUAL_REST: f64 = 100.0;
+const RATE_OF_EQUAL_PAUSE: f64 = 100.0;
 /// The longest rest, as a multiple of the work before it.
-const REST_FACTOR_MAX: f64 = 4.0;
+const PAUSE_FACTOR_MAX: f64 = 4.0;
 /// Well below the time after which a build is taken for stalled.
-const REST_MAX: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The time constant of the average, in seconds.
-const MEMORY: f64 = 0.5;
+const AVERAGING_SECONDS: f64 = 0.5;
 
 /// The load beside one pass of a build.
 pub(super) struct Pacer {
@@ -30,12 +30,12 @@ impl Pacer {
     }
 
     /// The rest after a piece of work that has itself made up to `own` of the new `commits`.
-    pub(super) fn rest_after(&mut self, work: Duration, now: Instant, commits: u64, own: u64) -> Option<Duration> {
+    pub(super) fn pause_after(&mut self, work: Duration, now: Instant, commits: u64, own: u64) -> Option<Duration> {
         let (then, before) = std::mem::replace(&mut self.counted, (now, commits));
         let by_others = commits.saturating_sub(before + own) as f64;
-        self.rate = (self.rate * MEMORY + by_others) / (MEMORY + (now - then).as_secs_f64());
-        let factor = (self.rate / RATE_OF_EQUAL_REST).min(REST_FACTOR_MAX);
-        (self.rate >= RATE_MIN).then(|| work.mul_f64(factor).min(REST_MAX))
+        self.rate = (self.rate * AVERAGING_SECONDS + by_others) / (AVERAGING_SECONDS + (now - then).as_secs_f64());
+        let factor = (self.rate / RATE_OF_EQUAL_PAUSE).min(PAUSE_FACTOR_MAX);
+        (self.rate >= RATE_MIN).then(|| work.mul_f64(factor).min(PAUSE_MAX))
     }
 }
 
@@ -50,14 +50,14 @@ mod tests {
         let (mut pacer, mut now, mut commits) = (Pacer::new(start, 0), start, first_commits);
         for _ in 0..steps {
             (now, commits) = (now + work, commits + OWN);
-            let rest = pacer.rest_after(work, now, commits, OWN).unwrap_or_default();
-            (now, commits) = (now + rest, commits + (rate * rest.as_secs_f64()) as u64);
+            let pause = pacer.pause_after(work, now, commits, OWN).unwrap_or_default();
+            (now, commits) = (now + pause, commits + (rate * pause.as_secs_f64()) as u64);
         }
         (100.0 * (work * steps).div_duration_f64(now - start)).round() as u32
     }
 
     #[test]
-    fn a_build_takes_a_fifth_of_the_time_beside_a_heavy_load_and_all_of_it_when_the_load_has_ended() {
+    fn a_build_is_throttled_to_a_fifth_only_under_heavy_load() {
         assert_eq!([share_of_work(0.0, 0), share_of_work(0.0, 15), share_of_work(1000.0, 15)], [100, 100, 20]);
         assert!((48..=55).contains(&share_of_work(200.0, 15)));
     }

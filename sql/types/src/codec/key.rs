@@ -62,7 +62,7 @@ pub fn is_exact(ty: &Type) -> bool {
 }
 
 /// 54000 for a key of more than [`KEY_BYTES_MAX`].
-pub fn admit_length(bytes: usize, what: std::fmt::Arguments<'_>) -> Result<(), Error> {
+pub fn check_length(bytes: usize, what: std::fmt::Arguments<'_>) -> Result<(), Error> {
     if bytes <= KEY_BYTES_MAX {
         return Ok(());
     }
@@ -99,9 +99,9 @@ pub fn encode_key<'a>(storage_id: u32, values: impl IntoIterator<Item = &'a Valu
 /// # Errors
 /// XX001 for bytes that are no such key.
 pub fn decode_key(key: &[u8], types: &[Type]) -> Result<Vec<Value>, Error> {
-    let mut rest = key.get(STORAGE_ID_LENGTH..).ok_or_else(damaged)?;
+    let mut rest = key.get(STORAGE_ID_LENGTH..).ok_or_else(corrupt)?;
     let values = types.iter().map(|ty| decode_value(&mut rest, ty)).collect::<Result<_, _>>()?;
-    if rest.is_empty() { Ok(values) } else { Err(damaged()) }
+    if rest.is_empty() { Ok(values) } else { Err(corrupt()) }
 }
 
 /// The first key after all keys that start with `prefix`; `None` if there is none (only bytes `FF`).
@@ -192,7 +192,7 @@ fn encode_items(values: &[Value], out: &mut Vec<u8>) -> Result<(), Error> {
 fn decode_items<'t>(input: &mut &[u8], mut types: impl Iterator<Item = &'t Type>) -> Result<Vec<Value>, Error> {
     let mut values = Vec::new();
     while input.first() != Some(&END) {
-        values.push(decode_value(input, types.next().ok_or_else(damaged)?)?);
+        values.push(decode_value(input, types.next().ok_or_else(corrupt)?)?);
     }
     take(input, 1)?;
     Ok(values)
@@ -205,7 +205,7 @@ fn decode_array(input: &mut &[u8], element: &Type) -> Result<Value, Error> {
     let lengths = (0..count).map(|_| number()).collect::<Result<Vec<_>, _>>()?;
     let dimension = |length: i64| Ok(Dimension { lower: number()? as i32, length: length as u32 });
     let dimensions = lengths.into_iter().map(dimension).collect::<Result<_, Error>>()?;
-    Ok(Array::with_dimensions(element.base(), values, dimensions).map_err(|_| damaged())?.into())
+    Ok(Array::with_dimensions(element.base(), values, dimensions).map_err(|_| corrupt())?.into())
 }
 
 /// Takes one column of type `ty` off the front of `input`.
@@ -234,22 +234,22 @@ pub fn decode_value(input: &mut &[u8], ty: &Type) -> Result<Value, Error> {
         Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar => Value::text(decode_string(input)?),
         Type::Char(length) => Value::Char(pad(decode_string(input)?, *length).into()),
         Type::Bytea => Value::bytes(decode_bytes(input)?),
-        Type::Uuid => Value::Uuid(uuid::Uuid::from_slice(take(input, 16)?).map_err(|_| damaged())?),
+        Type::Uuid => Value::Uuid(uuid::Uuid::from_slice(take(input, 16)?).map_err(|_| corrupt())?),
         Type::Interval(_) => {
-            let span = i128::from_be_bytes(take(input, 16)?.try_into().map_err(|_| damaged())?) ^ i128::MIN;
-            Value::Interval(crate::value::Interval::from_span(span).ok_or_else(damaged)?)
+            let span = i128::from_be_bytes(take(input, 16)?.try_into().map_err(|_| corrupt())?) ^ i128::MIN;
+            Value::Interval(crate::value::Interval::from_span(span).ok_or_else(corrupt)?)
         }
         Type::Array(element) => decode_array(input, element)?,
         _ if ty.is_record() => {
             let fields = ty.fields().unwrap_or_default();
             let values = decode_items(input, fields.iter().map(|field| &field.ty))?;
             if values.len() != fields.len() {
-                return Err(damaged());
+                return Err(corrupt());
             }
             Value::record(ty.clone(), values)
         }
         Type::Extended(..) | Type::User(_) => (codec(ty)?.read_key)(&decode_bytes(input)?, ty)?,
-        _ => return Err(damaged()),
+        _ => return Err(corrupt()),
     })
 }
 
@@ -269,7 +269,7 @@ fn encode_integer(value: i64, out: &mut Vec<u8>) {
 fn decode_integer(tag: u8, input: &mut &[u8]) -> Result<i64, Error> {
     let length = usize::from(tag.abs_diff(ZERO));
     if length > 8 {
-        return Err(damaged());
+        return Err(corrupt());
     }
     let mut bytes = if tag < ZERO { [0xFF; 8] } else { [0; 8] };
     bytes[8 - length..].copy_from_slice(take(input, length)?);
@@ -278,15 +278,15 @@ fn decode_integer(tag: u8, input: &mut &[u8]) -> Result<i64, Error> {
 
 fn integer_value(number: i64, ty: &Type) -> Result<Value, Error> {
     Ok(match ty {
-        Type::Int16 => Value::Int16(number.try_into().map_err(|_| damaged())?),
-        Type::Int32 => Value::Int32(number.try_into().map_err(|_| damaged())?),
+        Type::Int16 => Value::Int16(number.try_into().map_err(|_| corrupt())?),
+        Type::Int32 => Value::Int32(number.try_into().map_err(|_| corrupt())?),
         Type::Int64 => Value::Int64(number),
-        Type::Date => Value::Date(number.try_into().map_err(|_| damaged())?),
+        Type::Date => Value::Date(number.try_into().map_err(|_| corrupt())?),
         Type::Time(_) => Value::Time(number),
         Type::Timestamp(_) => Value::Timestamp(number),
         Type::TimestampTz(_) => Value::TimestampTz(number),
-        Type::Oid | Type::Regclass | Type::Regtype => Value::Oid(number.try_into().map_err(|_| damaged())?),
-        _ => return Err(damaged()),
+        Type::Oid | Type::Regclass | Type::Regtype => Value::Oid(number.try_into().map_err(|_| corrupt())?),
+        _ => return Err(corrupt()),
     })
 }
 
@@ -298,7 +298,7 @@ fn encode_float(value: f64, out: &mut Vec<u8>) {
 }
 
 fn decode_float(input: &mut &[u8]) -> Result<f64, Error> {
-    let ordered = u64::from_be_bytes(take(input, 8)?.try_into().map_err(|_| damaged())?);
+    let ordered = u64::from_be_bytes(take(input, 8)?.try_into().map_err(|_| corrupt())?);
     Ok(f64::from_bits(if ordered >> 63 == 1 { ordered & !(1 << 63) } else { !ordered }))
 }
 
@@ -321,18 +321,18 @@ fn encode_bytes(bytes: &[u8], out: &mut Vec<u8>) {
 fn decode_bytes(input: &mut &[u8]) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
     loop {
-        let end = input.iter().position(|byte| *byte == 0).ok_or_else(damaged)?;
+        let end = input.iter().position(|byte| *byte == 0).ok_or_else(corrupt)?;
         bytes.extend_from_slice(take(input, end)?);
         match take(input, 2)? {
             [0, 0] => return Ok(bytes),
             [0, 0xFF] => bytes.push(0),
-            _ => return Err(damaged()),
+            _ => return Err(corrupt()),
         }
     }
 }
 
 fn decode_string(input: &mut &[u8]) -> Result<String, Error> {
-    String::from_utf8(decode_bytes(input)?).map_err(|_| damaged())
+    String::from_utf8(decode_bytes(input)?).map_err(|_| corrupt())
 }
 
 const NUMERIC_NEG_INFINITY: u8 = 1;
@@ -385,15 +385,15 @@ fn decode_numeric(input: &mut &[u8]) -> Result<Numeric, Error> {
         NUMERIC_NAN => return Ok(Numeric::NAN),
         NUMERIC_NEGATIVE => 0xFF,
         NUMERIC_POSITIVE => 0,
-        _ => return Err(damaged()),
+        _ => return Err(corrupt()),
     };
     let exponent = take(input, 2)?;
     let mut exponent = i32::from(u16::from_be_bytes([exponent[0] ^ flip, exponent[1] ^ flip])) - 32768;
     if exponent == NUMERIC_LONG_EXPONENT {
-        let long: [u8; 4] = take(input, 4)?.try_into().map_err(|_| damaged())?;
+        let long: [u8; 4] = take(input, 4)?.try_into().map_err(|_| corrupt())?;
         exponent = i32::from_be_bytes(long.map(|byte| byte ^ flip));
     }
-    let length = input.iter().position(|byte| *byte == flip).ok_or_else(damaged)?;
+    let length = input.iter().position(|byte| *byte == flip).ok_or_else(corrupt)?;
     let pairs = &take(input, length + 1)?[..length];
     // Short numbers, which nearly all are, need no allocation.
     let (mut short, mut long) = ([0; 40], Vec::new());
@@ -405,22 +405,22 @@ fn decode_numeric(input: &mut &[u8]) -> Result<Numeric, Error> {
         }
     };
     for (two, pair) in digits.chunks_exact_mut(2).zip(pairs) {
-        let pair @ ..=99 = (pair ^ flip) - 1 else { return Err(damaged()) };
+        let pair @ ..=99 = (pair ^ flip) - 1 else { return Err(corrupt()) };
         two.copy_from_slice(&[b'0' + pair / 10, b'0' + pair % 10]);
     }
     let count = digits.len() - usize::from(digits.last() == Some(&b'0'));
-    let scale = u16::try_from((count as i64 - i64::from(exponent)).max(0)).map_err(|_| damaged())?;
-    Numeric::from_digits(flip != 0, digits, exponent.into(), scale).map_err(|_| damaged())
+    let scale = u16::try_from((count as i64 - i64::from(exponent)).max(0)).map_err(|_| corrupt())?;
+    Numeric::from_digits(flip != 0, digits, exponent.into(), scale).map_err(|_| corrupt())
 }
 
 fn take<'a>(input: &mut &'a [u8], count: usize) -> Result<&'a [u8], Error> {
-    let (taken, rest) = input.split_at_checked(count).ok_or_else(damaged)?;
+    let (taken, rest) = input.split_at_checked(count).ok_or_else(corrupt)?;
     *input = rest;
     Ok(taken)
 }
 
 #[cold]
-fn damaged() -> Error {
+fn corrupt() -> Error {
     Error::new(SqlState::DATA_CORRUPTED, "a key cannot be decoded by the types of its columns")
 }
 

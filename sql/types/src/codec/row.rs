@@ -54,7 +54,7 @@ struct ColumnLayout {
     /// Bytes of a fixed column; `None` for varying ones.
     width: Option<u8>,
     /// Fixed: offset in the fixed part. Varying: which of the varying columns it is.
-    place: u32,
+    position: u32,
     missing: Value,
 }
 
@@ -79,12 +79,12 @@ impl RowCodec {
         let (mut fixed, mut varying) = (0, 0);
         for ty in types {
             let width = fixed_width(&ty);
-            let place = if width.is_some() { fixed } else { varying };
+            let position = if width.is_some() { fixed } else { varying };
             match width {
                 Some(width) => fixed += u32::from(width),
                 None => varying += 1,
             }
-            columns.push(ColumnLayout { ty, width, place, missing: Value::Null });
+            columns.push(ColumnLayout { ty, width, position, missing: Value::Null });
             prefixes.push((fixed, varying));
         }
         assert!(columns.len() <= usize::from(u16::MAX), "a row has at most 65535 columns");
@@ -153,13 +153,13 @@ impl RowCodec {
             if value.is_null() {
                 out[HEADER + i / 8] |= 1 << (i % 8);
             } else if let Some(width) = column.width {
-                let at = fixed_at + column.place as usize;
+                let at = fixed_at + column.position as usize;
                 write_fixed(&column.ty, value, &mut out[at..at + usize::from(width)])?;
             } else {
                 write_varying(&column.ty, value, &mut out)?;
             }
             if column.width.is_none() {
-                let (at, end) = (ends_at + column.place as usize * offset_width, out.len() - data_at);
+                let (at, end) = (ends_at + column.position as usize * offset_width, out.len() - data_at);
                 if end > data_max {
                     return Ok(None);
                 }
@@ -212,16 +212,16 @@ impl RowCodec {
 
     #[inline]
     fn parts<'a>(&self, row: &'a [u8]) -> Result<Parts<'a>, Error> {
-        let (&[header, low, high], rest) = row.split_first_chunk::<HEADER>().ok_or_else(damaged)?;
+        let (&[header, low, high], rest) = row.split_first_chunk::<HEADER>().ok_or_else(corrupt)?;
         if header & VERSION_MASK != VERSION {
             return Err(unknown_version(header & VERSION_MASK));
         }
         let count = usize::from(u16::from_le_bytes([low, high]));
         let wide = header & WIDE != 0;
-        let &(fixed, varying) = self.prefixes.get(count).ok_or_else(damaged)?;
-        let (nulls, rest) = rest.split_at_checked(count.div_ceil(8)).ok_or_else(damaged)?;
-        let (fixed, rest) = rest.split_at_checked(fixed as usize).ok_or_else(damaged)?;
-        let (ends, data) = rest.split_at_checked(varying as usize * if wide { 4 } else { 2 }).ok_or_else(damaged)?;
+        let &(fixed, varying) = self.prefixes.get(count).ok_or_else(corrupt)?;
+        let (nulls, rest) = rest.split_at_checked(count.div_ceil(8)).ok_or_else(corrupt)?;
+        let (fixed, rest) = rest.split_at_checked(fixed as usize).ok_or_else(corrupt)?;
+        let (ends, data) = rest.split_at_checked(varying as usize * if wide { 4 } else { 2 }).ok_or_else(corrupt)?;
         Ok(Parts { count, nulls, fixed, ends, data, wide })
     }
 
@@ -233,12 +233,12 @@ impl RowCodec {
         if parts.nulls[ordinal / 8] & (1 << (ordinal % 8)) != 0 {
             return Ok(Value::Null);
         }
-        let place = column.place as usize;
+        let position = column.position as usize;
         match column.width {
-            Some(width) => read_fixed(&column.ty, &parts.fixed[place..place + usize::from(width)]),
+            Some(width) => read_fixed(&column.ty, &parts.fixed[position..position + usize::from(width)]),
             None => {
-                let start = if place == 0 { 0 } else { parts.end(place - 1) };
-                let bytes = parts.data.get(start..parts.end(place)).ok_or_else(damaged)?;
+                let start = if position == 0 { 0 } else { parts.end(position - 1) };
+                let bytes = parts.data.get(start..parts.end(position)).ok_or_else(corrupt)?;
                 read_varying(&column.ty, bytes)
             }
         }
@@ -247,12 +247,12 @@ impl RowCodec {
 
 impl Parts<'_> {
     #[inline]
-    fn end(&self, place: usize) -> usize {
+    fn end(&self, position: usize) -> usize {
         if self.wide {
-            let at = place * 4;
+            let at = position * 4;
             u32::from_le_bytes([self.ends[at], self.ends[at + 1], self.ends[at + 2], self.ends[at + 3]]) as usize
         } else {
-            usize::from(u16::from_le_bytes([self.ends[place * 2], self.ends[place * 2 + 1]]))
+            usize::from(u16::from_le_bytes([self.ends[position * 2], self.ends[position * 2 + 1]]))
         }
     }
 }
@@ -285,7 +285,7 @@ pub fn read_value(ty: &Type, bytes: &[u8]) -> Result<Value, Error> {
     match fixed_width(ty) {
         None => read_varying(ty, bytes),
         Some(width) if usize::from(width) == bytes.len() => read_fixed(ty, bytes),
-        Some(_) => Err(damaged()),
+        Some(_) => Err(corrupt()),
     }
 }
 
@@ -333,7 +333,7 @@ fn write_fixed(ty: &Type, value: &Value, out: &mut [u8]) -> Result<(), Error> {
 
 fn read_fixed(ty: &Type, bytes: &[u8]) -> Result<Value, Error> {
     fn array<const N: usize>(bytes: &[u8]) -> Result<[u8; N], Error> {
-        bytes.try_into().map_err(|_| damaged())
+        bytes.try_into().map_err(|_| corrupt())
     }
     Ok(match ty {
         Type::Bool => Value::Bool(bytes[0] != 0),
@@ -353,7 +353,7 @@ fn read_fixed(ty: &Type, bytes: &[u8]) -> Result<Value, Error> {
             days: i32::from_le_bytes(array(&bytes[8..12])?),
             months: i32::from_le_bytes(array(&bytes[12..])?),
         }),
-        _ => return Err(damaged()),
+        _ => return Err(corrupt()),
     })
 }
 
@@ -382,7 +382,7 @@ fn write_varying(ty: &Type, value: &Value, out: &mut Vec<u8>) -> Result<(), Erro
         (Type::Extended(..) | Type::User(_), Value::Datum(_)) => (codec(ty)?.store)(value, out)?,
         // No table has such a column. In intermediate results, the fields may differ from row to row.
         (Type::Record(_), Value::Record(_)) => {
-            *out = postcard::to_extend(value, std::mem::take(out)).map_err(|_| damaged())?;
+            *out = postcard::to_extend(value, std::mem::take(out)).map_err(|_| corrupt())?;
         }
         (Type::Array(_), Value::Array(_)) => {
             let mut buffer = bytes::BytesMut::new();
@@ -395,18 +395,18 @@ fn write_varying(ty: &Type, value: &Value, out: &mut Vec<u8>) -> Result<(), Erro
 }
 
 fn read_varying(ty: &Type, bytes: &[u8]) -> Result<Value, Error> {
-    let text = || std::str::from_utf8(bytes).map_err(|_| damaged());
+    let text = || std::str::from_utf8(bytes).map_err(|_| corrupt());
     Ok(match ty {
         Type::Text | Type::Varchar(_) | Type::Name | Type::InternalChar | Type::Void => Value::Text(Arc::from(text()?)),
         Type::Char(length) => Value::Char(padded(text()?, *length)),
         Type::Bytea => Value::Bytes(Arc::from(bytes)),
         Type::Numeric(_) => Value::Numeric(read_numeric(bytes)?),
         Type::Array(element) if !has_binary_arrays(element) => containers::read_array(element, bytes)?,
-        Type::Array(_) => decode_binary(bytes, ty).map_err(|_| damaged())?,
-        Type::Record(_) => postcard::from_bytes(bytes).map_err(|_| damaged())?,
+        Type::Array(_) => decode_binary(bytes, ty).map_err(|_| corrupt())?,
+        Type::Record(_) => postcard::from_bytes(bytes).map_err(|_| corrupt())?,
         Type::User(_) if ty.is_record() => containers::read_composite(ty, bytes)?,
         Type::Extended(..) | Type::User(_) => (codec(ty)?.load)(bytes, ty)?,
-        _ => return Err(damaged()),
+        _ => return Err(corrupt()),
     })
 }
 
@@ -451,24 +451,24 @@ fn read_numeric(bytes: &[u8]) -> Result<Numeric, Error> {
     if bytes.len() > SHORT_NUMERIC_MAX {
         let scale = u16::from_le_bytes([bytes[0], bytes[1]]);
         let exponent = i32::from_le_bytes([bytes[2], bytes[3], bytes[4], bytes[5]]);
-        return Numeric::from_heap_parts(&bytes[6..], exponent, scale).ok_or_else(damaged);
+        return Numeric::from_heap_parts(&bytes[6..], exponent, scale).ok_or_else(corrupt);
     }
     if let Some((coefficient, scale)) = stored_decimal(bytes) {
         return Numeric::new(coefficient.into(), scale);
     }
-    let (&scale, coefficient) = bytes.split_first().ok_or_else(damaged)?;
+    let (&scale, coefficient) = bytes.split_first().ok_or_else(corrupt)?;
     if coefficient.is_empty() {
         return match scale {
             0 => Ok(Numeric::NAN),
             1 => Ok(Numeric::NEG_INFINITY),
             2 => Ok(Numeric::INFINITY),
-            _ => Err(damaged()),
+            _ => Err(corrupt()),
         };
     }
     let negative = coefficient[coefficient.len() - 1] & 0x80 != 0;
     let mut whole = if negative { [0xFF; 16] } else { [0; 16] };
-    whole.get_mut(..coefficient.len()).ok_or_else(damaged)?.copy_from_slice(coefficient);
-    Numeric::new(i128::from_le_bytes(whole), scale).map_err(|_| damaged())
+    whole.get_mut(..coefficient.len()).ok_or_else(corrupt)?.copy_from_slice(coefficient);
+    Numeric::new(i128::from_le_bytes(whole), scale).map_err(|_| corrupt())
 }
 
 #[cold]
@@ -477,7 +477,7 @@ fn unknown_version(version: u8) -> Error {
 }
 
 #[cold]
-fn damaged() -> Error {
+fn corrupt() -> Error {
     Error::corrupted("a row cannot be decoded by the columns of its table")
 }
 
@@ -518,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_comes_back_as_it_was() {
+    fn rows_round_trip() {
         let (types, values) = sample();
         let codec = RowCodec::new(types);
         let row = codec.encode(&values).expect("encodes");
@@ -562,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_follows_the_columns_and_changes_none() {
+    fn xmin_is_appended_without_changing_the_columns() {
         let (types, values) = sample();
         let codec = RowCodec::new(types);
         let (plain, row) =
@@ -581,7 +581,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_an_error_and_no_panic() {
+    fn corrupt_rows_fail_without_panic() {
         let (types, values) = sample();
         let codec = RowCodec::new(types);
         let row = codec.encode(&values).expect("encodes");

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn order_is_that_of_postgres() {
+    fn sort_order_matches_postgres() {
         let mut floats = [f64::NAN, 1.0, f64::INFINITY, -1.0, f64::NEG_INFINITY].map(Value::Float8);
         floats.sort();
         assert_eq!(

@@ -45,7 +45,7 @@ pub struct Civil {
 
 /// A time of day.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timed {
+pub struct TimeOfDay {
     /// Hour, 0 to 24.
     pub hour: i64,
     /// Minute, 0 to 59.
@@ -56,11 +56,16 @@ pub struct Timed {
     pub micro: i64,
 }
 
-impl Timed {
+impl TimeOfDay {
     /// Of microseconds since midnight.
-    pub fn new(micros: i64) -> Timed {
+    pub fn new(micros: i64) -> TimeOfDay {
         let seconds = micros / USECS_PER_SEC;
-        Timed { hour: seconds / 3600, minute: seconds / 60 % 60, second: seconds % 60, micro: micros % USECS_PER_SEC }
+        TimeOfDay {
+            hour: seconds / 3600,
+            minute: seconds / 60 % 60,
+            second: seconds % 60,
+            micro: micros % USECS_PER_SEC,
+        }
     }
 }
 
@@ -148,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn days_and_dates_go_both_ways() {
+    fn days_and_dates_round_trip() {
         let known = [
             (0, (2000, 1, 1)),
             (-10_957, (1970, 1, 1)),
@@ -170,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_those_of_postgres() {
+    fn date_ranges_match_postgres() {
         assert_eq!(timestamp_from_parts(i64::from(DATE_MIN), 0), Some(TIMESTAMP_MIN));
         assert_eq!(days_from_civil(294_277, 1, 1) * USECS_PER_DAY, TIMESTAMP_END);
         assert!(check_timestamp(Some(TIMESTAMP_END)).is_err());

@@ -16,12 +16,14 @@ pub fn fit(value: Value, to: &Type) -> Result<Value, Error> {
 /// Fits a value to the length or precision of its type. Explicit casts cut strings, assignments refuse what is no blank.
 pub fn coerce_length(value: Value, to: &Type, explicit: bool) -> Result<Value, Error> {
     match (to, value) {
-        (Type::Varchar(Some(n)), Value::Text(text)) => match overlong(&text, *n) {
+        (Type::Varchar(Some(n)), Value::Text(text)) => match truncation_point(&text, *n) {
             None => Ok(Value::Text(text)),
-            Some(cut) => Ok(Value::Text(cut_to(&text, cut, explicit, || format!("character varying({n})"))?.into())),
+            Some(cut) => {
+                Ok(Value::Text(truncate_to(&text, cut, explicit, || format!("character varying({n})"))?.into()))
+            }
         },
-        (Type::Char(Some(n)), Value::Char(text)) => match overlong(&text, *n) {
-            Some(cut) => Ok(Value::Char(cut_to(&text, cut, explicit, || format!("character({n})"))?.into())),
+        (Type::Char(Some(n)), Value::Char(text)) => match truncation_point(&text, *n) {
+            Some(cut) => Ok(Value::Char(truncate_to(&text, cut, explicit, || format!("character({n})"))?.into())),
             None if text.len() == *n as usize && text.is_ascii() => Ok(Value::Char(text)),
             None => Ok(Value::Char(pad(text.to_string(), Some(*n)).into())),
         },
@@ -65,14 +67,14 @@ fn fit_interval(value: Interval, modifier: IntervalModifier) -> Result<Interval,
 }
 
 /// Where to cut a text of more than `n` characters; `None` if it has no more.
-fn overlong(text: &str, n: u32) -> Option<usize> {
+fn truncation_point(text: &str, n: u32) -> Option<usize> {
     if text.len() <= n as usize {
         return None;
     }
     text.char_indices().nth(n as usize).map(|(at, _)| at)
 }
 
-fn cut_to(text: &str, at: usize, explicit: bool, ty: impl Fn() -> String) -> Result<&str, Error> {
+fn truncate_to(text: &str, at: usize, explicit: bool, ty: impl Fn() -> String) -> Result<&str, Error> {
     if !explicit && text[at..].bytes().any(|byte| byte != b' ') {
         return Err(Error::new(SqlState::STRING_DATA_RIGHT_TRUNCATION, format!("value too long for type {}", ty())));
     }

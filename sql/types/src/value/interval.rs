@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_comes_back_from_its_span() {
+    fn intervals_round_trip_through_their_span() {
         for interval in [
             Interval { months: i32::MAX, days: i32::MAX, micros: i64::MAX },
             Interval { months: i32::MIN, days: i32::MIN, micros: i64::MIN },
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn months_stay_within_the_month_reached() {
+    fn adding_months_clamps_the_day() {
         let day = |year, month, day| days_from_civil(year, month, day) * USECS_PER_DAY;
         let month = Interval { months: 1, days: 0, micros: 0 };
         assert_eq!(month.add_to_timestamp(day(2024, 1, 31)), Ok(day(2024, 2, 29)));
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn days_follow_the_clock_of_the_zone() {
+    fn adding_days_keeps_the_local_time() {
         let berlin = TimeZone::parse("Europe/Berlin").expect("known");
         // 2024-03-30 12:00 in Berlin; the night after has 23 hours.
         let noon = days_from_civil(2024, 3, 30) * USECS_PER_DAY + 11 * 3600 * USECS_PER_SEC;

@@ -19,7 +19,7 @@ fn n(text: &str) -> Numeric {
 }
 
 #[test]
-fn text_goes_both_ways() {
+fn text_round_trips() {
     for text in
         ["0", "0.00", "-1.50", "123456789012345678901234567890.12345678", "NaN", "Infinity", "-Infinity", "0.000001"]
     {
@@ -126,7 +126,7 @@ fn a_declared_precision_is_enforced() {
 }
 
 #[test]
-fn order_is_that_of_postgres() {
+fn sort_order_matches_postgres() {
     let sorted = ["-Infinity", "-1e37", "-1.5", "-0.0001", "0.00", "1e-200", "0.5", "2", "1e37", "Infinity", "NaN"];
     for (i, a) in sorted.iter().enumerate() {
         for (j, b) in sorted.iter().enumerate() {
@@ -136,7 +136,7 @@ fn order_is_that_of_postgres() {
 }
 
 #[test]
-fn floats_convert_with_the_digits_postgres_trusts() {
+fn floats_convert_with_the_precision_of_postgres() {
     assert_eq!(Numeric::from_f64(0.1).map(|v| v.to_string()).as_deref(), Ok("0.1"));
     assert_eq!(Numeric::from_f64(1.0 / 3.0).map(|v| v.to_string()).as_deref(), Ok("0.333333333333333"));
     assert_eq!(Numeric::from_f32(1.0 / 3.0).map(|v| v.to_string()).as_deref(), Ok("0.333333"));
@@ -198,7 +198,7 @@ fn comparison_and_arithmetic_agree_with_bigdecimal() {
 }
 
 #[test]
-fn the_range_is_that_of_postgres() {
+fn numeric_range_matches_postgres() {
     let overflows = |result: Result<Numeric, Error>| result.unwrap_err().code == SqlState::NUMERIC_VALUE_OUT_OF_RANGE;
     assert_eq!(n("9e131071").to_string().len(), 131_072);
     assert_eq!(n("1e-16383").to_string().len(), 16_385);

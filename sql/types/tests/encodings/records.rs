@@ -39,7 +39,7 @@ fn vectors() {
 }
 
 #[test]
-fn records_cannot_be_nested_without_end() {
+fn record_nesting_is_limited() {
     let check = || {
         let around = |ty| Type::record(vec![Field::new("a", ty)]);
         for (depth, expected) in [(20_000, None), (40_000, Some(SqlState::STATEMENT_TOO_COMPLEX))] {

@@ -9,10 +9,10 @@ use quorate_tests::sql::{Gateways, Session};
 use quorate_tests::wait::eventually;
 use tokio_postgres::NoTls;
 
-use super::{destroy, job, reply, taken};
-use crate::distribution::refused;
-use crate::doors::secured;
-use crate::losses::last_resort;
+use super::{await_job, destroy, reply, take_backup};
+use crate::access::secured_grid;
+use crate::distribution::assert_admin_refused;
+use crate::lost_replica_sets::last_resort_command;
 
 const FAMILY: &str = "CREATE TABLE parent (id int PRIMARY KEY); \
     CREATE TABLE child (id int PRIMARY KEY, parent int REFERENCES parent); \
@@ -23,7 +23,7 @@ fn session(grid: &Grid, database: &str) -> Session {
 }
 
 /// Waits until the database's warnings satisfy a condition.
-async fn warnings(grid: &Grid, what: &str, holds: impl Fn(&str) -> bool) {
+async fn await_warnings(grid: &Grid, what: &str, holds: impl Fn(&str) -> bool) {
     eventually(what, SETTLE, async || {
         let warnings = grid.status().await?.warnings.join("\n");
         ensure!(holds(&warnings), "{warnings}");
@@ -35,7 +35,7 @@ async fn warnings(grid: &Grid, what: &str, holds: impl Fn(&str) -> bool) {
 /// Waits until the continuous backup has everything that is committed.
 async fn await_shipping(grid: &Grid) {
     let epoch = grid.session(1).number("CALL epoch_create()").await.unwrap() as u64;
-    job(grid, "it is shipped", |job| job.last_good.is_some_and(|good| good.epoch >= epoch)).await;
+    await_job(grid, "it is shipped", |job| job.last_good.is_some_and(|good| good.epoch >= epoch)).await;
 }
 
 fn files(folder: &Path) -> Vec<std::path::PathBuf> {
@@ -63,14 +63,14 @@ async fn the_backup_before_an_eviction_is_advised_and_kept_until_it_is_deleted()
         evict.context("no eviction is named")
     })
     .await;
-    refused(&grid, &evict, &restore).await;
+    assert_admin_refused(&grid, &evict, &restore).await;
     grid.admin().must(&format!("{evict} -yes")).await;
     await_shipping(&grid).await;
-    warnings(&grid, "orphans are suspected", |text| text.contains("dbVerify demo -orphans")).await;
-    refused(&grid, "dbVerify demo -orphans", "child rows without parents").await;
-    warnings(&grid, "orphans are counted", |text| text.contains("child rows have no parent")).await;
+    await_warnings(&grid, "orphans are suspected", |text| text.contains("dbVerify demo -orphans")).await;
+    assert_admin_refused(&grid, "dbVerify demo -orphans", "child rows without parents").await;
+    await_warnings(&grid, "orphans are counted", |text| text.contains("child rows have no parent")).await;
     grid.admin().must("dbVerify demo -orphans -delete").await;
-    warnings(&grid, "no warning is left", str::is_empty).await;
+    await_warnings(&grid, "no warning is left", str::is_empty).await;
 
     // Retention deletes the chain after the eviction when it is superseded, and not the one before it.
     let list = format!("dbRestore demo -from {location} -list");
@@ -89,7 +89,7 @@ async fn the_backup_before_an_eviction_is_advised_and_kept_until_it_is_deleted()
     assert_eq!(grid.admin().status("demo_restored").await.unwrap().replica_sets.len(), 3);
 
     let delete = format!("dbBackupDelete demo -from {location}");
-    refused(&grid, &format!("{delete} -all"), "Error 57").await;
+    assert_admin_refused(&grid, &format!("{delete} -all"), "Error 57").await;
     assert_eq!(reply(&grid, &format!("{delete} -before 2200-01-01T00:00")).await.stored, kept);
     grid.admin().must(&format!("dbBackup demo -to {location} -verify")).await;
 }
@@ -107,7 +107,7 @@ async fn a_restore_is_advised_only_if_a_table_has_rows_in_the_lost_replica_set()
     grid.lose(third);
     at_home.batch("INSERT INTO invoice SELECT FROM generate_series(1, 100)").await.unwrap();
 
-    let evict = last_resort(&grid).await;
+    let evict = last_resort_command(&grid).await;
     let asked = grid.admin().run(&Vec::from_iter(evict.split(' '))).await;
     assert!(asked.err.contains("No table has rows there") && !asked.err.contains("dbRestore"), "{asked:?}");
     eventually("dbStatus advises no restore", SETTLE, async || {
@@ -122,11 +122,11 @@ async fn a_restore_is_advised_only_if_a_table_has_rows_in_the_lost_replica_set()
     at_home.batch("CREATE TABLE visit (id int PRIMARY KEY) DISTRIBUTE BY HASH (id)").await.unwrap();
     grid.session(second).batch("SELECT count(*) FROM visit").await.unwrap();
     grid.lose(home);
-    warnings(&grid, "the tables are named", |text| {
+    await_warnings(&grid, "the tables are named", |text| {
         text.starts_with("tables that are unavailable: invoice\ntables that are partly unavailable: visit")
     })
     .await;
-    let evict = last_resort(&grid).await;
+    let evict = last_resort_command(&grid).await;
     let asked = grid.admin().run(&Vec::from_iter(evict.split(' '))).await;
     for screen in [asked.err, grid.admin().must("dbStatus demo").await] {
         assert!(screen.contains("instead loses every commit") && screen.contains("dbRestore demo"), "{screen}");
@@ -135,10 +135,10 @@ async fn a_restore_is_advised_only_if_a_table_has_rows_in_the_lost_replica_set()
 
 /// "Restore a lost grid" in `docs/operating/restore.md`.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_grid_comes_back_from_its_backups_alone() {
+async fn a_lost_grid_is_restored_from_its_backups_alone() {
     const STOLEN: &str = "5f2b8c0e7a914d63b1c4e9f07a3d6258";
     let options = Options { instances: 1, k: 1, replica_sets: 2, tls: true, ..Options::default() };
-    let (mut grid, folder) = (secured(options.clone()).await, tempfile::tempdir().unwrap());
+    let (mut grid, folder) = (secured_grid(options.clone()).await, tempfile::tempdir().unwrap());
     let (location, key) = (folder.path().display(), folder.path().join("key"));
     std::fs::write(&key, [7; 32]).unwrap();
     let key = format!("-keyFile {}", key.display());
@@ -156,8 +156,8 @@ async fn a_lost_grid_comes_back_from_its_backups_alone() {
 
     let mut grid = Grid::start_with(options).await;
     let restore = format!("gridRestore -from {location} {key}");
-    refused(&grid, &format!("gridRestore -from {location}"), "is encrypted").await;
-    refused(&grid, &restore, "Error 65").await;
+    assert_admin_refused(&grid, &format!("gridRestore -from {location}"), "is encrypted").await;
+    assert_admin_refused(&grid, &restore, "Error 65").await;
     destroy(&grid).await;
     let single = format!("dbRestore demo -from {location} {key}");
     let ended = grid.admin().run(&Vec::from_iter(single.split(' '))).await;
@@ -204,23 +204,25 @@ mod long {
         let backup = format!("dbBackup demo -to {}", location.display());
         let (incremental, verify) = (format!("{backup} -incremental"), format!("{backup} -verify"));
         grid.session(1).batch(FAMILY).await.unwrap();
-        assert!(taken(&grid, &incremental).await.full);
+        assert!(take_backup(&grid, &incremental).await.full);
 
         // Only reading finds damage that leaves the size of a chunk unchanged.
         for chunk in files(&location.join("demo/chunks")) {
             std::fs::write(&chunk, vec![0; chunk.metadata().unwrap().len() as usize]).unwrap();
         }
-        refused(&grid, &verify, "is damaged").await;
-        assert!(taken(&grid, &incremental).await.full && !taken(&grid, &incremental).await.full);
+        assert_admin_refused(&grid, &verify, "is damaged").await;
+        assert!(take_backup(&grid, &incremental).await.full && !take_backup(&grid, &incremental).await.full);
         grid.admin().must(&verify).await;
 
         grid.admin().must(&format!("{backup} -continuous")).await;
         std::fs::rename(&location, &away).unwrap();
         grid.session(1).batch("DELETE FROM child").await.unwrap();
-        warnings(&grid, "the failure is shown", |text| text.contains("keeps failing") && text.contains("not exist"))
-            .await;
+        await_warnings(&grid, "the failure is shown", |text| {
+            text.contains("keeps failing") && text.contains("not exist")
+        })
+        .await;
         std::fs::rename(&away, &location).unwrap();
-        warnings(&grid, "the warning ends", str::is_empty).await;
+        await_warnings(&grid, "the warning ends", str::is_empty).await;
 
         grid.admin().must("dbBackup demo -cancel").await;
         grid.admin().must(&format!("dbBackupDelete demo -from {} -all", location.display())).await;
@@ -256,7 +258,7 @@ mod long {
         })
         .await;
         let epoch = grid.session(2).number("CALL epoch_create()").await.unwrap() as u64;
-        job(&grid, "it is shipped", |job| job.last_good.is_some_and(|good| good.epoch >= epoch)).await;
+        await_job(&grid, "it is shipped", |job| job.last_good.is_some_and(|good| good.epoch >= epoch)).await;
         for number in [2, 3] {
             grid.kill(number);
         }
@@ -273,7 +275,7 @@ mod long {
         assert!(until_done("dbRevive demo -dryRun").await.contains(&restore));
         admin.must("dbBackup demo -pause").await;
         admin.must("dbRevive demo -yes").await;
-        refused(&grid, &restore, "these instances are down").await;
+        assert_admin_refused(&grid, &restore, "these instances are down").await;
         assert!(admin.must("gridDisplay").await.contains("Warning: The grid has only one management instance"));
         for line in ["instanceReplace localhost.instance2", "instanceReplace localhost.instance3", "modelApply"] {
             admin.must(line).await;
@@ -291,7 +293,7 @@ mod long {
         }
         admin.must("dbBackup demo -resume").await;
         await_shipping(&grid).await;
-        warnings(&grid, "no warning is left", str::is_empty).await;
+        await_warnings(&grid, "no warning is left", str::is_empty).await;
         assert!(!admin.must("dbStatus demo").await.contains("Warning"));
         grid.finish().await;
     }

@@ -4,7 +4,7 @@ use quorate_tests::grid::{Grid, Options};
 use quorate_tests::sql::{Gateways, Session};
 
 use super::{destroy, reply, write_key};
-use crate::distribution::refused;
+use crate::distribution::assert_admin_refused;
 
 async fn small_grid() -> Grid {
     Grid::start_with(Options { instances: 1, k: 1, replica_sets: 1, ..Options::default() }).await
@@ -27,7 +27,7 @@ async fn create(grid: &Grid, name: &str, mark: &str) {
 }
 
 /// The mark of the database that `dbRestore` selects.
-async fn restored(grid: &Grid, arguments: &str) -> String {
+async fn restored_marker(grid: &Grid, arguments: &str) -> String {
     grid.admin().must(&format!("dbRestore {arguments} -as back")).await;
     grid.admin().must("dbOpen back -wait").await;
     let mark = session(grid, "back").value("TABLE mark").await.unwrap();
@@ -43,7 +43,7 @@ async fn a_continuous_grid_backup_follows_swapped_and_new_databases() {
     create(&grid, "stage", "green").await;
     grid.admin().must(&format!("gridBackup -to {location} -continuous -keepHours 24")).await;
     administer(&grid, &["ALTER DATABASE live RENAME TO old", "ALTER DATABASE stage RENAME TO live"]).await;
-    assert_eq!(restored(&grid, &format!("live -from {location}")).await, "green");
+    assert_eq!(restored_marker(&grid, &format!("live -from {location}")).await, "green");
 
     administer(&grid, &["CREATE DATABASE stage TEMPLATE old"]).await;
     assert_eq!(reply(&grid, "dbBackup stage -wait").await.jobs[0].work, "continuous");
@@ -57,7 +57,7 @@ async fn a_continuous_grid_backup_follows_swapped_and_new_databases() {
     grid.kill(1);
 
     let grid = small_grid().await;
-    assert_eq!(restored(&grid, &format!("live -from {location}")).await, "green");
+    assert_eq!(restored_marker(&grid, &format!("live -from {location}")).await, "green");
     destroy(&grid).await;
     grid.admin().must(&format!("gridRestore -from {location} -skip old")).await;
     for (name, mark) in [("live", "green"), ("stage", "blue")] {
@@ -75,11 +75,11 @@ async fn databases_that_had_one_name_are_told_apart() {
     grid.admin().must(&format!("dbBackup app {to}")).await;
     administer(&grid, &["DROP DATABASE app WITH (FORCE)"]).await;
     create(&grid, "app", "second").await;
-    refused(&grid, &format!("dbBackup app {to} -verify"), "Error 60").await;
+    assert_admin_refused(&grid, &format!("dbBackup app {to} -verify"), "Error 60").await;
     grid.admin().must(&format!("dbBackup app {to}")).await;
     let first = format!("app@{}", list("app").await.databases[1].id);
-    assert_eq!(restored(&grid, &format!("app {from}")).await, "second");
-    assert_eq!(restored(&grid, &format!("{first} {from}")).await, "first");
+    assert_eq!(restored_marker(&grid, &format!("app {from}")).await, "second");
+    assert_eq!(restored_marker(&grid, &format!("{first} {from}")).await, "first");
 
     // Deletion and retention keep to one database, although the two share a folder.
     administer(&grid, &["ALTER DATABASE app RENAME TO archive"]).await;
@@ -87,20 +87,20 @@ async fn databases_that_had_one_name_are_told_apart() {
     create(&grid, "app", "third").await;
     grid.admin().must(&format!("dbBackup app {to} -keep 1")).await;
     assert_eq!(list("app").await.databases.len(), 2);
-    assert_eq!(restored(&grid, &format!("app {from}")).await, "third");
+    assert_eq!(restored_marker(&grid, &format!("app {from}")).await, "third");
     assert_eq!(reply(&grid, &format!("dbBackupDelete {first} {from} -all")).await.stored.len(), 1);
     assert_eq!(list("archive").await.stored.len(), 1);
 
     grid.admin().must(&format!("dbBackupDelete app {from} -all")).await;
     for command in [format!("dbRestore app {from} -as back"), format!("dbBackupDelete app {from} -all")] {
-        refused(&grid, &command, "renamed database: archive@").await;
+        assert_admin_refused(&grid, &command, "renamed database: archive@").await;
     }
     let mistyped = format!("dbBackupDelete demo@{} {from} -all", list("archive").await.databases[0].id);
-    refused(&grid, &mistyped, "belongs to archive@").await;
+    assert_admin_refused(&grid, &mistyped, "belongs to archive@").await;
     grid.admin().must(&format!("dbBackup demo {to}")).await;
     administer(&grid, &["DROP DATABASE demo WITH (FORCE)", "ALTER DATABASE archive RENAME TO demo"]).await;
-    refused(&grid, &format!("dbBackupDelete demo {from} -all"), "is ambiguous").await;
-    assert_eq!(restored(&grid, &format!("demo {from}")).await, "second");
+    assert_admin_refused(&grid, &format!("dbBackupDelete demo {from} -all"), "is ambiguous").await;
+    assert_eq!(restored_marker(&grid, &format!("demo {from}")).await, "second");
     grid.finish().await;
 }
 
@@ -122,8 +122,8 @@ async fn a_deletion_spares_encrypted_backups_that_may_be_another_databases() {
     assert_eq!(reply(&grid, &by_id).await.stored.len(), 1);
 
     administer(&grid, &["ALTER DATABASE app RENAME TO archive"]).await;
-    refused(&grid, &format!("dbBackupDelete archive {from} -all"), "may belong to another database").await;
+    assert_admin_refused(&grid, &format!("dbBackupDelete archive {from} -all"), "may belong to another database").await;
     assert_eq!(reply(&grid, &format!("dbBackupDelete archive {from} -all {second_key}")).await.stored.len(), 1);
-    assert_eq!(restored(&grid, &format!("app {from} {first_key}")).await, "first");
+    assert_eq!(restored_marker(&grid, &format!("app {from} {first_key}")).await, "first");
     grid.finish().await;
 }

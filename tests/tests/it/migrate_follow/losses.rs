@@ -1,7 +1,7 @@
 //! A cutover or cutback reports success only if no row or privilege stays behind.
 
 use super::LEFTOVERS;
-use super::stepped::{APPLIED, CLOSING, Migration, RENAMING, Side};
+use super::breakpoints::{APPLIED, CLOSING, Migration, RENAMING, Side};
 use crate::migrate::expect_run;
 
 const READY: &str = "Database moved is ready";
@@ -70,7 +70,7 @@ async fn a_cutback_stops_at_schema_changes_that_postgresql_lacks() {
     let objects = "CREATE VIEW small AS SELECT id FROM t WHERE v < 2; CREATE POLICY odd ON t USING (id % 2 = 1);
         ALTER TABLE t ADD CONSTRAINT positive CHECK (v > 0)";
     migration.write(Side::Postgres, objects).await;
-    migration.cut_over_with_way_back().await;
+    migration.cut_over_with_reverse().await;
     let fee = |fee| format!("CREATE OR REPLACE FUNCTION fee() RETURNS int LANGUAGE sql AS 'SELECT {fee}'");
     let view = |limit| format!("CREATE OR REPLACE VIEW small AS SELECT id FROM t WHERE v < {limit}");
     for (change, undo, object) in [
@@ -110,7 +110,7 @@ async fn a_cutback_warns_of_a_view_that_was_replaced_on_both_servers() {
     let view =
         |name, limit| format!("CREATE OR REPLACE VIEW {name} AS SELECT id FROM t WHERE (v::text, id) < ('{limit}', 0)");
     migration.write(Side::Postgres, &view("small", 1)).await;
-    migration.cut_over_with_way_back().await;
+    migration.cut_over_with_reverse().await;
     let changes = format!("{}; {}", view("small", 2), view("added", 3));
     migration.write(Side::Grid, &changes).await;
     migration.run("--cutback", 1, &["PostgreSQL lacks a change", "definition of VIEW public.added"]).await;
@@ -204,7 +204,7 @@ async fn a_cutover_notices_changes_outside_the_stream_after_its_comparison() {
 #[ignore = "needs PostgreSQL"]
 async fn a_cutback_notices_changes_outside_the_stream_after_its_comparison() {
     let migration = Migration::new().await;
-    migration.cut_over_with_way_back().await;
+    migration.cut_over_with_reverse().await;
     change_after_the_comparison(migration, CUTBACK).await;
 }
 
@@ -246,7 +246,7 @@ async fn a_cutover_fails_if_a_superuser_writes_to_the_closed_source() {
 #[ignore = "needs PostgreSQL"]
 async fn a_cutback_fails_if_a_superuser_writes_to_the_closed_grid() {
     let migration = Migration::new().await;
-    migration.cut_over_with_way_back().await;
+    migration.cut_over_with_reverse().await;
     write_as_a_superuser(migration, CUTBACK, "--reverse --abort").await;
 }
 

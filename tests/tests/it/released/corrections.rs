@@ -4,7 +4,7 @@ use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::released::Released;
 use quorate_tests::wait::eventually;
 
-use super::{SECOND, await_finalizable, change_program, finalize};
+use super::{RELEASE_LEVEL_2, await_finalizable, finalize, restart_with_binary};
 
 const SCHEMA: &str = "
     CREATE TABLE t (
@@ -41,14 +41,14 @@ async fn assert_corrected(grid: &Grid, gateway: usize, rows: i64) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries"]
 async fn indexes_on_corrected_results_stay_consistent_and_are_rebuilt_after_finalizing() {
-    let released = Released::unpack(SECOND);
+    let released = Released::unpack(RELEASE_LEVEL_2);
     let config = "leaders_follow_load = false".to_owned();
     let mut grid = Grid::start_with(Options { program: Some(released.server()), config, ..Options::default() }).await;
     grid.session(1).batch(SCHEMA).await.unwrap();
     insert(&grid, 1, 0).await;
 
     // Each version removes entries that the other wrote.
-    change_program(&mut grid, 1, None).await;
+    restart_with_binary(&mut grid, 1, None).await;
     insert(&grid, 1, 30).await;
     grid.session(1).batch("DELETE FROM t WHERE id BETWEEN 20 AND 29").await.unwrap();
     grid.session(2).batch("DELETE FROM t WHERE id BETWEEN 30 AND 39").await.unwrap();
@@ -59,7 +59,7 @@ async fn indexes_on_corrected_results_stay_consistent_and_are_rebuilt_after_fina
     assert_eq!(grid.session(1).value(OUTDATED).await.unwrap(), "instants is_positive not_negative positive zeros");
 
     for number in [2, 3] {
-        change_program(&mut grid, number, None).await;
+        restart_with_binary(&mut grid, number, None).await;
     }
     await_finalizable(&grid, 2).await;
     finalize(&mut grid).await;

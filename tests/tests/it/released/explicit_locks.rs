@@ -3,7 +3,7 @@
 use quorate_tests::grid::{Grid, Options};
 use quorate_tests::released::Released;
 
-use super::change_program;
+use super::restart_with_binary;
 use crate::explicit_locks::{SCHEMA, all_must_commit, all_must_have_lost_their_locks, open_holders};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -13,7 +13,7 @@ async fn leaders_of_release_0_4_keep_and_check_the_explicit_locks_of_a_newer_gat
     let options = Options { program: Some(released.server()), replica_sets: 2, ..Options::slow_elections() };
     let mut grid = Grid::start_with(options).await;
     grid.session(1).batch(SCHEMA).await.unwrap();
-    change_program(&mut grid, 2, None).await;
+    restart_with_binary(&mut grid, 2, None).await;
 
     let holders = open_holders(&grid, 2).await;
     for leader in [2, 1] {

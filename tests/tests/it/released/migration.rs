@@ -3,13 +3,13 @@
 use quorate_tests::instance::program;
 use quorate_tests::released::Released;
 
-use super::FOURTH;
-use crate::migrate_follow::stepped::{Migration, Side};
+use super::RELEASE_LEVEL_4;
+use crate::migrate_follow::breakpoints::{Migration, Side};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries and PostgreSQL"]
 async fn a_cutover_that_the_release_began_is_completed() {
-    let (released, mut migration) = (Released::unpack(FOURTH), Migration::new().await);
+    let (released, mut migration) = (Released::unpack(RELEASE_LEVEL_4), Migration::new().await);
     migration.program = released.server();
     migration.copy().await;
     let following = migration.database_in_grid().await;
@@ -26,8 +26,8 @@ async fn a_cutover_that_the_release_began_is_completed() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the released binaries and PostgreSQL"]
-async fn a_way_back_that_the_release_kept_is_taken() {
-    let (released, mut migration) = (Released::unpack(FOURTH), Migration::new().await);
+async fn a_cutback_that_the_release_prepared_is_completed() {
+    let (released, mut migration) = (Released::unpack(RELEASE_LEVEL_4), Migration::new().await);
     let mut session = migration.session(Side::Postgres).await;
     for statement in include_str!("../../../formats/format3.sql").split_terminator(";\n") {
         // PostgreSQL's text search does not fold this letter in the C locale.
@@ -38,7 +38,7 @@ async fn a_way_back_that_the_release_kept_is_taken() {
     }
     drop(session);
     migration.program = released.server();
-    migration.cut_over_with_way_back().await;
+    migration.cut_over_with_reverse().await;
 
     migration.program = program("quorate");
     migration.write(Side::Grid, "INSERT INTO t VALUES (3, 3); REVOKE SELECT ON t FROM guest").await;

@@ -4,7 +4,7 @@ use quorate_tests::grid::{Grid, Options, SETTLE};
 use quorate_tests::released::Released;
 use quorate_tests::wait::eventually;
 
-use super::change_program;
+use super::restart_with_binary;
 use crate::sequence_losses::{await_bounds, dry_run};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -19,7 +19,7 @@ async fn sequences_of_release_0_4_are_named_at_an_eviction_until_they_get_bounds
         CREATE FUNCTION nothing() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'";
     grid.session(1).batch(schema).await.unwrap();
     for number in 1..=3 {
-        change_program(&mut grid, number, None).await;
+        restart_with_binary(&mut grid, number, None).await;
     }
     grid.settled().await;
     let trigger = "CREATE TRIGGER t AFTER DELETE ON split REFERENCING OLD TABLE AS gone EXECUTE FUNCTION nothing()";

@@ -96,7 +96,7 @@ async fn messages(session: &mut Session, options: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn pgoutput_sends_what_postgresql_sends() {
+async fn pgoutput_messages_match_postgresql() {
     let (postgres, grid) = servers().await;
     let mut sessions = [postgres.gateways().only(0), grid.session(1)];
     for sql in [SCHEMA, "SELECT pg_create_logical_replication_slot('s', 'pgoutput')"].into_iter().chain(CHANGES) {

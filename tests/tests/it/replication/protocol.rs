@@ -4,18 +4,18 @@ use anyhow::ensure;
 use quorate_replication::Lsn;
 use quorate_replication::stream::Downstream;
 use quorate_tests::grid::{Grid, Options, SETTLE};
-use quorate_tests::replication::Replicator;
+use quorate_tests::replication::ReplicationClient;
 use quorate_tests::wait::eventually;
 
 use super::{single, with_table};
 
 const INSERT: &str = "INSERT INTO t VALUES (gen_random_uuid(), 'a'), (gen_random_uuid(), 'b')";
 
-async fn connect(grid: &Grid, number: usize) -> Replicator {
-    Replicator::connect(grid.gateways().ports[number - 1], "demo").await.unwrap()
+async fn connect(grid: &Grid, number: usize) -> ReplicationClient {
+    ReplicationClient::connect(grid.gateways().ports[number - 1], "demo").await.unwrap()
 }
 
-async fn until(grid: &Grid, query: &str, expected: &str) {
+async fn await_value(grid: &Grid, query: &str, expected: &str) {
     eventually(query, SETTLE, async || {
         let found = grid.session(1).value(query).await?;
         ensure!(found == expected, "{found}");
@@ -25,7 +25,7 @@ async fn until(grid: &Grid, query: &str, expected: &str) {
 }
 
 /// The positions of the next transaction's messages.
-async fn transaction(consumer: &mut Replicator) -> Vec<Lsn> {
+async fn transaction(consumer: &mut ReplicationClient) -> Vec<Lsn> {
     let mut positions = Vec::new();
     loop {
         let (position, line) = consumer.next_line().await.unwrap();
@@ -71,12 +71,12 @@ async fn a_bad_command_gets_an_error_and_the_session_goes_on() {
     consumer.start("s", Lsn(0), "(proto_version '1', publication_names 'p')").await.unwrap();
     consumer.send(b"r\x01").await.unwrap();
     while consumer.next().await.is_ok() {}
-    until(&grid, "SELECT count(*) FROM pg_replication_slots", "0").await;
+    await_value(&grid, "SELECT count(*) FROM pg_replication_slots", "0").await;
     grid.finish().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_session_at_a_time_streams_from_where_it_asks_to() {
+async fn one_session_at_a_time_streams_from_its_requested_position() {
     let (grid, mut session) = with_table(Options::default()).await;
     let (mut first, mut second) = (connect(&grid, 2).await, connect(&grid, 3).await);
     first.run("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ").await.unwrap();
@@ -91,8 +91,12 @@ async fn one_session_at_a_time_streams_from_where_it_asks_to() {
     assert!(second.start("s", Lsn(0), "").await.unwrap_err().to_string().starts_with("55006"));
     // A position within a transaction acknowledges only those before it.
     first.acknowledge(sent[1][2]).await.unwrap();
-    until(&grid, "SELECT concat(state, ' ', flush_lsn) FROM pg_stat_replication", &format!("streaming {}", sent[1][2]))
-        .await;
+    await_value(
+        &grid,
+        "SELECT concat(state, ' ', flush_lsn) FROM pg_stat_replication",
+        &format!("streaming {}", sent[1][2]),
+    )
+    .await;
     first.stop().await.unwrap();
     second.start("s", Lsn(0), "").await.unwrap();
     assert_eq!(transaction(&mut second).await, sent[1]);
@@ -142,7 +146,7 @@ async fn a_stream_pauses_with_keepalives_while_a_replica_set_is_down() {
     grid.settled().await;
     session.batch(INSERT).await.unwrap();
     assert!(transaction(&mut consumer).await[0] > end);
-    until(
+    await_value(
         &grid,
         "SELECT string_agg(slot_name || ' ' || confirmed_flush_lsn, ', ') FROM pg_replication_slots",
         &format!("s {end}"),

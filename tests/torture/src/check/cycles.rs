@@ -63,18 +63,18 @@ pub struct Dependencies {
     graph: DiGraph<(), Edge>,
     model: Model,
     /// For each transaction, the node of its first event. One more entry marks the end of the last transaction's.
-    firsts: Vec<usize>,
+    first_nodes: Vec<usize>,
 }
 
 /// A statement: its transaction's place in the history, and its number within that transaction.
 #[derive(Clone, Copy, Debug)]
-pub struct Place(pub usize, pub usize);
+pub struct StatementId(pub usize, pub usize);
 
 impl Dependencies {
     /// With those of real time. `sent` gives, for each statement of a transaction, how long after the transaction's
     /// begin it was sent.
     pub fn of<T>(history: &[Operation<T>], model: Model, sent: impl Fn(usize) -> Vec<u64>) -> Dependencies {
-        let (mut graph, mut firsts, mut begins) = (DiGraph::new(), vec![0], Vec::new());
+        let (mut graph, mut first_nodes, mut begins) = (DiGraph::new(), vec![0], Vec::new());
         for (at, operation) in history.iter().enumerate() {
             let mut offsets = match model {
                 Model::Serializable => Vec::new(),
@@ -86,29 +86,29 @@ impl Dependencies {
             let events: Vec<NodeIndex> = offsets.iter().map(|_| graph.add_node(())).collect();
             graph.extend_with_edges(events.windows(2).map(|pair| (pair[0], pair[1], Edge(ProgramOrder, 0, 0))));
             begins.extend(offsets.iter().map(|offset| operation.begin.saturating_add(*offset)));
-            firsts.push(graph.node_count());
+            first_nodes.push(graph.node_count());
         }
         let mut ends: Vec<(u64, usize)> = acknowledged(history).map(|(at, _)| (history[at].end, at)).collect();
         ends.sort_unstable();
         let moments: Vec<NodeIndex> = ends.iter().map(|_| graph.add_node(())).collect();
         graph.extend_with_edges(moments.windows(2).map(|pair| (pair[0], pair[1], LATER)));
         for ((_, at), moment) in ends.iter().zip(&moments) {
-            graph.add_edge(NodeIndex::new(firsts[at + 1] - 1), *moment, LATER);
+            graph.add_edge(NodeIndex::new(first_nodes[at + 1] - 1), *moment, LATER);
         }
         for (event, begin) in begins.into_iter().enumerate() {
             if let Some(moment) = moments[..ends.partition_point(|(end, _)| *end < begin)].last() {
                 graph.add_edge(*moment, NodeIndex::new(event), LATER);
             }
         }
-        Dependencies { graph, model, firsts }
+        Dependencies { graph, model, first_nodes }
     }
 
     /// `from` comes before `to`, as the write of `value` to `key` shows. Both are known to have committed.
-    pub fn add(&mut self, from: Place, dependency: Dependency, to: Place, (key, value): (i64, i64)) {
-        let commit = |Place(at, _)| self.firsts[at + 1] - 1;
-        let event = |Place(at, statement)| match self.model {
-            Model::Serializable | Model::RepeatableRead => self.firsts[at],
-            Model::ReadCommitted => self.firsts[at] + statement,
+    pub fn add(&mut self, from: StatementId, dependency: Dependency, to: StatementId, (key, value): (i64, i64)) {
+        let commit = |StatementId(at, _)| self.first_nodes[at + 1] - 1;
+        let event = |StatementId(at, statement)| match self.model {
+            Model::Serializable | Model::RepeatableRead => self.first_nodes[at],
+            Model::ReadCommitted => self.first_nodes[at] + statement,
         };
         if from.0 != to.0 {
             let (from, to) =
@@ -119,7 +119,7 @@ impl Dependencies {
 
     /// Whether a node belongs to a transaction, and not to the chain of real time.
     fn is_event(&self, node: usize) -> bool {
-        self.firsts.last().is_some_and(|end| node < *end)
+        self.first_nodes.last().is_some_and(|end| node < *end)
     }
 
     /// Notes the shortest cycle of each kind.
@@ -207,7 +207,7 @@ impl Dependencies {
     fn describe(&self, cycle: Vec<usize>) -> Anomaly {
         let node = |at: usize| NodeIndex::new(cycle[at % cycle.len()]);
         let strongest = |at| self.graph.edges_connecting(node(at), node(at + 1)).map(|edge| *edge.weight()).min();
-        let transaction = |at: usize| self.firsts.partition_point(|first| *first <= cycle[at]) - 1;
+        let transaction = |at: usize| self.first_nodes.partition_point(|first| *first <= cycle[at]) - 1;
         let (operations, edges): (Vec<usize>, Vec<Edge>) = (0..cycle.len())
             .map(|at| (transaction(at), strongest(at).unwrap_or(LATER)))
             .filter(|(_, edge)| edge.0 != ProgramOrder)

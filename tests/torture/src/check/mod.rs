@@ -27,7 +27,7 @@ pub struct Anomalies(pub Vec<Anomaly>);
 
 impl Anomalies {
     /// One that is no cycle.
-    pub fn note(&mut self, name: &str, text: impl Into<String>, operations: impl IntoIterator<Item = usize>) {
+    pub fn record(&mut self, name: &str, text: impl Into<String>, operations: impl IntoIterator<Item = usize>) {
         self.add(Anomaly {
             name: name.to_owned(),
             text: text.into(),

@@ -60,7 +60,7 @@ pub fn check(history: &[Operation<(i64, Register)>], found: &mut Anomalies) {
             places.iter().map(|at| Operation { end: end(*at), ..history[*at].with(history[*at].what.1) }).collect();
         match search(&operations) {
             Search::Ordered => {}
-            Search::GivenUp => found.note(
+            Search::GivenUp => found.record(
                 "undecided",
                 format!("Too many operations of key {key} overlap to judge them: use fewer clients."),
                 [],
@@ -69,7 +69,7 @@ pub fn check(history: &[Operation<(i64, Register)>], found: &mut Anomalies) {
                 let blamed = places.iter().copied().find(|at| end(*at) == time);
                 places.retain(|at| history[*at].begin <= time && Some(*at) != blamed);
                 let text = format!("No order of the operations of key {key} explains the last of these.");
-                found.note(
+                found.record(
                     "non-linearizable",
                     text,
                     places.split_off(places.len().saturating_sub(SHOWN)).into_iter().chain(blamed),
@@ -87,20 +87,20 @@ enum Search {
 }
 
 /// Operations already placed, as a set of bits.
-type Placed = Vec<u64>;
+type LinearizedSet = Vec<u64>;
 
 /// Whether operations of one key, sorted by their begin, have a valid order.
 fn search(operations: &[Operation<Register>]) -> Search {
-    let mut placed: Placed = vec![0; operations.len().div_ceil(64)];
+    let mut placed: LinearizedSet = vec![0; operations.len().div_ceil(64)];
     let mut state: Option<i64> = None;
-    let mut tried: HashSet<(Placed, Option<i64>)> = HashSet::new();
+    let mut tried: HashSet<(LinearizedSet, Option<i64>)> = HashSet::new();
     // For going back: the operation placed, the state before it, and where the search goes on.
     let mut stack: Vec<(usize, Option<i64>)> = Vec::new();
     let mut from = 0;
     let mut first = 0;
     let mut furthest = 0;
     while tried.len() < TRIED_MAX {
-        let is_placed = |placed: &Placed, index: usize| placed[index / 64] >> (index % 64) & 1 == 1;
+        let is_placed = |placed: &LinearizedSet, index: usize| placed[index / 64] >> (index % 64) & 1 == 1;
         while first < operations.len() && is_placed(&placed, first) {
             first += 1;
         }
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_history_of_overlapping_clients_is_judged_quickly() {
+    fn a_long_history_of_overlapping_clients_is_checked_quickly() {
         // Eight clients, each begins before the previous ones end; every read sees the latest write.
         let mut operations = Vec::new();
         for round in 0..400_u64 {

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use serde::{Deserialize, Serialize};
 
 use super::cycles::Dependency::{ReadWrite, WriteRead, WriteWrite};
-use super::cycles::{Dependencies, Place};
+use super::cycles::{Dependencies, StatementId};
 use super::{Anomalies, Model};
 use crate::history::{Operation, Outcome, acknowledged};
 
@@ -84,11 +84,11 @@ impl Transaction<'_> {
 #[derive(Default)]
 struct Key<'a> {
     /// By value.
-    writers: BTreeMap<i64, Place>,
+    writers: BTreeMap<i64, StatementId>,
     /// By transaction: the value that it left.
-    left: HashMap<usize, i64>,
+    final_values: HashMap<usize, i64>,
     /// Who saw what.
-    reads: Vec<(Place, &'a [i64])>,
+    reads: Vec<(StatementId, &'a [i64])>,
     is_list: bool,
 }
 
@@ -97,13 +97,14 @@ pub fn check(history: &[Operation<Transaction<'_>>], model: Model, found: &mut A
     let mut keys: BTreeMap<i64, Key<'_>> = BTreeMap::new();
     for (at, operation) in history.iter().enumerate() {
         let statements = operation.what.all_statements().enumerate();
-        let places = statements.flat_map(|(number, statement)| std::iter::repeat_n(Place(at, number), statement.steps));
+        let places =
+            statements.flat_map(|(number, statement)| std::iter::repeat_n(StatementId(at, number), statement.steps));
         for (Step(verb, key, datum), place) in operation.what.steps.iter().zip(places) {
             let key = keys.entry(*key).or_default();
             key.is_list |= *verb == Verb::Append;
             if let (Verb::Append | Verb::Write, Datum::One(value)) = (verb, datum) {
                 key.writers.insert(*value, place);
-                key.left.insert(at, *value);
+                key.final_values.insert(at, *value);
             } else if operation.outcome == Outcome::Ok {
                 key.reads.push((place, datum.values()));
             }
@@ -116,13 +117,14 @@ pub fn check(history: &[Operation<Transaction<'_>>], model: Model, found: &mut A
     });
     let seen = seen.filter(|writer| history[*writer].outcome == Outcome::Unknown);
     let committed = acknowledged(history).map(|(at, _)| at).chain(seen).collect();
-    let mut judge = Judge { history, committed, model, dependencies: Dependencies::of(history, model, sent), found };
+    let mut checker =
+        Checker { history, committed, model, dependencies: Dependencies::of(history, model, sent), found };
     for (name, key) in &keys {
-        if judge.reads_are_sound(*name, key) {
-            if key.is_list { judge.order_list(*name, key) } else { judge.order_register(*name, key) }
+        if checker.reads_are_committed(*name, key) {
+            if key.is_list { checker.order_list(*name, key) } else { checker.order_register(*name, key) }
         }
     }
-    judge.dependencies.find_cycles(judge.found);
+    checker.dependencies.find_cycles(checker.found);
 }
 
 /// A transaction sees what it has read and written so far, and not what it is still to write.
@@ -137,7 +139,7 @@ fn check_within(at: usize, steps: &[Step], model: Model, found: &mut Anomalies) 
         if *verb == Verb::Read
             && (!values.ends_with(end) || (*whole && values != end) || steps[place..].iter().any(is_foreseen))
         {
-            found.note(
+            found.record(
                 "internal",
                 format!("A transaction read {values:?} from key {key}, against its own other steps."),
                 [at],
@@ -152,7 +154,7 @@ fn check_within(at: usize, steps: &[Step], model: Model, found: &mut Anomalies) 
     }
 }
 
-struct Judge<'a> {
+struct Checker<'a> {
     history: &'a [Operation<Transaction<'a>>],
     /// Acknowledged transactions, and those of unknown outcome with a write that was seen under any key.
     committed: HashSet<usize>,
@@ -161,9 +163,9 @@ struct Judge<'a> {
     found: &'a mut Anomalies,
 }
 
-impl Judge<'_> {
+impl Checker<'_> {
     /// Whether all that was read of a key was committed; adds who read from whom.
-    fn reads_are_sound(&mut self, name: i64, key: &Key<'_>) -> bool {
+    fn reads_are_committed(&mut self, name: i64, key: &Key<'_>) -> bool {
         for &(reader, seen) in &key.reads {
             for (place, value) in seen.iter().enumerate() {
                 let writer = key.writers.get(value).copied();
@@ -174,7 +176,7 @@ impl Judge<'_> {
                     }
                     Some(_) if seen[..place].contains(value) => ("duplicate", "it stood in the list before"),
                     Some(writer) if place + 1 < seen.len() || writer.0 == reader.0 => continue,
-                    Some(writer) if key.left[&writer.0] != *value => {
+                    Some(writer) if key.final_values[&writer.0] != *value => {
                         ("G1b", "its writer went on to write another value there")
                     }
                     Some(writer) => {
@@ -182,7 +184,7 @@ impl Judge<'_> {
                         continue;
                     }
                 };
-                self.found.note(
+                self.found.record(
                     anomaly,
                     format!("{value} was read from key {name}, though {what}."),
                     writer.into_iter().chain([reader]).map(|place| place.0),
@@ -197,7 +199,7 @@ impl Judge<'_> {
         let Some(&(witness, longest)) = key.reads.iter().max_by_key(|(_, seen)| seen.len()) else { return };
         if let Some((reader, seen)) = key.reads.iter().find(|(_, seen)| !longest.starts_with(seen)) {
             let text = format!("Key {name} was read as {seen:?} and as {longest:?}: neither grew from the other.");
-            return self.found.note("incompatible-order", text, [reader.0, witness.0]);
+            return self.found.record("incompatible-order", text, [reader.0, witness.0]);
         }
         // A committed value that was never seen comes after all that were.
         let is_unseen = |value: &i64| self.committed.contains(&key.writers[value].0) && !longest.contains(value);
@@ -221,25 +223,32 @@ impl Judge<'_> {
         };
         // Versions are known by their writers here, the empty one by none.
         let mut successors: HashMap<Option<usize>, Vec<usize>> = HashMap::new();
-        let last_write = |writer: usize| key.writers[&key.left[&writer]];
-        for (Place(reader, _), version) in external().filter(|(reader, _)| key.left.contains_key(&reader.0)) {
+        let last_write = |writer: usize| key.writers[&key.final_values[&writer]];
+        for (StatementId(reader, _), version) in
+            external().filter(|(reader, _)| key.final_values.contains_key(&reader.0))
+        {
             let known = successors.entry(version).or_default();
             if let Some(rival) = known.iter().find(|rival| **rival != reader)
                 && self.model != Model::ReadCommitted
             {
                 let text = format!("Two transactions read the same version of key {name}, and both replaced it.");
-                self.found.note("lost-update", text, [*rival, reader]);
+                self.found.record("lost-update", text, [*rival, reader]);
             }
             known.push(reader);
             if let Some(writer) = version {
-                self.dependencies.add(last_write(writer), WriteWrite, last_write(reader), (name, key.left[&reader]));
+                self.dependencies.add(
+                    last_write(writer),
+                    WriteWrite,
+                    last_write(reader),
+                    (name, key.final_values[&reader]),
+                );
             }
         }
         let committed = key.writers.values().map(|place| place.0).filter(|writer| self.committed.contains(writer));
         successors.insert(None, committed.collect());
         for (reader, version) in external() {
             for next in successors.get(&version).into_iter().flatten() {
-                self.dependencies.add(reader, ReadWrite, last_write(*next), (name, key.left[next]));
+                self.dependencies.add(reader, ReadWrite, last_write(*next), (name, key.final_values[next]));
             }
         }
     }
@@ -254,7 +263,7 @@ mod tests {
 
     type Recorded = Operation<(Vec<Step>, Vec<Statement>)>;
 
-    fn judge(history: &[Recorded], model: Model) -> Anomalies {
+    fn find_anomalies(history: &[Recorded], model: Model) -> Anomalies {
         let mut found = Anomalies::default();
         let history =
             history.iter().map(|done| done.with(Transaction { steps: &done.what.0, statements: &done.what.1 }));
@@ -264,8 +273,8 @@ mod tests {
 
     /// `ax1` appends 1 to x, `wx1` writes it, `rx12` reads 1 and 2. `|` stands between transactions that overlap, `;` before those that begin later.
     /// One with `!` was refused, one with `?` is unknown. `+` joins the reads of one statement.
-    fn told(text: &str, model: Model) -> Anomalies {
-        judge(&parse(text), model)
+    fn check_notation(text: &str, model: Model) -> Anomalies {
+        find_anomalies(&parse(text), model)
     }
 
     fn parse(text: &str) -> Vec<Recorded> {
@@ -323,7 +332,7 @@ mod tests {
             ("ax1 ? ; rx ; rx1", ""),
             ("ax1 ! ; wy1 ? ; rx ry", ""),
         ] {
-            assert_eq!(told(history, Model::Serializable).names(), names, "{history}");
+            assert_eq!(check_notation(history, Model::Serializable).names(), names, "{history}");
         }
     }
 
@@ -360,8 +369,8 @@ mod tests {
             // A row changes although the transaction has written it.
             ("ax2 rx2 rx12 | ax1", "internal incompatible-order", "internal incompatible-order"),
         ] {
-            assert_eq!(told(history, Model::RepeatableRead).names(), snapshot_isolation, "{history}");
-            assert_eq!(told(history, Model::ReadCommitted).names(), read_committed, "{history}");
+            assert_eq!(check_notation(history, Model::RepeatableRead).names(), snapshot_isolation, "{history}");
+            assert_eq!(check_notation(history, Model::ReadCommitted).names(), read_committed, "{history}");
         }
     }
 
@@ -369,21 +378,21 @@ mod tests {
     fn read_committed_needs_a_new_snapshot_for_each_statement() {
         let mut history = parse("ax1 | ry rx");
         (history[1].what.1[1].after, history[1].end) = (5, 9);
-        assert_eq!(judge(&history, Model::RepeatableRead).names(), "");
-        assert_eq!(judge(&history, Model::ReadCommitted).names(), "G-monotonic-realtime");
+        assert_eq!(find_anomalies(&history, Model::RepeatableRead).names(), "");
+        assert_eq!(find_anomalies(&history, Model::ReadCommitted).names(), "G-monotonic-realtime");
     }
 
     #[test]
     fn snapshot_isolation_needs_the_snapshot_of_the_first_statement() {
         let mut history = parse("ax1 | rx");
-        assert_eq!(judge(&history, Model::RepeatableRead).names(), "");
+        assert_eq!(find_anomalies(&history, Model::RepeatableRead).names(), "");
         (history[1].what.1[0].after, history[1].end) = (5, 9);
-        assert_eq!(judge(&history, Model::RepeatableRead).names(), "G-single-realtime");
+        assert_eq!(find_anomalies(&history, Model::RepeatableRead).names(), "G-single-realtime");
     }
 
     #[test]
-    fn the_shortest_cycle_is_shown_however_much_time_lies_in_it() {
-        let Anomalies(found) = told("ax1 ; rx1 ay1 ; ry1 ay2 ; ry12 ; rz ; rx", Model::Serializable);
+    fn the_shortest_cycle_is_shown_regardless_of_real_time_edges() {
+        let Anomalies(found) = check_notation("ax1 ; rx1 ay1 ; ry1 ay2 ; ry12 ; rz ; rx", Model::Serializable);
         assert_eq!(found[0].operations, [0, 5]);
         assert!(found[0].reasons[0].starts_with("real time") && found[0].reasons[1].starts_with("rw"), "{found:?}");
     }
@@ -426,15 +435,15 @@ mod tests {
     }
 
     #[test]
-    fn what_a_serial_database_does_is_accepted_and_one_stale_read_is_not() {
+    fn serial_histories_pass_and_one_stale_read_fails() {
         for (seed, verb) in (0..40).zip([Verb::Append, Verb::Write].into_iter().cycle()) {
             for (model, stale) in [
                 (Model::Serializable, "G-single"),
                 (Model::RepeatableRead, "G-single"),
                 (Model::ReadCommitted, "G-monotonic"),
             ] {
-                assert_eq!(judge(&serial(seed, verb, false), model).names(), "", "seed {seed}");
-                assert!(judge(&serial(seed, verb, true), model).names().contains(stale), "seed {seed}");
+                assert_eq!(find_anomalies(&serial(seed, verb, false), model).names(), "", "seed {seed}");
+                assert!(find_anomalies(&serial(seed, verb, true), model).names().contains(stale), "seed {seed}");
             }
         }
     }

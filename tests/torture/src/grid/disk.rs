@@ -28,7 +28,7 @@ const BLOCK: usize = 32 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
     /// As the real one.
-    Sound,
+    Healthy,
     /// Writes get ENOSPC.
     Full,
     /// Writes get EIO.
@@ -54,7 +54,7 @@ impl<'a> Disk<'a> {
         let library = self.0.join("disk.so");
         fs::write(&library, LIBRARY)?;
         command.env(VARIABLE, self.0).env("LD_PRELOAD", library);
-        self.set(Condition::Sound)
+        self.set(Condition::Healthy)
     }
 
     /// Holds at once.
@@ -81,7 +81,7 @@ impl<'a> Disk<'a> {
         }
         let mut lost = 0;
         for (path, file) in files(&self.0.join("data"))? {
-            let safe = synced.get(&(file.ino(), birth(&file))).copied().unwrap_or(0);
+            let safe = synced.get(&(file.ino(), creation_time(&file))).copied().unwrap_or(0);
             let written = written(&path, &file)?;
             if safe < written {
                 let mut left = if rng.random() { safe } else { rng.random_range(safe..written) };
@@ -106,7 +106,9 @@ impl<'a> Disk<'a> {
     pub fn write_back(&self) -> io::Result<()> {
         let mut notes = File::options().append(true).open(self.0.join("synced"))?;
         files(&self.0.join("data"))?.iter().try_for_each(|(path, file)| {
-            notes.write_all([file.ino(), birth(file), written(path, file)?, 0].map(u64::to_ne_bytes).as_flattened())
+            notes.write_all(
+                [file.ino(), creation_time(file), written(path, file)?, 0].map(u64::to_ne_bytes).as_flattened(),
+            )
         })
     }
 
@@ -146,7 +148,7 @@ fn written(path: &Path, file: &Metadata) -> io::Result<u64> {
 }
 
 /// In nanoseconds; it tells files apart that got the same inode. 0 where the file system does not know.
-fn birth(file: &fs::Metadata) -> u64 {
+fn creation_time(file: &fs::Metadata) -> u64 {
     let born = file.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     born.and_then(|born| born.as_nanos().try_into().ok()).unwrap_or(0)
 }
@@ -172,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_meets_the_faults_and_keeps_only_what_it_synced() {
+    fn a_process_sees_the_injected_faults_and_keeps_only_synced_data() {
         let folder = tempfile::tempdir().unwrap();
         let (disk, library) = (Disk(folder.path()), folder.path().join("disk.so"));
         fs::write(&library, LIBRARY).unwrap();
@@ -189,7 +191,7 @@ mod tests {
         };
         assert_eq!(
             run(
-                Condition::Sound,
+                Condition::Healthy,
                 "mkdir data; printf safe > data/a; sync data/a; mv data/a data/b; printf x >> data/b"
             ),
             ""

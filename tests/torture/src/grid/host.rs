@@ -13,7 +13,7 @@ use super::disk::{self, Condition, Disk};
 
 /// What all hosts of a grid have in common.
 #[derive(Clone, Debug)]
-pub(super) struct Outfit {
+pub(super) struct LaunchOptions {
     pub(super) program: PathBuf,
     /// For `quorate start`.
     pub(super) arguments: Vec<String>,
@@ -24,7 +24,7 @@ pub(super) struct Outfit {
 /// A host. Its process ends with it.
 #[derive(Debug)]
 pub struct Host {
-    pub(super) outfit: Outfit,
+    pub(super) launch_options: LaunchOptions,
     folder: PathBuf,
     process: Option<Child>,
     /// Something was done to it at which an instance is right to end.
@@ -35,11 +35,11 @@ impl Host {
     /// For how long libfaketime keeps what it has read, at most.
     pub const CLOCK_LAG: Duration = Duration::from_secs(2);
 
-    pub(super) fn new(folder: PathBuf, outfit: Outfit, config: &toml::Table) -> anyhow::Result<Host> {
+    pub(super) fn new(folder: PathBuf, launch_options: LaunchOptions, config: &toml::Table) -> anyhow::Result<Host> {
         fs::create_dir(&folder)?;
         fs::write(folder.join("quorate.toml"), config.to_string())?;
-        let host = Host { outfit, folder, process: None, may_end: false };
-        host.disk().set(Condition::Sound)?;
+        let host = Host { launch_options, folder, process: None, may_end: false };
+        host.disk().set(Condition::Healthy)?;
         host.set_clock(0)?;
         Ok(host)
     }
@@ -47,12 +47,15 @@ impl Host {
     /// Gives the id of the process.
     pub(super) fn start(&mut self) -> anyhow::Result<u32> {
         let log = File::options().create(true).append(true).open(self.log())?;
-        let mut command = Command::new(&self.outfit.program);
+        let mut command = Command::new(&self.launch_options.program);
         command
             .args(["start", "--exit-with-parent", "--config"])
             .arg(self.folder.join("quorate.toml"))
-            .args(&self.outfit.arguments);
-        command.env("LD_PRELOAD", &self.outfit.libraries).env(disk::VARIABLE, &self.folder).current_dir(&self.folder);
+            .args(&self.launch_options.arguments);
+        command
+            .env("LD_PRELOAD", &self.launch_options.libraries)
+            .env(disk::VARIABLE, &self.folder)
+            .current_dir(&self.folder);
         command.envs([
             ("FAKETIME_TIMESTAMP_FILE", "clock"),
             ("FAKETIME_CACHE_DURATION", "1"),
@@ -60,23 +63,23 @@ impl Host {
         ]);
         // Ctrl-C is for the rig, which still has to read.
         command.process_group(0).kill_on_drop(true).stdin(Stdio::piped()).stdout(log.try_clone()?).stderr(log);
-        let process = command.spawn().with_context(|| format!("start {}", self.outfit.program.display()))?;
+        let process = command.spawn().with_context(|| format!("start {}", self.launch_options.program.display()))?;
         self.process.insert(process).id().context("the instance ended at once")
     }
 
     /// A frozen one does.
-    pub fn runs(&mut self) -> bool {
+    pub fn is_running(&mut self) -> bool {
         self.process.as_mut().is_some_and(|process| matches!(process.try_wait(), Ok(None)))
     }
 
     /// Whether it has ended without being killed and without a reason.
     pub(super) fn has_crashed(&mut self) -> bool {
-        self.process.is_some() && !self.runs() && !self.may_end
+        self.process.is_some() && !self.is_running() && !self.may_end
     }
 
     /// `kill -9`. Ends when the process is gone. One that had crashed before stays known for that.
     pub async fn kill(&mut self) -> anyhow::Result<()> {
-        if self.runs()
+        if self.is_running()
             && let Some(mut process) = self.process.take()
         {
             process.kill().await?;
@@ -118,7 +121,7 @@ impl Host {
     }
 
     /// All that its instances have said.
-    pub(super) fn said(&self) -> String {
+    pub(super) fn log_text(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.log()).unwrap_or_default()).into_owned()
     }
 }

@@ -21,9 +21,9 @@ use tokio_postgres::Config;
 
 use crate::client::{Client, Protocol};
 use disk::Condition;
-use host::Outfit;
+use host::LaunchOptions;
 pub use host::{Host, faketime};
-use operator::{Operator, patiently};
+use operator::{Operator, eventually};
 use ports::Ports;
 use proxy::Network;
 
@@ -87,7 +87,7 @@ impl Grid {
         std::fs::write(directory.join("disk.so"), disk::LIBRARY)?;
         // Seen from the folder of a host, since the loader takes no path with a blank in it.
         let libraries = [PathBuf::from("../disk.so")].into_iter().chain(with_clocks.then(faketime).transpose()?);
-        let outfit = Outfit {
+        let launch_options = LaunchOptions {
             program: old.clone(),
             arguments: options.failpoint.iter().map(|failpoint| format!("--failpoint={failpoint}")).collect(),
             libraries: std::env::join_paths(libraries)?,
@@ -123,21 +123,21 @@ impl Grid {
                 read_lease = (options.read_lease)
             };
             grid.network.add(number, proxy, peer).await?;
-            grid.hosts.push(Host::new(folder, outfit.clone(), &config)?);
+            grid.hosts.push(Host::new(folder, launch_options.clone(), &config)?);
             grid.addresses.push(format!("postgresql://quorate@{sql}/{DATABASE}").parse()?);
         }
         grid.gateways.send_replace(grid.addresses[..grid.size()].to_vec());
-        grid.found(options.replica_sets).await.context("found the grid")?;
+        grid.bootstrap(options.replica_sets).await.context("found the grid")?;
         Ok(grid)
     }
 
-    async fn found(&mut self, replica_sets: u8) -> anyhow::Result<()> {
+    async fn bootstrap(&mut self, replica_sets: u8) -> anyhow::Result<()> {
         let (operator, size) = (self.operator.clone(), self.size());
         self.supervising(async {
-            operator.insist("gridCreate torture -k 3").await?;
-            joined(&operator, size).await?;
-            operator.insist(&format!("dbCreate {DATABASE} --replica-sets {replica_sets} -wait")).await?;
-            operator.insist(&format!("dbOpen {DATABASE}")).await
+            operator.run_with_retries("gridCreate torture -k 3").await?;
+            await_joined(&operator, size).await?;
+            operator.run_with_retries(&format!("dbCreate {DATABASE} --replica-sets {replica_sets} -wait")).await?;
+            operator.run_with_retries(&format!("dbOpen {DATABASE}")).await
         })
         .await?;
         self.settle().await
@@ -160,30 +160,30 @@ impl Grid {
 
     /// Puts what was written so far beyond the reach of a power cut.
     pub async fn write_back(&self) -> anyhow::Result<()> {
-        patiently(async || Ok(self.hosts[..self.size()].iter().try_for_each(|host| host.disk().write_back())?)).await
+        eventually(async || Ok(self.hosts[..self.size()].iter().try_for_each(|host| host.disk().write_back())?)).await
     }
 
     /// Kills these at one moment.
     pub async fn kill(&mut self, numbers: &[usize]) -> anyhow::Result<()> {
-        let doomed = self.hosts.iter_mut().zip(1..).filter(|(_, number)| numbers.contains(number));
-        futures::future::try_join_all(doomed.map(|(host, _)| host.kill())).await.map(drop)
+        let victims = self.hosts.iter_mut().zip(1..).filter(|(_, number)| numbers.contains(number));
+        futures::future::try_join_all(victims.map(|(host, _)| host.kill())).await.map(drop)
     }
 
     /// From its next start on a host runs the other of the two programs. Whether that is the new one.
     pub fn change_program(&mut self, number: usize) -> bool {
-        let was_new = self.hosts[number - 1].outfit.program == self.programs[0];
-        self.host(number).outfit.program = self.programs[usize::from(was_new)].clone();
+        let was_new = self.hosts[number - 1].launch_options.program == self.programs[0];
+        self.host(number).launch_options.program = self.programs[usize::from(was_new)].clone();
         !was_new
     }
 
     /// Starts what does not run. Fails if an instance has crashed.
     pub fn supervise(&mut self) -> anyhow::Result<()> {
         for (host, number) in self.hosts.iter_mut().zip(1..=self.gateways.borrow().len()) {
-            if !host.runs() {
+            if !host.is_running() {
                 ensure!(
                     !host.has_crashed(),
                     "instance{number} ended by itself: {}",
-                    host.said().lines().last().unwrap_or_default()
+                    host.log_text().lines().last().unwrap_or_default()
                 );
                 self.network.set_pid(number, host.start()?);
             }
@@ -206,7 +206,7 @@ impl Grid {
     pub async fn heal(&mut self) -> anyhow::Result<()> {
         self.network.heal();
         for host in &mut self.hosts {
-            host.disk().set(Condition::Sound)?;
+            host.disk().set(Condition::Healthy)?;
             host.set_clock(0)?;
             host.signal("CONT").await?;
         }
@@ -216,7 +216,7 @@ impl Grid {
     /// Waits until every gateway answers and the grid calls itself healthy. From then on nobody has a reason to end.
     pub async fn settle(&mut self) -> anyhow::Result<()> {
         let (operator, gateways) = (self.operator.clone(), self.gateways.borrow().clone());
-        self.supervising(patiently(async || {
+        self.supervising(eventually(async || {
             for (gateway, number) in gateways.iter().zip(1..) {
                 Client::connect(gateway, "serializable", Protocol::Simple, false, StdRng::seed_from_u64(0))
                     .await
@@ -234,21 +234,23 @@ impl Grid {
     /// Waits until no element is to move any more.
     pub async fn balance(&mut self) -> anyhow::Result<()> {
         let operator = self.operator.clone();
-        self.supervising(operator.insist("modelApply -wait")).await
+        self.supervising(operator.run_with_retries("modelApply -wait")).await
     }
 
     /// Starts to add `more` replica sets, or to return to the original number. Returns the new number.
     pub async fn redistribute(&self, more: usize) -> anyhow::Result<usize> {
-        let current = patiently(async || self.operator.status().await).await?.replica_sets.len();
+        let current = eventually(async || self.operator.status().await).await?.replica_sets.len();
         let wanted = self.replica_sets + if current == self.replica_sets { more } else { 0 };
-        self.operator.insist(&format!("dbDistribute {DATABASE} -replicaSets {wanted} -apply -nowait")).await?;
+        self.operator
+            .run_with_retries(&format!("dbDistribute {DATABASE} -replicaSets {wanted} -apply -nowait"))
+            .await?;
         Ok(wanted)
     }
 
     /// Waits until all rows have moved. No fault justifies a rollback.
     pub async fn finish_redistribution(&mut self) -> anyhow::Result<()> {
         let (operator, line) = (self.operator.clone(), format!("--json dbDistribute {DATABASE} -list"));
-        let finished = patiently(async || {
+        let finished = eventually(async || {
             let reply: DbDistributeReply = serde_json::from_str(&operator.run(&line).await?)?;
             ensure!(reply.goal == 0, "the redistribution is in progress: {}", reply.state);
             Ok(reply)
@@ -261,14 +263,14 @@ impl Grid {
     /// Has the spare host join.
     pub async fn grow(&mut self) -> anyhow::Result<()> {
         self.gateways.send_replace(self.addresses.clone());
-        self.supervising(joined(&self.operator.clone(), self.hosts.len())).await
+        self.supervising(await_joined(&self.operator.clone(), self.hosts.len())).await
     }
 
     /// Has it leave again.
     pub async fn shrink(&mut self) -> anyhow::Result<()> {
         let spare = self.hosts.len();
         self.gateways.send_modify(|gateways| gateways.truncate(spare - 1));
-        self.operator.insist(&format!("instanceDelete localhost.instance{spare} -apply")).await?;
+        self.operator.run_with_retries(&format!("instanceDelete localhost.instance{spare} -apply")).await?;
         self.balance().await?;
         self.host(spare).wipe().await
     }
@@ -276,7 +278,7 @@ impl Grid {
     /// Loses a host with its disk, and has an empty one of the same name expected in its place.
     pub async fn replace(&mut self, number: usize) -> anyhow::Result<()> {
         self.host(number).wipe().await?;
-        self.operator.insist(&format!("instanceReplace localhost.instance{number} -apply")).await
+        self.operator.run_with_retries(&format!("instanceReplace localhost.instance{number} -apply")).await
     }
 
     /// In the end: copies agree with each other and indexes with their tables, and nothing has panicked.
@@ -285,7 +287,7 @@ impl Grid {
         let line = format!("dbVerify {DATABASE}");
         self.supervising(operator.run(&line)).await?;
         for (host, number) in self.hosts.iter().zip(1..) {
-            if let Some(line) = host.said().lines().find(|line| line.contains("panicked at")) {
+            if let Some(line) = host.log_text().lines().find(|line| line.contains("panicked at")) {
                 anyhow::bail!("instance{number}: {line}");
             }
         }
@@ -293,8 +295,8 @@ impl Grid {
     }
 }
 
-async fn joined(operator: &Operator, instances: usize) -> anyhow::Result<()> {
-    patiently(async || {
+async fn await_joined(operator: &Operator, instances: usize) -> anyhow::Result<()> {
+    eventually(async || {
         let grid: GridDisplayReply = serde_json::from_str(&operator.run("--json gridDisplay").await?)?;
         ensure!(grid.instances.len() == instances, "{} of {instances} instances have joined", grid.instances.len());
         Ok(())

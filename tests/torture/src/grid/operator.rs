@@ -10,16 +10,16 @@ use tokio::process::Command;
 use super::DATABASE;
 
 /// How long a grid may take for anything once all is healed.
-const PATIENCE: Duration = Duration::from_secs(180);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Repeats `probe` until it succeeds; fails with its last error after [`PATIENCE`].
-pub async fn patiently<T>(mut probe: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+/// Repeats `probe` until it succeeds; fails with its last error after [`RECOVERY_TIMEOUT`].
+pub async fn eventually<T>(mut probe: impl AsyncFnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let start = Instant::now();
     loop {
         match probe().await {
-            Err(_) if start.elapsed() < PATIENCE => tokio::time::sleep(PAUSE).await,
-            result => return result.with_context(|| format!("still after {PATIENCE:?}")),
+            Err(_) if start.elapsed() < RECOVERY_TIMEOUT => tokio::time::sleep(PAUSE).await,
+            result => return result.with_context(|| format!("still after {RECOVERY_TIMEOUT:?}")),
         }
     }
 }
@@ -37,16 +37,17 @@ impl Operator {
     pub async fn run(&self, line: &str) -> anyhow::Result<String> {
         let mut command = Command::new(&self.program);
         command.args(["--at", &self.addresses]).args(line.split(' ')).process_group(0).kill_on_drop(true);
-        let output =
-            tokio::time::timeout(PATIENCE, command.output()).await.with_context(|| format!("{line} hangs"))??;
+        let output = tokio::time::timeout(RECOVERY_TIMEOUT, command.output())
+            .await
+            .with_context(|| format!("{line} hangs"))??;
         let [out, err] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
         ensure!(output.status.success(), "{line}: {out}{err}");
         Ok(out.into_owned())
     }
 
     /// Gives a command until it succeeds, or says that an earlier attempt has.
-    pub async fn insist(&self, line: &str) -> anyhow::Result<()> {
-        patiently(async || match self.run(line).await {
+    pub async fn run_with_retries(&self, line: &str) -> anyhow::Result<()> {
+        eventually(async || match self.run(line).await {
             Err(error) if !error.to_string().contains("already") => Err(error),
             _ => Ok(()),
         })
@@ -68,7 +69,7 @@ impl Operator {
     }
 
     /// The numbers of the instances that hold each replica set, each with whether it leads.
-    pub async fn holders(&self) -> anyhow::Result<Vec<Vec<(usize, bool)>>> {
+    pub async fn replica_set_members(&self) -> anyhow::Result<Vec<Vec<(usize, bool)>>> {
         let status = self.status().await?;
         let holders = |set| {
             let elements = status.elements.iter().filter(|element| element.replica_set == set);

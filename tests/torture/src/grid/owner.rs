@@ -10,7 +10,7 @@ use socket2::{Socket, Type};
 /// connections that lead to different places.
 pub(super) fn owner(ports: (u16, u16), pids: &HashMap<usize, u32>) -> Option<usize> {
     let listed = |table| inode_of(&std::fs::read_to_string(table).ok()?, ports);
-    let inode = ask_kernel(ports).or_else(|| ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().find_map(listed))?;
+    let inode = sock_diag_inode(ports).or_else(|| ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().find_map(listed))?;
     let wanted = format!("socket:[{inode}]");
     pids.iter().find_map(|(instance, pid)| {
         let open = std::fs::read_dir(format!("/proc/{pid}/fd")).ok()?;
@@ -23,7 +23,7 @@ pub(super) fn owner(ports: (u16, u16), pids: &HashMap<usize, u32>) -> Option<usi
 
 /// The inode of one socket by sock_diag(7), where the kernel has that. Listing all takes longer with each connection of the last minute, until
 /// instances give up waiting and dial ever more.
-fn ask_kernel((own, other): (u16, u16)) -> Option<String> {
+fn sock_diag_inode((own, other): (u16, u16)) -> Option<String> {
     const AF_NETLINK: i32 = 16;
     const NETLINK_SOCK_DIAG: i32 = 4;
     const SOCK_DIAG_BY_FAMILY: [u8; 2] = 20_u16.to_ne_bytes();

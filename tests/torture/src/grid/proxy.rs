@@ -145,16 +145,16 @@ fn count_sender(counts: &Counts, one: usize, other: usize) -> watch::Sender<usiz
 }
 
 /// A connection as long as it is counted.
-struct Counted(watch::Sender<usize>);
+struct ConnectionGuard(watch::Sender<usize>);
 
-impl Counted {
-    fn new(count: watch::Sender<usize>) -> Counted {
+impl ConnectionGuard {
+    fn new(count: watch::Sender<usize>) -> ConnectionGuard {
         count.send_modify(|count| *count += 1);
-        Counted(count)
+        ConnectionGuard(count)
     }
 }
 
-impl Drop for Counted {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.0.send_modify(|count| *count -= 1);
     }
@@ -176,7 +176,7 @@ async fn connection(
     let from = tokio::task::spawn_blocking(move || owner((peer.port(), dialled.port()), &candidates));
     let from = from.await.ok().flatten().unwrap_or(to);
     // Counted before the links are looked at, so that nobody who finds none can have missed one that is let through.
-    let _counted = Counted::new(count_sender(counts, from, to));
+    let _counted = ConnectionGuard::new(count_sender(counts, from, to));
     let there = link_sender(links, from, to).subscribe();
     let back = link_sender(links, to, from).subscribe();
     if *there.borrow() == Link::Refused || *back.borrow() == Link::Refused {

@@ -12,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
 use crate::grid::disk::Condition;
-use crate::grid::operator::patiently;
+use crate::grid::operator::eventually;
 use crate::grid::proxy::Link;
 use crate::grid::{DATABASE, Grid, Host, MANAGERS};
 
@@ -141,7 +141,7 @@ impl Fault {
     }
 
     /// Tells what it did.
-    pub(super) async fn strike(self, grid: &mut Grid, victim: usize, rng: &mut StdRng) -> anyhow::Result<String> {
+    pub(super) async fn inject(self, grid: &mut Grid, victim: usize, rng: &mut StdRng) -> anyhow::Result<String> {
         let all: Vec<usize> = (1..=grid.size() + 1).collect();
         let (cut, cut_is) =
             if rng.random_ratio(2, 3) { (Link::Silent, "silently") } else { (Link::Refused, "with refusals") };
@@ -162,7 +162,7 @@ impl Fault {
             Fault::Reload => {
                 return grid
                     .operator
-                    .insist(&format!("dbUnload {DATABASE} -force"))
+                    .run_with_retries(&format!("dbUnload {DATABASE} -force"))
                     .await
                     .map(|()| "the database is unloaded".to_owned());
             }
@@ -171,13 +171,13 @@ impl Fault {
                 return Ok(format!("the number of replica sets changes to {sets}"));
             }
             Fault::SwitchManager => {
-                let active = patiently(async || grid.operator.active_manager().await).await?;
+                let active = eventually(async || grid.operator.active_manager().await).await?;
                 let standby = (active + rng.random_range(0..MANAGERS - 1)) % MANAGERS + 1;
-                grid.operator.insist(&format!("mgmtActiveSwitch localhost.instance{standby}")).await?;
+                grid.operator.run_with_retries(&format!("mgmtActiveSwitch localhost.instance{standby}")).await?;
                 return Ok(format!("management moves from instance{active} to instance{standby}"));
             }
             Fault::KillManager => {
-                let active = patiently(async || grid.operator.active_manager().await).await?;
+                let active = eventually(async || grid.operator.active_manager().await).await?;
                 return grid.kill(&[active]).await.map(|()| format!("instance{active}, the active manager, is killed"));
             }
             Fault::Damage => {
@@ -193,10 +193,10 @@ impl Fault {
                 tokio::time::sleep(Host::CLOCK_LAG).await;
                 format!("has its clock at {jump:+} s")
             }
-            Fault::SlowDisk => spoil(grid, victim, Condition::Slow, "has a slow disk")?,
-            Fault::FullDisk => spoil(grid, victim, Condition::Full, "has a full disk")?,
-            Fault::WriteError => spoil(grid, victim, Condition::WritesFail, "cannot write")?,
-            Fault::SyncError => spoil(grid, victim, Condition::SyncsFail, "cannot sync")?,
+            Fault::SlowDisk => inject_disk_fault(grid, victim, Condition::Slow, "has a slow disk")?,
+            Fault::FullDisk => inject_disk_fault(grid, victim, Condition::Full, "has a full disk")?,
+            Fault::WriteError => inject_disk_fault(grid, victim, Condition::WritesFail, "cannot write")?,
+            Fault::SyncError => inject_disk_fault(grid, victim, Condition::SyncsFail, "cannot sync")?,
             Fault::Slow => {
                 let most = Duration::from_millis(rng.random_range(5..=150));
                 for from in all {
@@ -236,10 +236,10 @@ impl Fault {
             Fault::Freeze => grid.host(victim).signal("STOP").await.map(|()| "is frozen".to_owned())?,
             Fault::Kill => grid.kill(&[victim]).await.map(|()| "is killed".to_owned())?,
             Fault::KillSet => {
-                let sets = patiently(async || grid.operator.holders().await).await?;
-                let doomed: Vec<usize> =
+                let sets = eventually(async || grid.operator.replica_set_members().await).await?;
+                let victims: Vec<usize> =
                     sets.choose(rng).context("there is no replica set")?.iter().map(|(number, _)| *number).collect();
-                return grid.kill(&doomed).await.map(|()| format!("the instances {doomed:?} are killed"));
+                return grid.kill(&victims).await.map(|()| format!("the instances {victims:?} are killed"));
             }
             Fault::KillAll => return grid.kill(&all).await.map(|()| "all are killed".to_owned()),
             Fault::PowerCut => {
@@ -253,7 +253,7 @@ impl Fault {
     }
 
     /// What is left to do after [`Grid::heal`].
-    pub(super) async fn mend(self, grid: &mut Grid, victim: usize) -> anyhow::Result<()> {
+    pub(super) async fn repair(self, grid: &mut Grid, victim: usize) -> anyhow::Result<()> {
         match self {
             Fault::Add => {
                 grid.balance().await?;
@@ -269,8 +269,8 @@ impl Fault {
             }
             Fault::Reload => {
                 let operator = grid.operator.clone();
-                grid.supervising(operator.insist(&format!("dbLoad {DATABASE} -wait"))).await?;
-                operator.insist(&format!("dbOpen {DATABASE}")).await
+                grid.supervising(operator.run_with_retries(&format!("dbLoad {DATABASE} -wait"))).await?;
+                operator.run_with_retries(&format!("dbOpen {DATABASE}")).await
             }
             // As Linux drops the pages that it failed to write.
             Fault::SyncError => {
@@ -286,19 +286,24 @@ impl Fault {
     }
 }
 
-fn spoil(grid: &mut Grid, victim: usize, condition: Condition, told: &str) -> anyhow::Result<String> {
+fn inject_disk_fault(
+    grid: &mut Grid,
+    victim: usize,
+    condition: Condition,
+    description: &str,
+) -> anyhow::Result<String> {
     let host = grid.host(victim);
     host.may_end |= condition != Condition::Slow;
     host.disk().set(condition)?;
-    Ok(told.to_owned())
+    Ok(description.to_owned())
 }
 
 async fn drain(grid: &mut Grid, victim: usize) -> anyhow::Result<()> {
     let host = grid.host(victim);
     host.may_end = true;
     host.signal("TERM").await?;
-    patiently(async || {
-        ensure!(!host.runs(), "instance{victim} does not stop");
+    eventually(async || {
+        ensure!(!host.is_running(), "instance{victim} does not stop");
         Ok(())
     })
     .await

@@ -19,14 +19,14 @@ use crate::grid::Grid;
 use crate::history::{Clock, Episode};
 
 /// How long a command of the user's may take.
-const COMMAND_PATIENCE: Duration = Duration::from_secs(120);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A kind of episode, for a target of type `T`.
-pub(crate) trait Blow<T> {
+pub(crate) trait FaultInjector<T> {
     fn name(&self) -> String;
 
     /// Breaks something, and returns after `hold`, having told what. `victim` is any number, by which to choose one.
-    async fn strike(
+    async fn inject(
         &self,
         target: &mut T,
         victim: u16,
@@ -45,35 +45,36 @@ pub(crate) struct Nemesis {
     pub(crate) length: Duration,
     pub(crate) clock: Clock,
     /// Once it is cancelled none begins.
-    pub(crate) enough: CancellationToken,
+    pub(crate) stop: CancellationToken,
     /// Once it is cancelled the one under way is healed.
     pub(crate) interrupted: CancellationToken,
 }
 
 impl Nemesis {
-    /// Strikes with all `blows` in turn, in ever new orders. Fails, and stops, at the first that cannot be struck or healed.
-    pub(crate) async fn rage<T>(
+    /// Strikes with all `injectors` in turn, in ever new orders. Fails, and stops, at the first that cannot be struck or healed.
+    pub(crate) async fn run<T>(
         &self,
         target: &mut T,
-        blows: &[impl Blow<T>],
+        injectors: &[impl FaultInjector<T>],
         episodes: &mut Vec<Episode>,
     ) -> anyhow::Result<()> {
         let (mut rng, mut round) = (StdRng::seed_from_u64(self.seed), Vec::new());
-        while self.enough.run_until_cancelled(tokio::time::sleep(self.length / 2)).await.is_some() {
+        while self.stop.run_until_cancelled(tokio::time::sleep(self.length / 2)).await.is_some() {
             if round.is_empty() {
-                round.extend(blows);
+                round.extend(injectors);
                 round.shuffle(&mut rng);
             }
-            let Some(blow) = round.pop() else { continue };
-            let (name, victim, length) = (blow.name(), rng.random(), self.length.mul_f64(rng.random_range(0.25..1.75)));
+            let Some(injector) = round.pop() else { continue };
+            let (name, victim, length) =
+                (injector.name(), rng.random(), self.length.mul_f64(rng.random_range(0.25..1.75)));
             let begin = self.clock.now();
             let hold = async {
                 self.interrupted.run_until_cancelled(tokio::time::sleep(length)).await;
             };
-            let struck = blow.strike(target, victim, hold, &mut StdRng::from_rng(&mut rng)).await;
+            let struck = injector.inject(target, victim, hold, &mut StdRng::from_rng(&mut rng)).await;
             let (end, detail) = (self.clock.now(), struck.as_ref().cloned().unwrap_or_default());
-            crate::run::tell(format_args!("{:7.1} s  {name}: {detail}", crate::history::seconds(begin)));
-            let healed = blow.heal(target, victim).await;
+            crate::run::print_progress(format_args!("{:7.1} s  {name}: {detail}", crate::history::seconds(begin)));
+            let healed = injector.heal(target, victim).await;
             episodes.push(Episode {
                 name: name.clone(),
                 detail,
@@ -88,45 +89,45 @@ impl Nemesis {
     }
 }
 
-impl Blow<Grid> for Faults {
+impl FaultInjector<Grid> for Faults {
     fn name(&self) -> String {
         self.to_string()
     }
 
-    async fn strike(
+    async fn inject(
         &self,
         grid: &mut Grid,
         victim: u16,
         hold: impl Future<Output = ()>,
         rng: &mut StdRng,
     ) -> anyhow::Result<String> {
-        let (victim, mut told) = (usize::from(victim) % grid.size() + 1, Vec::new());
+        let (victim, mut descriptions) = (usize::from(victim) % grid.size() + 1, Vec::new());
         for fault in self.iter() {
-            told.push(fault.strike(grid, victim, &mut StdRng::from_rng(rng)).await?);
+            descriptions.push(fault.inject(grid, victim, &mut StdRng::from_rng(rng)).await?);
         }
         tokio::select! {
             () = hold => {}
             () = fault::flap(grid, victim, rng), if self.has(Fault::Flap) => {}
         }
-        Ok(told.join("; "))
+        Ok(descriptions.join("; "))
     }
 
     async fn heal(&self, grid: &mut Grid, victim: u16) -> anyhow::Result<()> {
         grid.heal().await?;
         for fault in self.iter().rev() {
-            fault.mend(grid, usize::from(victim) % grid.size() + 1).await?;
+            fault.repair(grid, usize::from(victim) % grid.size() + 1).await?;
         }
         grid.settle().await
     }
 }
 
 /// A fault of the user's own: its name, and the lines for `sh` that strike and heal.
-impl Blow<()> for [String; 3] {
+impl FaultInjector<()> for [String; 3] {
     fn name(&self) -> String {
         self[0].clone()
     }
 
-    async fn strike(
+    async fn inject(
         &self,
         (): &mut (),
         victim: u16,
@@ -152,9 +153,9 @@ async fn shell(line: &str, victim: u16) -> anyhow::Result<()> {
         .stdin(std::process::Stdio::null())
         .process_group(0)
         .kill_on_drop(true);
-    let status = tokio::time::timeout(COMMAND_PATIENCE, command.status())
+    let status = tokio::time::timeout(COMMAND_TIMEOUT, command.status())
         .await
-        .with_context(|| format!("its command took over {COMMAND_PATIENCE:?}"))??;
+        .with_context(|| format!("its command took over {COMMAND_TIMEOUT:?}"))??;
     ensure!(status.success(), "its command ended with {status}");
     Ok(())
 }

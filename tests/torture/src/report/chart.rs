@@ -148,7 +148,7 @@ type Bucket<'a> = (Range<u64>, &'a [Operation<usize>]);
 
 /// Faults, leaders, operations, rate and latency.
 pub(super) fn timeline(f: &mut Formatter<'_>, verdict: &Verdict) -> fmt::Result {
-    let mut chart = Chart::new(0, verdict.chronicle.end);
+    let mut chart = Chart::new(0, verdict.metadata.end);
     let (length, before) =
         (chart.time.end / BUCKETS, |time| verdict.operations.partition_point(|done| done.end < time));
     let bucket = |from| (from..from + length, &verdict.operations[before(from)..before(from + length)]);
@@ -177,29 +177,29 @@ pub(super) fn timeline(f: &mut Formatter<'_>, verdict: &Verdict) -> fmt::Result 
         f,
         "<small>A gateway's lane is empty where no operation ended, a set's where no leader was known.</small></p>"
     )?;
-    chart.show(f, "Timeline", verdict.chronicle.episodes.iter().map(|episode| episode.begin..episode.end))
+    chart.show(f, "Timeline", verdict.metadata.episodes.iter().map(|episode| episode.begin..episode.end))
 }
 
 fn events(chart: &mut Chart, verdict: &Verdict) -> fmt::Result {
-    let chronicle = &verdict.chronicle;
+    let metadata = &verdict.metadata;
     chart.lane("anomalies")?;
-    for judged in &verdict.workloads {
-        for anomaly in &judged.anomalies.0 {
-            let time = anomaly.operations.iter().map(|at| judged.shown[at].operation.end).max().unwrap_or(0);
-            chart.bar("class=anomaly", &(time..time), "", &format!("{} in {}", anomaly.name, judged.name))?;
+    for workload_result in &verdict.workloads {
+        for anomaly in &workload_result.anomalies.0 {
+            let time = anomaly.operations.iter().map(|at| workload_result.shown[at].operation.end).max().unwrap_or(0);
+            chart.bar("class=anomaly", &(time..time), "", &format!("{} in {}", anomaly.name, workload_result.name))?;
         }
     }
     chart.lane("faults")?;
-    for episode in &chronicle.episodes {
-        let until_whole = episode.begin..episode.recovered.unwrap_or(chronicle.end);
+    for episode in &metadata.episodes {
+        let until_whole = episode.begin..episode.recovered.unwrap_or(metadata.end);
         chart.bar("class=fault", &until_whole, &episode.name, &format!("{}: {}", episode.name, episode.detail))?;
     }
-    for set in 0..chronicle.leaders.iter().map(|(_, leaders)| leaders.len()).max().unwrap_or(0) {
+    for set in 0..metadata.leaders.iter().map(|(_, leaders)| leaders.len()).max().unwrap_or(0) {
         chart.lane(&format!("set {} led by", set + 1))?;
         let mut terms: Vec<_> =
-            chronicle.leaders.iter().map(|(time, leaders)| (*time, leaders.get(set).copied().flatten())).collect();
+            metadata.leaders.iter().map(|(time, leaders)| (*time, leaders.get(set).copied().flatten())).collect();
         terms.dedup_by_key(|(_, leader)| *leader);
-        terms.push((chronicle.end, None));
+        terms.push((metadata.end, None));
         for pair in terms.windows(2) {
             if let [(from, Some(leader)), (until, _)] = *pair {
                 chart.bar(

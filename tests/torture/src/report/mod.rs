@@ -6,7 +6,7 @@ use std::fmt::{self, Display, Formatter};
 
 use crate::check::Anomaly;
 use crate::history::seconds;
-use crate::verdict::{Judged, Verdict, summary};
+use crate::verdict::{Verdict, WorkloadResult, summary};
 
 /// The names of outcomes, for people and for the style sheet.
 const OUTCOMES: [&str; 3] = ["ok", "refused", "unknown"];
@@ -28,7 +28,7 @@ pub struct Report<'a>(pub &'a Verdict);
 impl Display for Report<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Report(verdict) = self;
-        let (headline, mood) = (verdict.headline(), if verdict.is_good() { "good" } else { "bad" });
+        let (headline, class) = (verdict.headline(), if verdict.is_good() { "good" } else { "bad" });
         writeln!(
             f,
             "<!doctype html><html lang=en><meta charset=utf-8><meta name=viewport content='width=device-width'>"
@@ -41,22 +41,24 @@ impl Display for Report<'_> {
         )?;
         writeln!(
             f,
-            "<header class={mood}><h1>{}</h1><p>{}, judged by {}.",
+            "<header class={class}><h1>{}</h1><p>{}, judged by {}.",
             Text(&headline),
-            verdict.extent(),
-            verdict.chronicle.model
+            verdict.run_size(),
+            verdict.metadata.model
         )?;
         verdict.caveat().map_or(Ok(()), |caveat| writeln!(f, "<p>{}", Text(&caveat)))?;
-        writeln!(f, "<p><code>{}</code></header>", Text(&verdict.chronicle.command))?;
-        for trouble in &verdict.chronicle.troubles {
-            writeln!(f, "<article><pre class=bad>{}</pre></article>", Text(trouble))?;
+        writeln!(f, "<p><code>{}</code></header>", Text(&verdict.metadata.command))?;
+        for problem in &verdict.metadata.problems {
+            writeln!(f, "<article><pre class=bad>{}</pre></article>", Text(problem))?;
         }
         workloads(f, verdict)?;
         writeln!(f, "<h2>Timeline</h2>")?;
         chart::timeline(f, verdict)?;
-        for judged in verdict.workloads.iter().filter(|judged| !judged.anomalies.0.is_empty()) {
-            writeln!(f, "<h2>Anomalies in {}</h2>", judged.name)?;
-            judged.anomalies.0.iter().try_for_each(|found| anomaly(f, judged, found))?;
+        for workload_result in
+            verdict.workloads.iter().filter(|workload_result| !workload_result.anomalies.0.is_empty())
+        {
+            writeln!(f, "<h2>Anomalies in {}</h2>", workload_result.name)?;
+            workload_result.anomalies.0.iter().try_for_each(|found| anomaly(f, workload_result, found))?;
         }
         faults(f, verdict)?;
         let errors = verdict.errors.iter().map(|(state, (count, text))| {
@@ -88,7 +90,7 @@ fn table<const N: usize>(
 }
 
 fn workloads(f: &mut Formatter<'_>, verdict: &Verdict) -> fmt::Result {
-    let rows = verdict.workloads.iter().map(|Judged { name, counts, anomalies, .. }| {
+    let rows = verdict.workloads.iter().map(|WorkloadResult { name, counts, anomalies, .. }| {
         let links: Vec<String> =
             anomalies.0.iter().map(|found| format!("<a href='#{name}-{0}'>{0}</a>", Text(&found.name))).collect();
         let [ok, refused, unknown] = counts.map(|count| count.to_string());
@@ -99,15 +101,15 @@ fn workloads(f: &mut Formatter<'_>, verdict: &Verdict) -> fmt::Result {
 
 fn faults(f: &mut Formatter<'_>, verdict: &Verdict) -> fmt::Result {
     let time = |time: u64| format!("{:.1} s", seconds(time));
-    let rows = verdict.episodes().map(|(episode, felt)| {
+    let rows = verdict.episodes().map(|(episode, impact)| {
         [
             time(episode.begin),
             format!("{} <small>{}</small>", Text(&episode.name), Text(&episode.detail)),
             time(episode.end.saturating_sub(episode.begin)),
             episode.recovered.map_or("never".to_owned(), |at| time(at.saturating_sub(episode.end))),
-            time(felt.by_all),
-            time(felt.by_one),
-            felt.unknown.to_string(),
+            time(impact.longest_full_outage),
+            time(impact.longest_gateway_outage),
+            impact.unknown.to_string(),
         ]
     });
     let heads = [
@@ -122,15 +124,15 @@ fn faults(f: &mut Formatter<'_>, verdict: &Verdict) -> fmt::Result {
     table(f, "How long each fault was felt", heads, rows)
 }
 
-fn anomaly(f: &mut Formatter<'_>, judged: &Judged, anomaly: &Anomaly) -> fmt::Result {
+fn anomaly(f: &mut Formatter<'_>, workload_result: &WorkloadResult, anomaly: &Anomaly) -> fmt::Result {
     writeln!(
         f,
         "<article id='{0}-{1}'><h3 class=bad>{1}</h3><p>{2}</p>",
-        judged.name,
+        workload_result.name,
         Text(&anomaly.name),
         Text(&anomaly.text)
     )?;
-    let records: Vec<_> = anomaly.operations.iter().map(|at| &judged.shown[at]).collect();
+    let records: Vec<_> = anomaly.operations.iter().map(|at| &workload_result.shown[at]).collect();
     chart::overlap(f, &records)?;
     for (step, (record, at)) in records.iter().zip(&anomaly.operations).enumerate() {
         let (client, gateway, outcome) = (record.client, record.gateway, OUTCOMES[record.operation.outcome as usize]);
@@ -139,7 +141,7 @@ fn anomaly(f: &mut Formatter<'_>, judged: &Judged, anomaly: &Anomaly) -> fmt::Re
             f,
             "<details><summary>{outcome}; client {client} at gateway {gateway}; line {} of {}.jsonl</summary>",
             at + 1,
-            judged.name
+            workload_result.name
         )?;
         let error = record.error.as_ref().map(|error| format!("\n-- {error}")).unwrap_or_default();
         writeln!(f, "<pre>{};{}</pre></details>", Text(&record.statements.join(";\n")), Text(&error))?;

@@ -111,7 +111,7 @@ impl Workload for Audit {
         matches!(action, Action::Transfer(Transfer { moved: Some(true), .. }))
     }
 
-    fn last(&self) -> Vec<Action> {
+    fn final_reads(&self) -> Vec<Action> {
         let read = |from| Action::ReadLog { from, below: from + 1000, seen: Vec::new() };
         (0..=self.transfers).step_by(1000).map(read).chain([Action::Reconcile(Vec::new())]).collect()
     }
@@ -123,15 +123,15 @@ impl Workload for Audit {
                 if client.rng.random() {
                     client.begin(false).await?;
                     client.number(format!("SELECT v FROM {table} WHERE k = {from}")).await?;
-                    client.dawdle().await;
+                    client.maybe_pause().await;
                 }
                 let result = client.call(format!("SELECT {table}_transfer({id}, {from}, {to}, {amount})")).await;
                 *moved = Some(match result {
                     Ok(rows) if rows == [[0]] => false,
                     Ok(rows) if rows == [[1]] => true,
-                    Ok(rows) => return Err(Failure::absurd(format!("the function returned {rows:?}"))),
+                    Ok(rows) => return Err(Failure::impossible_result(format!("the function returned {rows:?}"))),
                     Err(failure) if failure.state == Some(SqlState::CHECK_VIOLATION) => {
-                        return Err(Failure::absurd(format!("the function did not catch: {failure}")));
+                        return Err(Failure::impossible_result(format!("the function did not catch: {failure}")));
                     }
                     Err(failure) => return Err(failure),
                 });
@@ -173,18 +173,18 @@ impl Workload for Audit {
                     }
                     for (id, rows) in &logged {
                         let Some(&(call, transfer)) = transfers.get(id) else {
-                            found.note("garbage", format!("The log has transfer {id}, which no client sent."), [at]);
+                            found.record("garbage", format!("The log has transfer {id}, which no client sent."), [at]);
                             continue;
                         };
                         witnesses.entry(*id).or_insert(at);
                         if let Some((name, problem)) = log_anomaly(transfer, history[call].outcome, rows) {
-                            found.note(name, format!("Transfer {id} {problem}: {rows:?}."), [call, at]);
+                            found.record(name, format!("Transfer {id} {problem}: {rows:?}."), [call, at]);
                         }
                     }
                     for (id, &witness) in witnesses.range(*from..*below.max(from)) {
                         if history[witness].end < history[at].begin && !logged.contains_key(id) {
                             let text = format!("Transfer {id} took effect, and a later read found no log row.");
-                            found.note("lost", text, [witness, at]);
+                            found.record("lost", text, [witness, at]);
                         }
                     }
                 }
@@ -194,7 +194,8 @@ impl Workload for Audit {
 }
 
 fn triples(rows: Vec<Vec<i64>>) -> Result<Vec<[i64; 3]>, Failure> {
-    let triple = |row: Vec<i64>| row.try_into().map_err(|row| Failure::absurd(format!("the row {row:?} has a NULL")));
+    let triple =
+        |row: Vec<i64>| row.try_into().map_err(|row| Failure::impossible_result(format!("the row {row:?} has a NULL")));
     rows.into_iter().map(triple).collect()
 }
 
@@ -220,15 +221,15 @@ fn log_anomaly(transfer: Transfer, outcome: Outcome, rows: &[(i64, i64)]) -> Opt
 fn check_balances(accounts: &[[i64; 3]], at: usize, found: &mut Anomalies) {
     let total: i128 = accounts.iter().map(|&[_, balance, _]| i128::from(balance)).sum();
     if total != i128::from(ACCOUNTS * OPENING_BALANCE) {
-        found.note("wrong-total", format!("The accounts held {total}, not {}.", ACCOUNTS * OPENING_BALANCE), [at]);
+        found.record("wrong-total", format!("The accounts held {total}, not {}.", ACCOUNTS * OPENING_BALANCE), [at]);
     }
     for &[account, balance, logged] in accounts {
         if balance < 0 {
-            found.note("overdraft", format!("Account {account} held {balance}."), [at]);
+            found.record("overdraft", format!("Account {account} held {balance}."), [at]);
         }
         if OPENING_BALANCE.checked_add(logged) != Some(balance) {
             let text = format!("Account {account} went from {OPENING_BALANCE} to {balance}; its log sums to {logged}.");
-            found.note("unexplained-balance", text, [at]);
+            found.record("unexplained-balance", text, [at]);
         }
     }
 }
@@ -244,7 +245,7 @@ mod tests {
     const PAIR: &[[i64; 3]] = &[DEBIT, CREDIT];
 
     /// The anomalies of one transfer that is followed by two reads of the log.
-    fn judge(outcome: Outcome, moved: Option<bool>, first: &[[i64; 3]], second: &[[i64; 3]]) -> String {
+    fn find_anomalies(outcome: Outcome, moved: Option<bool>, first: &[[i64; 3]], second: &[[i64; 3]]) -> String {
         let transfer = Action::Transfer(Transfer { id: 1, from: 3, to: 4, amount: 5, moved });
         let read = |seen: &[[i64; 3]]| (Action::ReadLog { from: 0, below: 9, seen: seen.into() }, Ok);
         anomalies::<Audit>(&[(transfer, outcome), read(first), read(second)])
@@ -252,30 +253,30 @@ mod tests {
 
     #[test]
     fn correct_logs_are_accepted() {
-        assert_eq!(judge(Ok, Some(true), PAIR, &[CREDIT, DEBIT]), "");
-        assert_eq!(judge(Ok, Some(false), &[], &[]), "");
-        assert_eq!(judge(Refused, Some(true), &[], &[]), "");
-        assert_eq!(judge(Unknown, None, &[], &[]), "");
-        assert_eq!(judge(Unknown, None, &[], PAIR), "");
+        assert_eq!(find_anomalies(Ok, Some(true), PAIR, &[CREDIT, DEBIT]), "");
+        assert_eq!(find_anomalies(Ok, Some(false), &[], &[]), "");
+        assert_eq!(find_anomalies(Refused, Some(true), &[], &[]), "");
+        assert_eq!(find_anomalies(Unknown, None, &[], &[]), "");
+        assert_eq!(find_anomalies(Unknown, None, &[], PAIR), "");
     }
 
     #[test]
     fn lost_duplicate_and_partial_effects_are_found() {
-        assert_eq!(judge(Ok, Some(true), &[], PAIR), "lost");
-        assert_eq!(judge(Unknown, None, PAIR, &[]), "lost");
-        assert_eq!(judge(Ok, Some(true), PAIR, &[DEBIT, CREDIT, DEBIT, CREDIT]), "duplicate");
-        assert_eq!(judge(Unknown, None, &[], &[DEBIT, DEBIT]), "duplicate");
-        assert_eq!(judge(Ok, Some(true), &[DEBIT], PAIR), "partial");
-        assert_eq!(judge(Unknown, None, &[], &[CREDIT]), "partial");
+        assert_eq!(find_anomalies(Ok, Some(true), &[], PAIR), "lost");
+        assert_eq!(find_anomalies(Unknown, None, PAIR, &[]), "lost");
+        assert_eq!(find_anomalies(Ok, Some(true), PAIR, &[DEBIT, CREDIT, DEBIT, CREDIT]), "duplicate");
+        assert_eq!(find_anomalies(Unknown, None, &[], &[DEBIT, DEBIT]), "duplicate");
+        assert_eq!(find_anomalies(Ok, Some(true), &[DEBIT], PAIR), "partial");
+        assert_eq!(find_anomalies(Unknown, None, &[], &[CREDIT]), "partial");
     }
 
     #[test]
     fn log_rows_without_a_transfer_are_found() {
-        assert_eq!(judge(Refused, Some(true), &[], PAIR), "G1a");
-        assert_eq!(judge(Ok, Some(false), &[], &[CREDIT]), "not-rolled-back");
-        assert_eq!(judge(Unknown, Some(false), &[], PAIR), "not-rolled-back");
-        assert_eq!(judge(Ok, Some(true), PAIR, &[DEBIT, [1, 4, 6]]), "garbage");
-        assert_eq!(judge(Ok, Some(true), PAIR, &[DEBIT, CREDIT, [2, 4, 5]]), "garbage");
+        assert_eq!(find_anomalies(Refused, Some(true), &[], PAIR), "G1a");
+        assert_eq!(find_anomalies(Ok, Some(false), &[], &[CREDIT]), "not-rolled-back");
+        assert_eq!(find_anomalies(Unknown, Some(false), &[], PAIR), "not-rolled-back");
+        assert_eq!(find_anomalies(Ok, Some(true), PAIR, &[DEBIT, [1, 4, 6]]), "garbage");
+        assert_eq!(find_anomalies(Ok, Some(true), PAIR, &[DEBIT, CREDIT, [2, 4, 5]]), "garbage");
     }
 
     #[test]

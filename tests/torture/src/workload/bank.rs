@@ -53,7 +53,7 @@ impl Workload for Bank {
         matches!(action, Action::Transfer { .. })
     }
 
-    fn last(&self) -> Vec<Action> {
+    fn final_reads(&self) -> Vec<Action> {
         vec![Action::Read(Vec::new())]
     }
 
@@ -83,14 +83,14 @@ impl Workload for Bank {
                     table.read(&[from, to], client).await?
                 };
                 let [payer, payee] = balances.concat()[..] else {
-                    return Err(Failure::absurd("an account is missing".to_owned()));
+                    return Err(Failure::impossible_result("an account is missing".to_owned()));
                 };
                 if payer < amount {
                     return Err(Failure::declined("the account has too little"));
                 }
                 // Not with locks, for which all others would wait.
                 if !is_read_committed {
-                    client.dawdle().await;
+                    client.maybe_pause().await;
                 }
                 for (account, balance) in [(from, payer - amount), (to, payee + amount)] {
                     client.execute(format!("UPDATE {table} SET v = {balance} WHERE k = {account}")).await?;
@@ -104,7 +104,7 @@ impl Workload for Bank {
                 let at_once = if is_read_committed { ACCOUNTS as usize } else { client.rng.random_range(4..=10) };
                 for some in Vec::from_iter(0..ACCOUNTS).chunks(at_once) {
                     seen.extend(table.read(some, client).await?.concat());
-                    client.dawdle().await;
+                    client.maybe_pause().await;
                 }
             }
         }
@@ -116,10 +116,10 @@ impl Workload for Bank {
             let Action::Read(balances) = action else { continue };
             let total: i128 = balances.iter().copied().map(i128::from).sum();
             if total != TOTAL.into() {
-                found.note("wrong-total", format!("The accounts held {total} together, not {TOTAL}."), [at]);
+                found.record("wrong-total", format!("The accounts held {total} together, not {TOTAL}."), [at]);
             }
             if balances.iter().any(|balance| *balance < 0) {
-                found.note("overdraft", "An account held less than nothing.", [at]);
+                found.record("overdraft", "An account held less than nothing.", [at]);
             }
         }
     }

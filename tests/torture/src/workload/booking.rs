@@ -59,7 +59,7 @@ impl Workload for Booking {
         matches!(action, Action::Book(_))
     }
 
-    fn last(&self) -> Vec<Action> {
+    fn final_reads(&self) -> Vec<Action> {
         vec![Action::Read(None, Vec::new())]
     }
 
@@ -81,7 +81,7 @@ impl Workload for Booking {
         client.execute(sql).await?;
         // The other writers of the room wait meanwhile. Frequent pauses would queue up, and keep DDL out for long.
         if client.rng.random_ratio(1, 4) {
-            client.dawdle().await;
+            client.maybe_pause().await;
         }
         Ok(())
     }
@@ -101,7 +101,7 @@ impl Workload for Booking {
             rows.sort_unstable();
             for ([room, _, end, first], [next_room, from, _, second]) in rows.iter().zip(rows.iter().skip(1)) {
                 if room == next_room && from < end {
-                    found.note(
+                    found.record(
                         "double-booking",
                         format!("Bookings {first} and {second} of room {room} overlap."),
                         [read],
@@ -109,14 +109,14 @@ impl Workload for Booking {
                 }
             }
             if let Some([.., id]) = rows.iter().find(|row| !possible.contains(*row)) {
-                found.note("G1a", format!("Booking {id} is there, though it cannot have succeeded."), [read]);
+                found.record("G1a", format!("Booking {id} is there, though it cannot have succeeded."), [read]);
             }
             for (at, booked) in acknowledged(history).take_while(|_| room.is_none()) {
                 if let Action::Book(row @ [.., id]) = booked
                     && !cancelled.contains(id)
                     && rows.binary_search(row).is_err()
                 {
-                    found.note("lost", format!("Booking {id} is not there in the end."), [at, read]);
+                    found.record("lost", format!("Booking {id} is not there in the end."), [at, read]);
                 }
             }
         }

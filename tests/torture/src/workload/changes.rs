@@ -71,7 +71,7 @@ impl Workload for Changes {
         matches!(action, Action::Transfer { .. })
     }
 
-    fn last(&self) -> Vec<Action> {
+    fn final_reads(&self) -> Vec<Action> {
         vec![Action::Consume(Vec::new()), Action::Read(Vec::new()), Action::DropSlot]
     }
 
@@ -123,7 +123,7 @@ impl Workload for Changes {
             for (position, changes) in transactions.iter().filter_map(|row| row.split_first()) {
                 let (first, earlier) = *stream.entry(*position).or_insert((at, changes));
                 if earlier != changes {
-                    found.note(
+                    found.record(
                         "unstable-position",
                         format!("Two transactions had the position {position}."),
                         [first, at],
@@ -137,25 +137,27 @@ impl Workload for Changes {
                 match balances.get_mut(key as usize) {
                     Some(balance) => *balance = value,
                     None if ids.insert(key) => {}
-                    None => found.note("duplicate", format!("Transfer {key} was streamed twice."), [at]),
+                    None => found.record("duplicate", format!("Transfer {key} was streamed twice."), [at]),
                 }
             }
             if balances.iter().sum::<i64>() != 0 {
-                found.note("wrong-total", "After a streamed transaction the balances did not add up.", [at]);
+                found.record("wrong-total", "After a streamed transaction the balances did not add up.", [at]);
             }
         }
         let last = acknowledged(history)
             .find_map(|(at, it)| if let Action::Read(seen) = it { Some((at, seen)) } else { None });
         if let Some((at, _)) = last.filter(|(_, seen)| **seen != balances) {
-            found.note("diverged", format!("The stream led to the balances {balances:?}."), [at]);
+            found.record("diverged", format!("The stream led to the balances {balances:?}."), [at]);
         }
         for (at, operation) in history.iter().enumerate() {
             let Action::Transfer { id, .. } = operation.what else { continue };
             match (operation.outcome, ids.contains(&id)) {
                 (Outcome::Ok, false) if last.is_some() => {
-                    found.note("lost", format!("Transfer {id} was not streamed."), [at])
+                    found.record("lost", format!("Transfer {id} was not streamed."), [at])
                 }
-                (Outcome::Refused, true) => found.note("G1a", format!("The refused transfer {id} was streamed."), [at]),
+                (Outcome::Refused, true) => {
+                    found.record("G1a", format!("The refused transfer {id} was streamed."), [at])
+                }
                 _ => {}
             }
         }

@@ -75,7 +75,7 @@ impl Workload for ForeignKey {
         matches!(action, Action::AddChild { .. })
     }
 
-    fn last(&self) -> Vec<Action> {
+    fn final_reads(&self) -> Vec<Action> {
         vec![Action::Audit { from: 0, rows: Vec::new() }]
     }
 
@@ -127,7 +127,7 @@ impl Workload for ForeignKey {
             for (child, parents) in &there {
                 if let Some(gone) = parents.iter().find(|parent| **parent >= from && !there.contains_key(parent)) {
                     let involved = [added.get(child).map(|(_, at)| *at), removers.get(gone).copied(), Some(audit)];
-                    found.note(
+                    found.record(
                         "orphan",
                         format!("Child {child} names parent {gone}, which is not there."),
                         involved.into_iter().flatten(),
@@ -139,7 +139,7 @@ impl Workload for ForeignKey {
                     && !removers.contains_key(family)
                     && !there.contains_key(id)
                 {
-                    found.note(
+                    found.record(
                         "lost",
                         format!("Row {id} is gone, though nobody removed it or its parent."),
                         [*adder, audit],

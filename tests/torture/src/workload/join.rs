@@ -16,9 +16,9 @@ use crate::client::{Client, Failure};
 use crate::history::{Operation, Outcome, acknowledged};
 
 /// The children that are created with a family and never leave it. Their ids follow the family's.
-const FOUNDERS: i64 = 3;
+const INITIAL_CHILDREN: i64 = 3;
 /// Each operation has this many ids to itself.
-const IDS: i64 = FOUNDERS + 1;
+const IDS: i64 = INITIAL_CHILDREN + 1;
 /// The distance between the ids of two families.
 const ROUND: i64 = 24 * IDS;
 
@@ -104,7 +104,7 @@ impl Workload for Join {
         !matches!(action, Action::Read { .. })
     }
 
-    fn last(&self) -> Vec<Action> {
+    fn final_reads(&self) -> Vec<Action> {
         let read = |family| Action::Read { family, joined: true, rows: Vec::new() };
         (0..self.next_id).step_by(ROUND as usize).map(read).collect()
     }
@@ -116,11 +116,12 @@ impl Workload for Join {
         let version = |family: i64| format!("(SELECT version FROM {table} WHERE id = {family})");
         let statements = match *action {
             Action::Create(family) => {
-                let founders = (1..=FOUNDERS).map(|number| format!("({}, {family}, 0, 0)", family + number));
-                let founders = founders.collect::<Vec<_>>().join(", ");
+                let initial_children =
+                    (1..=INITIAL_CHILDREN).map(|number| format!("({}, {family}, 0, 0)", family + number));
+                let initial_children = initial_children.collect::<Vec<_>>().join(", ");
                 let statements = vec![
-                    format!("INSERT INTO {table} VALUES ({family}, 0, {FOUNDERS})"),
-                    format!("INSERT INTO {table}_child VALUES {founders}"),
+                    format!("INSERT INTO {table} VALUES ({family}, 0, {INITIAL_CHILDREN})"),
+                    format!("INSERT INTO {table}_child VALUES {initial_children}"),
                 ];
                 return client.batch(statements).await.map(drop);
             }
@@ -180,7 +181,9 @@ impl Workload for Join {
                     let writers = writers.get(family).map_or(&[][..], Vec::as_slice);
                     check_freshness(history, writers, at, seen, found);
                 }
-                Err((name, problem)) => found.note(name, format!("One statement saw family {family} {problem}."), [at]),
+                Err((name, problem)) => {
+                    found.record(name, format!("One statement saw family {family} {problem}."), [at])
+                }
             }
         }
     }
@@ -197,7 +200,7 @@ fn query(table: &Table, family: i64, joined: bool, rng: &mut StdRng) -> String {
         // The planner cannot know the family here, so it looks up the parent by the key that the child supplies.
         _ => format!(
             "{child} f JOIN {table} p ON p.id = f.parent JOIN {child} c ON c.parent = p.id WHERE f.id = {}",
-            family + rng.random_range(1..=FOUNDERS)
+            family + rng.random_range(1..=INITIAL_CHILDREN)
         ),
     };
     format!("{select}, p.version, p.children FROM {from}")
@@ -222,12 +225,12 @@ fn counters(family: i64, joined: bool, rows: &[Vec<i64>]) -> Result<Option<[i64;
             return Err(("duplicate", "with the same child twice"));
         }
         versions.insert(row[1]);
-        stamps.extend((family + 1..=family + FOUNDERS).contains(&row[0]).then_some(row[2]));
+        stamps.extend((family + 1..=family + INITIAL_CHILDREN).contains(&row[0]).then_some(row[2]));
     }
     match versions.first() {
         None => Ok(None),
         Some(_) if versions.len() > 1 => fractured("in several versions"),
-        Some(_) if stamps.len() as i64 != FOUNDERS => fractured("without one of its founding children"),
+        Some(_) if stamps.len() as i64 != INITIAL_CHILDREN => fractured("without one of its founding children"),
         Some(_) if stamps.iter().any(|count| *count != stamps[0]) => fractured("with only some children stamped"),
         Some(version) => Ok(Some([*version, stamps[0]])),
     }
@@ -252,15 +255,19 @@ fn check_freshness(
     let (deleted, possibly_deleted) = bounds(|action| matches!(action, Action::Delete(_)));
     let Some([version, stamps]) = seen else {
         if !created.is_empty() && possibly_deleted == 0 {
-            found.note("lost", "A family was created and not deleted, and a later read missed it.", with_read(created));
+            found.record(
+                "lost",
+                "A family was created and not deleted, and a later read missed it.",
+                with_read(created),
+            );
         }
         return;
     };
     if possibly_created == 0 {
-        found.note("G1a", "A family was read whose creation cannot have committed.", [read]);
+        found.record("G1a", "A family was read whose creation cannot have committed.", [read]);
     }
     if !deleted.is_empty() {
-        found.note("stale-read", "A family was deleted, and a later read found it.", with_read(deleted));
+        found.record("stale-read", "A family was deleted, and a later read found it.", with_read(deleted));
     }
     for (counter, value, (certain, possible)) in [
         ("version", version, bounds(|action| matches!(action, Action::Bump(_)))),
@@ -268,10 +275,10 @@ fn check_freshness(
     ] {
         if value < certain.len() as i64 {
             let text = format!("A family had {counter} {value} after {} acknowledged increments.", certain.len());
-            found.note("lost-update", text, with_read(certain));
+            found.record("lost-update", text, with_read(certain));
         } else if value > possible {
             let text = format!("A family had {counter} {value}, and only {possible} increments can have committed.");
-            found.note("duplicate", text, with_read(certain));
+            found.record("duplicate", text, with_read(certain));
         }
     }
 }

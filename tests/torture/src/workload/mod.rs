@@ -4,7 +4,7 @@ mod audit;
 mod bank;
 mod booking;
 mod changes;
-mod drive;
+mod driver;
 mod foreign_key;
 mod join;
 mod mutex;
@@ -24,7 +24,7 @@ use rand::rngs::StdRng;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use drive::{Clients, Stage};
+pub use driver::{Clients, RunContext};
 
 use crate::check::{Anomalies, Model};
 use crate::client::{Client, Failure};
@@ -58,7 +58,7 @@ trait Workload: Default + 'static {
     fn has_written(action: &Self::Action) -> bool;
 
     /// What is read when all is healed and the clients have stopped.
-    fn last(&self) -> Vec<Self::Action>;
+    fn final_reads(&self) -> Vec<Self::Action>;
 
     /// Does it, in one statement or one block, and fills in what it saw. The caller ends the block.
     async fn perform(action: &mut Self::Action, table: &Table, client: &mut Client) -> Result<(), Failure>;
@@ -77,7 +77,7 @@ pub struct Kind {
     /// Whether a run of all workloads skips it if the server refuses its SQL.
     pub is_optional: bool,
     /// Makes its tables, and gives its clients.
-    pub prepare: for<'a> fn(&'a Stage) -> LocalBoxFuture<'a, anyhow::Result<Clients<'a>>>,
+    pub prepare: for<'a> fn(&'a RunContext) -> LocalBoxFuture<'a, anyhow::Result<Clients<'a>>>,
     /// Judges the history in a file.
     pub check: fn(&Path, Model) -> anyhow::Result<Anomalies>,
 }
@@ -108,7 +108,7 @@ const fn kind<W: Workload>() -> Kind {
         name: W::NAME,
         needs_indexes: W::NEEDS_INDEXES,
         is_optional: W::IS_OPTIONAL,
-        prepare: |stage| Box::pin(drive::prepare::<W>(stage)),
+        prepare: |context| Box::pin(driver::prepare::<W>(context)),
         check: |file, model| {
             let mut found = Anomalies::default();
             W::check(&history::read(file)?.collect::<anyhow::Result<Vec<_>>>()?, model, &mut found);

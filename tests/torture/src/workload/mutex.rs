@@ -82,7 +82,7 @@ impl Workload for Mutex {
         matches!(action, Action::Increment { .. })
     }
 
-    fn last(&self) -> Vec<Action> {
+    fn final_reads(&self) -> Vec<Action> {
         vec![Action::Audit(Vec::new())]
     }
 
@@ -92,13 +92,13 @@ impl Workload for Mutex {
             Action::Increment { counter, seen } => {
                 lock(*counter, ["EXCLUSIVE", "ACCESS EXCLUSIVE"], &["UPDATE", "NO KEY UPDATE"], table, client).await?;
                 let next = *seen.insert(client.number(read(*counter)).await?) + 1;
-                client.dawdle().await;
+                client.maybe_pause().await;
                 client.execute(format!("UPDATE {table}_counter SET n = {next} WHERE name = 'c{counter}'")).await?;
             }
             Action::Inspect { counter, seen } => {
                 lock(*counter, ["SHARE", "ROW SHARE"], &["SHARE"], table, client).await?;
                 seen.push(client.number(read(*counter)).await?);
-                client.dawdle().await;
+                client.maybe_pause().await;
                 seen.push(client.number(read(*counter)).await?);
             }
             Action::Audit(all) => *all = client.numbers(format!("SELECT n FROM {table}_counter ORDER BY id")).await?,
@@ -113,11 +113,11 @@ impl Workload for Mutex {
                 Action::Increment { counter, seen: Some(seen) } => {
                     if let Some(first) = incrementers.insert((counter, seen), at) {
                         let text = format!("Two holders of the lock on counter {counter} raised it from {seen}.");
-                        found.note("lost-update", text, [first, at]);
+                        found.record("lost-update", text, [first, at]);
                     }
                 }
                 Action::Inspect { counter, seen } if seen.first() != seen.last() => {
-                    found.note("lock-not-held", format!("Counter {counter} was {seen:?} under one lock."), [at]);
+                    found.record("lock-not-held", format!("Counter {counter} was {seen:?} under one lock."), [at]);
                 }
                 Action::Audit(all) => (0..).zip(all).for_each(|(id, n)| check_total(history, id, *n, at, found)),
                 Action::Increment { .. } | Action::Inspect { .. } => {}
@@ -135,7 +135,7 @@ fn check_total(history: &[Operation<Action>], id: i64, value: i64, audit: usize,
     let (least, unknown) = (count(Outcome::Ok), count(Outcome::Unknown));
     if !(least..=least + unknown).contains(&value) {
         let text = format!("Counter {id} is {value} after {least} acknowledged and {unknown} unknown increments.");
-        found.note("wrong-total", text, [audit]);
+        found.record("wrong-total", text, [audit]);
     }
 }
 

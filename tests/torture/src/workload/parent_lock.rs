@@ -104,7 +104,7 @@ impl Workload for ParentLock {
         matches!(action, Action::AddParent(_) | Action::AddChild { .. })
     }
 
-    fn last(&self) -> Vec<Action> {
+    fn final_reads(&self) -> Vec<Action> {
         vec![Action::Audit { parents: Vec::new(), children: Vec::new() }]
     }
 
@@ -126,7 +126,7 @@ impl Workload for ParentLock {
                 }
                 let children = format!("SELECT id FROM {table}_child WHERE indexed = {parent} OR plain = {parent}");
                 if client.rows(children).await?.is_empty() {
-                    client.dawdle().await;
+                    client.maybe_pause().await;
                     client.execute(format!("DELETE FROM {table} WHERE id = {parent}")).await?;
                 }
             }
@@ -147,11 +147,15 @@ impl Workload for ParentLock {
             for (at, added) in acknowledged(history) {
                 let Action::AddChild { id, parent } = added else { continue };
                 if children.contains(id) && !parents.contains(parent) {
-                    found.note("orphan", format!("Child {id} names parent {parent}, which is not there."), [at, audit]);
+                    found.record(
+                        "orphan",
+                        format!("Child {id} names parent {parent}, which is not there."),
+                        [at, audit],
+                    );
                 }
                 // At REPEATABLE READ, the search for children may use a snapshot from before the lock.
                 if !children.contains(id) && model != Model::RepeatableRead {
-                    found.note("lost", format!("Child {id} was deleted with parent {parent}."), [at, audit]);
+                    found.record("lost", format!("Child {id} was deleted with parent {parent}."), [at, audit]);
                 }
             }
         }

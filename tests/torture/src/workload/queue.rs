@@ -46,7 +46,7 @@ impl Workload for Queue {
         matches!(action, Action::Dequeue(Some(_)))
     }
 
-    fn last(&self) -> Vec<Action> {
+    fn final_reads(&self) -> Vec<Action> {
         vec![Action::Drain(Vec::new())]
     }
 
@@ -67,16 +67,16 @@ impl Workload for Queue {
     }
 
     fn check(history: &[Operation<Action>], _: Model, found: &mut Anomalies) {
-        let (mut givers, mut perhaps_taken) = (BTreeMap::new(), HashSet::new());
+        let (mut producers, mut perhaps_taken) = (BTreeMap::new(), HashSet::new());
         for (at, done) in history.iter().enumerate() {
             match done.what {
-                Action::Enqueue(job) => givers.extend([(job, at)]),
+                Action::Enqueue(job) => producers.extend([(job, at)]),
                 Action::Dequeue(job) if done.outcome == Outcome::Unknown => perhaps_taken.extend(job),
                 _ => {}
             }
         }
         check_order(history, found);
-        let mut takers = HashMap::new();
+        let mut consumers = HashMap::new();
         for (at, action) in acknowledged(history) {
             let jobs = match action {
                 Action::Enqueue(_) => continue,
@@ -84,25 +84,27 @@ impl Workload for Queue {
                 Action::Drain(left) => left,
             };
             for job in jobs {
-                let giver = givers.get(job).copied();
-                if giver.is_none_or(|giver| history[giver].outcome == Outcome::Refused) {
-                    found.note(
+                let producer = producers.get(job).copied();
+                if producer.is_none_or(|producer| history[producer].outcome == Outcome::Refused) {
+                    found.record(
                         "G1a",
                         format!("Job {job} was found, and never accepted."),
-                        giver.into_iter().chain([at]),
+                        producer.into_iter().chain([at]),
                     );
                 }
-                if let Some(first) = takers.insert(job, at) {
-                    found.note("duplicate", format!("Job {job} was taken, and found again."), [first, at]);
+                if let Some(first) = consumers.insert(job, at) {
+                    found.record("duplicate", format!("Job {job} was taken, and found again."), [first, at]);
                 }
             }
             if matches!(action, Action::Drain(_)) {
-                for (job, giver) in givers.iter().filter(|(_, giver)| history[**giver].outcome == Outcome::Ok) {
-                    if !takers.contains_key(job) && !perhaps_taken.contains(job) {
-                        found.note(
+                for (job, producer) in
+                    producers.iter().filter(|(_, producer)| history[**producer].outcome == Outcome::Ok)
+                {
+                    if !consumers.contains_key(job) && !perhaps_taken.contains(job) {
+                        found.record(
                             "lost",
                             format!("Job {job} was accepted, and is gone though nobody took it."),
-                            [*giver, at],
+                            [*producer, at],
                         );
                     }
                 }
@@ -125,14 +127,14 @@ fn check_order(history: &[Operation<Action>], found: &mut Anomalies) {
         match *action {
             Action::Enqueue(job) => waiting.extend([(job, at)]),
             Action::Dequeue(taken) => {
-                for (job, giver) in
-                    waiting.extract_if(..=taken.unwrap_or(i64::MAX), |_, giver| history[*giver].end < history[at].begin)
+                for (job, producer) in waiting
+                    .extract_if(..=taken.unwrap_or(i64::MAX), |_, producer| history[*producer].end < history[at].begin)
                 {
                     if touched.get(&job).is_none_or(|first| *first > history[at].end) {
-                        found.note(
+                        found.record(
                             "skipped",
                             format!("Job {job} was waiting, and a worker passed it over."),
-                            [giver, at],
+                            [producer, at],
                         );
                     }
                 }

@@ -13,7 +13,7 @@ use crate::history::Operation;
 /// Keys in use at one time.
 const KEYS: i64 = 3;
 /// The search for an order grows quickly with the operations of one key.
-const OPERATIONS_A_KEY: i64 = 40;
+const OPERATIONS_PER_KEY: i64 = 40;
 
 /// Each has its key first.
 #[derive(Clone, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ impl Workload for Registers {
 
     fn next(&mut self, rng: &mut StdRng) -> Action {
         self.operations += 1;
-        let (key, value) = (self.operations / OPERATIONS_A_KEY + rng.random_range(0..KEYS), rng.random_range(0..5));
+        let (key, value) = (self.operations / OPERATIONS_PER_KEY + rng.random_range(0..KEYS), rng.random_range(0..5));
         match rng.random_range(0..4) {
             0 => Action::Write(key, value),
             1 => Action::Cas(key, (rng.random_range(0..5), value)),
@@ -53,8 +53,8 @@ impl Workload for Registers {
         matches!(action, Action::Write(..))
     }
 
-    fn last(&self) -> Vec<Action> {
-        (0..self.operations / OPERATIONS_A_KEY + KEYS).map(|key| Action::Read(key, None)).collect()
+    fn final_reads(&self) -> Vec<Action> {
+        (0..self.operations / OPERATIONS_PER_KEY + KEYS).map(|key| Action::Read(key, None)).collect()
     }
 
     async fn perform(action: &mut Action, table: &Table, client: &mut Client) -> Result<(), Failure> {
@@ -77,7 +77,7 @@ impl Workload for Registers {
     }
 
     fn check(history: &[Operation<Action>], _: Model, found: &mut Anomalies) {
-        let told = history.iter().map(|done| {
+        let register_operations = history.iter().map(|done| {
             done.with(match done.what {
                 Action::Read(key, seen) => (key, Register::Read(seen)),
                 Action::Write(key, value) => (key, Register::Write(value)),
@@ -85,7 +85,7 @@ impl Workload for Registers {
                 Action::Missed(key, old) => (key, Register::CompareAndSet(old, old, false)),
             })
         });
-        register::check(&told.collect::<Vec<_>>(), found);
+        register::check(&register_operations.collect::<Vec<_>>(), found);
     }
 }
 

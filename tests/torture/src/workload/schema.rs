@@ -70,9 +70,9 @@ impl Workload for Schema {
         matches!(action, Action::Txn(steps) if transactions::writes(steps))
     }
 
-    fn last(&self) -> Vec<Action> {
+    fn final_reads(&self) -> Vec<Action> {
         self.lists
-            .last()
+            .final_reads()
             .into_iter()
             .map(|action| Action::Txn(action.steps))
             .chain([Action::Change(0), Action::Audit(0)])
@@ -99,7 +99,7 @@ impl Workload for Schema {
     fn check(history: &[Operation<Action>], model: Model, found: &mut Anomalies) {
         for (at, action) in acknowledged(history) {
             if let Action::Audit(wrong @ 1..) = action {
-                found.note(
+                found.record(
                     "half-changed",
                     format!("{wrong} rows or entries were missing or incomplete after a change of their table."),
                     [at],
@@ -122,7 +122,7 @@ mod tests {
     use crate::workload::anomalies;
 
     #[test]
-    fn what_a_change_loses_is_found() {
+    fn data_lost_by_a_schema_change_is_found() {
         let txn = |verb, datum| (Action::Txn(vec![Step(verb, 1, datum)]), Ok);
         let history = [
             txn(Verb::Append, Datum::One(1)),

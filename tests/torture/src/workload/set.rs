@@ -47,7 +47,7 @@ impl Workload for Set {
         matches!(action, Action::Add(_))
     }
 
-    fn last(&self) -> Vec<Action> {
+    fn final_reads(&self) -> Vec<Action> {
         (0..=self.added).step_by(1000).map(|from| Action::Read { from, below: from + 1000, seen: Vec::new() }).collect()
     }
 
@@ -82,12 +82,12 @@ impl Workload for Set {
             for element in seen {
                 witnesses.entry(*element).or_insert(at);
                 match adders.get(element) {
-                    None => found.note("garbage", format!("{element} was read, and nobody added it."), [at]),
+                    None => found.record("garbage", format!("{element} was read, and nobody added it."), [at]),
                     Some(&adder) if history[adder].outcome == Outcome::Refused => {
-                        found.note("G1a", format!("{element} was read, though adding it was refused."), [adder, at]);
+                        found.record("G1a", format!("{element} was read, though adding it was refused."), [adder, at]);
                     }
                     Some(&adder) if distinct.contains(element) => {
-                        found.note("duplicate", format!("{element} was added once and read twice."), [adder, at])
+                        found.record("duplicate", format!("{element} was added once and read twice."), [adder, at])
                     }
                     Some(_) => {}
                 }
@@ -95,7 +95,7 @@ impl Workload for Set {
             }
             for (element, witness) in witnesses.range(from..below.max(from)) {
                 if history[*witness].end < history[at].begin && !distinct.contains(element) {
-                    found.note(
+                    found.record(
                         "lost",
                         format!("{element} was there, and a later read did not find it."),
                         [*witness, at],
@@ -113,7 +113,7 @@ mod tests {
     use crate::workload::anomalies;
 
     #[test]
-    fn what_is_lost_refused_doubled_or_strange_is_found() {
+    fn lost_refused_duplicate_and_unexpected_elements_are_found() {
         let judge = |added, first: &[i64], second: &[i64]| {
             let read = |seen: &[i64]| (Action::Read { from: 0, below: 9, seen: seen.into() }, Ok);
             anomalies::<Set>(&[(Action::Add(1), added), read(first), read(second)])

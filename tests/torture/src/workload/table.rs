@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use crate::check::Model;
 use crate::client::{Client, Failure, Rows};
 
-const MEETING_PATIENCE: Duration = Duration::from_millis(300);
+const RENDEZVOUS_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Shown as its name.
 pub(super) struct Table {
@@ -21,7 +21,7 @@ pub(super) struct Table {
     pub(super) has_indexes: bool,
     /// Workloads rely on no more than it promises.
     pub(super) model: Model,
-    /// Who waits in [`Table::meet`], by place.
+    /// Who waits in [`Table::rendezvous`], by place.
     waiting: RefCell<BTreeMap<i64, oneshot::Sender<()>>>,
 }
 
@@ -47,11 +47,11 @@ impl Table {
     }
 
     /// Waits a while for another client to come to the same place, so that both go on at one moment.
-    pub(super) async fn meet(&self, place: i64, client: &mut Client) {
+    pub(super) async fn rendezvous(&self, place: i64, client: &mut Client) {
         if self.waiting.borrow_mut().remove(&place).is_none() {
             let ((call, called), began) = (oneshot::channel(), Instant::now());
             self.waiting.borrow_mut().insert(place, call);
-            drop(tokio::time::timeout(MEETING_PATIENCE, called).await);
+            drop(tokio::time::timeout(RENDEZVOUS_TIMEOUT, called).await);
             client.paused += began.elapsed();
         }
     }
@@ -108,7 +108,7 @@ impl Table {
         let ((low, high), mut found) = (bounds(keys), BTreeMap::new());
         for row in rows {
             if row.len() < 2 || !(low..=high).contains(&row[0]) || found.insert(row[0], row[1..].to_vec()).is_some() {
-                return Err(Failure::absurd(format!("the row {row:?} came twice, in part, or unasked")));
+                return Err(Failure::impossible_result(format!("the row {row:?} came twice, in part, or unasked")));
             }
         }
         Ok(keys.iter().map(|key| found.get(key).cloned().unwrap_or_default()).collect())

@@ -16,7 +16,7 @@ use crate::history::Operation;
 /// Keys in use at one time.
 const KEYS: i64 = 6;
 /// After so many writes the oldest key gives way to a new one, so that lists stay short and first inserts keep racing.
-const WRITES_A_KEY: i64 = 24;
+const WRITES_PER_KEY: i64 = 24;
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(tag = "f", rename = "txn")]
@@ -45,7 +45,7 @@ pub(super) trait Pattern: Default + 'static {
     fn keys(&self) -> i64;
 
     /// Between the last step and the commit.
-    async fn linger(_: &[Step], _: &Table, _: &mut Client) {}
+    async fn before_commit(_: &[Step], _: &Table, _: &mut Client) {}
 }
 
 fn read(key: i64) -> Step {
@@ -59,7 +59,7 @@ pub(super) fn writes(steps: &[Step]) -> bool {
 fn random_steps(verb: Verb, written: &mut i64, rng: &mut StdRng) -> Vec<Step> {
     let mut steps = Vec::new();
     for _ in 0..rng.random_range(1..=4) {
-        let (key, writes) = (*written / WRITES_A_KEY + rng.random_range(0..KEYS), rng.random_ratio(2, 5));
+        let (key, writes) = (*written / WRITES_PER_KEY + rng.random_range(0..KEYS), rng.random_ratio(2, 5));
         // Only a read tells which version of a register a write replaces.
         if !writes || (verb == Verb::Write && rng.random_ratio(4, 5)) {
             steps.push(read(key));
@@ -85,7 +85,7 @@ impl Pattern for ListAppend {
     }
 
     fn keys(&self) -> i64 {
-        self.0 / WRITES_A_KEY + KEYS
+        self.0 / WRITES_PER_KEY + KEYS
     }
 }
 
@@ -101,7 +101,7 @@ impl Pattern for RwRegister {
     }
 
     fn keys(&self) -> i64 {
-        self.0 / WRITES_A_KEY + KEYS
+        self.0 / WRITES_PER_KEY + KEYS
     }
 }
 
@@ -135,12 +135,12 @@ impl Pattern for WriteSkew {
     const NAME: &str = "write-skew";
 
     /// Nobody waits for its lock, so it may dawdle with that. Most pairs commit at one moment, so that their prepares cross.
-    async fn linger(steps: &[Step], table: &Table, client: &mut Client) {
+    async fn before_commit(steps: &[Step], table: &Table, client: &mut Client) {
         if let [Step(_, key, _), _] = steps {
             if key / 2 % 4 != 0 {
-                table.meet(key / 2, client).await;
+                table.rendezvous(key / 2, client).await;
             }
-            client.dawdle().await;
+            client.maybe_pause().await;
         }
     }
 
@@ -173,13 +173,13 @@ impl<P: Pattern> Workload for P {
         writes(&action.steps)
     }
 
-    fn last(&self) -> Vec<Action> {
+    fn final_reads(&self) -> Vec<Action> {
         (0..self.keys()).step_by(20).map(|first| Action::new((first..first + 20).map(read).collect())).collect()
     }
 
     async fn perform(action: &mut Action, table: &Table, client: &mut Client) -> Result<(), Failure> {
         action.statements = perform(&mut action.steps, P::HAS_LISTS, table, client).await?;
-        P::linger(&action.steps, table, client).await;
+        P::before_commit(&action.steps, table, client).await;
         Ok(())
     }
 
@@ -233,7 +233,7 @@ pub(super) async fn perform(
         fill(steps, table.read(&keys_of(steps), client).await?, has_lists);
         // Later it may hold locks, for which all others would wait.
         if number == 0 && has_more {
-            client.dawdle().await;
+            client.maybe_pause().await;
         }
     }
     Ok(statements)

@@ -12,7 +12,7 @@ use crate::client::{Client, Failure};
 use crate::history::{Operation, Outcome, acknowledged};
 
 /// Claims for each name.
-const RIVALS: i64 = 3;
+const CLAIMS_PER_NAME: i64 = 3;
 
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(tag = "f", content = "value", rename_all = "kebab-case")]
@@ -40,14 +40,14 @@ impl Workload for Unique {
 
     fn next(&mut self, _: &mut StdRng) -> Action {
         self.claims += 1;
-        Action::Claim(self.claims / RIVALS, None)
+        Action::Claim(self.claims / CLAIMS_PER_NAME, None)
     }
 
     fn has_written(action: &Action) -> bool {
         matches!(action, Action::Claim(_, Some(_)))
     }
 
-    fn last(&self) -> Vec<Action> {
+    fn final_reads(&self) -> Vec<Action> {
         vec![Action::Read(Vec::new())]
     }
 
@@ -87,17 +87,17 @@ impl Workload for Unique {
                 Action::Read(rows) => {
                     let there: HashMap<i64, i64> = rows.iter().map(|[name, number]| (*name, *number)).collect();
                     if let Some((name, claim)) = claimed.iter().find(|(name, _)| !there.contains_key(name)) {
-                        found.note(
+                        found.record(
                             "lost",
                             format!("Name {name} was taken, and is not there in the end."),
                             [*claim, at],
                         );
                     }
                     if there.len() < rows.len() {
-                        found.note("duplicate", "A name is in two rows.", [at]);
+                        found.record("duplicate", "A name is in two rows.", [at]);
                     }
                     if let Some([name, _]) = rows.iter().find(|[name, _]| !possible.contains(name)) {
-                        found.note(
+                        found.record(
                             "G1a",
                             format!("Name {name} is there, though no claim of it can have succeeded."),
                             [at],
@@ -108,10 +108,10 @@ impl Workload for Unique {
             };
             for [name, number] in rows {
                 if let Some((other, by)) = numbers.insert(name, (number, at)).filter(|(other, _)| *other != number) {
-                    found.note("duplicate", format!("Name {name} is in the rows {other} and {number}."), [by, at]);
+                    found.record("duplicate", format!("Name {name} is in the rows {other} and {number}."), [by, at]);
                 }
                 if let Some((other, by)) = names.insert(number, (name, at)).filter(|(other, _)| *other != name) {
-                    found.note(
+                    found.record(
                         "number-twice",
                         format!("The names {other} and {name} both got the number {number}."),
                         [by, at],

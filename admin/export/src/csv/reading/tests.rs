@@ -36,7 +36,7 @@ fn rows(content: impl AsRef<[u8]>) -> String {
 }
 
 #[test]
-fn other_dialects_give_the_rows_of_the_clean_file() {
+fn other_dialects_import_the_same_rows_as_the_clean_file() {
     let (clean, expected) = ("id,full_name,price\n1,Müller,1234.50\n2000,,-0.5\n", "1|Müller|1234.50\n2000|\\N|-0.5\n");
     for file in [
         clean,
@@ -71,7 +71,7 @@ fn a_file_that_copy_accepts_keeps_its_meaning() {
 }
 
 #[test]
-fn any_row_settles_the_date_order() {
+fn the_date_order_is_detected_from_any_row() {
     let order = |file: &str| open(file.as_bytes(), &CsvOptions::default()).unwrap().date_order;
     assert_eq!(order("id,day\n1,01/02/2024\n2,31.01.2024 10:00\n"), DateOrder::Dmy);
     assert_eq!(order("id;day\n1;01/02/2024\n2;1/31/24\n3;2024-02-01\n"), DateOrder::Mdy);
@@ -96,7 +96,7 @@ fn dotted_dates_need_an_order_only_if_the_file_shows_none() {
 }
 
 #[test]
-fn chosen_texts_are_null() {
+fn configured_null_texts_import_as_null() {
     let null_texts = vec!["n/a".into(), "-".into()];
     let options = CsvOptions { null_texts, trims: true, is_spreadsheet: true, ..CsvOptions::default() };
     let file = "id,full_name,day\nn/a,\"n/a\", - \n-1,N/A,n/a\n2,'n/a,\n";
@@ -104,7 +104,7 @@ fn chosen_texts_are_null() {
 }
 
 #[test]
-fn errors_name_the_place_and_the_remedy() {
+fn errors_report_the_position_and_a_hint() {
     for (file, parts) in [
         ("id;day\n1;01.02.2024\n", ["line 2", "-date-order"]),
         ("id,day\n1,24/03/05\n", ["24/03/05", "-date-order"]),
@@ -127,7 +127,7 @@ fn errors_name_the_place_and_the_remedy() {
 }
 
 #[test]
-fn options_settle_ambiguous_files() {
+fn options_resolve_ambiguous_files() {
     let options = CsvOptions {
         delimiter: Some(b':'),
         decimal: Some(','),

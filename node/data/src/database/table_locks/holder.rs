@@ -20,7 +20,9 @@ use quorate_txn::protocol::TxnId;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::{Block, Blocker, Blocks, OwnerState, POLL_MAX, Request, Stage, Txn, Usage, Wait, covers, missing_blocks};
+use super::{
+    Blocker, DdlLock, DdlLocks, OwnerState, POLL_MAX, Request, Stage, Txn, Usage, Wait, covers, missing_ddl_locks,
+};
 use crate::database::gateways::REQUEST_TIMEOUT;
 use crate::database::state::DatabaseState;
 use crate::store::catalog::{UNPLANNED_TABLES, table_key};
@@ -30,7 +32,7 @@ use crate::store::catalog::{UNPLANNED_TABLES, table_key};
 const SLICE_FIRST: Duration = Duration::from_millis(200);
 const SLICE_MAX: Duration = Duration::from_millis(3200);
 /// How long a transaction waits for the gateways to remove its blocks.
-const RELEASE_MAX: Duration = Duration::from_millis(250);
+const RELEASE_TIMEOUT: Duration = Duration::from_millis(250);
 /// The leaders have dropped the row locks of a gateway that has been silent for this long.
 const ROW_LOCKS_GONE: Duration = LOCK_SILENCE_MAX.saturating_add(Duration::from_millis(500));
 
@@ -45,14 +47,14 @@ pub(crate) struct WaitPolicy {
     pub(crate) yields: bool,
     /// A gateway that stalls is skipped only once the leaders have dropped its row locks. No validation fails its
     /// holders of FOR SHARE instead.
-    pub(crate) outlasts_stalls: bool,
+    pub(crate) waits_out_stalls: bool,
 }
 
 /// The locks that a holder had at a savepoint.
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(crate) struct HolderMark {
     usages: usize,
-    blocks: usize,
+    ddl_locks: usize,
 }
 
 /// Dropping it releases the locks.
@@ -63,9 +65,9 @@ pub(crate) struct TableHolder {
     usages: BTreeSet<(u32, Usage)>,
     /// The same in the order in which they were taken, without [`UNPLANNED`], which no savepoint releases.
     usage_log: Vec<(u32, Usage)>,
-    granted: Blocks,
+    granted: DdlLocks,
     /// The entries of `granted` in the order in which they were made. A later one replaces that of the same table.
-    block_log: Vec<(u32, Block)>,
+    ddl_lock_log: Vec<(u32, DdlLock)>,
     /// The number of its last message about blocks; 0 if the other gateways know of none.
     messages: u64,
 }
@@ -80,21 +82,21 @@ impl Drop for WaitEntry<'_> {
 }
 
 /// A request for blocks. It is withdrawn when it is dropped, unless it is empty by then.
-struct BlockRequest<'a> {
+struct DdlLockRequest<'a> {
     holder: &'a mut TableHolder,
-    blocks: Blocks,
+    ddl_locks: DdlLocks,
     /// The gateways that have not responded since a message to them timed out, and when that message was sent.
     stalled_since: BTreeMap<u32, Instant>,
 }
 
-impl BlockRequest<'_> {
+impl DdlLockRequest<'_> {
     /// Returns the conflicting users at all gateways that respond.
     async fn send(&mut self, stage: Stage, awaited: &[Txn]) -> Vec<Txn> {
-        let request = self.holder.next_message(self.blocks.clone(), stage, awaited);
+        let request = self.holder.next_message(self.ddl_locks.clone(), stage, awaited);
         let sent = Instant::now();
         let responses = self.holder.database.broadcast::<Vec<Txn>>(&request).await;
         if sent.elapsed() >= REQUEST_TIMEOUT {
-            for gateway in self.holder.database.numbers() {
+            for gateway in self.holder.database.all_numbers() {
                 self.stalled_since.entry(gateway).or_insert(sent);
             }
         }
@@ -102,7 +104,7 @@ impl BlockRequest<'_> {
         responses.into_iter().flat_map(|(.., users)| users).collect()
     }
 
-    fn show(&self, users: &[Txn]) {
+    fn publish_blockers(&self, users: &[Txn]) {
         if let Some(wait) = self.holder.database.table_locks.state.lock().waits.get_mut(&self.holder.txn) {
             wait.blockers = users.iter().map(|txn| Blocker { txn: *txn, is_queued: false }).collect();
         }
@@ -111,29 +113,29 @@ impl BlockRequest<'_> {
     /// Waits until these users have ended, and lets new ones pass.
     async fn await_end(&mut self, mut users: Vec<Txn>) {
         while !users.is_empty() {
-            self.show(&users);
+            self.publish_blockers(&users);
             let remaining = self.send(Stage::Postponed, &users).await;
             users.retain(|user| remaining.contains(user));
         }
-        self.show(&[]);
+        self.publish_blockers(&[]);
     }
 
     /// Returns once a claim has succeeded.
     async fn acquire(&mut self, users: Vec<Txn>, policy: WaitPolicy) {
-        self.outlast(users, policy.yields).await;
+        self.await_no_users(users, policy.yields).await;
         // Claims go on meanwhile, because a gateway that recovers between two stalls keeps its row locks.
-        while policy.outlasts_stalls && self.stalled_since.values().any(|since| since.elapsed() < ROW_LOCKS_GONE) {
+        while policy.waits_out_stalls && self.stalled_since.values().any(|since| since.elapsed() < ROW_LOCKS_GONE) {
             tokio::time::sleep(POLL_MAX).await;
             let users = self.send(Stage::Claimed, &[]).await;
-            self.outlast(users, policy.yields).await;
+            self.await_no_users(users, policy.yields).await;
         }
     }
 
     /// Returns once the gateways that respond have no users left.
-    async fn outlast(&mut self, mut users: Vec<Txn>, yields: bool) {
+    async fn await_no_users(&mut self, mut users: Vec<Txn>, yields: bool) {
         let (mut slice, mut since) = (SLICE_FIRST, Instant::now());
         while !users.is_empty() {
-            self.show(&users);
+            self.publish_blockers(&users);
             if yields && since.elapsed() >= slice {
                 let earliest = Instant::now() + slice;
                 self.await_end(std::mem::take(&mut users)).await;
@@ -149,11 +151,11 @@ impl BlockRequest<'_> {
     }
 }
 
-impl Drop for BlockRequest<'_> {
+impl Drop for DdlLockRequest<'_> {
     fn drop(&mut self) {
-        if !self.blocks.is_empty() {
-            let withdrawal = self.holder.next_message(Blocks::new(), Stage::Postponed, &[]);
-            self.holder.tell_others(withdrawal);
+        if !self.ddl_locks.is_empty() {
+            let withdrawal = self.holder.next_message(DdlLocks::new(), Stage::Postponed, &[]);
+            self.holder.send_to_others(withdrawal);
         }
     }
 }
@@ -166,14 +168,14 @@ impl TableHolder {
             age,
             usages: BTreeSet::new(),
             usage_log: Vec::new(),
-            granted: Blocks::new(),
-            block_log: Vec::new(),
+            granted: DdlLocks::new(),
+            ddl_lock_log: Vec::new(),
             messages: 0,
         }
     }
 
     pub(crate) fn mark(&self) -> HolderMark {
-        HolderMark { usages: self.usage_log.len(), blocks: self.block_log.len() }
+        HolderMark { usages: self.usage_log.len(), ddl_locks: self.ddl_lock_log.len() }
     }
 
     /// The usages, with those of each table together and the strongest last.
@@ -212,23 +214,25 @@ impl TableHolder {
 
     /// Releases the blocks that were placed since a mark, or with `only_for_readers` lets readers pass them. Waits a
     /// moment until the other gateways know.
-    pub(crate) async fn release_blocks(&mut self, mark: HolderMark, only_for_readers: bool) {
+    pub(crate) async fn release_ddl_locks(&mut self, mark: HolderMark, only_for_readers: bool) {
         if only_for_readers {
-            let newer = self.block_log[mark.blocks..].iter_mut();
-            newer.filter(|(_, block)| *block == Block::AllAndReaders).for_each(|(_, block)| *block = Block::All);
+            let newer = self.ddl_lock_log[mark.ddl_locks..].iter_mut();
+            newer
+                .filter(|(_, ddl_lock)| *ddl_lock == DdlLock::AllAndReaders)
+                .for_each(|(_, ddl_lock)| *ddl_lock = DdlLock::All);
         } else {
-            self.block_log.truncate(mark.blocks);
+            self.ddl_lock_log.truncate(mark.ddl_locks);
         }
-        let mut remaining = Blocks::new();
-        remaining.extend(self.block_log.iter().copied());
+        let mut remaining = DdlLocks::new();
+        remaining.extend(self.ddl_lock_log.iter().copied());
         if remaining != self.granted {
             self.granted = remaining;
-            let message = self.next_message(Blocks::new(), Stage::Postponed, &[]);
-            await_delivery(self.tell_others(message)).await;
+            let message = self.next_message(DdlLocks::new(), Stage::Postponed, &[]);
+            await_delivery(self.send_to_others(message)).await;
         }
     }
 
-    pub(crate) fn has_blocks(&self) -> bool {
+    pub(crate) fn has_ddl_locks(&self) -> bool {
         !self.granted.is_empty()
     }
 
@@ -259,7 +263,7 @@ impl TableHolder {
             loop {
                 let mut changed = pin!(database.table_locks.changed.notified());
                 changed.as_mut().enable();
-                if database.table_locks.try_pass(txn, wanted, kept) {
+                if database.table_locks.try_use_keeping(txn, wanted, kept) {
                     self.record_usages(kept);
                     return;
                 }
@@ -270,25 +274,25 @@ impl TableHolder {
     }
 
     /// Places blocks at all gateways, and waits until their tables have no conflicting users.
-    pub(crate) async fn block(&mut self, blocks: Blocks, policy: WaitPolicy) -> Result<(), TxnError> {
-        let blocks = missing_blocks(&self.granted, blocks);
-        let Some(table) = table_to_report(blocks.keys().copied()) else { return Ok(()) };
+    pub(crate) async fn acquire_ddl_locks(&mut self, ddl_locks: DdlLocks, policy: WaitPolicy) -> Result<(), TxnError> {
+        let ddl_locks = missing_ddl_locks(&self.granted, ddl_locks);
+        let Some(table) = table_to_report(ddl_locks.keys().copied()) else { return Ok(()) };
         let (database, txn, wait) = (self.database.clone(), self.txn, Wait { age: self.age, ..Wait::default() });
-        let mut request = BlockRequest { holder: self, blocks, stalled_since: BTreeMap::new() };
+        let mut request = DdlLockRequest { holder: self, ddl_locks, stalled_since: BTreeMap::new() };
         let users = request.send(Stage::Claimed, &[]).await;
         if !users.is_empty() || !request.stalled_since.is_empty() {
             supervise(&database, txn, wait, Some(table), policy.timeout, request.acquire(users, policy)).await?;
         }
-        request.holder.block_log.extend(request.blocks.iter().map(|(table, block)| (*table, *block)));
-        request.holder.granted.append(&mut request.blocks);
+        request.holder.ddl_lock_log.extend(request.ddl_locks.iter().map(|(table, ddl_lock)| (*table, *ddl_lock)));
+        request.holder.granted.append(&mut request.ddl_locks);
         Ok(())
     }
 
     /// Waits until the present users of a table have ended, its readers included. Blocks nobody.
-    pub(crate) async fn outlast_users(&mut self, table: u32, timeout: Option<Duration>) -> Result<(), TxnError> {
+    pub(crate) async fn await_current_users(&mut self, table: u32, timeout: Option<Duration>) -> Result<(), TxnError> {
         let (database, txn, wait) = (self.database.clone(), self.txn, Wait { age: self.age, ..Wait::default() });
-        let blocks = [(table, Block::AllAndReaders)].into();
-        let mut request = BlockRequest { holder: self, blocks, stalled_since: BTreeMap::new() };
+        let ddl_locks = [(table, DdlLock::AllAndReaders)].into();
+        let mut request = DdlLockRequest { holder: self, ddl_locks, stalled_since: BTreeMap::new() };
         let users = request.send(Stage::Postponed, &[]).await;
         supervise(&database, txn, wait, Some(table), timeout, request.await_end(users)).await
     }
@@ -300,22 +304,22 @@ impl TableHolder {
 
     fn begin_release(&mut self) -> Option<JoinHandle<()>> {
         self.database.table_locks.release(self.txn);
-        (std::mem::take(&mut self.messages) > 0).then(|| self.tell_others(Request::Release { owner: self.txn }))?
+        (std::mem::take(&mut self.messages) > 0).then(|| self.send_to_others(Request::Release { owner: self.txn }))?
     }
 
     /// The message takes effect at this gateway at once, whose copy tells others that the owner is alive.
-    fn next_message(&mut self, requested: Blocks, stage: Stage, awaited: &[Txn]) -> Request {
+    fn next_message(&mut self, requested: DdlLocks, stage: Stage, awaited: &[Txn]) -> Request {
         self.messages += 1;
         let state = OwnerState { number: self.messages, granted: self.granted.clone(), requested, stage };
         self.database.table_locks.place(self.txn, state.clone());
-        Request::Block { owner: self.txn, state, awaited: awaited.to_vec() }
+        Request::DdlLock { owner: self.txn, state, awaited: awaited.to_vec() }
     }
 
     /// Sends a message in the background. If it is lost, the first waiter at each gateway notices.
-    fn tell_others(&self, request: Request) -> Option<JoinHandle<()>> {
+    fn send_to_others(&self, request: Request) -> Option<JoinHandle<()>> {
         let database = self.database.clone();
         let runtime = tokio::runtime::Handle::try_current().ok()?;
-        Some(runtime.spawn(async move { database.tell_others(&request).await }))
+        Some(runtime.spawn(async move { database.send_to_others(&request).await }))
     }
 }
 
@@ -330,9 +334,9 @@ fn table_to_report(tables: impl Iterator<Item = u32>) -> Option<u32> {
     tables.min_by_key(|table| *table == UNPLANNED_TABLES)
 }
 
-async fn await_delivery(told: Option<JoinHandle<()>>) {
-    if let Some(told) = told {
-        drop(tokio::time::timeout(RELEASE_MAX, told).await);
+async fn await_delivery(delivery: Option<JoinHandle<()>>) {
+    if let Some(delivery) = delivery {
+        drop(tokio::time::timeout(RELEASE_TIMEOUT, delivery).await);
     }
 }
 

@@ -8,15 +8,15 @@ use std::time::Duration;
 use futures::future::{join_all, select_ok};
 use quorate_sql::storage::Placement;
 use quorate_sql::storage::system_rows::SystemRow;
-use quorate_txn::coordinator::{LockLimit, Locking, Options, TxnError};
+use quorate_txn::coordinator::{LockParams, LockWaitLimit, Options, TxnError};
 use quorate_txn::protocol::{LockMode, TxnId, TxnStatus};
 use tokio::time::timeout;
 
-use super::{Block, OwnerState, Txn};
+use super::{DdlLock, OwnerState, Txn};
 use crate::database::state::DatabaseState;
 
 /// How long one attempt may take. The waiter then checks for deadlocks, and tries again.
-const ATTEMPT_MAX: Duration = Duration::from_secs(5);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The gate that only ACCESS EXCLUSIVE locks exclusively.
 const ACCESS_GATE: u8 = 0;
@@ -26,29 +26,30 @@ impl DatabaseState {
     /// If it `may_abort`, this aborts an owner that relies on them.
     pub(super) async fn revoke(&self, owner: Txn, state: &OwnerState, may_abort: bool) -> Vec<u32> {
         // No message follows a grant, so a requested block may have been granted.
-        let blocks = state.granted.iter().chain(&state.requested);
-        let tables = Vec::from_iter(blocks.filter(|(_, block)| **block == Block::AllAndReaders).map(|(id, _)| *id));
-        let attempts = tables.iter().map(|table| self.revoke_block(TxnId(owner), *table, may_abort));
+        let ddl_locks = state.granted.iter().chain(&state.requested);
+        let tables =
+            Vec::from_iter(ddl_locks.filter(|(_, ddl_lock)| **ddl_lock == DdlLock::AllAndReaders).map(|(id, _)| *id));
+        let attempts = tables.iter().map(|table| self.revoke_ddl_lock(TxnId(owner), *table, may_abort));
         let results = join_all(attempts).await;
         tables.into_iter().zip(results).filter(|(_, is_revoked)| !is_revoked).map(|(table, _)| table).collect()
     }
 
-    async fn revoke_block(&self, owner: TxnId, table: u32, may_abort: bool) -> bool {
-        match timeout(ATTEMPT_MAX, self.free_gate(owner, table, may_abort)).await {
+    async fn revoke_ddl_lock(&self, owner: TxnId, table: u32, may_abort: bool) -> bool {
+        match timeout(ATTEMPT_TIMEOUT, self.free_gate(owner, table, may_abort)).await {
             Ok(Ok(is_free)) => is_free,
             // The gate's set may be down with the owner's host, while the table is available.
-            _ if may_abort => matches!(timeout(ATTEMPT_MAX, self.abort_at_table(owner, table)).await, Ok(Ok(true))),
+            _ if may_abort => matches!(timeout(ATTEMPT_TIMEOUT, self.abort_at_table(owner, table)).await, Ok(Ok(true))),
             _ => false,
         }
     }
 
     /// Aborts `owner` in any set of the table, all of which LOCK TABLE involves. Returns false if it is prepared.
     async fn abort_at_table(&self, owner: TxnId, table: u32) -> Result<bool, TxnError> {
-        let known = self.known();
-        let sets = match known.catalog.table_by_id(table).map(|table| table.home) {
+        let catalog_snapshot = self.catalog_snapshot();
+        let sets = match catalog_snapshot.catalog.table_by_id(table).map(|table| table.home) {
             None => return Ok(true),
-            Some(Some(slot)) => vec![known.map.owner(slot)],
-            Some(None) => known.sets_from(0).collect(),
+            Some(Some(slot)) => vec![catalog_snapshot.map.owner(slot)],
+            Some(None) => catalog_snapshot.sets_from(0).collect(),
         };
         let refusals = sets.into_iter().map(|set| Box::pin(self.coordinator.inquire(set, owner, true)));
         Ok(!matches!(select_ok(refusals).await?.0, TxnStatus::Prepared(_)))
@@ -59,11 +60,11 @@ impl DatabaseState {
         let SystemRow { placement: Placement::Slot(slot), key } = SystemRow::gate(table, ACCESS_GATE) else {
             return Err(TxnError::Fatal("a gate lies in one slot".into()));
         };
-        let set = self.known().map.owner(slot);
-        let mut probe = self.coordinator.begin(Options { queues: true, ..Options::default() });
-        probe.set_lock_limit(LockLimit::Given(Duration::ZERO));
-        let locked = probe.lock(set, &[key], Locking { mode: LockMode::Shared, ..Locking::default() }).await;
-        probe.end().await;
+        let set = self.catalog_snapshot().map.owner(slot);
+        let mut probe = self.coordinator.begin(Options { detects_deadlocks: true, ..Options::default() });
+        probe.set_lock_wait_limit(LockWaitLimit::Fixed(Duration::ZERO));
+        let locked = probe.lock(set, &[key], LockParams { mode: LockMode::Shared, ..LockParams::default() }).await;
+        probe.roll_back_and_wait().await;
         match locked {
             // The gate's set takes part in the owner's commit, so its refusal is final. A prepared owner is awaited.
             Err(TxnError::Busy { with, .. }) if with == Some(owner) => {

@@ -11,11 +11,11 @@ use super::*;
 
 const GATEWAYS: usize = 3;
 const USAGES: [Usage; 5] = [Usage::Read, Usage::SharedRows, Usage::ExclusiveRows, Usage::Definition, Usage::Write];
-const BLOCKS: [Block; 4] = [Block::Writes, Block::AllButLockers, Block::All, Block::AllAndReaders];
+const DDL_LOCKS: [DdlLock; 4] = [DdlLock::Writes, DdlLock::AllButLockers, DdlLock::All, DdlLock::AllAndReaders];
 
 /// A request for a block whose responses are outstanding.
 struct Round {
-    wanted: (u32, Block),
+    wanted: (u32, DdlLock),
     state: OwnerState,
     unanswered: Vec<usize>,
     has_met_users: bool,
@@ -25,11 +25,11 @@ struct Round {
 struct Transaction {
     id: Txn,
     usages: BTreeSet<(u32, Usage)>,
-    granted: Blocks,
+    granted: DdlLocks,
     messages: u64,
     round: Option<Round>,
-    believed_usages: Vec<(u32, Usage)>,
-    believed_blocks: Vec<(u32, Block)>,
+    assumed_usages: Vec<(u32, Usage)>,
+    assumed_ddl_locks: Vec<(u32, DdlLock)>,
 }
 
 struct World {
@@ -45,17 +45,17 @@ impl World {
     fn take_usage(&mut self, txn: &mut Transaction) {
         let wanted = (self.rng.random_range(1..=2), *USAGES.choose(&mut self.rng).unwrap());
         if covers(&txn.usages, wanted.0, wanted.1) {
-            txn.believed_usages.push(wanted);
+            txn.assumed_usages.push(wanted);
         } else if self.gateways[txn.id as usize % GATEWAYS].try_use(txn.id, &[wanted]) {
             txn.usages.insert(wanted);
-            txn.believed_usages.push(wanted);
+            txn.assumed_usages.push(wanted);
         }
     }
 
-    fn request_block(txn: &mut Transaction, wanted: (u32, Block), stage: Stage) {
-        let requested = missing_blocks(&txn.granted, [wanted].into());
+    fn request_ddl_lock(txn: &mut Transaction, wanted: (u32, DdlLock), stage: Stage) {
+        let requested = missing_ddl_locks(&txn.granted, [wanted].into());
         if requested.is_empty() {
-            txn.believed_blocks.push(wanted);
+            txn.assumed_ddl_locks.push(wanted);
             return;
         }
         txn.messages += 1;
@@ -70,13 +70,17 @@ impl World {
         if !round.unanswered.is_empty() {
             txn.round = Some(round);
         } else if round.has_met_users {
-            Self::request_block(txn, round.wanted, *[Stage::Queued, Stage::Postponed].choose(&mut self.rng).unwrap());
+            Self::request_ddl_lock(
+                txn,
+                round.wanted,
+                *[Stage::Queued, Stage::Postponed].choose(&mut self.rng).unwrap(),
+            );
         } else if round.state.stage == Stage::Claimed {
-            self.waited += usize::from(txn.messages as usize > txn.believed_blocks.len() + 1);
+            self.waited += usize::from(txn.messages as usize > txn.assumed_ddl_locks.len() + 1);
             txn.granted.append(&mut round.state.requested);
-            txn.believed_blocks.push(round.wanted);
+            txn.assumed_ddl_locks.push(round.wanted);
         } else {
-            Self::request_block(txn, round.wanted, Stage::Claimed);
+            Self::request_ddl_lock(txn, round.wanted, Stage::Claimed);
         }
     }
 
@@ -90,7 +94,7 @@ impl World {
             (_, Some(round)) => self.deliver(txn, round),
             (3..=5, None) => {
                 let table = *[1, 1, 1, 2, 2, ALL_TABLES].choose(&mut self.rng).unwrap();
-                Self::request_block(txn, (table, *BLOCKS.choose(&mut self.rng).unwrap()), Stage::Claimed);
+                Self::request_ddl_lock(txn, (table, *DDL_LOCKS.choose(&mut self.rng).unwrap()), Stage::Claimed);
             }
             (_, None) => self.take_usage(txn),
         }
@@ -103,7 +107,7 @@ impl World {
 }
 
 #[test]
-fn no_usage_is_held_beside_a_block_that_excludes_it() {
+fn no_usage_is_held_together_with_a_conflicting_ddl_lock() {
     let mut waited = 0;
     for seed in 0..200 {
         let gateways = [(); GATEWAYS].map(|()| TableLocks::new(Duration::ZERO));
@@ -114,9 +118,9 @@ fn no_usage_is_held_beside_a_block_that_excludes_it() {
             world.step(&mut transactions[at], step);
             for owner in &transactions {
                 for user in transactions.iter().filter(|user| user.id != owner.id) {
-                    let is_violated = |block: &&(u32, Block)| exclude(&[**block].into(), &user.believed_usages);
-                    let violated = owner.believed_blocks.iter().find(is_violated);
-                    assert_eq!(violated, None, "seed {seed}, step {step}: {:?}", user.believed_usages);
+                    let is_violated = |ddl_lock: &&(u32, DdlLock)| exclude(&[**ddl_lock].into(), &user.assumed_usages);
+                    let violated = owner.assumed_ddl_locks.iter().find(is_violated);
+                    assert_eq!(violated, None, "seed {seed}, step {step}: {:?}", user.assumed_usages);
                 }
             }
         }
@@ -126,13 +130,16 @@ fn no_usage_is_held_beside_a_block_that_excludes_it() {
 }
 
 #[test]
-fn strength_follows_from_the_conflicts() {
-    let blocks = || BLOCKS.into_iter().chain([Block::AllButSharers]);
+fn covers_and_union_agree_with_the_conflict_matrix() {
+    let ddl_locks = || DDL_LOCKS.into_iter().chain([DdlLock::AllButSharers]);
     for usage in USAGES {
         for other in USAGES {
-            assert_eq!(usage.covers(other), blocks().all(|block| block.excludes(usage) || !block.excludes(other)));
+            assert_eq!(
+                usage.covers(other),
+                ddl_locks().all(|ddl_lock| ddl_lock.excludes(usage) || !ddl_lock.excludes(other))
+            );
         }
-        for (first, second) in blocks().flat_map(|first| blocks().map(move |second| (first, second))) {
+        for (first, second) in ddl_locks().flat_map(|first| ddl_locks().map(move |second| (first, second))) {
             assert_eq!(first.union(second).excludes(usage), first.excludes(usage) || second.excludes(usage));
         }
     }

@@ -16,13 +16,13 @@ use futures::FutureExt as _;
 use futures::future::{join, join_all};
 use quorate_levels::Feature;
 use quorate_sql::session::advisory_waits;
-use quorate_sql::storage::{Gateways as _, HeldTable, LockWait};
+use quorate_sql::storage::{Gateways as _, LockWait, TableLockInfo};
 use quorate_txn::element::LOCK_SILENCE_MAX;
 use quorate_txn::protocol::TxnId;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::{Block, OwnerState, Report, Request, Txn, Usage, Wait};
+use super::{DdlLock, LockTableState, OwnerState, Request, Txn, Usage, Wait};
 use crate::database::gateways::TABLE_LOCKS_TAG;
 use crate::database::state::DatabaseState;
 
@@ -48,7 +48,7 @@ struct Lags {
     /// How late each gateway's recent responses were in total. A prompt response halves the total.
     totals: BTreeMap<u32, Duration>,
     /// When each gateway has last responded.
-    heard: BTreeMap<u32, Instant>,
+    last_response: BTreeMap<u32, Instant>,
 }
 
 impl Lags {
@@ -57,7 +57,7 @@ impl Lags {
         let mut sorted = Vec::from_iter(times.iter().map(|(_, time)| *time));
         sorted.sort_unstable();
         for (gateway, time) in times {
-            self.heard.insert(*gateway, Instant::now());
+            self.last_response.insert(*gateway, Instant::now());
             let (lag, delay) =
                 (self.totals.entry(*gateway).or_default(), time.saturating_sub(sorted[sorted.len() / 2]));
             *lag = if delay >= LATE { *lag + delay.min(LAG_MAX / 2) } else { *lag / 2 };
@@ -77,7 +77,7 @@ struct WaitGraph {
 
 impl WaitGraph {
     /// Whether `from` waits for `to`, however indirectly. `counts` selects among the waits for tables.
-    fn leads(&self, from: Txn, to: Txn, counts: impl Fn(Txn, &Wait, bool) -> bool) -> bool {
+    fn waits_for(&self, from: Txn, to: Txn, counts: impl Fn(Txn, &Wait, bool) -> bool) -> bool {
         let (mut next, mut seen) = (vec![from], BTreeSet::from([from]));
         while let Some(txn) = next.pop() {
             let rows = self.rows.iter().filter(|(waiter, _)| *waiter == txn).map(|(_, holder)| *holder);
@@ -96,7 +96,7 @@ impl WaitGraph {
 
     /// The owners of queued blocks that a waiter has to pass, because they are waiting for it.
     fn passes(&self, txn: Txn) -> Vec<Txn> {
-        self.ahead_of(txn).filter(|owner| self.leads(*owner, txn, |_, _, _| true)).collect()
+        self.ahead_of(txn).filter(|owner| self.waits_for(*owner, txn, |_, _, _| true)).collect()
     }
 
     /// The next transaction in a cycle whose victim is `txn`.
@@ -104,32 +104,33 @@ impl WaitGraph {
         let rank = |txn, wait: &Wait| (wait.usages.is_empty(), wait.age, txn);
         let own = self.tables.get(&txn)?;
         let counts = |other, wait: &Wait, is_queued: bool| !is_queued && rank(other, wait) < rank(txn, own);
-        own.blockers.iter().find(|it| !it.is_queued && self.leads(it.txn, txn, counts)).map(|it| it.txn)
+        own.blockers.iter().find(|it| !it.is_queued && self.waits_for(it.txn, txn, counts)).map(|it| it.txn)
     }
 }
 
 impl DatabaseState {
     /// The responses of all gateways that give one, each with the gateway's number and the time that it took.
     pub(super) async fn broadcast<T: DeserializeOwned>(&self, request: &Request) -> Vec<(u32, Duration, T)> {
-        let (request, mut gateways) = (encode(request), BTreeSet::from_iter(self.numbers()));
-        gateways.insert(self.own());
+        let (request, mut gateways) = (encode(request), BTreeSet::from_iter(self.all_numbers()));
+        gateways.insert(self.own_number());
         let began = Instant::now();
-        let ask = |gateway| self.ask(gateway, request.clone()).map(move |it| Some((gateway, began.elapsed(), it?)));
+        let ask =
+            |gateway| self.send_request(gateway, request.clone()).map(move |it| Some((gateway, began.elapsed(), it?)));
         let responses = join_all(gateways.into_iter().map(ask)).await.into_iter().flatten();
         responses.filter_map(|(gateway, time, it)| Some((gateway, time, postcard::from_bytes(&it).ok()?))).collect()
     }
 
-    pub(super) async fn tell_others(&self, request: &Request) {
-        let (request, mut others) = (encode(request), self.numbers());
-        others.retain(|gateway| *gateway != self.own());
-        join_all(others.into_iter().map(|gateway| self.ask(gateway, request.clone()))).await;
+    pub(super) async fn send_to_others(&self, request: &Request) {
+        let (request, mut others) = (encode(request), self.all_numbers());
+        others.retain(|gateway| *gateway != self.own_number());
+        join_all(others.into_iter().map(|gateway| self.send_request(gateway, request.clone()))).await;
     }
 
     /// The transactions of each gateway as that gateway reports them. Adds the response times to `lags`.
-    async fn survey(&self, with_usages: bool, lags: &mut Lags) -> Report {
-        let mut all = Report::default();
+    async fn collect_reports(&self, with_usages: bool, lags: &mut Lags) -> LockTableState {
+        let mut all = LockTableState::default();
         if self.feature_level() >= Feature::TableLocks.level() {
-            let reports = self.broadcast::<Report>(&Request::Report { with_usages }).await;
+            let reports = self.broadcast::<LockTableState>(&Request::Report { with_usages }).await;
             lags.note(&Vec::from_iter(reports.iter().map(|(gateway, time, _)| (*gateway, *time))));
             for (gateway, _, report) in reports {
                 all.usages.extend(report.usages);
@@ -141,7 +142,7 @@ impl DatabaseState {
     }
 
     async fn wait_graph(&self, lags: &mut Lags) -> (WaitGraph, BTreeMap<Txn, OwnerState>) {
-        let (report, rows) = join(self.survey(false, lags), self.coordinator.waits()).await;
+        let (report, rows) = join(self.collect_reports(false, lags), self.coordinator.wait_graph()).await;
         let rows = rows.into_iter().map(|wait| (wait.txn.0, wait.holder.0)).collect();
         (WaitGraph { tables: report.waits, rows }, report.owners)
     }
@@ -160,13 +161,13 @@ impl DatabaseState {
             let is_slow = |gateway| lags.is_excessive(gateway) && self.router.peers().has_lagged(gateway);
             // Each owner whose blocks are dropped, with the tables whose blocks stay.
             let mut dropped = Vec::new();
-            for (owner, state) in known.iter().filter(|(owner, _)| gateway_of(**owner) != self.own()) {
+            for (owner, state) in known.iter().filter(|(owner, _)| gateway_of(**owner) != self.own_number()) {
                 let gateway = gateway_of(*owner);
-                let (heard, is_slow) = (lags.heard.get(&gateway).copied(), is_slow(gateway));
+                let (heard, is_slow) = (lags.last_response.get(&gateway).copied(), is_slow(gateway));
                 if heard.is_some_and(|heard| heard >= asked) && !is_slow {
                     // The message that ended these blocks was lost.
                     dropped.extend((!owners.contains_key(owner)).then_some((*owner, Vec::new())));
-                } else if self.router.peers().has_ended(gateway) {
+                } else if self.router.peers().has_exited(gateway) {
                     dropped.push((*owner, Vec::new()));
                 } else {
                     let may_abort = is_slow || heard.unwrap_or(began).elapsed() >= LOCK_SILENCE_MAX;
@@ -189,7 +190,7 @@ impl DatabaseState {
                     }
                 }
                 // The messages that withdrew these requests were lost.
-                for (owner, new) in owners.iter().filter(|(owner, _)| gateway_of(**owner) != self.own()) {
+                for (owner, new) in owners.iter().filter(|(owner, _)| gateway_of(**owner) != self.own_number()) {
                     if let Some(old) = state.owners.get_mut(owner)
                         && new.number > old.number
                         && new.requested.is_empty()
@@ -221,8 +222,8 @@ impl DatabaseState {
     }
 
     /// The table locks for `pg_locks`.
-    pub(crate) async fn all_table_locks(&self) -> Vec<HeldTable> {
-        let (report, mut locks) = (self.survey(true, &mut Lags::default()).await, Vec::new());
+    pub(crate) async fn all_table_locks(&self) -> Vec<TableLockInfo> {
+        let (report, mut locks) = (self.collect_reports(true, &mut Lags::default()).await, Vec::new());
         let held = report.usages.iter().map(|(txn, usages)| (txn, usages, true));
         for (txn, usages, is_granted) in held.chain(report.waits.iter().map(|(txn, wait)| (txn, &wait.usages, false))) {
             // No other usage of a table is taken after `Usage::Write`.
@@ -232,23 +233,23 @@ impl DatabaseState {
                     Usage::SharedRows | Usage::ExclusiveRows | Usage::Definition => "RowShareLock",
                     Usage::Write => "RowExclusiveLock",
                 };
-                locks.push(HeldTable { transaction: *txn, relation, mode, is_granted });
+                locks.push(TableLockInfo { transaction: *txn, relation, mode, is_granted });
             }
         }
         for (txn, state) in &report.owners {
             let is_waiting = report.waits.get(txn).is_some_and(|wait| wait.usages.is_empty());
-            for (blocks, is_granted) in [(&state.granted, true), (&state.requested, !is_waiting)] {
-                locks.extend(blocks.iter().map(|(relation, block)| {
-                    let mode = match block {
-                        Block::Writes => "ShareLock",
-                        Block::AllButLockers | Block::AllButSharers => "ShareRowExclusiveLock",
-                        Block::All | Block::AllAndReaders => "AccessExclusiveLock",
+            for (ddl_locks, is_granted) in [(&state.granted, true), (&state.requested, !is_waiting)] {
+                locks.extend(ddl_locks.iter().map(|(relation, ddl_lock)| {
+                    let mode = match ddl_lock {
+                        DdlLock::Writes => "ShareLock",
+                        DdlLock::AllButLockers | DdlLock::AllButSharers => "ShareRowExclusiveLock",
+                        DdlLock::All | DdlLock::AllAndReaders => "AccessExclusiveLock",
                     };
-                    HeldTable { transaction: *txn, relation: *relation, mode, is_granted }
+                    TableLockInfo { transaction: *txn, relation: *relation, mode, is_granted }
                 }));
             }
         }
-        let known = self.known();
+        let known = self.catalog_snapshot();
         locks.retain(|lock| known.catalog.relation_name(lock.relation).is_some());
         locks
     }
@@ -290,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cycle_ends_by_passing_a_queued_block_or_else_by_failing_the_ddl() {
+    fn a_cycle_ends_by_passing_a_queued_ddl_lock_or_else_by_failing_the_ddl() {
         assert_eq!((cycle(true).passes(3), [1, 3].map(|txn| cycle(true).deadlock(txn))), (vec![1], [None, None]));
         assert_eq!((cycle(false).passes(3), [1, 3].map(|txn| cycle(false).deadlock(txn))), (vec![], [Some(2), None]));
     }

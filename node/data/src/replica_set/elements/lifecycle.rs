@@ -11,7 +11,7 @@ use quorate_files::may_exist;
 use quorate_management::planning::desired_state::{DesiredElement, Goal};
 use quorate_management::planning::repair::LOST_FILES;
 use quorate_management::{ElementNumber, Status};
-use quorate_raft::{Group, GroupId, GroupOptions, Member, beat};
+use quorate_raft::{Group, GroupId, GroupOptions, Member, aligned_tick};
 use quorate_txn::failpoint;
 use quorate_txn::protocol::SetId;
 use tokio::time::Instant;
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::{Elements, Entry, State};
 use crate::replica_set::context::ElementContext;
 use crate::replica_set::maintenance::Maintenance;
-use crate::replica_set::revival;
+use crate::replica_set::survivor_bootstrap;
 use crate::store::disk::SpaceLevel;
 use crate::store::element::{self, Element, OpenError};
 
@@ -27,7 +27,7 @@ use crate::store::element::{self, Element, OpenError};
 const TICK: Duration = Duration::from_millis(50);
 
 /// The tick of an idle element. Well below both the lead of a leader's horizon and the in-doubt timeout.
-const IDLE_TICK: Duration = quorate_raft::CALM;
+const IDLE_TICK: Duration = quorate_raft::IDLE_TICK;
 
 /// The tick of an idle element whose Raft group is quiescent too.
 const QUIESCENT_TICK: Duration = IDLE_TICK.saturating_mul(10);
@@ -39,15 +39,16 @@ const BOOTSTRAP_TURN: Duration = Duration::from_secs(2);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs one element until it is destroyed or forgotten, or the instance stops.
-pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
-    let (mut maintenance, mut ordered) = (Maintenance::default(), Instant::now());
+pub(super) async fn run(elements: Arc<Elements>, entry: Arc<Entry>) {
+    let (mut maintenance, mut desired_changed_at) = (Maintenance::default(), Instant::now());
     loop {
         // Read before the order, so that the confirmation cannot be newer than the order.
         let confirmed = *elements.confirmed.lock();
-        let order = entry.order.lock().clone();
-        let progressed = step(&elements, &entry, &order).await;
+        let desired = entry.desired.lock().clone();
+        let progressed = step(&elements, &entry, &desired).await;
         let state = entry.state.lock().clone();
-        if state.status == Status::Destroyed || (state.element.is_none() && elements.release_forgotten(&entry, &order))
+        if state.status == Status::Destroyed
+            || (state.element.is_none() && elements.remove_if_unlisted(&entry, &desired))
         {
             return;
         }
@@ -57,41 +58,42 @@ pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
         if progressed {
             continue;
         }
-        let may_rest = ordered.elapsed() >= QUIESCENT_TICK && elements.disk().space_level() == SpaceLevel::Ample;
+        let may_quiesce =
+            desired_changed_at.elapsed() >= QUIESCENT_TICK && elements.disk().space_level() == SpaceLevel::Ample;
         tokio::select! {
-            () = entry.news.notified() => ordered = Instant::now(),
-            () = next_tick(&state, &order, may_rest), if state.element.is_some() || is_waiting(&state, &order) => {
+            () = entry.changed.notified() => desired_changed_at = Instant::now(),
+            () = next_tick(&state, &desired, may_quiesce), if state.element.is_some() || is_waiting(&state, &desired) => {
                 let Some(element) = state.element.clone() else { continue };
-                let is_given_up = quorate_raft::StateMachine::is_given_up(&*element);
-                let directory = || elements.context.directory.element(order.element);
-                if let Some(missing) = element.missing_files().or_else(|| is_given_up.then(directory)) {
-                    let (database, set) = (&order.database_name, order.set);
+                let is_abandoned = quorate_raft::StateMachine::is_abandoned(&*element);
+                let directory = || elements.context.directory.element(desired.element);
+                if let Some(missing) = element.missing_files().or_else(|| is_abandoned.then(directory)) {
+                    let (database, set) = (&desired.database_name, desired.set);
                     let missing = missing.display();
-                    if is_given_up || resign_leadership(&element, &order).await {
-                        tracing::error!(database, set, element = order.element, %missing, "the files of a running element are gone");
+                    if is_abandoned || resign_leadership(&element, &desired).await {
+                        tracing::error!(database, set, element = desired.element, %missing, "the files of a running element are gone");
                         // Closing waits until nobody holds the element.
                         drop((state, element));
-                        unload(&elements, &entry, &order).await;
+                        unload(&elements, &entry, &desired).await;
                         continue;
                     }
-                    if maintenance.warns() {
+                    if maintenance.is_warning_due() {
                         tracing::error!(
-                            database, set, element = order.element, %missing,
+                            database, set, element = desired.element, %missing,
                             "the files of a running element are gone, and no other element can take over: continuing \
                              with the files that are still open"
                         );
                     }
                 }
-                maintenance.perform(&element, &order, confirmed, &elements.context).await;
-                *entry.moved.lock() = maintenance.membership.outcome;
-                *entry.outrun.lock() = maintenance.outrun(&element);
+                maintenance.perform(&element, &desired, confirmed, &elements.context).await;
+                *entry.move_outcome.lock() = maintenance.membership.outcome;
+                *entry.lagging_replicas.lock() = maintenance.lagging_replicas(&element);
             }
             () = elements.stop.cancelled() => {
                 let loaded = state.element.is_some();
                 // Closing waits until nobody holds the element.
                 drop(state);
                 if loaded {
-                    unload(&elements, &entry, &order).await;
+                    unload(&elements, &entry, &desired).await;
                 }
                 return;
             }
@@ -99,89 +101,94 @@ pub(super) async fn work(elements: Arc<Elements>, entry: Arc<Entry>) {
     }
 }
 
-/// Waits until an element's timers must be checked again. `may_rest` allows the longest tick.
-async fn next_tick(state: &State, order: &DesiredElement, may_rest: bool) {
+/// Waits until an element's timers must be checked again. `may_quiesce` allows the longest tick.
+async fn next_tick(state: &State, desired: &DesiredElement, may_quiesce: bool) {
     // A witness that becomes leader must transfer leadership before any request can be served.
     let settled =
-        state.status == Status::Opened && order.moving().is_none() && !order.witnesses().contains(&order.element);
+        state.status == Status::Opened && desired.moving().is_none() && !desired.witnesses().contains(&desired.element);
     if let Some(element) = state.element.as_ref().filter(|element| settled && is_idle(element)) {
         // A stand-in leader keeps looking for the preferred one.
-        let stays = |group: &Group| group.term().is_none() || order.preferred_leader == order.element;
+        let stays = |group: &Group| group.term().is_none() || desired.preferred_leader == desired.element;
         let tick = async {
-            match element.group().filter(|group| may_rest && group.is_quiescent() && stays(group)) {
-                Some(group) => drop(tokio::time::timeout_at(beat(QUIESCENT_TICK).deadline(), group.awake()).await),
-                None => beat(IDLE_TICK).await,
+            match element.group().filter(|group| may_quiesce && group.is_quiescent() && stays(group)) {
+                Some(group) => {
+                    drop(tokio::time::timeout_at(aligned_tick(QUIESCENT_TICK).deadline(), group.awake()).await)
+                }
+                None => aligned_tick(IDLE_TICK).await,
             }
         };
         tokio::select! {
             () = tick => return,
-            () = element.activity.noted() => {}
+            () = element.activity.await_request() => {}
         }
     }
-    beat(TICK).await;
+    aligned_tick(TICK).await;
 }
 
 /// Whether an element had no recent request, and no transaction holds anything in it.
 fn is_idle(element: &Element) -> bool {
-    !element.activity.look() && {
+    !element.activity.consume_tick() && {
         let status = element.replica().status();
         status.prepared + status.staged + status.backlog + status.locking == 0
     }
 }
 
 /// Whether an element that should be loaded is waiting for its predecessor to be destroyed.
-fn is_waiting(state: &State, order: &DesiredElement) -> bool {
-    matches!(order.goal, Goal::Open | Goal::Loaded)
-        && state.failed_at != Some(order.attempt)
+fn is_waiting(state: &State, desired: &DesiredElement) -> bool {
+    matches!(desired.goal, Goal::Open | Goal::Loaded)
+        && state.failed_at != Some(desired.attempt)
         && state.status != Status::WaitingForSeed
 }
 
 /// Takes one step towards the order; `false` if there is nothing to do now.
-async fn step(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) -> bool {
+async fn step(elements: &Arc<Elements>, entry: &Entry, desired: &DesiredElement) -> bool {
     let state = entry.state.lock().clone();
     // A failed step is not retried automatically, but other steps run: an element that failed to open can be unloaded.
-    let failed = match (order.goal, state.status) {
+    let failed = match (desired.goal, state.status) {
         (Goal::Open | Goal::Loaded, Status::CreateFailed | Status::LoadFailed)
         | (Goal::Open, Status::OpenFailed)
         | (Goal::Loaded, Status::CloseFailed)
         | (Goal::Destroyed, Status::DestroyFailed) => true,
         (Goal::Open | Goal::Loaded | Goal::Unloaded | Goal::Destroyed, _) => false,
     };
-    if failed && state.failed_at == Some(order.attempt) {
+    if failed && state.failed_at == Some(desired.attempt) {
         return false;
     }
     let running = state.element.is_some();
-    match (order.goal, state.status) {
+    match (desired.goal, state.status) {
         // The predecessor still owns the log that both would use.
         (Goal::Open | Goal::Loaded, _)
-            if !running && !order.founder && elements.another(order, |_, status| status != Status::Destroyed) =>
+            if !running
+                && !desired.is_initial_member
+                && elements.any_other_element(desired, |_, status| status != Status::Destroyed) =>
         {
             false
         }
         (Goal::Open | Goal::Loaded, _)
-            if !running && seed(elements, order).is_some_and(|(seed, _)| !elements.has_evicted(seed)) =>
+            if !running && seed(elements, desired).is_some_and(|(seed, _)| !elements.has_evicted(seed)) =>
         {
             false
         }
         (Goal::Open | Goal::Loaded, Status::WaitingForSeed)
-            if order.is_halted || state.has().is_some_and(|(has, _)| has.is_forgetful) =>
+            if desired.is_halted
+                || state.seed_contents().is_some_and(|(contents, _)| contents.may_have_lost_writes) =>
         {
             false
         }
-        (Goal::Open | Goal::Loaded, _) if running && order.is_halted => {
+        (Goal::Open | Goal::Loaded, _) if running && desired.is_halted => {
             drop(state);
-            unload(elements, entry, order).await;
+            unload(elements, entry, desired).await;
             true
         }
         (Goal::Open | Goal::Loaded, _) if !running => {
-            load(elements, entry, order).await;
+            load(elements, entry, desired).await;
             true
         }
         (Goal::Open | Goal::Loaded, Status::Loading) => {
             let Some(group) = state.element.as_ref().and_then(|element| element.group()) else { return false };
-            match loading(&group) {
+            match loading_progress(&group) {
                 None => {
-                    let caught_up = match (group.copies().installed > 0, state.made) {
+                    let caught_up = match (group.snapshot_progress().installed > 0, state.is_newly_created) {
                         _ if group.is_witness() => "",
                         (true, _) => "caught up from a copy and the log",
                         (false, false) => "caught up from the log",
@@ -192,10 +199,10 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) -
                 }
                 Some(progress) => {
                     entry.state.lock().message = progress;
-                    let delay = bootstrap_delay(order);
+                    let delay = bootstrap_delay(desired);
                     if group.members().is_empty()
                         && delay.is_some_and(|delay| state.loading_for() >= delay)
-                        && !bootstrap(elements, &group, order).await
+                        && !bootstrap(elements, &group, desired).await
                     {
                         let begun = "another element is bootstrapping its replica set: waiting for it";
                         entry.state.lock().message = begun.to_owned();
@@ -212,7 +219,7 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) -
             // The message about catching up remains visible while the element is open.
             let caught_up = if state.status == Status::Loaded { state.message.clone() } else { String::new() };
             elements.set_status(entry, Status::Opening, caught_up.clone());
-            match failpoint::fails("element.open") {
+            match failpoint::should_fail("element.open") {
                 true => elements.set_status(entry, Status::OpenFailed, "failpoint element.open"),
                 false => elements.set_status(entry, Status::Opened, caught_up),
             }
@@ -224,10 +231,10 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) -
         }
         (Goal::Loaded, Status::Opened | Status::Closing) => {
             elements.set_status(entry, Status::Closing, "");
-            if failpoint::holds("element.close") {
+            if failpoint::should_pause("element.close") {
                 return false;
             }
-            match failpoint::fails("element.close") {
+            match failpoint::should_fail("element.close") {
                 true => elements.set_status(entry, Status::CloseFailed, "failpoint element.close"),
                 false => elements.set_status(entry, Status::Loaded, ""),
             }
@@ -236,17 +243,20 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) -
         (Goal::Unloaded | Goal::Destroyed, _) if running => {
             elements.set_status(
                 entry,
-                if order.recorded.is_evicted() { Status::EvictedUnloading } else { Status::Unloading },
+                if desired.recorded.is_evicted() { Status::EvictedUnloading } else { Status::Unloading },
                 "",
             );
-            if order.recorded.is_evicted() && order.goal == Goal::Unloaded && failpoint::holds("element.close") {
+            if desired.recorded.is_evicted()
+                && desired.goal == Goal::Unloaded
+                && failpoint::should_pause("element.close")
+            {
                 return false;
             }
             drop(state);
-            unload(elements, entry, order).await;
+            unload(elements, entry, desired).await;
             true
         }
-        (Goal::Unloaded, status) if order.recorded.is_evicted() && status != Status::Evicted => {
+        (Goal::Unloaded, status) if desired.recorded.is_evicted() && status != Status::Evicted => {
             elements.set_status(entry, Status::Evicted, "");
             true
         }
@@ -256,7 +266,7 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) -
         }
         (Goal::Destroyed, status) if status != Status::Destroyed => {
             // Gigabytes are removed, while sessions are served by the same threads.
-            quorate_budget::aside(|| destroy(elements, entry, order));
+            quorate_budget::run_blocking(|| destroy(elements, entry, desired));
             true
         }
         _ => false,
@@ -265,8 +275,8 @@ async fn step(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) -
 
 /// Describes an element's loading progress. `None` once it is a voter, knows a leader and has applied the entries that
 /// [`Group::left_to_apply`] counts.
-fn loading(group: &Group) -> Option<String> {
-    if let Some((received, all)) = group.copies().receiving {
+fn loading_progress(group: &Group) -> Option<String> {
+    if let Some((received, all)) = group.snapshot_progress().receiving {
         return Some(format!("receiving a copy: {} of {} MiB", received >> 20, all >> 20));
     }
     if !group.members().contains_key(&group.element()) {
@@ -279,29 +289,32 @@ fn loading(group: &Group) -> Option<String> {
         return Some(format!("catching up from the log: {left} entries to go"));
     }
     // Without a vote it does not protect against the loss of another member.
-    (!group.has_vote()).then(|| "waiting to become a voter in its replica set".to_owned())
+    (!group.is_committed_voter()).then(|| "waiting to become a voter in its replica set".to_owned())
 }
 
 /// The replica from which an element has yet to be created, and that replica's set.
-fn seed(elements: &Elements, order: &DesiredElement) -> Option<(ElementNumber, SetId)> {
-    order.seed.filter(|_| !order.created && !element::is_made(&elements.context.directory.element(order.element)))
+fn seed(elements: &Elements, desired: &DesiredElement) -> Option<(ElementNumber, SetId)> {
+    desired
+        .seed
+        .filter(|_| !desired.created && !element::is_created(&elements.context.directory.element(desired.element)))
 }
 
-async fn load(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) {
+async fn load(elements: &Arc<Elements>, entry: &Entry, desired: &DesiredElement) {
     let context = &elements.context;
-    let directory = context.directory.element(order.element);
-    let creating = !order.created && !element::is_made(&directory);
-    let is_forgetful = match context.raft.log().is_forgetful(GroupId { database: order.database, set: order.set }) {
-        Ok(is_forgetful) => is_forgetful,
-        Err(error) => return elements.set_status(entry, Status::LoadFailed, error.to_string()),
-    };
-    let waits = is_forgetful || order.is_halted;
+    let directory = context.directory.element(desired.element);
+    let creating = !desired.created && !element::is_created(&directory);
+    let may_have_lost_writes =
+        match context.raft.log().may_have_lost_writes(GroupId { database: desired.database, set: desired.set }) {
+            Ok(may_have_lost_writes) => may_have_lost_writes,
+            Err(error) => return elements.set_status(entry, Status::LoadFailed, error.to_string()),
+        };
+    let waits = may_have_lost_writes || desired.is_halted;
     if creating || !waits {
         elements.set_status(entry, if creating { Status::Creating } else { Status::Loading }, "");
     }
-    entry.state.lock().made |= creating;
-    if let Some(seed) = seed(elements, order)
-        && let Err(error) = quorate_budget::aside(|| revival::bootstrap(context, order, seed))
+    entry.state.lock().is_newly_created |= creating;
+    if let Some(seed) = seed(elements, desired)
+        && let Err(error) = quorate_budget::run_blocking(|| survivor_bootstrap::bootstrap(context, desired, seed))
     {
         return elements.set_status(
             entry,
@@ -309,9 +322,9 @@ async fn load(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) {
             format!("bootstrapping from element {}: {error:#}", seed.0),
         );
     }
-    let (set, clock, memory) = (order.set, context.clock.clone(), context.memory.clone());
-    let (transaction_settings, existed) = (context.transaction_settings, order.created);
-    let witness = order.witnesses().contains(&order.element);
+    let (set, clock, memory) = (desired.set, context.clock.clone(), context.memory.clone());
+    let (transaction_settings, existed) = (context.transaction_settings, desired.created);
+    let witness = desired.witnesses().contains(&desired.element);
     let open = move || Element::open(&directory, set, clock, memory, transaction_settings, existed, witness);
     let opened = quorate_platform::spawn_blocking(open).await;
     let failed = if creating { Status::CreateFailed } else { Status::LoadFailed };
@@ -322,15 +335,15 @@ async fn load(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) {
         Err(error) => return elements.set_status(entry, failed, format!("opening the store failed: {error}")),
     };
     if waits {
-        return wait_for_seed(elements, entry, order, element, is_forgetful).await;
+        return wait_for_seed(elements, entry, desired, element, may_have_lost_writes).await;
     }
     elements.set_status(entry, Status::Loading, "");
-    match start_group(context, &element, order).await {
+    match start_group(context, &element, desired).await {
         Ok(group) => {
             let sets = elements.sets.get().expect("elements are connected before orders come");
-            element.attach(group, &sets(order.database));
+            element.attach(group, &sets(desired.database));
             if !witness {
-                elements.serving.write().insert((order.database, order.set), element.clone());
+                elements.serving.write().insert((desired.database, desired.set), element.clone());
             }
             let mut state = entry.state.lock();
             (state.element, state.started) = (Some(element), Some(Instant::now()));
@@ -347,18 +360,20 @@ async fn load(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) {
 async fn wait_for_seed(
     elements: &Elements,
     entry: &Entry,
-    order: &DesiredElement,
+    desired: &DesiredElement,
     copy: Arc<Element>,
-    is_forgetful: bool,
+    may_have_lost_writes: bool,
 ) {
-    let has = quorate_budget::aside(|| revival::recollection(&elements.context, order, &copy, is_forgetful));
-    let why = match is_forgetful {
+    let contents = quorate_budget::run_blocking(|| {
+        survivor_bootstrap::recovery_state(&elements.context, desired, &copy, may_have_lost_writes)
+    });
+    let why = match may_have_lost_writes {
         true => "its machine crashed or lost power at durability 0, so it may have lost commits",
         false => "all replica sets are rolling back to the last epoch",
     };
-    match copy.close().await.map_err(anyhow::Error::from).and(has) {
-        Ok(has) => {
-            entry.state.lock().waiting = Some(Arc::new(has));
+    match copy.close().await.map_err(anyhow::Error::from).and(contents) {
+        Ok(contents) => {
+            entry.state.lock().contents_for_seed = Some(Arc::new(contents));
             elements.set_status(entry, Status::WaitingForSeed, why);
         }
         Err(error) => elements.set_status(entry, Status::LoadFailed, format!("{error:#}")),
@@ -368,12 +383,12 @@ async fn wait_for_seed(
 async fn start_group(
     context: &ElementContext,
     element: &Arc<Element>,
-    order: &DesiredElement,
+    desired: &DesiredElement,
 ) -> Result<Group, std::io::Error> {
     let options = GroupOptions {
-        id: GroupId { database: order.database, set: order.set },
-        element: order.element,
-        scratch: context.directory.scratch(order.element),
+        id: GroupId { database: desired.database, set: desired.set },
+        element: desired.element,
+        scratch: context.directory.scratch(desired.element),
         machine: element.clone(),
     };
     let raft = context.raft.clone();
@@ -385,17 +400,17 @@ async fn start_group(
 /// How long an element without members waits before bootstrapping its group; `None` if it is no initial member. The
 /// preferred leader starts at once, and the others follow in turn in case it is down. All write the same first entry,
 /// so concurrent attempts are safe.
-fn bootstrap_delay(order: &DesiredElement) -> Option<Duration> {
-    let place = |element| order.members.iter().position(|member| member.element == element);
-    let (own, first) = (place(order.element)?, place(order.preferred_leader)?);
-    let turn = (own + order.members.len() - first) % order.members.len();
-    order.founder.then(|| BOOTSTRAP_TURN * u32::try_from(turn).unwrap_or(u32::MAX))
+fn bootstrap_delay(desired: &DesiredElement) -> Option<Duration> {
+    let place = |element| desired.members.iter().position(|member| member.element == element);
+    let (own, first) = (place(desired.element)?, place(desired.preferred_leader)?);
+    let turn = (own + desired.members.len() - first) % desired.members.len();
+    desired.is_initial_member.then(|| BOOTSTRAP_TURN * u32::try_from(turn).unwrap_or(u32::MAX))
 }
 
 /// Bootstraps the group. Returns false if this element has already voted for another that is bootstrapping it.
-async fn bootstrap(elements: &Elements, group: &Group, order: &DesiredElement) -> bool {
+async fn bootstrap(elements: &Elements, group: &Group, desired: &DesiredElement) -> bool {
     let members: BTreeMap<_, _> =
-        order.members.iter().map(|place| (place.element, Member { instance: place.instance })).collect();
+        desired.members.iter().map(|place| (place.element, Member { instance: place.instance })).collect();
     let bootstrapping = {
         let group = group.clone();
         elements.context.raft_runtime.spawn(async move { group.initialize(members).await })
@@ -410,11 +425,11 @@ async fn bootstrap(elements: &Elements, group: &Group, order: &DesiredElement) -
 /// Transfers leadership if needed, and returns whether another full replica leads, so that this one can close
 /// unnoticed. Removed files stay readable while they are open, and without another leader they are the best remaining
 /// copy. A leading witness has no rows, and may need this replica to take over.
-async fn resign_leadership(element: &Element, order: &DesiredElement) -> bool {
+async fn resign_leadership(element: &Element, desired: &DesiredElement) -> bool {
     let Some(group) = element.group() else { return false };
-    let others = order.members.iter().filter(|member| order.is_another_copy(member.element));
+    let others = desired.members.iter().filter(|member| desired.is_another_copy(member.element));
     if group.term().is_none() {
-        return group.leader_hint().is_some_and(|(leader, _)| order.is_another_copy(leader));
+        return group.leader_hint().is_some_and(|(leader, _)| desired.is_another_copy(leader));
     }
     let mut leader = group.watch_leader();
     for member in others {
@@ -429,8 +444,8 @@ async fn resign_leadership(element: &Element, order: &DesiredElement) -> bool {
     false
 }
 
-async fn unload(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) {
-    elements.serving.write().remove(&(order.database, order.set));
+async fn unload(elements: &Arc<Elements>, entry: &Entry, desired: &DesiredElement) {
+    elements.serving.write().remove(&(desired.database, desired.set));
     let element = entry.state.lock().element.take();
     let Some(element) = element else { return };
     match element.close().await {
@@ -439,24 +454,24 @@ async fn unload(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement)
     }
 }
 
-fn destroy(elements: &Arc<Elements>, entry: &Entry, order: &DesiredElement) {
+fn destroy(elements: &Arc<Elements>, entry: &Entry, desired: &DesiredElement) {
     elements.set_status(entry, Status::Destroying, "");
-    if failpoint::fails("element.destroy") {
+    if failpoint::should_fail("element.destroy") {
         return elements.set_status(entry, Status::DestroyFailed, "failpoint element.destroy");
     }
     let context = &elements.context;
-    let group = GroupId { database: order.database, set: order.set };
+    let group = GroupId { database: desired.database, set: desired.set };
     let remove = |path: std::path::PathBuf| match std::fs::remove_dir_all(&path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(format!("{}: {error}", path.display())),
         _ => Ok(()),
     };
     // A successor has files only if this element was destroyed before. The log then belongs to the successor.
-    let succeeded = elements.another(order, |element, _| may_exist(&context.directory.element(element)));
+    let succeeded = elements.any_other_element(desired, |element, _| may_exist(&context.directory.element(element)));
     let remove_log =
         || if succeeded { Ok(()) } else { context.raft.log().remove_group(group).map_err(|e| e.to_string()) };
-    let result = remove(context.directory.element(order.element))
+    let result = remove(context.directory.element(desired.element))
         .inspect(|()| failpoint::hit("element.while_destroying"))
-        .and_then(|()| remove(context.directory.scratch(order.element)))
+        .and_then(|()| remove(context.directory.scratch(desired.element)))
         .and_then(|()| remove_log());
     match result {
         Ok(()) => elements.set_status(entry, Status::Destroyed, ""),

@@ -7,30 +7,30 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 use futures::future::{BoxFuture, join_all};
-use quorate_raft::{InstanceId, vital};
+use quorate_raft::{InstanceId, abort_on_panic};
 use quorate_txn::protocol::{Operation, Request, Response, SetId, Voucher};
 
-use super::{Receiver, Router, SERVICE, SERVING, decode_response, serve};
+use super::{Receiver, Router, SERVE_PANICKED, SERVICE, decode_response, serve};
 use crate::store::element::Element;
 
 /// Takes the place of the set in a message's header. No set has this id.
 pub(super) const BATCH: SetId = 0;
 
 /// The maximum size of a batch that is decoded on the thread that received it, in bytes.
-const BRIEF_BATCH: usize = 4096;
+const INLINE_BATCH_BYTES_MAX: usize = 4096;
 
 /// One request on the wire. A request's own encoding leaves out its voucher.
 type Item = (SetId, Request, Option<Voucher>);
 
 impl Router {
-    /// See [`quorate_txn::traits::Sets::call_batch`].
-    pub(super) async fn ask_batch(&self, to: InstanceId, requests: Vec<(SetId, Request)>) -> Vec<Option<Response>> {
+    /// See [`quorate_txn::traits::SetRouter::call_batch`].
+    pub(super) async fn send_batch(&self, to: InstanceId, requests: Vec<(SetId, Request)>) -> Vec<Option<Response>> {
         if to == self.own {
             // Concurrently, so that their leadership checks share one round of messages.
             let serve = |(set, request)| async move { Some(self.element(set)?.serve(request).await) };
-            return vital(SERVING, join_all(requests.into_iter().map(serve))).await;
+            return abort_on_panic(SERVE_PANICKED, join_all(requests.into_iter().map(serve))).await;
         }
-        let Ok(bytes) = self.peers.call_around(to, SERVICE, encode(self.database, &requests)).await else {
+        let Ok(bytes) = self.peers.call_with_relay(to, SERVICE, encode(self.database, &requests)).await else {
             return Vec::new();
         };
         decode_responses(&bytes).unwrap_or_else(|error| {
@@ -43,13 +43,13 @@ impl Router {
 impl Receiver {
     /// Serves a batch. Validations may read ranges from the store, so they stay off the Raft threads.
     pub(super) fn serve_batch(&self, database: u32, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let (elements, is_brief) = (self.elements.clone(), message.len() <= BRIEF_BATCH);
+        let (elements, runs_inline) = (self.elements.clone(), message.len() <= INLINE_BATCH_BYTES_MAX);
         let route = move || {
             let elements = elements.upgrade().ok_or("the instance is stopping")?;
             let requests = decode(&message).map_err(|error| format!("decode a batch: {error}"))?;
             Ok::<_, String>(Vec::from_iter(requests.map(|(set, request)| (elements.serving(database, set), request))))
         };
-        let task = match is_brief.then(&route) {
+        let task = match runs_inline.then(&route) {
             Some(Ok(routed)) if routed.iter().all(|(_, it)| matches!(it.operation, Operation::Snapshot { .. })) => {
                 return Box::pin(serve_all(routed));
             }
@@ -64,9 +64,9 @@ async fn serve_all(requests: Vec<(Option<Arc<Element>>, Request)>) -> Result<Byt
     let mut responses = Vec::with_capacity(requests.len());
     for (element, request) in requests {
         // A validation may scan a whole table, so each gets its own task.
-        let is_brief = matches!(request.operation, Operation::Snapshot { .. });
+        let runs_inline = matches!(request.operation, Operation::Snapshot { .. });
         let response = async move { serve(element?, request).await.ok() };
-        responses.push(async move { if is_brief { response.await } else { tokio::spawn(response).await.ok()? } });
+        responses.push(async move { if runs_inline { response.await } else { tokio::spawn(response).await.ok()? } });
     }
     postcard::to_stdvec(&join_all(responses).await).map(Bytes::from).map_err(|error| error.to_string())
 }
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn each_request_keeps_its_set_and_its_own_voucher() {
-        let plain = Request::new(Sender::Set(2), Timestamp::ZERO, Operation::Snapshot { at: None, proof: true });
+        let plain = Request::new(Sender::Set(2), Timestamp::ZERO, Operation::Snapshot { at: None, quorum_check: true });
         let vouched = |term| Request { voucher: Some(Voucher { voter: 9, leader: 4, term }), ..plain.clone() };
         let requests = [(7, vouched(1)), (3, plain.clone()), (300, vouched(2))];
         let message = encode(1, &requests);

@@ -12,12 +12,12 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_management::planning::desired_state::SetDirectory;
 use quorate_raft::peers::{Class, Identity, Service};
-use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, vital};
+use quorate_raft::{FIRST_FREE_SERVICE, InstanceId, abort_on_panic};
 use quorate_txn::clock::Timestamp;
-use quorate_txn::protocol::{LogIndex, ReadAnswer, ReadOp, ReadResult, SetId};
+use quorate_txn::protocol::{LogIndex, ReadOp, ReadResponse, ReadResult, SetId};
 use quorate_txn::traits::{LocalReads, RemotePage, RemotePageRequest};
 
-use super::{Router, SERVING};
+use super::{Router, SERVE_PANICKED};
 use crate::replica_set::elements::Elements;
 
 /// The peer service for pages of large scans.
@@ -50,7 +50,7 @@ pub(super) fn assign(sets: &[SetDirectory]) -> Vec<Option<InstanceId>> {
 }
 
 impl Router {
-    /// See [`quorate_txn::traits::Sets::scan_instance`].
+    /// See [`quorate_txn::traits::SetRouter::scan_instance`].
     pub(super) fn instance_for_scan(&self, set: SetId, start: &[u8], end: &[u8]) -> Option<InstanceId> {
         let (instance, own_sets) = {
             let sets = self.sets.read();
@@ -62,15 +62,20 @@ impl Router {
         (element.replica().cache_share(start, end) * own_sets as f64 > LARGE_SCAN).then_some(instance)
     }
 
-    /// See [`quorate_txn::traits::Sets::scan_at`].
-    pub(super) async fn ask_page(&self, to: InstanceId, set: SetId, request: RemotePageRequest) -> Option<RemotePage> {
+    /// See [`quorate_txn::traits::SetRouter::scan_at`].
+    pub(super) async fn request_page(
+        &self,
+        to: InstanceId,
+        set: SetId,
+        request: RemotePageRequest,
+    ) -> Option<RemotePage> {
         let request: WireRequest = (self.database, set, request.at, request.index, request.read);
         let message = postcard::to_stdvec(&request).ok()?;
         let response = self.peers.call(to, Class::Bulk, SERVICE, message.into()).await.ok()?;
         let (output, resume, examined, work): WireResponse = postcard::from_bytes(&response)
             .inspect_err(|error| tracing::error!(instance = to, set, %error, "unexpected response from an instance"))
             .ok()?;
-        Some(RemotePage { result: ReadResult::Output { result: Ok(output), resume, examined }, work })
+        Some(RemotePage { result: ReadResult::Output { result: Ok(output), resume, examined }, read_time: work })
     }
 }
 
@@ -84,7 +89,8 @@ pub struct ScanReceiver {
 
 impl Service for ScanReceiver {
     fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let task = self.runtime.spawn(vital(SERVING, serve(self.elements.clone(), message, Instant::now())));
+        let task =
+            self.runtime.spawn(abort_on_panic(SERVE_PANICKED, serve(self.elements.clone(), message, Instant::now())));
         Box::pin(async move { task.await.unwrap_or_else(|error| Err(format!("the scan failed: {error}"))) })
     }
 }
@@ -103,11 +109,11 @@ async fn serve(elements: Weak<Elements>, message: Bytes, received: Instant) -> R
 
 /// Refuses a page that has an error or needs the leader. The sender then reads it as usual.
 async fn read_page(element: &dyn LocalReads, request: RemotePageRequest) -> Result<WireResponse, &'static str> {
-    if !element.reached(request.index, LAG_MAX).await {
+    if !element.wait_applied(request.index, LAG_MAX).await {
         return Err("this replica lags behind the snapshot");
     }
     let began = Instant::now();
-    if let Some(ReadAnswer::Rows(mut results)) = element.read(request.at, true, &[request.read])
+    if let Some(ReadResponse::Rows(mut results)) = element.read(request.at, true, &[request.read])
         && let Some(ReadResult::Output { result: Ok(output), resume, examined }) = results.pop()
     {
         return Ok((output, resume, examined, began.elapsed()));
@@ -134,19 +140,19 @@ mod tests {
             (Timestamp::ZERO, self.0)
         }
 
-        async fn reached(&self, index: LogIndex, _: Duration) -> bool {
+        async fn wait_applied(&self, index: LogIndex, _: Duration) -> bool {
             index <= self.0
         }
 
-        fn read(&self, _: Timestamp, _: bool, _: &[ReadOp]) -> Option<ReadAnswer> {
-            Some(ReadAnswer::Rows(vec![ReadResult::Output { result: Ok("rows".into()), resume: None, examined: 1 }]))
+        fn read(&self, _: Timestamp, _: bool, _: &[ReadOp]) -> Option<ReadResponse> {
+            Some(ReadResponse::Rows(vec![ReadResult::Output { result: Ok("rows".into()), resume: None, examined: 1 }]))
         }
     }
 
     #[tokio::test]
     async fn a_replica_that_lags_behind_the_snapshot_refuses_the_page() {
         let (start, end, program) = ("a".into(), "b".into(), Some("plan".into()));
-        let read = ReadOp::Scan { start, end, reverse: false, rows_max: 1, bytes_max: 1, program };
+        let read = ReadOp::Scan { start, end, reverse: false, rows_max: 1, bytes_max: 1, pushdown: program };
         let request = RemotePageRequest { at: Timestamp::ZERO, index: 7, read };
         assert_eq!(read_page(&Follower(7), request.clone()).await.map(|page| page.0), Ok("rows".into()));
         assert_eq!(read_page(&Follower(6), request).await, Err("this replica lags behind the snapshot"));
@@ -167,14 +173,14 @@ mod tests {
                 .collect(),
             preferred_leader: instances[0].into(),
             witnesses: vec![WITNESS.into()],
-            short_of_room: None,
+            low_on_disk: None,
             tolerated_full_disks: Vec::new(),
         };
         assign(&Vec::from_iter(sets.iter().map(set))).into_iter().flatten().collect()
     }
 
     #[test]
-    fn sets_go_to_their_preferred_leaders_as_far_as_that_spreads_them() {
+    fn scans_are_spread_evenly_and_favor_preferred_leaders() {
         assert_eq!(assigned(&[&[1, 2, 3], &[2, 3, 1], &[3, 1, 2], &[1, 2, 3]]), [1, 2, 3, 1]);
         assert_eq!(assigned(&[&[1, 2, 3], &[1, 2, 3], &[1, 2, 3]]), [1, 3, 2]);
     }

@@ -26,7 +26,7 @@ impl SessionTransaction {
         batch.swap(0, first.unwrap_or(0));
         let set = batch[0].set;
         self.read_from.get_or_insert(set);
-        let tables = if in_view { self.unseen_tables(set) } else { Vec::new() };
+        let tables = if in_view { self.uncompared_tables(set) } else { Vec::new() };
         let catalog_keys: Vec<Bytes> = match first {
             _ if in_view => tables.iter().copied().map(table_key).collect(),
             Some(_) if !self.pending.is_empty() => self.pending_keys(),
@@ -66,15 +66,15 @@ impl SessionTransaction {
             let blocker = match read {
                 PartialRead::Done(results) => {
                     if !self.partial.omissions.is_empty() {
-                        let down = self.partial.answered.iter().filter(|(_, answered)| !**answered);
-                        self.partial.left_out.extend(down.map(|(set, _)| *set));
+                        let down = self.partial.responded.iter().filter(|(_, responded)| !**responded);
+                        self.partial.omitted_sets.extend(down.map(|(set, _)| *set));
                     }
                     return Ok(results);
                 }
                 PartialRead::BlockedBy(blocker) => blocker,
             };
-            self.probe(&self.complete()).await;
-            if self.partial.answered.values().all(|answered| *answered) {
+            self.probe(&self.readable_sets()).await;
+            if self.partial.responded.values().all(|responded| *responded) {
                 let view = self.weak.as_mut().filter(|_| in_view).map(|weak| &mut weak.read_view.view);
                 return self.txn.read_batch(view, batch).await;
             }
@@ -86,7 +86,7 @@ impl SessionTransaction {
     /// instance leads does so without a message. `None` if the write buffer answers the whole batch.
     fn first_set(&self, batch: &[SetReads]) -> Option<usize> {
         let needs_storage = |reads: &SetReads| {
-            !reads.ranges.is_empty() || reads.keys.iter().any(|key| !self.txn.writes(reads.set, key))
+            !reads.ranges.is_empty() || reads.keys.iter().any(|key| !self.txn.has_buffered_write(reads.set, key))
         };
         let mut candidates = (0..batch.len()).filter(|at| needs_storage(&batch[*at]));
         let led = candidates.clone().find(|at| batch.len() > 1 && self.database.router.leads(batch[*at].set));

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use quorate_sql::error::Error;
-use quorate_sql::program;
+use quorate_sql::pushdown_plan;
 use quorate_sql::storage::{Scan, ScanCursor, ScanPage};
 use quorate_txn::apply::next_key;
 use quorate_txn::clock::Timestamp;
@@ -19,7 +19,7 @@ use crate::transaction::SessionTransaction;
 /// The rows beyond a cursor, and what they depend on.
 pub(super) struct Leftovers {
     snapshot: Timestamp,
-    program: Option<Bytes>,
+    pushdown: Option<Bytes>,
     sets: Vec<SetId>,
     /// In the order of `sets`.
     parts: Vec<SetPage>,
@@ -39,7 +39,9 @@ impl SessionTransaction {
         let snapshot = self.txn.global_snapshot(view).filter(|_| reads_ahead);
         let unread = |position: &Bytes| Vec::from_iter(sets.iter().map(|_| SetPage::unread(position)));
         let mut parts = match (progress.leftovers.take(), &from) {
-            (Some(kept), _) if Some(kept.snapshot) == snapshot && kept.program == scan.program && kept.sets == sets => {
+            (Some(kept), _)
+                if Some(kept.snapshot) == snapshot && kept.pushdown == scan.pushdown && kept.sets == sets =>
+            {
                 kept.parts
             }
             (_, Some(cursor)) => unread(&cursor.0),
@@ -54,7 +56,8 @@ impl SessionTransaction {
             part.append(SetPage::new(page, scan)?);
         }
 
-        let snapshot = snapshot.filter(|_| parts.iter().all(|part| part.wrong.is_none()) && ReadAhead::has_memory());
+        let snapshot =
+            snapshot.filter(|_| parts.iter().all(|part| part.row_error.is_none()) && ReadAhead::has_memory());
         let (merged, edge) = merge(&mut parts, scan.reverse);
         let next = match edge {
             None => None,
@@ -66,15 +69,16 @@ impl SessionTransaction {
                     let parts = if snapshot.is_some() { parts } else { unread(&edge) };
                     let batch = self.merged_requests(sets, &parts, scan, false);
                     self.start_read_ahead(scan, &mut progress.ahead, &batch, ReadAheadExtent::Page);
-                    let (program, sets) = (scan.program.clone(), sets.to_vec());
-                    progress.leftovers = snapshot.map(|snapshot| Leftovers { snapshot, program, sets, parts });
+                    let (program, sets) = (scan.pushdown.clone(), sets.to_vec());
+                    progress.leftovers =
+                        snapshot.map(|snapshot| Leftovers { snapshot, pushdown: program, sets, parts });
                 }
                 Some(edge)
             }
         };
         let next = next.map(|next| self.scans.suspend(next, progress));
-        if scan.program.is_some() {
-            return Ok(ScanPage { rows: Vec::new(), output: Some(program::from_keyed_rows(&merged)?), next });
+        if scan.pushdown.is_some() {
+            return Ok(ScanPage { rows: Vec::new(), output: Some(pushdown_plan::from_keyed_rows(&merged)?), next });
         }
         Ok(ScanPage { rows: rows(merged), output: None, next })
     }
@@ -92,8 +96,8 @@ type Edge = (Bytes, Option<Error>);
 /// Takes out the rows up to the edge, in key order. There is no edge if all sets are complete.
 fn merge(parts: &mut [SetPage], reverse: bool) -> (Vec<(Bytes, Bytes)>, Option<Edge>) {
     let order = |a: &Bytes, b: &Bytes| if reverse { b.cmp(a) } else { a.cmp(b) };
-    let ends = parts.iter_mut().filter_map(|part| Some((part.resume.as_ref()?, &mut part.wrong)));
-    let edge = ends.min_by(|a, b| order(a.0, b.0)).map(|(edge, wrong)| (edge.clone(), wrong.take()));
+    let ends = parts.iter_mut().filter_map(|part| Some((part.resume.as_ref()?, &mut part.row_error)));
+    let edge = ends.min_by(|a, b| order(a.0, b.0)).map(|(edge, row_error)| (edge.clone(), row_error.take()));
     // Ascending, the edge is the first key not seen; descending, the first key above everything not seen.
     let is_seen = |key: &Bytes| edge.as_ref().is_none_or(|(edge, _)| if reverse { key >= edge } else { key < edge });
     let mut merged = Vec::new();
@@ -111,32 +115,36 @@ pub(super) struct SetPage {
     pub(super) rows: Vec<(Bytes, Bytes)>,
     pub(super) resume: Option<Bytes>,
     /// The error of the row just before `resume`.
-    pub(super) wrong: Option<Error>,
+    pub(super) row_error: Option<Error>,
 }
 
 impl SetPage {
     pub(super) fn new(page: coordinator::Page, scan: &Scan) -> Result<SetPage, Error> {
         let coordinator::Page { mut rows, output, resume } = page;
-        match (output, &scan.program) {
-            (Some(Ok(output)), _) => Ok(SetPage { rows: program::keyed_rows(&output)?, resume, wrong: None }),
-            (Some(Err(wrong)), _) => {
-                let wrong = program::decode_error(&wrong);
+        match (output, &scan.pushdown) {
+            (Some(Ok(output)), _) => Ok(SetPage { rows: pushdown_plan::keyed_rows(&output)?, resume, row_error: None }),
+            (Some(Err(row_error)), _) => {
+                let row_error = pushdown_plan::decode_error(&row_error);
                 // A page that fails without a row to blame fails at once.
-                if resume.is_none() { Err(wrong) } else { Ok(SetPage { rows: Vec::new(), resume, wrong: Some(wrong) }) }
+                if resume.is_none() {
+                    Err(row_error)
+                } else {
+                    Ok(SetPage { rows: Vec::new(), resume, row_error: Some(row_error) })
+                }
             }
-            (None, None) => Ok(SetPage { rows, resume, wrong: None }),
+            (None, None) => Ok(SetPage { rows, resume, row_error: None }),
             (None, Some(program)) => {
-                let (output, stopped) = program::over(program, &rows)?;
-                let done = program::keyed_rows(&output)?;
-                let Some(stopped) = stopped else { return Ok(SetPage { rows: done, resume, wrong: None }) };
+                let (output, stopped) = pushdown_plan::run_on_rows(program, &rows)?;
+                let done = pushdown_plan::keyed_rows(&output)?;
+                let Some(stopped) = stopped else { return Ok(SetPage { rows: done, resume, row_error: None }) };
                 let (key, _) = rows.swap_remove(stopped.at);
                 // An ascending scan resumes at a key and a descending one after it; to skip the row, these are swapped.
                 let part = if stopped.at == 0 {
                     let behind = if scan.reverse { key } else { next_key(&key) };
-                    SetPage { rows: Vec::new(), resume: Some(behind), wrong: Some(stopped.error) }
+                    SetPage { rows: Vec::new(), resume: Some(behind), row_error: Some(stopped.error) }
                 } else {
                     let before = if scan.reverse { next_key(&key) } else { key };
-                    SetPage { rows: done, resume: Some(before), wrong: None }
+                    SetPage { rows: done, resume: Some(before), row_error: None }
                 };
                 Ok(part)
             }
@@ -145,7 +153,7 @@ impl SetPage {
 
     /// A set that is still to be read from `position` on.
     fn unread(position: &Bytes) -> SetPage {
-        SetPage { rows: Vec::new(), resume: Some(position.clone()), wrong: None }
+        SetPage { rows: Vec::new(), resume: Some(position.clone()), row_error: None }
     }
 
     /// Whether the set has further rows, and so few are left here that they would soon hold the merge back.
@@ -156,7 +164,7 @@ impl SetPage {
 
     fn append(&mut self, mut next: SetPage) {
         self.rows.append(&mut next.rows);
-        (self.resume, self.wrong) = (next.resume, next.wrong);
+        (self.resume, self.row_error) = (next.resume, next.row_error);
     }
 }
 

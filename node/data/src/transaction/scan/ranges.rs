@@ -34,16 +34,16 @@ impl SessionTransaction {
             // Only the first read of a transaction or view can take a global snapshot.
             let is_long = batch.len() > 1 && !scan.short;
             if in_view {
-                self.take_view_cut(is_long).await?;
+                self.take_view_snapshot(is_long).await?;
             } else {
-                self.take_cut(is_long).await?;
+                self.take_global_snapshot(is_long).await?;
             }
             let mut results = self.read_batch(batch, in_view).await?;
             for (position, results) in results.iter_mut().enumerate() {
-                let (set, numbers) = merge.asked(position);
+                let (set, numbers) = merge.requested(position);
                 for (page, number) in results.pages.iter_mut().zip(numbers) {
                     if !page.rows.is_empty() && self.filters_slots(set, scan.ranges[*number].0) {
-                        page.rows = self.served_by(set, std::mem::take(&mut page.rows))?;
+                        page.rows = self.filter_owned_rows(set, std::mem::take(&mut page.rows))?;
                     }
                 }
             }

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use quorate_txn::protocol::{ReadAnswer, ReadOp, ReadResult};
+use quorate_txn::protocol::{ReadOp, ReadResponse, ReadResult};
 use quorate_txn::traits::LocalReads;
 
 /// A part must be expected to be this many times as long as the scan so far.
@@ -20,8 +20,10 @@ static PARTS_MAX: LazyLock<u128> = LazyLock::new(|| 1 + quorate_platform::cores(
 pub(super) fn split_points(element: &dyn LocalReads, range: &Range<Bytes>, position: &[u8]) -> Vec<Bytes> {
     let outermost = |reverse| {
         let (start, end) = (range.start.clone(), range.end.clone());
-        let read = ReadOp::Scan { start, end, reverse, rows_max: 1, bytes_max: 1, program: None };
-        let ReadAnswer::Rows(results) = element.read(element.newest_snapshot().0, true, &[read])? else { return None };
+        let read = ReadOp::Scan { start, end, reverse, rows_max: 1, bytes_max: 1, pushdown: None };
+        let ReadResponse::Rows(results) = element.read(element.newest_snapshot().0, true, &[read])? else {
+            return None;
+        };
         let ReadResult::Page { rows, .. } = results.first()? else { return None };
         rows.iter().next().map(|(key, _)| Bytes::copy_from_slice(key))
     };
@@ -67,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_long_rest_is_divided_and_evenly() {
+    fn only_a_long_remaining_range_is_split_and_into_even_parts() {
         let key = |number: u32| [&b"table"[..], &number.to_be_bytes()].concat();
         let points = |position, last| {
             let points = interpolate(&key(0), &key(position), &key(last), 3);

@@ -5,7 +5,7 @@ use quorate_levels::Feature;
 use crate::commands::backup::{BackupError, Change, JobControl};
 use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
-use crate::commands::validation::require;
+use crate::commands::validation::require_level;
 use crate::model::backup::{BackupRequest, Backups, CompletedBackup, Job, JobKind, State};
 use crate::model::backup_identity::DatabaseIdentity;
 use crate::model::lifecycle::Target;
@@ -19,7 +19,7 @@ const GRID_BACKUPS_MAX: usize = JOBS_MAX / 2;
 
 impl Model {
     pub(crate) fn change_backups(&mut self, name: &str, change: &Change, at: Millis) -> Result<Reply, Refused> {
-        require("A backup", Feature::Backups.level(), self.level)?;
+        require_level("A backup", Feature::Backups.level(), self.level)?;
         if let Change::Create {
             lineage,
             replica_sets,
@@ -32,13 +32,13 @@ impl Model {
         } = change
         {
             if !locale.is_default() {
-                require("A database with a locale of its own", Feature::SqlDatabases.level(), self.level)?;
+                require_level("A database with a locale of its own", Feature::SqlDatabases.level(), self.level)?;
             }
             if locale.collation_version.is_some() {
-                require("A database with a default collation", Feature::Collations.level(), self.level)?;
+                require_level("A database with a default collation", Feature::Collations.level(), self.level)?;
             }
             if locale.stemmers.is_some() {
-                require("A database with newer stemmers", Feature::NewerStemmers.level(), self.level)?;
+                require_level("A database with newer stemmers", Feature::NewerStemmers.level(), self.level)?;
             }
             // A restore often follows the loss of instances.
             if self.level < Feature::GridBackups.level()
@@ -46,7 +46,7 @@ impl Model {
             {
                 self.create_database(name, *replica_sets, at)?;
             }
-            let number = self.existing(name)?.number;
+            let number = self.existing_database(name)?.number;
             self.database_mut(number).isolation = *isolation;
             self.database_mut(number).backups.lineage = lineage.wrapping_add(1);
             self.database_mut(number).options.locale = locale.clone();
@@ -54,27 +54,27 @@ impl Model {
             self.database_mut(number).options.has_ordered_sequences = *has_ordered_sequences;
             self.database_mut(number).options.has_auto_placement = *has_auto_placement;
         }
-        let (run, number) = (self.sequence + 1, self.existing(name)?.number);
+        let (run, number) = (self.sequence + 1, self.existing_database(name)?.number);
         // A database may have been renamed since the folder was chosen.
-        if let Change::Start(wish) = change
-            && wish.work.writes()
+        if let Change::Start(job_request) = change
+            && job_request.kind.writes()
             && self.level >= Feature::StableBackupFolders.level()
             && let Some((other, job)) =
-                self.rival_writers(&self.databases[&number], &wish.place).find(|(_, job)| job.is_open())
+                self.conflicting_writers(&self.databases[&number], &job_request.location).find(|(_, job)| job.is_open())
         {
-            return Err(BackupError::Running(other.name.clone(), job.wish.work.word().to_owned()).into());
+            return Err(BackupError::Running(other.name.clone(), job.request.kind.as_str().to_owned()).into());
         }
         let (level, database) = (self.level, self.database_mut(number));
         let before = database.backups.clone();
         let text = match change {
-            Change::Create { wish, .. } => Some(start(database, wish, run, at)),
-            Change::Start(wish) => {
-                match continuous_job(database, wish).filter(|_| level >= Feature::GridBackups.level()) {
+            Change::Create { request: job_request, .. } => Some(start(database, job_request, run, at)),
+            Change::Start(job_request) => {
+                match continuous_job(database, job_request).filter(|_| level >= Feature::GridBackups.level()) {
                     Some(job) => {
                         (job.run, job.begins_full, job.failure) = (run, true, None);
-                        Some(format!("the continuous backup to {} takes a full backup", wish.place.location))
+                        Some(format!("the continuous backup to {} takes a full backup", job_request.location.location))
                     }
-                    None => may_start(database, wish)?.then(|| start(database, wish, run, at)),
+                    None => may_start(database, job_request)?.then(|| start(database, job_request, run, at)),
                 }
             }
             Change::Failing { run, failure } => {
@@ -82,7 +82,7 @@ impl Model {
                 job.into_iter().for_each(|job| job.failure.clone_from(failure));
                 None
             }
-            Change::Steer { location, order } => Some(steer(database, location.as_deref(), *order)?),
+            Change::Control { location, control } => Some(control_jobs(database, location.as_deref(), *control)?),
             Change::Reached(good) => {
                 let jobs = database.backups.jobs.iter_mut();
                 jobs.filter(|job| job.run == good.run).for_each(|job| job.last_good = Some(good.clone()));
@@ -91,7 +91,7 @@ impl Model {
             Change::Ended { run, result } => end(&mut database.backups, *run, result),
         };
         if database.backups == before {
-            return Ok(self.already());
+            return Ok(self.unchanged());
         }
         // A continuous backup reports all the time, and would leave no room for other events.
         let Some(text) = text else {
@@ -111,10 +111,10 @@ impl Model {
         request: Option<&BackupRequest>,
         at: Millis,
     ) -> Result<Reply, Refused> {
-        require("Backing up new databases automatically", Feature::ContinuousGridBackups.level(), self.level)?;
+        require_level("Backing up new databases automatically", Feature::ContinuousGridBackups.level(), self.level)?;
         let recorded = self.grid_backups.get(location);
         if recorded == request {
-            return Ok(self.already());
+            return Ok(self.unchanged());
         }
         let Some(request) = request else {
             self.grid_backups.remove(location);
@@ -124,8 +124,8 @@ impl Model {
             return Err(BackupError::TooManyGridBackups(GRID_BACKUPS_MAX).into());
         }
         // A forgotten key must not leave the rows of new databases unencrypted.
-        let jobs = self.backup_writers(location).map(|(_, job)| &job.wish);
-        if jobs.chain(recorded).any(|other| other.place.key_file.is_some()) && request.place.key_file.is_none() {
+        let jobs = self.backup_writers(location).map(|(_, job)| &job.request);
+        if jobs.chain(recorded).any(|other| other.location.key_file.is_some()) && request.location.key_file.is_none() {
             return Err(BackupError::Unusable(format!("the backups at {location} are encrypted; pass -keyFile")).into());
         }
         self.grid_backups.insert(location.to_owned(), request.clone());
@@ -138,83 +138,89 @@ impl Model {
         // The state machine cannot see whether an earlier database has left a folder with this name.
         let folder = DatabaseIdentity::of(self, &self.databases[&number]).unique_folder(&name);
         for request in self.grid_backups.clone().into_values() {
-            let (wish, run) =
-                (BackupRequest { place: request.place.with_folder(&folder), ..request }, self.sequence + 1);
-            let text = start(self.database_mut(number), &wish, run, at);
+            let (job_request, run) =
+                (BackupRequest { location: request.location.with_folder(&folder), ..request }, self.sequence + 1);
+            let text = start(self.database_mut(number), &job_request, run, at);
             self.changed(at, format!("database {name}: {text}"));
         }
     }
 }
 
-/// The continuous job that takes the full backup of `wish`, since a location has one writer.
-fn continuous_job<'a>(database: &'a mut Database, wish: &BackupRequest) -> Option<&'a mut Job> {
-    let is_shipping = |job: &Job| job.wish.work == JobKind::Continuous && job.state == State::Running;
+/// The continuous job that takes the full backup of `job_request`, since a location has one writer.
+fn continuous_job<'a>(database: &'a mut Database, job_request: &BackupRequest) -> Option<&'a mut Job> {
+    let is_shipping = |job: &Job| job.request.kind == JobKind::Continuous && job.state == State::Running;
     let mut jobs = database.backups.jobs.iter_mut();
-    jobs.find(|job| wish.work == JobKind::Full && is_shipping(job) && job.wish.place == wish.place)
+    jobs.find(|job| {
+        job_request.kind == JobKind::Full && is_shipping(job) && job.request.location == job_request.location
+    })
 }
 
 /// `false` if the same is in progress.
-fn may_start(database: &Database, wish: &BackupRequest) -> Result<bool, Refused> {
+fn may_start(database: &Database, job_request: &BackupRequest) -> Result<bool, Refused> {
     if database.target < Target::Loaded {
         return Err(Refused::NotLoaded(database.name.clone()));
     }
-    if !matches!(wish.work, JobKind::Restore(_)) {
+    if !matches!(job_request.kind, JobKind::Restore(_)) {
         database.check_complete()?;
-    } else if database.backups.incomplete().is_none_or(|job| job.wish.work != wish.work || !job.is_like(wish)) {
+    } else if database
+        .backups
+        .incomplete()
+        .is_none_or(|job| job.request.kind != job_request.kind || !job.is_replaced_by(job_request))
+    {
         return Err(Refused::DatabaseExists(database.name.clone()));
     }
     let is_same = |job: &Job| {
         matches!(job.state, State::Running | State::Paused)
-            && (&job.wish.work, &job.wish.place) == (&wish.work, &wish.place)
+            && (&job.request.kind, &job.request.location) == (&job_request.kind, &job_request.location)
     };
     let open = || database.backups.jobs.iter().filter(|job| job.is_open());
-    match open().find(|job| job.is_like(wish)).or_else(|| open().nth(JOBS_MAX - 1)) {
+    match open().find(|job| job.is_replaced_by(job_request)).or_else(|| open().nth(JOBS_MAX - 1)) {
         None => Ok(true),
         Some(job) if is_same(job) => Ok(false),
-        Some(job) => Err(BackupError::Running(database.name.clone(), job.wish.work.word().to_owned()).into()),
+        Some(job) => Err(BackupError::Running(database.name.clone(), job.request.kind.as_str().to_owned()).into()),
     }
 }
 
-fn start(database: &mut Database, wish: &BackupRequest, run: u64, at: Millis) -> String {
+fn start(database: &mut Database, job_request: &BackupRequest, run: u64, at: Millis) -> String {
     let jobs = &mut database.backups.jobs;
-    let before = jobs.iter().position(|job| job.is_like(wish)).map(|place| jobs.remove(place));
+    let before = jobs.iter().position(|job| job.is_replaced_by(job_request)).map(|place| jobs.remove(place));
     if jobs.len() >= JOBS_MAX {
         jobs.iter().position(|job| !job.is_open()).map(|oldest| jobs.remove(oldest));
     }
     let (since_ms, last_good) = before.map_or((at, None), |job| (job.since_ms, job.last_good));
     jobs.push(Job {
         run,
-        wish: wish.clone(),
+        request: job_request.clone(),
         state: State::Running,
         since_ms,
         last_good,
         failure: None,
         begins_full: false,
     });
-    format!("job started: {}, {}", wish.work.word(), wish.place.location)
+    format!("job started: {}, {}", job_request.kind.as_str(), job_request.location.location)
 }
 
-fn steer(database: &mut Database, location: Option<&str>, order: JobControl) -> Result<String, BackupError> {
+fn control_jobs(database: &mut Database, location: Option<&str>, control: JobControl) -> Result<String, BackupError> {
     let jobs = database.backups.jobs.iter_mut();
-    let jobs = jobs.filter(|job| location.is_none_or(|location| location == job.wish.place.location));
+    let jobs = jobs.filter(|job| location.is_none_or(|location| location == job.request.location.location));
     let (open, ended): (Vec<_>, Vec<_>) = jobs.partition(|job| job.is_open());
     if open.is_empty() {
-        let is_kept = |job: &Job| matches!(job.wish.work, JobKind::Restore(_)) && job.state != State::Done;
-        if order != JobControl::Cancel || location.is_none() || ended.iter().all(|job| is_kept(job)) {
+        let is_kept = |job: &Job| matches!(job.request.kind, JobKind::Restore(_)) && job.state != State::Done;
+        if control != JobControl::Cancel || location.is_none() || ended.iter().all(|job| is_kept(job)) {
             return Err(BackupError::NoJob(database.name.clone()));
         }
         ended.into_iter().for_each(|job| job.state = State::Forgetting);
         return Ok("a backup location is no longer tracked".to_owned());
     }
     for job in open.into_iter().filter(|job| matches!(job.state, State::Running | State::Paused)) {
-        match order {
+        match control {
             JobControl::Pause => job.state = State::Paused,
             JobControl::Resume => job.state = State::Running,
             JobControl::Cancel => job.state = State::Cancelling,
-            JobControl::Limit(bandwidth) => job.wish.bandwidth = bandwidth,
+            JobControl::Limit(bandwidth) => job.request.bandwidth = bandwidth,
         }
     }
-    Ok(match order {
+    Ok(match control {
         JobControl::Pause => "its backups are paused".to_owned(),
         JobControl::Resume => "its backups are resumed".to_owned(),
         JobControl::Cancel => "its backups are cancelled".to_owned(),
@@ -225,7 +231,7 @@ fn steer(database: &mut Database, location: Option<&str>, order: JobControl) -> 
 fn end(backups: &mut Backups, run: u64, result: &Result<CompletedBackup, String>) -> Option<String> {
     let place = backups.jobs.iter().position(|job| job.run == run && job.is_open())?;
     let job = &mut backups.jobs[place];
-    let what = format!("{}, {}", job.wish.work.word(), job.wish.place.location);
+    let what = format!("{}, {}", job.request.kind.as_str(), job.request.location.location);
     let (state, text) = match (&job.state, result) {
         (State::Forgetting, _) => {
             backups.jobs.remove(place);

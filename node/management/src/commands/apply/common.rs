@@ -2,7 +2,7 @@
 
 use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
-use crate::model::lifecycle::{Status, allowed};
+use crate::model::lifecycle::{Status, is_allowed};
 use crate::model::moves::MemberSpec;
 use crate::model::{
     Database, DatabaseNumber, EVENTS_MAX, Element, ElementNumber, Event, Instance, Millis, Model, SetId,
@@ -17,19 +17,19 @@ impl Model {
     pub(crate) fn changed(&mut self, at: Millis, text: impl Into<String>) -> Reply {
         self.sequence += 1;
         self.changed_ms = at;
-        self.note(at, text);
+        self.record_event(at, text);
         Reply::Changed { sequence: self.sequence }
     }
 
     /// Records an event of the change that is being made.
-    pub(crate) fn note(&mut self, at: Millis, text: impl Into<String>) {
+    pub(crate) fn record_event(&mut self, at: Millis, text: impl Into<String>) {
         if self.events.len() == EVENTS_MAX {
             self.events.pop_front();
         }
         self.events.push_back(Event { sequence: self.sequence, at_ms: at, text: text.into() });
     }
 
-    pub(crate) fn already(&self) -> Reply {
+    pub(crate) fn unchanged(&self) -> Reply {
         Reply::Already { sequence: self.sequence }
     }
 
@@ -38,7 +38,7 @@ impl Model {
         database: DatabaseNumber,
         set: SetId,
         MemberSpec { instance, witness }: MemberSpec,
-        founder: bool,
+        is_initial_member: bool,
         at: Millis,
     ) -> ElementNumber {
         let number = self.next.element;
@@ -59,12 +59,12 @@ impl Model {
                 attempt: 1,
                 failed_at: None,
                 created: false,
-                founder,
+                is_initial_member,
                 replaced_by: None,
                 is_joining: false,
                 seed: None,
-                back_to: None,
-                recollection: None,
+                rollback_to: None,
+                recovery_state: None,
             },
         );
         number
@@ -80,8 +80,12 @@ impl Model {
     ) -> Result<(), Refused> {
         let element = self.elements.get_mut(&number).ok_or(Refused::NoElementNumber(number))?;
         let (from, database, instance) = (element.status, element.database, element.instance);
-        if !allowed(from, to) {
-            return Err(Refused::Forbidden { element: number, from: from.word().to_owned(), to: to.word().to_owned() });
+        if !is_allowed(from, to) {
+            return Err(Refused::Forbidden {
+                element: number,
+                from: from.as_str().to_owned(),
+                to: to.as_str().to_owned(),
+            });
         }
         element.status = to;
         element.since_ms = at;
@@ -96,8 +100,9 @@ impl Model {
         let why = if message.is_empty() { String::new() } else { format!(": {message}") };
         let database = self.databases.get(&database).map(|database| database.name.as_str()).unwrap_or_default();
         let instance = self.instances.get(&instance).map(Instance::full_name).unwrap_or_default();
-        let text = format!("database {database}, element {number} on {instance}: {} → {}{why}", from.word(), to.word());
-        self.note(at, text);
+        let text =
+            format!("database {database}, element {number} on {instance}: {} → {}{why}", from.as_str(), to.as_str());
+        self.record_event(at, text);
         Ok(())
     }
 }

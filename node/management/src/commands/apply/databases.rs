@@ -14,7 +14,7 @@ use quorate_levels::Feature;
 use crate::commands::command::Reply;
 use crate::commands::databases::{Change, Definition};
 use crate::commands::refusal::Refused;
-use crate::commands::validation::{check_name, require};
+use crate::commands::validation::{check_name, require_level};
 use crate::model::lifecycle::Target;
 use crate::model::options::{Creation, RequestId};
 use crate::model::{Database, DatabaseNumber, Millis, Model};
@@ -24,7 +24,7 @@ const FAILURES_MAX: usize = 32;
 
 impl Model {
     pub(crate) fn change_databases(&mut self, change: &Change, at: Millis) -> Result<Reply, Refused> {
-        require("Managing databases with SQL", Feature::SqlDatabases.level(), self.level)?;
+        require_level("Managing databases with SQL", Feature::SqlDatabases.level(), self.level)?;
         match change {
             Change::Create { request, definition, by } => self.begin_creation(*request, definition, by, at),
             Change::Claim { request, worker } => Ok(self.claim_creation(*request, *worker, at)),
@@ -32,7 +32,7 @@ impl Model {
             Change::Abort { request, reason } => Ok(self.abort_creation(*request, reason, at)),
             Change::Drop { database, by } => {
                 let Ok(name) = self.visible(*database).map(|found| found.name.clone()) else {
-                    return Ok(self.already());
+                    return Ok(self.unchanged());
                 };
                 self.discard(*database);
                 Ok(self.changed(at, format!("database {name} dropped by {by:?}")))
@@ -48,7 +48,7 @@ impl Model {
                 has_auto_placement,
                 by,
             } => {
-                self.admit_options(*has_ordered_sequences, *has_auto_placement)?;
+                self.check_options(*has_ordered_sequences, *has_auto_placement)?;
                 let name = self.visible(*database)?.name.clone();
                 let options = &mut self.database_mut(*database).options;
                 options.connection_limit = connection_limit.map_or(options.connection_limit, |n| n.try_into().ok());
@@ -61,9 +61,10 @@ impl Model {
         }
     }
 
-    fn admit_options(&self, sequences: Option<bool>, placement: Option<bool>) -> Result<(), Refused> {
-        sequences.map_or(Ok(()), |_| require("The option SEQUENCES", Feature::OrderedSequences.level(), self.level))?;
-        placement.map_or(Ok(()), |_| require("The option PLACEMENT", Feature::HomePlacement.level(), self.level))
+    fn check_options(&self, sequences: Option<bool>, placement: Option<bool>) -> Result<(), Refused> {
+        sequences
+            .map_or(Ok(()), |_| require_level("The option SEQUENCES", Feature::OrderedSequences.level(), self.level))?;
+        placement.map_or(Ok(()), |_| require_level("The option PLACEMENT", Feature::HomePlacement.level(), self.level))
     }
 
     /// A database that sessions can see.
@@ -80,13 +81,13 @@ impl Model {
         at: Millis,
     ) -> Result<Reply, Refused> {
         if self.created_by(request).is_some() || self.failure_of(request).is_some() {
-            return Ok(self.already());
+            return Ok(self.unchanged());
         }
         let Definition { name, owner, template, mut options, .. } = definition.clone();
         options.has_postgresql_locks = self.level >= Feature::RowLockModes.level();
         options.has_ordered_sequences = self.level >= Feature::OrderedSequences.level();
         options.has_auto_placement = self.has_auto_placement;
-        self.admit_options(definition.has_ordered_sequences, definition.has_auto_placement)?;
+        self.check_options(definition.has_ordered_sequences, definition.has_auto_placement)?;
         let (mut replica_sets, mut isolation, mut lineage) = (None, definition.isolation, 0);
         if let Some(template) = template {
             let template = self.visible(template)?;
@@ -112,7 +113,7 @@ impl Model {
     }
 
     fn claim_creation(&mut self, request: RequestId, worker: u64, at: Millis) -> Reply {
-        let Some(number) = self.being_created(request).map(|database| database.number) else { return self.already() };
+        let Some(number) = self.being_created(request).map(|database| database.number) else { return self.unchanged() };
         let database = self.database_mut(number);
         let text = format!("database {} is being copied from its template", database.name);
         match database.creation.as_mut().map(|creation| *creation.worker.get_or_insert(worker)) {
@@ -123,7 +124,7 @@ impl Model {
 
     fn complete_creation(&mut self, request: RequestId, at: Millis) -> Reply {
         let database = self.being_created(request).filter(|database| database.target == Target::Loaded);
-        let Some(number) = database.map(|database| database.number) else { return self.already() };
+        let Some(number) = database.map(|database| database.number) else { return self.unchanged() };
         let database = self.database_mut(number);
         (database.creation, database.target) = (None, Target::Open);
         let text = format!("database {} is complete, and is to be opened", database.name);
@@ -133,7 +134,7 @@ impl Model {
     }
 
     fn abort_creation(&mut self, request: RequestId, reason: &str, at: Millis) -> Reply {
-        let Some(database) = self.being_created(request) else { return self.already() };
+        let Some(database) = self.being_created(request) else { return self.unchanged() };
         let text = format!("database {} was not created: {reason}", database.name);
         self.discard(database.number);
         if self.failed_creations.len() == FAILURES_MAX {
@@ -153,7 +154,7 @@ impl Model {
     fn rename(&mut self, number: DatabaseNumber, name: &str, by: &str, at: Millis) -> Result<Reply, Refused> {
         let old = self.visible(number)?.name.clone();
         if old == name {
-            return Ok(self.already());
+            return Ok(self.unchanged());
         }
         check_name("Database", name)?;
         if let Some(other) = self.databases.values_mut().find(|other| other.name == name) {

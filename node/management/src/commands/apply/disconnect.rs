@@ -7,11 +7,11 @@ use crate::model::{DatabaseNumber, InstanceNumber, Millis, Model};
 
 impl Model {
     pub(crate) fn disconnect(&mut self, name: &str, mode: DisconnectMode, at: Millis) -> Result<Reply, Refused> {
-        let database = self.existing(name)?.number;
+        let database = self.existing_database(name)?.number;
         let instances = self.instances.keys().map(|instance| (*instance, Progress::Disconnecting)).collect();
-        let reply = self.changed(at, format!("sessions of database {name} are to be disconnected ({})", mode.word()));
-        let wish = Disconnect { number: self.sequence, mode, since_ms: at, instances };
-        self.databases.get_mut(&database).expect("it was found above").disconnect = Some(wish);
+        let reply = self.changed(at, format!("sessions of database {name} are to be disconnected ({})", mode.as_str()));
+        let request = Disconnect { number: self.sequence, mode, since_ms: at, instances };
+        self.databases.get_mut(&database).expect("it was found above").disconnect = Some(request);
         Ok(reply)
     }
 
@@ -21,7 +21,7 @@ impl Model {
         number: InstanceNumber,
         incarnation: u64,
         database: DatabaseNumber,
-        (wish, sessions): (u64, u32),
+        (request, sessions): (u64, u32),
         at: Millis,
     ) -> Result<Reply, Refused> {
         let instance = self.instances.get(&number).ok_or(Refused::NoInstanceNumber(number))?;
@@ -32,7 +32,7 @@ impl Model {
         let name = instance.full_name();
         let pending = self.databases.get_mut(&database).and_then(|database| database.disconnect.as_mut());
         // An older request was replaced, or the database is gone.
-        let Some(pending) = pending.filter(|pending| pending.number == wish && pending.is_pending(number)) else {
+        let Some(pending) = pending.filter(|pending| pending.number == request && pending.is_pending(number)) else {
             return Ok(Reply::Already { sequence: self.sequence });
         };
         pending.instances.insert(number, Progress::Disconnected { sessions: Some(sessions), at_ms: at });
@@ -42,8 +42,8 @@ impl Model {
     /// A process has begun: the sessions of the one before it ended with that.
     pub(crate) fn sessions_ended_with_process(&mut self, instance: InstanceNumber, at: Millis) {
         for database in self.databases.values_mut() {
-            if let Some(wish) = database.disconnect.as_mut().filter(|wish| wish.is_pending(instance)) {
-                wish.instances.insert(instance, Progress::Disconnected { sessions: None, at_ms: at });
+            if let Some(request) = database.disconnect.as_mut().filter(|request| request.is_pending(instance)) {
+                request.instances.insert(instance, Progress::Disconnected { sessions: None, at_ms: at });
             }
         }
     }
@@ -53,16 +53,19 @@ impl Model {
 mod tests {
     use super::*;
     use crate::commands::command::Command;
-    use crate::testing::{self, THEN, accept};
+    use crate::testing::{self, FIXED_TIME, accept};
 
-    fn ask(model: &mut Model, mode: DisconnectMode) -> u64 {
-        accept(model, Command::DisconnectDatabase { name: "demo".to_owned(), mode, at_ms: THEN });
+    fn request_disconnect(model: &mut Model, mode: DisconnectMode) -> u64 {
+        accept(model, Command::DisconnectDatabase { name: "demo".to_owned(), mode, at_ms: FIXED_TIME });
         model.sequence
     }
 
-    fn done(model: &mut Model, instance: InstanceNumber, wish: u64, sessions: u32) -> Reply {
+    fn done(model: &mut Model, instance: InstanceNumber, request: u64, sessions: u32) -> Reply {
         let incarnation = model.instances[&instance].incarnation;
-        accept(model, Command::Disconnected { instance, incarnation, database: 1, wish, sessions, at_ms: THEN })
+        accept(
+            model,
+            Command::Disconnected { instance, incarnation, database: 1, request, sessions, at_ms: FIXED_TIME },
+        )
     }
 
     fn complete(model: &Model) -> bool {
@@ -70,25 +73,25 @@ mod tests {
     }
 
     #[test]
-    fn it_is_complete_when_every_running_instance_has_acted() {
+    fn a_disconnect_is_complete_when_every_running_instance_has_acted() {
         let mut model = testing::a1_open();
-        let wish = ask(&mut model, DisconnectMode::Transactional);
-        done(&mut model, 1, wish, 2);
-        done(&mut model, 2, wish, 0);
+        let request = request_disconnect(&mut model, DisconnectMode::Transactional);
+        done(&mut model, 1, request, 2);
+        done(&mut model, 2, request, 0);
         assert!(!complete(&model));
         testing::instance_down(&mut model, 3);
         assert!(complete(&model), "nobody waits for what does not run");
-        accept(&mut model, Command::InstanceUp { instance: 3, incarnation: 1, start: None, at_ms: THEN });
+        accept(&mut model, Command::InstanceUp { instance: 3, incarnation: 1, start: None, at_ms: FIXED_TIME });
         assert!(!complete(&model), "it was only cut off, and its sessions live");
-        accept(&mut model, Command::InstanceUp { instance: 3, incarnation: 2, start: None, at_ms: THEN });
+        accept(&mut model, Command::InstanceUp { instance: 3, incarnation: 2, start: None, at_ms: FIXED_TIME });
         assert!(complete(&model), "its sessions ended with their process");
     }
 
     #[test]
-    fn a_newer_wish_replaces_an_older_one() {
+    fn a_newer_request_replaces_an_older_one() {
         let mut model = testing::a1_open();
-        let old = ask(&mut model, DisconnectMode::Transactional);
-        let new = ask(&mut model, DisconnectMode::Immediate);
+        let old = request_disconnect(&mut model, DisconnectMode::Transactional);
+        let new = request_disconnect(&mut model, DisconnectMode::Immediate);
         assert!(matches!(done(&mut model, 1, old, 1), Reply::Already { .. }));
         assert!(matches!(done(&mut model, 1, new, 1), Reply::Changed { .. }));
         assert!(matches!(done(&mut model, 1, new, 1), Reply::Already { .. }), "told twice, done once");

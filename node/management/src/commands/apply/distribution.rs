@@ -19,18 +19,18 @@ use crate::commands::command::Reply;
 use crate::commands::distribution::{Change, DistributionError, check_count};
 use crate::commands::durability;
 use crate::commands::refusal::Refused;
-use crate::commands::validation::require;
-use crate::model::distribution::{Goal, GoalOutcome, PendingChanges, Purpose, SetRemoval, Succession};
+use crate::commands::validation::require_level;
+use crate::model::distribution::{Goal, GoalOutcome, PendingChanges, Purpose, SetRemoval, SetReplacement};
 use crate::model::durability::Phase;
 use crate::model::history::Orphans;
 use crate::model::lifecycle::{Status, Target};
 use crate::model::{Database, DatabaseNumber, ElementNumber, InstanceNumber, Millis, Model, ReplicaSet, SetId};
 
 impl Database {
-    fn record_removal(&mut self, marks: &PendingChanges) {
-        let only = marks.only.iter().filter_map(|set| self.number_of(*set)).collect();
-        let dismissal = SetRemoval { remove: marks.remove.clone(), evict: marks.evict.clone(), only };
-        self.distribution.dismissals.extend(Some(dismissal).filter(SetRemoval::is_ambiguous));
+    fn record_removal(&mut self, pending_changes: &PendingChanges) {
+        let only = pending_changes.only.iter().filter_map(|set| self.number_of(*set)).collect();
+        let removal = SetRemoval { remove: pending_changes.remove.clone(), evict: pending_changes.evict.clone(), only };
+        self.distribution.removals.extend(Some(removal).filter(SetRemoval::is_ambiguous));
     }
 
     fn set_goal(&mut self, slots: Vec<SetId>, purpose: Purpose, replace: BTreeMap<InstanceNumber, InstanceNumber>) {
@@ -42,25 +42,25 @@ impl Database {
     /// The goal is given up for another. If it was to remove sets, the repetition of its command is meant.
     fn abandon_goal(&mut self) {
         if self.distribution.goal.as_ref().is_some_and(|goal| goal.purpose == Purpose::Remove)
-            && self.distribution.applied.as_ref().is_some_and(|marks| !marks.only.is_empty())
+            && self.distribution.applied.as_ref().is_some_and(|pending_changes| !pending_changes.only.is_empty())
         {
-            let dismissals = &mut self.distribution.dismissals;
-            dismissals.iter().rposition(|dismissal| dismissal.evict.is_empty()).map(|last| dismissals.remove(last));
+            let removals = &mut self.distribution.removals;
+            removals.iter().rposition(|removal| removal.evict.is_empty()).map(|last| removals.remove(last));
         }
     }
 }
 
 impl Model {
     pub(crate) fn distribute(&mut self, name: &str, change: &Change, at: Millis) -> Result<Reply, Refused> {
-        require("Changing the replica sets of a database", Feature::Redistribution.level(), self.level)?;
-        let number = self.existing(name)?.number;
+        require_level("Changing the replica sets of a database", Feature::Redistribution.level(), self.level)?;
+        let number = self.existing_database(name)?.number;
         // On a copy, so that a refusal half way changes nothing.
         let mut next = self.clone();
         next.sequence += 1;
         let text = next.change_distribution(number, change, at)?;
         next.sequence -= 1;
         if next == *self {
-            return Ok(self.already());
+            return Ok(self.unchanged());
         }
         *self = next;
         self.version += 1;
@@ -70,7 +70,7 @@ impl Model {
     fn change_distribution(&mut self, number: DatabaseNumber, change: &Change, at: Millis) -> Result<String, Refused> {
         let database = self.database_mut(number);
         let (name, running) = (database.name.clone(), database.distribution.goal.is_some());
-        let applies = matches!(change, Change::Apply(marks) if *marks != PendingChanges::default());
+        let applies = matches!(change, Change::Apply(pending_changes) if *pending_changes != PendingChanges::default());
         if applies || matches!(change, Change::Revive(_)) {
             if database.target < Target::Loaded {
                 return Err(Refused::NotLoaded(name));
@@ -80,40 +80,43 @@ impl Model {
             database.distribution.first_sets.get_or_insert(sets);
         }
         Ok(match change {
-            Change::Mark(marks)
-                if *marks == PendingChanges::default() && (!running || database.distribution.is_recovering()) =>
+            Change::Mark(pending_changes)
+                if *pending_changes == PendingChanges::default()
+                    && (!running || database.distribution.is_recovering()) =>
             {
-                (database.distribution.marks, database.distribution.dismissals) = Default::default();
+                (database.distribution.pending, database.distribution.removals) = Default::default();
                 "pending changes to its distribution map are discarded".to_owned()
             }
-            Change::Mark(marks) | Change::Apply(marks) if running && marks.evict.is_empty() => {
+            Change::Mark(pending_changes) | Change::Apply(pending_changes)
+                if running && pending_changes.evict.is_empty() =>
+            {
                 return Err(DistributionError::Running(name).into());
             }
-            Change::Mark(marks) => {
-                self.evicted_by(number, marks)?;
-                marks.add.iter().try_for_each(|instance| self.check_addition(number, *instance))?;
-                marks.sets.map_or(Ok(()), check_count)?;
-                if !marks.slots.is_empty() {
-                    self.owners_after(number, marks)?;
+            Change::Mark(pending_changes) => {
+                self.evicted_by(number, pending_changes)?;
+                pending_changes.add.iter().try_for_each(|instance| self.check_addition(number, *instance))?;
+                pending_changes.sets.map_or(Ok(()), check_count)?;
+                if !pending_changes.slots.is_empty() {
+                    self.owners_after(number, pending_changes)?;
                 }
-                self.database_mut(number).distribution.marks = marks.clone();
+                self.database_mut(number).distribution.pending = pending_changes.clone();
                 "pending changes to its distribution map are updated".to_owned()
             }
-            Change::Apply(marks) => {
-                if marks.evict.is_empty() && database.durability.phase != Phase::Synced {
+            Change::Apply(pending_changes) => {
+                if pending_changes.evict.is_empty() && database.durability.phase != Phase::Synced {
                     return Err(durability::DurabilityError::Relaxed(name).into());
                 }
-                database.distribution.marks = PendingChanges::default();
-                database.record_removal(marks);
-                let text = if !marks.evict.is_empty() {
-                    self.evict(number, marks, at)?
-                } else if marks.slots.is_empty() {
-                    self.resize(number, marks, at)?
+                database.distribution.pending = PendingChanges::default();
+                database.record_removal(pending_changes);
+                let text = if !pending_changes.evict.is_empty() {
+                    self.evict(number, pending_changes, at)?
+                } else if pending_changes.slots.is_empty() {
+                    self.resize(number, pending_changes, at)?
                 } else {
-                    self.move_slots(number, marks)?
+                    self.move_slots(number, pending_changes)?
                 };
                 let distribution = &mut self.database_mut(number).distribution;
-                distribution.applied = distribution.goal.as_ref().map(|_| marks.clone());
+                distribution.applied = distribution.goal.as_ref().map(|_| pending_changes.clone());
                 text
             }
             Change::Revive(seeds) => self.revive(number, seeds, at)?,
@@ -140,11 +143,11 @@ impl Model {
                 *orphans = orphans.and((*rows > 0).then_some(Orphans::Found(*rows)));
                 format!("its foreign keys were checked; child rows without a parent: {rows}")
             }
-            Change::Reached { version, notes } => self.reach(number, *version, notes, at),
+            Change::Reached { version, notes } => self.complete_goal(number, *version, notes, at),
         })
     }
 
-    fn reach(&mut self, number: DatabaseNumber, version: u64, notes: &[String], at: Millis) -> String {
+    fn complete_goal(&mut self, number: DatabaseNumber, version: u64, notes: &[String], at: Millis) -> String {
         let is_replacing = self.replacements(&self.databases[&number]).next().is_some();
         let has_history = self.level >= Feature::DistributionHistory.level();
         let database = self.database_mut(number);
@@ -152,12 +155,12 @@ impl Model {
             return String::new();
         };
         // They are about what a loss has torn.
-        let notes = if goal.purpose == Purpose::GoBack { &[] } else { notes };
+        let notes = if goal.purpose == Purpose::EpochRollback { &[] } else { notes };
         (database.map.version, database.map.slots) = (version, goal.slots);
-        database.distribution.ending = Some(GoalOutcome { purpose: goal.purpose, notes: notes.to_vec() });
+        database.distribution.last_outcome = Some(GoalOutcome { purpose: goal.purpose, notes: notes.to_vec() });
         (database.distribution.paused, database.distribution.applied) = (false, None);
         database.distribution.survivors.clear();
-        let holders = database.holders();
+        let holders = database.slot_owners();
         let (staying, empty): (Vec<_>, Vec<_>) =
             std::mem::take(&mut database.sets).into_iter().partition(|set| holders.contains(&set.id));
         database.sets = staying;
@@ -168,25 +171,25 @@ impl Model {
                 history.orphans = Some(Orphans::Unchecked);
             }
         }
-        let heir = database.sets[0].preferred_leader;
+        let replacement = database.sets[0].preferred_leader;
         for set in &empty {
             let elements = self.end_set(number, set, None);
             if goal.purpose == Purpose::Remove {
                 self.evict_elements(&elements, at);
             } else {
                 let out = self.elements.values_mut().filter(|element| elements.contains(&element.number));
-                out.for_each(|element| element.replaced_by = Some(heir));
+                out.for_each(|element| element.replaced_by = Some(replacement));
             }
         }
         for note in notes {
-            self.note(at, note);
+            self.record_event(at, note);
         }
         format!("its distribution map has version {version}, with replica sets 1 to {}", holders.len())
     }
 
     /// A goal needs every replica set that has slots.
     fn require_available(&self, database: &Database) -> Result<(), DistributionError> {
-        let mut holders = database.sets.iter().zip(1..).take(database.holders().len());
+        let mut holders = database.sets.iter().zip(1..).take(database.slot_owners().len());
         match holders.find(|(set, _)| !self.is_available(set)) {
             Some((_, down)) => Err(DistributionError::Unavailable(database.name.clone(), down)),
             None => Ok(()),
@@ -194,8 +197,8 @@ impl Model {
     }
 
     /// Records that a set, which has left the database's, will never answer again. Gives its elements.
-    fn end_set(&mut self, number: DatabaseNumber, set: &ReplicaSet, successor: Option<SetId>) -> Vec<ElementNumber> {
-        self.database_mut(number).distribution.successions.push(Succession { set: set.id, successor });
+    fn end_set(&mut self, number: DatabaseNumber, set: &ReplicaSet, replacement: Option<SetId>) -> Vec<ElementNumber> {
+        self.database_mut(number).distribution.set_replacements.push(SetReplacement { set: set.id, replacement });
         let coming = set.moving.iter().flat_map(|moving| &moving.to).map(|to| to.element);
         set.members.iter().copied().chain(coming).collect()
     }
@@ -209,24 +212,24 @@ impl Model {
         }
     }
 
-    /// The sets, among the `only` ones, of which all copies are on instances that are `going`. Each of those has to
+    /// The sets, among the `only` ones, of which all copies are on instances that are `leaving`. Each of those has to
     /// have one.
     fn sets_on(
         &self,
         database: &Database,
-        going: &BTreeSet<InstanceNumber>,
+        leaving: &BTreeSet<InstanceNumber>,
         only: &BTreeSet<SetId>,
     ) -> Result<Vec<SetId>, Refused> {
         let chosen = || database.sets.iter().filter(|set| only.is_empty() || only.contains(&set.id));
-        let whole = |set: &&ReplicaSet| self.copies(set).all(|copy| going.contains(&copy.instance));
-        for number in going {
+        let whole = |set: &&ReplicaSet| self.copies(set).all(|copy| leaving.contains(&copy.instance));
+        for number in leaving {
             let name = self.instances.get(number).ok_or(Refused::NoInstanceNumber(*number))?.full_name();
             let mut own = chosen().filter(|set| self.copies(set).any(|copy| copy.instance == *number));
             let Some(first) = own.clone().next() else {
                 return Err(Refused::NoElement { name: database.name.clone(), instance: name });
             };
             if !own.any(|set| whole(&set)) {
-                let others = self.copies(first).filter(|copy| !going.contains(&copy.instance));
+                let others = self.copies(first).filter(|copy| !leaving.contains(&copy.instance));
                 let others: Vec<_> = others.map(|copy| self.instances[&copy.instance].full_name()).collect();
                 return Err(DistributionError::PartOfSet(name, others.join(", ")).into());
             }
@@ -238,24 +241,26 @@ impl Model {
 /// Gives each of `sets` equally many slots (±1), and takes as few as possible from where they are.
 ///
 /// A set keeps its lowest slots. Slot 0, the home of whole tables, therefore moves only if its set leaves.
-fn deal(slots: &[SetId], sets: &[SetId]) -> Vec<SetId> {
+fn assign_slots(slots: &[SetId], sets: &[SetId]) -> Vec<SetId> {
     let mut held: BTreeMap<SetId, usize> = sets.iter().map(|set| (*set, 0)).collect();
     slots.iter().for_each(|set| held.get_mut(set).into_iter().for_each(|count| *count += 1));
     let mut fullest_first = sets.to_vec();
     fullest_first.sort_by_key(|set| std::cmp::Reverse(held[set]));
     let (share, extra) = (slots.len() / sets.len(), slots.len() % sets.len());
-    let mut room: BTreeMap<SetId, usize> =
+    let mut capacity: BTreeMap<SetId, usize> =
         fullest_first.into_iter().enumerate().map(|(place, set)| (set, share + usize::from(place < extra))).collect();
-    let mut stays = |set: &SetId| room.get_mut(set).filter(|room| **room > 0).map(|room| *room -= 1).map(|()| *set);
+    let mut stays = |set: &SetId| {
+        capacity.get_mut(set).filter(|capacity| **capacity > 0).map(|capacity| *capacity -= 1).map(|()| *set)
+    };
     let kept: Vec<Option<SetId>> = slots.iter().map(&mut stays).collect();
-    let mut free = room.into_iter().flat_map(|(set, room)| std::iter::repeat_n(set, room));
+    let mut free = capacity.into_iter().flat_map(|(set, capacity)| std::iter::repeat_n(set, capacity));
     kept.into_iter().map(|set| set.or_else(|| free.next()).expect("there is as much room as there are slots")).collect()
 }
 
-/// As [`deal`], but no slot leaves one of `sets`, even if an operator has made their shares uneven.
-fn deal_vacant(slots: &[SetId], sets: &[SetId]) -> Vec<SetId> {
+/// As [`assign_slots`], but no slot leaves one of `sets`, even if an operator has made their shares uneven.
+fn assign_vacant_slots(slots: &[SetId], sets: &[SetId]) -> Vec<SetId> {
     let kept = BTreeSet::from_iter(sets);
-    slots.iter().zip(deal(slots, sets)).map(|(old, new)| if kept.contains(old) { *old } else { new }).collect()
+    slots.iter().zip(assign_slots(slots, sets)).map(|(old, new)| if kept.contains(old) { *old } else { new }).collect()
 }
 
 #[cfg(test)]

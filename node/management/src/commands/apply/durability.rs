@@ -5,39 +5,39 @@ use quorate_levels::Feature;
 use crate::commands::command::Reply;
 use crate::commands::durability::{Change, DurabilityError};
 use crate::commands::refusal::Refused;
-use crate::commands::validation::require;
+use crate::commands::validation::require_level;
 use crate::model::durability::{Durability, Phase};
 use crate::model::lifecycle::Target;
 use crate::model::{Database, DatabaseNumber, Millis, Model};
 
 impl Model {
     /// To be called within a change, before its sequence is taken.
-    pub(crate) fn enter(&mut self, number: DatabaseNumber, phase: Phase) {
+    pub(crate) fn enter_phase(&mut self, number: DatabaseNumber, phase: Phase) {
         let since = self.sequence + 1;
         let durability = &mut self.database_mut(number).durability;
-        durability.is_insisted &= phase == Phase::GoingBack;
+        durability.is_forced &= phase == Phase::RollingBack;
         (durability.phase, durability.since) = (phase, since);
     }
 
     pub(crate) fn change_durability(&mut self, name: &str, change: Change, at: Millis) -> Result<Reply, Refused> {
-        require("Durability 0", Feature::Epochs.level(), self.level)?;
-        let database = self.existing(name)?;
+        require_level("Durability 0", Feature::Epochs.level(), self.level)?;
+        let database = self.existing_database(name)?;
         let (number, Durability { is_zero, phase, .. }) = (database.number, database.durability.clone());
         let text = match change {
             Change::Set(unknown @ 2..) => return Err(DurabilityError::Unknown(unknown).into()),
-            Change::Set(wanted) if is_zero == (wanted == 0) => return Ok(self.already()),
+            Change::Set(wanted) if is_zero == (wanted == 0) => return Ok(self.unchanged()),
             Change::Set(wanted) => {
                 if phase == Phase::Synced {
                     self.check_relaxable(database)?;
                 }
                 let next = if database.durability.is_read_only() { phase } else { Phase::Changing };
-                self.enter(number, next);
+                self.enter_phase(number, next);
                 self.database_mut(number).durability.is_zero = wanted == 0;
                 format!("its durability is changing to {wanted}")
             }
             Change::Attempted(attempt) => {
-                let Some(next) = self.phase_after(database, attempt) else { return Ok(self.already()) };
-                self.enter(number, next);
+                let Some(next) = self.phase_after(database, attempt) else { return Ok(self.unchanged()) };
+                self.enter_phase(number, next);
                 match next {
                     Phase::ReadOnly => {
                         "an epoch failed because a replica set is down; the database is read-only".to_owned()
@@ -48,23 +48,23 @@ impl Model {
                     ),
                 }
             }
-            Change::Insist if !self.can_go_back_to_epoch(database) || database.target < Target::Loaded => {
+            Change::ForceRollback if !self.can_roll_back_to_epoch(database) || database.target < Target::Loaded => {
                 return Err(crate::commands::distribution::DistributionError::NothingLost(name.to_owned()).into());
             }
-            Change::Insist => {
-                self.enter(number, Phase::GoingBack);
-                self.database_mut(number).durability.is_insisted = true;
+            Change::ForceRollback => {
+                self.enter_phase(number, Phase::RollingBack);
+                self.database_mut(number).durability.is_forced = true;
                 "it is to be rolled back to an epoch without the missing copies".to_owned()
             }
-            Change::GoBack => {
-                let Some((seeds, epoch)) = self.plan(database, database.durability.is_insisted) else {
-                    return Ok(self.already());
+            Change::EpochRollback => {
+                let Some((seeds, epoch)) = self.epoch_rollback_plan(database, database.durability.is_forced) else {
+                    return Ok(self.unchanged());
                 };
                 // On a copy, so that a refusal half way changes nothing.
                 let mut next = self.clone();
-                next.go_back(number, &seeds, epoch.as_ref(), at)?;
-                next.enter(number, Phase::ReadOnly);
-                next.database_mut(number).durability.went_back.clone_from(&epoch);
+                next.rebootstrap_sets(number, &seeds, epoch.as_ref(), at)?;
+                next.enter_phase(number, Phase::ReadOnly);
+                next.database_mut(number).durability.last_rollback.clone_from(&epoch);
                 next.version += 1;
                 *self = next;
                 epoch.map_or("its copies have no epoch in common, and are revived as they are".to_owned(), |epoch| {

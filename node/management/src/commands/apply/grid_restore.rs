@@ -22,9 +22,9 @@ impl Model {
             next.change_keys(&keys::Change::Revoke(key.clone()), at)?;
         }
         next.restore_roles(restore, at)?;
-        for (DatabaseSettings { name, isolation, options, .. }, Source { wish, origin, .. }) in &restore.databases {
+        for (DatabaseSettings { name, isolation, options, .. }, Source { request, origin, .. }) in &restore.databases {
             let create = crate::commands::backup::Change::Create {
-                wish: wish.clone(),
+                request: request.clone(),
                 lineage: origin.lineage,
                 replica_sets: Some(origin.replica_sets),
                 locale: origin.locale.clone(),

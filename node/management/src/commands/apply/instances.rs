@@ -4,14 +4,14 @@ use quorate_levels::{Feature, FeatureLevel};
 
 use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
-use crate::commands::validation::{check_grid, check_name, require};
-use crate::model::database::WITNESSED;
+use crate::commands::validation::{check_grid, check_name, require_level};
+use crate::model::database::K_WITH_WITNESS;
 use crate::model::{Grid, INSTANCES_MAX, Instance, InstanceNumber, InstanceSpec, Millis, Model};
 
 impl Model {
     pub(crate) fn finalize_upgrade(&mut self, level: FeatureLevel, at: Millis) -> Reply {
         if level <= self.level {
-            return self.already();
+            return self.unchanged();
         }
         self.level = level;
         self.changed(at, format!("the upgrade to feature level {level} was finalized"))
@@ -27,8 +27,8 @@ impl Model {
             return Err(Refused::GridExists(known.name.clone()));
         }
         check_grid(&grid.name, grid.k)?;
-        if grid.k as usize == WITNESSED {
-            require("k = 2", Feature::TopologyChanges.level(), level)?;
+        if grid.k as usize == K_WITH_WITNESS {
+            require_level("k = 2", Feature::TopologyChanges.level(), level)?;
         }
         let at = grid.created_ms;
         // On a copy, so that a refusal half way changes nothing.
@@ -52,12 +52,12 @@ impl Model {
             return self.register(spec, at);
         }
         // On a copy, so that a refusal half way changes nothing.
-        let mut next = Self { seats: Some(self.seats()), ..self.clone() };
+        let mut next = Self { memberships: Some(self.memberships()), ..self.clone() };
         next.release_name_and_address(spec)?;
         let reply = next.register(spec, at)?;
         let is_expected = self.topology.wanted.expected.contains_key(&format!("{}.{}", spec.host, spec.name));
         if next.instances.len() > self.instances.len() && !is_expected {
-            next.supersede(self.blueprint(&Default::default()), at);
+            next.archive_version(self.declared_topology(&Default::default()), at);
         }
         *self = next;
         Ok(reply)
@@ -108,7 +108,7 @@ impl Model {
                 up: false,
                 since_ms: at,
                 message: "not started yet".to_owned(),
-                is_short_of_room: false,
+                is_low_on_disk: false,
                 supervisor: None,
             },
         );

@@ -6,22 +6,22 @@ use crate::commands::command::Reply;
 use crate::commands::keys::Change;
 use crate::commands::refusal::Refused;
 use crate::commands::roles::AccessError;
-use crate::commands::validation::require;
+use crate::commands::validation::require_level;
 use crate::model::{Millis, Model};
 
 /// Keys that are remembered of one instance, the newest: they travel with all orders.
-const REMEMBERED: usize = 8;
+const KEYS_PER_INSTANCE_MAX: usize = 8;
 
 impl Model {
     pub(crate) fn change_keys(&mut self, change: &Change, at: Millis) -> Result<Reply, Refused> {
-        require("Revoking a certificate", Feature::CertificateRevocation.level(), self.level)?;
+        require_level("Revoking a certificate", Feature::CertificateRevocation.level(), self.level)?;
         let text = match change {
             Change::Used(instance, key) => {
                 let known = self.instances.get(instance).ok_or_else(|| Refused::NoInstance(instance.to_string()))?;
                 let used = self.keys.used.entry(*instance).or_default();
                 used.retain(|earlier| earlier != key);
                 used.push(key.clone());
-                used.drain(..used.len().saturating_sub(REMEMBERED));
+                used.drain(..used.len().saturating_sub(KEYS_PER_INSTANCE_MAX));
                 format!("instance {} uses key {key}", known.full_name())
             }
             Change::Revoke(key) => {
@@ -45,21 +45,21 @@ mod tests {
     use crate::testing::grid;
 
     #[test]
-    fn keys_go_with_the_last_instance_that_uses_them() {
+    fn a_key_is_refused_once_its_last_instance_is_deleted() {
         let mut model = Model { level: Feature::CertificateRevocation.level(), ..grid(3, 1) };
         for (instance, key) in [(1, "own"), (2, "old"), (2, "shared"), (3, "shared")] {
-            model.change_keys(&model.news_of_key(instance, key).unwrap(), 0).unwrap();
+            model.change_keys(&model.change_for_key(instance, key).unwrap(), 0).unwrap();
         }
-        assert_eq!(model.news_of_key(2, "shared"), None);
+        assert_eq!(model.change_for_key(2, "shared"), None);
         for (gone, refused) in [(2, &["old"][..]), (3, &["old", "shared"])] {
             model.instances.remove(&gone);
             assert_eq!(Vec::from_iter(model.refused_keys()), refused);
         }
-        assert_eq!(model.news_of_key(1, "old"), None, "nothing makes it count again");
+        assert_eq!(model.change_for_key(1, "old"), None, "nothing makes it count again");
     }
 
     #[test]
-    fn a_password_proves_nothing_once_its_role_has_changed() {
+    fn a_password_credential_is_invalid_once_its_role_has_changed() {
         let mut model = Model { level: Feature::CertificateRevocation.level(), ..grid(1, 1) };
         let change = |model: &mut Model, name: &str, role| {
             let (version, roles) = (model.roles.version, [(name.to_owned(), role)].into());
@@ -68,10 +68,10 @@ mod tests {
         };
         let first = change(&mut model, "ann", Some(Role::default()));
         change(&mut model, "bob", Some(Role::default()));
-        assert!(model.takes(&first));
+        assert!(model.accepts_credential(&first));
         let second = change(&mut model, "ann", Some(Role { login: true, ..Role::default() }));
-        assert!(!model.takes(&first) && model.takes(&second));
+        assert!(!model.accepts_credential(&first) && model.accepts_credential(&second));
         change(&mut model, "ann", None);
-        assert!(!model.takes(&second));
+        assert!(!model.accepts_credential(&second));
     }
 }

@@ -63,10 +63,10 @@ impl Model {
         let number = self.next.database;
         self.next.database += 1;
         let mut sets = Vec::with_capacity(layout.len());
-        for (index, (posts, preferred)) in layout.iter().enumerate() {
+        for (index, (member_specs, preferred)) in layout.iter().enumerate() {
             let id = index as SetId + 1;
             let members: Vec<ElementNumber> =
-                posts.iter().map(|post| self.new_element(number, id, *post, true, at)).collect();
+                member_specs.iter().map(|member_spec| self.new_element(number, id, *member_spec, true, at)).collect();
             sets.push(ReplicaSet { id, preferred_leader: members[*preferred], members, moving: None });
         }
         let ids: Vec<SetId> = sets.iter().map(|set| set.id).collect();
@@ -106,7 +106,7 @@ impl Model {
     }
 
     pub(super) fn create_elements(&mut self, name: &str, instance: &str, at: Millis) -> Result<Reply, Refused> {
-        let database = self.existing(name)?.number;
+        let database = self.existing_database(name)?.number;
         let instance = self.named_instance(instance)?;
         let here: Vec<&Element> =
             self.elements_of(database).filter(|element| element.instance == instance.number).collect();
@@ -130,15 +130,15 @@ impl Model {
                 name: name.to_owned(),
                 element: first.number,
                 instance: full_name,
-                status: first.status.word().to_owned(),
+                status: first.status.as_str().to_owned(),
             });
         }
-        self.repeat(&failed);
+        self.retry_elements(&failed);
         Ok(self.changed(at, format!("retrying the creation of database {name} on {full_name}")))
     }
 
     pub(super) fn load(&mut self, name: &str, instance: Option<&str>, at: Millis) -> Result<Reply, Refused> {
-        let database = self.existing(name)?.number;
+        let database = self.existing_database(name)?.number;
         let only = instance.map(|instance| self.named_instance(instance)).transpose()?.map(|instance| instance.number);
         let failed: Vec<ElementNumber> = self
             .elements_of(database)
@@ -151,21 +151,21 @@ impl Model {
             return Err(Refused::NotLoaded(name.to_owned()));
         }
         if !unloaded && failed.is_empty() {
-            return Ok(self.already());
+            return Ok(self.unchanged());
         }
         if unloaded {
             self.set_target(database, Target::Loaded);
         }
-        self.repeat(&failed);
-        if unloaded && self.has_to_go_back(&self.databases[&database]) {
-            self.enter(database, Phase::GoingBack);
+        self.retry_elements(&failed);
+        if unloaded && self.needs_epoch_rollback(&self.databases[&database]) {
+            self.enter_phase(database, Phase::RollingBack);
             return Ok(self.changed(at, format!("database {name} is to be loaded as of its last epoch")));
         }
         Ok(self.changed(at, format!("database {name} is to be loaded")))
     }
 
     pub(super) fn open(&mut self, name: &str, at: Millis) -> Result<Reply, Refused> {
-        let database = self.existing(name)?;
+        let database = self.existing_database(name)?;
         database.check_complete()?;
         let (number, target) = (database.number, database.target);
         let failed = self.in_status(number, Status::OpenFailed);
@@ -175,12 +175,12 @@ impl Model {
             Target::Open => {}
             Target::Loaded => self.set_target(number, Target::Open),
         }
-        self.repeat(&failed);
+        self.retry_elements(&failed);
         Ok(self.changed(at, format!("database {name} is to be opened")))
     }
 
     pub(super) fn close(&mut self, name: &str, at: Millis) -> Result<Reply, Refused> {
-        let database = self.existing(name)?;
+        let database = self.existing_database(name)?;
         let (number, target) = (database.number, database.target);
         let failed = self.in_status(number, Status::CloseFailed);
         if target != Target::Open && failed.is_empty() {
@@ -189,15 +189,15 @@ impl Model {
         if target == Target::Open {
             self.set_target(number, Target::Loaded);
         }
-        self.repeat(&failed);
+        self.retry_elements(&failed);
         Ok(self.changed(at, format!("database {name} is to be closed")))
     }
 
     pub(super) fn unload(&mut self, name: &str, force: bool, at: Millis) -> Result<Reply, Refused> {
-        let database = self.existing(name)?;
+        let database = self.existing_database(name)?;
         let (number, target) = (database.number, database.target);
         if target == Target::Unloaded && database.force >= force {
-            return Ok(self.already());
+            return Ok(self.unchanged());
         }
         if target == Target::Open && !force {
             return Err(Refused::StillOpen(name.to_owned()));
@@ -219,7 +219,7 @@ impl Model {
         let (number, target) = (database.number, database.target);
         let repeated = self.in_status(number, Status::DestroyFailed);
         if target == Target::Destroyed && repeated.is_empty() {
-            return Ok(self.already());
+            return Ok(self.unchanged());
         }
         if !matches!(target, Target::Unloaded | Target::Destroyed) {
             return Err(Refused::StillLoaded(name.to_owned()));
@@ -230,13 +230,13 @@ impl Model {
             return Err(Refused::StillUnloading { name: name.to_owned(), elements });
         }
         self.set_target(number, Target::Destroyed);
-        self.repeat(&repeated);
+        self.retry_elements(&repeated);
         Ok(self.changed(at, format!("database {name} is to be destroyed")))
     }
 
     /// Destroys what is outside the map on one instance, and repeats what failed of that.
     pub(super) fn destroy_elements(&mut self, name: &str, instance: &str, at: Millis) -> Result<Reply, Refused> {
-        let database = self.existing(name)?.number;
+        let database = self.existing_database(name)?.number;
         let instance = self.named_instance(instance)?;
         let full_name = instance.full_name();
         let here: Vec<&Element> =
@@ -262,9 +262,9 @@ impl Model {
         let evicted: Vec<ElementNumber> =
             outside.iter().filter(|(_, status)| status.is_evicted()).map(|(element, _)| *element).collect();
         if failed.is_empty() && evicted.is_empty() {
-            return Ok(self.already());
+            return Ok(self.unchanged());
         }
-        self.repeat(&failed);
+        self.retry_elements(&failed);
         let reply = self.changed(at, format!("elements of database {name} on {full_name} are to be destroyed"));
         for element in evicted {
             // Its instance unloads it first, if it has not yet.
@@ -280,17 +280,17 @@ impl Model {
     pub(super) fn replace(&mut self, number: ElementNumber, message: &str, at: Millis) -> Result<Reply, Refused> {
         let old = self.elements.get(&number).ok_or(Refused::NoElementNumber(number))?;
         if old.replaced_by.is_some() || self.is_moving(old) {
-            return Ok(self.already());
+            return Ok(self.unchanged());
         }
         if !matches!(old.status, Status::LoadFailed | Status::WaitingForSeed) || self.set_of(old).is_none() {
             return Err(Refused::Forbidden {
                 element: number,
-                from: old.status.word().to_owned(),
-                to: Status::Destroying.word().to_owned(),
+                from: old.status.as_str().to_owned(),
+                to: Status::Destroying.as_str().to_owned(),
             });
         }
-        let (database, set, post) = (old.database, old.set, old.post());
-        let new = self.new_element(database, set, post, false, at);
+        let (database, set, member_spec) = (old.database, old.set, old.member_spec());
+        let new = self.new_element(database, set, member_spec, false, at);
         self.elements.get_mut(&new).expect("it was just made").is_joining =
             self.level >= Feature::TopologyChanges.level();
         let database = self.databases.get_mut(&database).expect("elements belong to databases");
@@ -313,7 +313,7 @@ impl Model {
         let set = database.sets.iter_mut().find(|known| known.id == set).expect("the element is in a set");
         let pins = self.level >= Feature::TopologyChanges.level() && self.topology.pinned.insert(number);
         if set.preferred_leader == number && !pins {
-            return Ok(self.already());
+            return Ok(self.unchanged());
         }
         set.preferred_leader = number;
         self.version += 1;
@@ -331,7 +331,7 @@ impl Model {
     }
 
     /// Lets instances try once more what failed.
-    pub(super) fn repeat(&mut self, elements: &[ElementNumber]) {
+    pub(super) fn retry_elements(&mut self, elements: &[ElementNumber]) {
         for number in elements {
             self.elements.get_mut(number).expect("the caller found it").attempt += 1;
         }

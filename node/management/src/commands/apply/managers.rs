@@ -5,65 +5,67 @@ use quorate_levels::Feature;
 use crate::commands::command::Reply;
 use crate::commands::managers::ManagerError;
 use crate::commands::refusal::Refused;
-use crate::commands::validation::require;
+use crate::commands::validation::require_level;
 use crate::model::managers::{MANAGERS_MAX, Membership, Memberships, Stage};
 use crate::model::{INSTANCES_MAX, InstanceNumber, Millis, Model};
 
 impl Model {
     pub(crate) fn add_manager(&mut self, number: InstanceNumber, at: Millis) -> Result<Reply, Refused> {
         let instance = self.instances.get(&number).ok_or(Refused::NoInstanceNumber(number))?;
-        let (name, mut seats) = (instance.full_name(), self.seats());
+        let (name, mut memberships) = (instance.full_name(), self.memberships());
         if !instance.up {
             return Err(ManagerError::Down(name).into());
         }
-        if seats.get(&number).is_some_and(|seat| seat.stage != Stage::Leaving) {
-            return Ok(self.already());
+        if memberships.get(&number).is_some_and(|membership| membership.stage != Stage::Leaving) {
+            return Ok(self.unchanged());
         }
-        require("mgmtStandbyStart", Feature::ManagementGenerations.level(), self.level)?;
+        require_level("mgmtStandbyStart", Feature::ManagementGenerations.level(), self.level)?;
         if self.is_leaving(number) {
             return Err(Refused::Impossible(format!("instance {name} is being deleted")));
         }
-        self.check_no_membership_change(&seats)?;
-        if seats.len() >= MANAGERS_MAX {
+        self.check_no_membership_change(&memberships)?;
+        if memberships.len() >= MANAGERS_MAX {
             return Err(ManagerError::TooMany.into());
         }
         // Above those of founders.
-        seats.insert(number, Membership { member: u64::from(INSTANCES_MAX) + self.sequence, stage: Stage::Joining });
-        Ok(self.reseat(seats, at, format!("instance {name} is to join the management instances")))
+        memberships
+            .insert(number, Membership { member: u64::from(INSTANCES_MAX) + self.sequence, stage: Stage::Joining });
+        Ok(self.set_memberships(memberships, at, format!("instance {name} is to join the management instances")))
     }
 
     pub(crate) fn remove_manager(&mut self, number: InstanceNumber, at: Millis) -> Result<Reply, Refused> {
         let name = self.instances.get(&number).ok_or(Refused::NoInstanceNumber(number))?.full_name();
-        let mut seats = self.seats();
-        let Some(seat) = seats.remove(&number).filter(|seat| seat.stage != Stage::Leaving) else {
-            return Ok(self.already());
+        let mut memberships = self.memberships();
+        let Some(membership) = memberships.remove(&number).filter(|membership| membership.stage != Stage::Leaving)
+        else {
+            return Ok(self.unchanged());
         };
-        require("mgmtStandbyStop", Feature::ManagementGenerations.level(), self.level)?;
-        self.check_no_membership_change(&seats)?;
-        if seats.keys().filter(|other| self.instances[other].up).count() * 2 <= seats.len() {
+        require_level("mgmtStandbyStop", Feature::ManagementGenerations.level(), self.level)?;
+        self.check_no_membership_change(&memberships)?;
+        if memberships.keys().filter(|other| self.instances[other].up).count() * 2 <= memberships.len() {
             return Err(ManagerError::Needed(name).into());
         }
-        seats.insert(number, Membership { stage: Stage::Leaving, ..seat });
-        Ok(self.reseat(seats, at, format!("instance {name} is to leave the management instances")))
+        memberships.insert(number, Membership { stage: Stage::Leaving, ..membership });
+        Ok(self.set_memberships(memberships, at, format!("instance {name} is to leave the management instances")))
     }
 
-    pub(crate) fn seats_taken(&mut self, wanted: &Memberships, at: Millis) -> Reply {
-        let mut seats = self.seats();
-        if seats != *wanted || self.check_no_membership_change(&seats).is_ok() {
-            return self.already();
+    pub(crate) fn confirm_memberships(&mut self, wanted: &Memberships, at: Millis) -> Reply {
+        let mut memberships = self.memberships();
+        if memberships != *wanted || self.check_no_membership_change(&memberships).is_ok() {
+            return self.unchanged();
         }
-        seats.retain(|_, seat| std::mem::replace(&mut seat.stage, Stage::Voting) != Stage::Leaving);
-        let names: Vec<String> = seats.keys().map(|number| self.instances[number].full_name()).collect();
-        self.reseat(seats, at, format!("the grid is managed by {}", names.join(", ")))
+        memberships.retain(|_, membership| std::mem::replace(&mut membership.stage, Stage::Voting) != Stage::Leaving);
+        let names: Vec<String> = memberships.keys().map(|number| self.instances[number].full_name()).collect();
+        self.set_memberships(memberships, at, format!("the grid is managed by {}", names.join(", ")))
     }
 
-    fn check_no_membership_change(&self, seats: &Memberships) -> Result<(), ManagerError> {
-        let changing = seats.iter().find(|(_, seat)| seat.stage != Stage::Voting);
-        changing.map_or(Ok(()), |(number, _)| Err(ManagerError::UnderWay(self.instances[number].full_name())))
+    fn check_no_membership_change(&self, memberships: &Memberships) -> Result<(), ManagerError> {
+        let changing = memberships.iter().find(|(_, membership)| membership.stage != Stage::Voting);
+        changing.map_or(Ok(()), |(number, _)| Err(ManagerError::InProgress(self.instances[number].full_name())))
     }
 
-    fn reseat(&mut self, seats: Memberships, at: Millis, text: String) -> Reply {
-        self.seats = Some(seats);
+    fn set_memberships(&mut self, memberships: Memberships, at: Millis, text: String) -> Reply {
+        self.memberships = Some(memberships);
         self.version += 1;
         self.changed(at, text)
     }

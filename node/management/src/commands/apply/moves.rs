@@ -12,13 +12,13 @@ impl Model {
     pub(super) fn begin_move(&mut self, step: &Step, at: Millis) -> Option<String> {
         let any = self.elements.get(step.members.first()?)?;
         let set = self.set_of(any).filter(|set| set.moving.is_none() && set.members == step.members)?;
-        let mut posts = self.posts(set, &step.from);
-        for post in &step.to {
-            self.staying().find(|known| known.number == post.instance)?;
-            if !self.suits(*post, &posts) || self.has_any_of(post.instance, any) {
+        let mut member_specs = self.member_specs(set, &step.from);
+        for member_spec in &step.to {
+            self.staying().find(|known| known.number == member_spec.instance)?;
+            if !self.can_place(*member_spec, &member_specs) || self.hosts_set_of(member_spec.instance, any) {
                 return None;
             }
-            posts.push(*post);
+            member_specs.push(*member_spec);
         }
         let wanted = match self.keeps_shape(step) {
             true => {
@@ -27,7 +27,9 @@ impl Model {
                 let is_replaced = self.replacements(&self.databases[&source.database]).any(|(_, old, _)| old == source);
                 self.topology.balancing || self.is_leaving(source.instance) || makes_way || is_replaced
             }
-            false => self.next_shape(set) == Some(posts.iter().filter(|post| !post.witness).count()),
+            false => {
+                self.next_shape(set) == Some(member_specs.iter().filter(|member_spec| !member_spec.witness).count())
+            }
         };
         if !wanted {
             return None;
@@ -36,9 +38,9 @@ impl Model {
         let to = step
             .to
             .iter()
-            .map(|post| MemberPlace {
-                element: self.new_element(database, set, *post, false, at),
-                instance: post.instance,
+            .map(|member_spec| MemberPlace {
+                element: self.new_element(database, set, *member_spec, false, at),
+                instance: member_spec.instance,
             })
             .collect();
         let moving = Move { id: self.sequence, from: step.from.clone(), to, abandoned: false };
@@ -55,7 +57,7 @@ impl Model {
         any
     }
 
-    pub(crate) fn end_move(&mut self, Outcome { id, arrived }: Outcome) -> Option<String> {
+    pub(crate) fn end_move(&mut self, Outcome { id, completed: arrived }: Outcome) -> Option<String> {
         let mut sets = self.databases.values_mut().flat_map(|database| &mut database.sets);
         let set = sets.find(|set| set.moving.as_ref().is_some_and(|moving| moving.id == id))?;
         let Move { from, to, .. } = set.moving.take()?;
@@ -68,7 +70,7 @@ impl Model {
             set.preferred_leader = *copies.min_by_key(|copy| **copy != set.preferred_leader)?;
             // The remaining bootstrap members must not bootstrap the set again.
             for member in &set.members {
-                self.elements.get_mut(member)?.founder = false;
+                self.elements.get_mut(member)?.is_initial_member = false;
             }
         }
         let (go, stay) = if arrived { (from, to) } else { (to, from) };

@@ -6,7 +6,7 @@ use quorate_levels::Feature;
 
 use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
-use crate::commands::validation::{check_name, require};
+use crate::commands::validation::{check_name, require_level};
 use crate::model::{InstanceNumber, Location, Millis, Model};
 
 impl Model {
@@ -20,7 +20,7 @@ impl Model {
         if spec == known.spec {
             return Ok(false);
         }
-        require("Moving an instance", Feature::TopologyChanges.level(), self.level)?;
+        require_level("Moving an instance", Feature::TopologyChanges.level(), self.level)?;
         check_name("Host", &spec.host)?;
         let sets = |instance| {
             self.elements
@@ -50,7 +50,7 @@ impl Model {
 
     pub(crate) fn relocate(&mut self, number: InstanceNumber, to: &Location, at: Millis) -> Result<Reply, Refused> {
         if !self.would_relocate(number, to)? {
-            return Ok(self.already());
+            return Ok(self.unchanged());
         }
         let instance = self.instances.get_mut(&number).ok_or(Refused::NoInstanceNumber(number))?;
         let text = format!(
@@ -72,7 +72,7 @@ mod tests {
     use crate::testing::{a1_open, spec};
 
     #[test]
-    fn an_instance_does_not_move_to_where_another_is() {
+    fn an_instance_cannot_relocate_to_the_location_of_another() {
         let free = spec(9).location();
         assert_eq!(a1_open().would_relocate(1, &free).unwrap_err().number(), 32);
         let mut model = Model { level: 2, ..a1_open() };

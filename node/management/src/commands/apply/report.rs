@@ -9,13 +9,14 @@ use crate::model::lifecycle::{Status, Target, path};
 use crate::model::{Element, ElementNumber, InstanceNumber, Millis, Model};
 
 impl Model {
-    pub(crate) fn is_news(&self, report: &ElementReport) -> bool {
+    pub(crate) fn differs_from(&self, report: &ElementReport) -> bool {
         let Some(element) = self.elements.get(&report.element) else { return false };
         // Progress of what goes on is shown from the live view; of the rest only another failure is worth a log entry.
         let failure = (&report.message, report.failed_at) != (&element.message, element.failed_at);
         let failed_anew = report.status.is_failed() && failure;
-        let recalls_anew = report.recollection.is_some() && report.recollection != element.recollection;
-        (report.status != element.status || failed_anew || recalls_anew) && !self.has_not_begun(element, report.status)
+        let has_new_recovery_state = report.recovery_state.is_some() && report.recovery_state != element.recovery_state;
+        (report.status != element.status || failed_anew || has_new_recovery_state)
+            && !self.has_not_begun(element, report.status)
     }
 
     /// Whether the instance has merely not acted yet on what the management group decided about the element.
@@ -73,7 +74,7 @@ impl Model {
         let reply = self.changed(at, format!("instance {name} is up (incarnation {incarnation})"));
         if restarted {
             // It was back before anybody missed it; what it held in memory is gone all the same.
-            self.take_down(number, at, "the instance was restarted");
+            self.mark_elements_down(number, at, "the instance was restarted");
         }
         if known == 0 {
             self.record_first_start(number);
@@ -116,10 +117,10 @@ impl Model {
         let instance = self.instances.get_mut(&number).expect("it was found above");
         instance.up = false;
         // Nothing is written there any more, so the others may go on.
-        instance.is_short_of_room = false;
+        instance.is_low_on_disk = false;
         instance.since_ms = at;
         message.clone_into(&mut instance.message);
-        self.take_down(number, at, message);
+        self.mark_elements_down(number, at, message);
         Ok(reply)
     }
 
@@ -131,7 +132,7 @@ impl Model {
     ) -> Result<Reply, Refused> {
         let instance = self.instances.get_mut(&number).ok_or(Refused::NoInstanceNumber(number))?;
         if std::mem::replace(&mut instance.supervisor, address.clone()) == *address {
-            return Ok(self.already());
+            return Ok(self.unchanged());
         }
         let name = instance.full_name();
         let what =
@@ -139,23 +140,23 @@ impl Model {
         Ok(self.changed(at, format!("instance {name} has {what}")))
     }
 
-    pub(crate) fn instance_room(
+    pub(crate) fn instance_disk_space(
         &mut self,
         number: InstanceNumber,
         is_short: bool,
         at: Millis,
     ) -> Result<Reply, Refused> {
         let instance = self.instances.get_mut(&number).ok_or(Refused::NoInstanceNumber(number))?;
-        if !instance.up || instance.is_short_of_room == is_short {
+        if !instance.up || instance.is_low_on_disk == is_short {
             return Ok(Reply::Already { sequence: self.sequence });
         }
-        instance.is_short_of_room = is_short;
+        instance.is_low_on_disk = is_short;
         let how = if is_short { "is nearly full" } else { "has enough free space again" };
         let text = format!("the disk of instance {} {how}", instance.full_name());
         Ok(self.changed(at, text))
     }
 
-    fn take_down(&mut self, instance: InstanceNumber, at: Millis, message: &str) {
+    fn mark_elements_down(&mut self, instance: InstanceNumber, at: Millis, message: &str) {
         let live: Vec<ElementNumber> = self
             .elements
             .values()
@@ -195,7 +196,7 @@ impl Model {
         let mut refused = Vec::new();
         let mut recorded = false;
         for report in reports {
-            match self.steps(number, report) {
+            match self.transitions(number, report) {
                 Ok(None) => {}
                 Ok(Some(steps)) => {
                     if !recorded {
@@ -203,20 +204,20 @@ impl Model {
                         self.sequence += 1;
                         self.changed_ms = at;
                     }
-                    self.take_steps(report, &steps, at);
+                    self.apply_transitions(report, &steps, at);
                 }
                 Err(from) => refused.push((report.element, from, report.status)),
             }
         }
-        self.forget_destroyed(at);
+        self.purge_destroyed(at);
         Ok(Reply::Reported { refused })
     }
 
     /// The changes that lead to what is reported: `None` when nothing is new, the recorded status when none do.
-    fn steps(&self, instance: InstanceNumber, report: &ElementReport) -> Result<Option<Vec<Status>>, Status> {
+    fn transitions(&self, instance: InstanceNumber, report: &ElementReport) -> Result<Option<Vec<Status>>, Status> {
         // A record that is gone was destroyed, and its instance has not heard of it yet.
         let Some(element) = self.elements.get(&report.element) else { return Ok(None) };
-        if !self.is_news(report) {
+        if !self.differs_from(report) {
             return Ok(None);
         }
         if element.instance != instance {
@@ -232,7 +233,7 @@ impl Model {
         path(element.status, report.status, target).map(Some).ok_or(element.status)
     }
 
-    fn take_steps(&mut self, report: &ElementReport, steps: &[Status], at: Millis) {
+    fn apply_transitions(&mut self, report: &ElementReport, steps: &[Status], at: Millis) {
         for (index, step) in steps.iter().enumerate() {
             let message = if index + 1 == steps.len() { report.message.as_str() } else { "" };
             self.set_status(report.element, *step, at, message).expect("paths consist of allowed changes");
@@ -243,13 +244,13 @@ impl Model {
         }
         report.message.clone_into(&mut element.message);
         element.failed_at = report.failed_at;
-        if report.recollection.is_some() || report.status == Status::Loading || report.status.is_loaded() {
-            element.recollection.clone_from(&report.recollection);
+        if report.recovery_state.is_some() || report.status == Status::Loading || report.status.is_loaded() {
+            element.recovery_state.clone_from(&report.recovery_state);
         }
     }
 
     /// Drops records that nobody needs: of elements that another one replaced, and of databases that are no more.
-    pub(crate) fn forget_destroyed(&mut self, at: Millis) {
+    pub(crate) fn purge_destroyed(&mut self, at: Millis) {
         self.elements.retain(|_, element| element.status != Status::Destroyed || element.replaced_by.is_none());
         let finished: Vec<_> = self
             .databases
@@ -262,7 +263,7 @@ impl Model {
             let database = self.databases.remove(&number).expect("it was found above");
             self.elements.retain(|_, element| element.database != number);
             self.version += 1;
-            self.note(at, format!("database {} is destroyed", database.name));
+            self.record_event(at, format!("database {} is destroyed", database.name));
         }
     }
 }

@@ -5,13 +5,13 @@ use quorate_levels::Feature;
 use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
 use crate::commands::roles::{AccessError, Change};
-use crate::commands::validation::require;
+use crate::commands::validation::require_level;
 use crate::model::roles::{ROLES_MAX, Role, Roles};
 use crate::model::{Millis, Model, NAME_BYTES_MAX};
 
 impl Model {
     pub(crate) fn change_roles(&mut self, change: &Change, at: Millis) -> Result<Reply, Refused> {
-        require("A role", Feature::Roles.level(), self.level)?;
+        require_level("A role", Feature::Roles.level(), self.level)?;
         let mut roles = self.roles.clone();
         let text = match change {
             Change::Replace { version, .. } if *version != roles.version => return Err(AccessError::Outdated.into()),

@@ -4,7 +4,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::model::lifecycle::{Status, Target};
-use crate::testing::{THEN, a1_open, accept, all_report, grid, instance_down, loaded, replace, report, spec};
+use crate::testing::{FIXED_TIME, a1_open, accept, all_report, grid, instance_down, loaded, replace, report, spec};
 
 fn refused(model: &mut Model, command: Command) -> Refused {
     let before = model.clone();
@@ -18,37 +18,43 @@ fn text(model: &mut Model, command: Command) -> String {
 }
 
 fn create(name: &str, replica_sets: Option<u32>) -> Command {
-    Command::CreateDatabase { name: name.to_owned(), replica_sets, isolation: None, auto_placement: false, at_ms: THEN }
+    Command::CreateDatabase {
+        name: name.to_owned(),
+        replica_sets,
+        isolation: None,
+        auto_placement: false,
+        at_ms: FIXED_TIME,
+    }
 }
 
 fn load() -> Command {
-    Command::LoadDatabase { name: "demo".to_owned(), instance: None, at_ms: THEN }
+    Command::LoadDatabase { name: "demo".to_owned(), instance: None, at_ms: FIXED_TIME }
 }
 
 fn open() -> Command {
-    Command::OpenDatabase { name: "demo".to_owned(), at_ms: THEN }
+    Command::OpenDatabase { name: "demo".to_owned(), at_ms: FIXED_TIME }
 }
 
 fn close() -> Command {
-    Command::CloseDatabase { name: "demo".to_owned(), at_ms: THEN }
+    Command::CloseDatabase { name: "demo".to_owned(), at_ms: FIXED_TIME }
 }
 
 fn unload(force: bool) -> Command {
-    Command::UnloadDatabase { name: "demo".to_owned(), force, at_ms: THEN }
+    Command::UnloadDatabase { name: "demo".to_owned(), force, at_ms: FIXED_TIME }
 }
 
 fn destroy() -> Command {
-    Command::DestroyDatabase { name: "demo".to_owned(), at_ms: THEN }
+    Command::DestroyDatabase { name: "demo".to_owned(), at_ms: FIXED_TIME }
 }
 
 fn statuses(model: &Model) -> Vec<&'static str> {
-    let mut words: Vec<&str> = model.elements.values().map(|element| element.status.word()).collect();
+    let mut words: Vec<&str> = model.elements.values().map(|element| element.status.as_str()).collect();
     words.dedup();
     words
 }
 
 #[test]
-fn replicas_that_apply_the_same_agree() {
+fn replicas_that_apply_the_same_commands_agree() {
     let (left, right) = (a1_open(), a1_open());
     assert_eq!(left.encode(), right.encode());
 }
@@ -69,7 +75,7 @@ fn a_grid_is_refused_as_a_whole() {
         k,
         instances,
         level: 1,
-        at_ms: THEN,
+        at_ms: FIXED_TIME,
     };
     assert_eq!(
         refused(&mut Model::default(), create(2, vec![spec(1)])).number(),
@@ -89,9 +95,9 @@ fn a_grid_is_refused_as_a_whole() {
 }
 
 #[test]
-fn an_instance_is_known_by_its_data_directory() {
+fn an_instance_is_identified_by_its_data_directory() {
     let mut model = grid(3, 3);
-    let register = |spec| Command::RegisterInstance { spec, at_ms: THEN };
+    let register = |spec| Command::RegisterInstance { spec, at_ms: FIXED_TIME };
     let version = model.version;
     // Again as it is: nothing changes.
     let reply = accept(&mut model, register(spec(2)));
@@ -103,9 +109,9 @@ fn an_instance_is_known_by_its_data_directory() {
     accept(&mut model, register(moved));
     assert_eq!(model.instances[&2].spec.peer_address, "10.0.0.99:7510");
     // Another directory under the same name, and the same directory under another name.
-    let mut stranger = spec(2);
-    stranger.identity = Uuid::from_u128(99);
-    assert_eq!(refused(&mut model, register(stranger)), Refused::ForeignInstance("host2.instance1".to_owned()));
+    let mut impostor = spec(2);
+    impostor.identity = Uuid::from_u128(99);
+    assert_eq!(refused(&mut model, register(impostor)), Refused::ForeignInstance("host2.instance1".to_owned()));
     let mut renamed = spec(2);
     renamed.host = "host7".to_owned();
     assert_eq!(
@@ -117,13 +123,13 @@ fn an_instance_is_known_by_its_data_directory() {
 }
 
 #[test]
-fn neighbours_share_a_group_unless_the_host_stands_for_several() {
+fn instances_of_one_host_share_a_group_unless_single_host_is_set() {
     let neighbour = |name: &str, identity: u128, single_host: bool| {
         let mut spec = spec(2);
         name.clone_into(&mut spec.name);
         spec.identity = Uuid::from_u128(identity);
         spec.single_host = single_host;
-        Command::RegisterInstance { spec, at_ms: THEN }
+        Command::RegisterInstance { spec, at_ms: FIXED_TIME }
     };
     let mut model = grid(3, 3);
     assert_eq!(
@@ -137,11 +143,11 @@ fn neighbours_share_a_group_unless_the_host_stands_for_several() {
 }
 
 #[test]
-fn a_host_that_stands_for_several_fills_groups_in_turn() {
+fn single_host_instances_fill_groups_round_robin() {
     let mut model = grid(3, 3);
     let mut fifth = spec(5);
     (fifth.single_host, fifth.data_space_group) = (true, Some(5));
-    let reply = accept(&mut model, Command::RegisterInstance { spec: fifth, at_ms: THEN });
+    let reply = accept(&mut model, Command::RegisterInstance { spec: fifth, at_ms: FIXED_TIME });
     assert_eq!(reply, Reply::Registered { instance: 4, data_space_group: 2 });
 }
 
@@ -216,7 +222,7 @@ fn a_database_goes_up_and_down_step_by_step() {
 }
 
 #[test]
-fn force_unloads_what_is_open_or_closing() {
+fn force_unloads_an_open_or_closing_database() {
     let mut model = a1_open();
     accept(&mut model, unload(true));
     assert_eq!(model.databases[&1].target, Target::Unloaded);
@@ -231,13 +237,13 @@ fn force_unloads_what_is_open_or_closing() {
 }
 
 #[test]
-fn failed_steps_are_repeated_on_request() {
+fn failed_steps_are_retried_on_request() {
     let mut model = grid(3, 3);
     accept(&mut model, create("demo", None));
     let again = |instance: &str| Command::CreateElements {
         name: "demo".to_owned(),
         instance: instance.to_owned(),
-        at_ms: THEN,
+        at_ms: FIXED_TIME,
     };
     report(&mut model, 2, &[(2, Status::CreateFailed, "no space")]);
     assert!(matches!(refused(&mut model, again("host1")), Refused::NothingToCreate { element: 1, .. }));
@@ -248,7 +254,7 @@ fn failed_steps_are_repeated_on_request() {
     all_report(&mut model, Status::LoadFailed);
     accept(
         &mut model,
-        Command::LoadDatabase { name: "demo".to_owned(), instance: Some("host1".to_owned()), at_ms: THEN },
+        Command::LoadDatabase { name: "demo".to_owned(), instance: Some("host1".to_owned()), at_ms: FIXED_TIME },
     );
     assert_eq!((model.elements[&1].attempt, model.elements[&2].attempt, model.elements[&3].attempt), (2, 2, 1));
     accept(&mut model, load());
@@ -267,11 +273,11 @@ fn failed_steps_are_repeated_on_request() {
 }
 
 #[test]
-fn what_is_outside_the_map_is_destroyed_on_request() {
+fn elements_outside_the_map_are_destroyed_on_request() {
     let here = |instance: &str| Command::DestroyElements {
         name: "demo".to_owned(),
         instance: instance.to_owned(),
-        at_ms: THEN,
+        at_ms: FIXED_TIME,
     };
     let mut model = a1_open();
     assert_eq!(
@@ -304,15 +310,15 @@ fn what_is_outside_the_map_is_destroyed_on_request() {
 }
 
 #[test]
-fn a_host_with_several_instances_has_to_be_told_apart() {
+fn the_name_of_a_host_with_several_instances_is_ambiguous() {
     let mut model = loaded(3, 3, None);
     let mut second = spec(1);
     (second.name, second.identity) = ("instance2".to_owned(), Uuid::from_u128(12));
-    accept(&mut model, Command::RegisterInstance { spec: second, at_ms: THEN });
+    accept(&mut model, Command::RegisterInstance { spec: second, at_ms: FIXED_TIME });
     let load = |instance: &str| Command::LoadDatabase {
         name: "demo".to_owned(),
         instance: Some(instance.to_owned()),
-        at_ms: THEN,
+        at_ms: FIXED_TIME,
     };
     assert_eq!(text(&mut model, load("host1")), "Host host1 has several instances: host1.instance1, host1.instance2");
     assert!(matches!(accept(&mut model, load("host1.instance1")), Reply::Already { .. }));
@@ -321,7 +327,7 @@ fn a_host_with_several_instances_has_to_be_told_apart() {
 #[test]
 fn a_lost_element_is_replaced_under_a_new_number() {
     let mut model = a1_open();
-    let give_up = || Command::ReplaceElement { element: 5, message: "damaged".to_owned(), at_ms: THEN };
+    let give_up = || Command::ReplaceElement { element: 5, message: "damaged".to_owned(), at_ms: FIXED_TIME };
     assert_eq!(text(&mut model, give_up()), "Element 5 cannot go from opened to destroying");
     report(&mut model, 2, &[(5, Status::LoadFailed, "damaged")]);
     replace(&mut model, 5);
@@ -329,7 +335,7 @@ fn a_lost_element_is_replaced_under_a_new_number() {
     let set = &model.databases[&1].sets[1];
     assert_eq!((set.members.clone(), set.preferred_leader), (vec![4, 10, 6], 10));
     let new = &model.elements[&10];
-    assert_eq!((new.status, new.founder, new.created, new.instance), (Status::Uncreated, false, false, 2));
+    assert_eq!((new.status, new.is_initial_member, new.created, new.instance), (Status::Uncreated, false, false, 2));
     assert_eq!((model.elements[&5].status, model.elements[&5].replaced_by), (Status::Destroying, Some(10)));
     // Its record goes once its files are gone.
     report(&mut model, 2, &[(5, Status::Destroyed, "")]);
@@ -340,7 +346,7 @@ fn a_lost_element_is_replaced_under_a_new_number() {
 #[test]
 fn another_leader_can_be_preferred() {
     let mut model = a1_open();
-    let prefer = |element| Command::PreferLeader { element, at_ms: THEN };
+    let prefer = |element| Command::PreferLeader { element, at_ms: FIXED_TIME };
     accept(&mut model, prefer(6));
     assert_eq!(model.databases[&1].sets[1].preferred_leader, 6);
     assert!(matches!(accept(&mut model, prefer(6)), Reply::Already { .. }));
@@ -353,7 +359,7 @@ fn sequence_never_falls_and_events_are_bounded() {
     let mut last = model.sequence;
     for round in 1..=300 {
         instance_down(&mut model, 3);
-        let up = Command::InstanceUp { instance: 3, incarnation: round + 1, start: None, at_ms: THEN };
+        let up = Command::InstanceUp { instance: 3, incarnation: round + 1, start: None, at_ms: FIXED_TIME };
         accept(&mut model, up);
         assert!(model.sequence > last);
         last = model.sequence;
@@ -405,23 +411,24 @@ fn an_element_is_not_loaded_without_its_database() {
     let mut model = loaded(3, 3, None);
     accept(&mut model, unload(false));
     all_report(&mut model, Status::Unloaded);
-    let alone = Command::LoadDatabase { name: "demo".to_owned(), instance: Some("host2".to_owned()), at_ms: THEN };
+    let alone =
+        Command::LoadDatabase { name: "demo".to_owned(), instance: Some("host2".to_owned()), at_ms: FIXED_TIME };
     assert_eq!(refused(&mut model, alone), Refused::NotLoaded("demo".to_owned()));
 }
 
 #[test]
 fn the_name_of_a_destroyed_database_does_not_wait_for_an_instance_that_is_gone() {
     let mut model = Model { level: 2, ..loaded(3, 3, None) };
-    accept(&mut model, Command::UnloadDatabase { name: "demo".into(), force: false, at_ms: THEN });
+    accept(&mut model, Command::UnloadDatabase { name: "demo".into(), force: false, at_ms: FIXED_TIME });
     all_report(&mut model, Status::Unloaded);
     instance_down(&mut model, 3);
-    accept(&mut model, Command::DestroyDatabase { name: "demo".into(), at_ms: THEN });
+    accept(&mut model, Command::DestroyDatabase { name: "demo".into(), at_ms: FIXED_TIME });
     let again = Command::CreateDatabase {
         name: "demo".into(),
         replica_sets: None,
         isolation: None,
         auto_placement: false,
-        at_ms: THEN,
+        at_ms: FIXED_TIME,
     };
     for instance in [1, 2] {
         assert_eq!(model.apply(&again), Err(Refused::BeingDestroyed("demo".into())));
@@ -431,7 +438,7 @@ fn the_name_of_a_destroyed_database_does_not_wait_for_an_instance_that_is_gone()
     accept(&mut model, again);
     let names = |model: &Model| model.databases.values().map(|database| database.name.clone()).collect::<Vec<_>>();
     assert_eq!(names(&model), ["demo~1", "demo"]);
-    accept(&mut model, Command::InstanceUp { instance: 3, incarnation: 2, start: None, at_ms: THEN });
+    accept(&mut model, Command::InstanceUp { instance: 3, incarnation: 2, start: None, at_ms: FIXED_TIME });
     report(&mut model, 3, &[(3, Status::Destroyed, "")]);
     assert_eq!(names(&model), ["demo"]);
 }

@@ -9,8 +9,8 @@ use quorate_levels::Feature;
 use crate::commands::command::Reply;
 use crate::commands::refusal::Refused;
 use crate::commands::topology::Change;
-use crate::commands::validation::{check_hosts, check_k, check_name, require};
-use crate::model::blueprint::{Blueprint, Version};
+use crate::commands::validation::{check_hosts, check_k, check_name, require_level};
+use crate::model::declared_topology::{DeclaredTopology, Version};
 use crate::model::lifecycle::Status;
 use crate::model::topology::DesiredTopology;
 use crate::model::{Instance, InstanceNumber, InstanceSpec, Millis, Model};
@@ -20,14 +20,14 @@ const VERSIONS_KEPT: usize = 10;
 
 impl Model {
     pub(crate) fn change_topology(&mut self, change: &Change, at: Millis) -> Result<Reply, Refused> {
-        require("Adding, removing and balancing instances", Feature::TopologyChanges.level(), self.level)?;
+        require_level("Adding, removing and balancing instances", Feature::TopologyChanges.level(), self.level)?;
         let text = match change {
-            Change::Draft(wishes) => {
-                self.check_topology(wishes)?;
-                self.topology.draft = wishes.clone();
-                Some(format!("the draft of the model is: {}", self.describe(wishes)))
+            Change::Draft(desired) => {
+                self.check_topology(desired)?;
+                self.topology.draft = desired.clone();
+                Some(format!("the draft of the model is: {}", self.describe_topology_change(desired)))
             }
-            Change::Apply(wishes) => Some(self.apply_topology(wishes, at)?),
+            Change::Apply(desired) => Some(self.apply_topology(desired, at)?),
             Change::Pause(paused) => {
                 self.topology.paused = *paused;
                 self.topology.balancing |= !paused;
@@ -58,36 +58,36 @@ impl Model {
                 "the grid is balanced".to_owned()
             }),
         };
-        let Some(text) = text else { return Ok(self.already()) };
+        let Some(text) = text else { return Ok(self.unchanged()) };
         self.version += 1;
         Ok(self.changed(at, text))
     }
 
-    fn check_topology(&self, wishes: &DesiredTopology) -> Result<(), Refused> {
-        wishes.k.map_or(Ok(()), check_k)?;
-        wishes.hosts.as_ref().map_or(Ok(()), check_hosts)?;
-        for spec in wishes.expected.values() {
+    fn check_topology(&self, desired: &DesiredTopology) -> Result<(), Refused> {
+        desired.k.map_or(Ok(()), check_k)?;
+        desired.hosts.as_ref().map_or(Ok(()), check_hosts)?;
+        for spec in desired.expected.values() {
             check_name("Host", &spec.host)?;
             check_name("Instance", &spec.name)?;
         }
-        let unknown = wishes.leaving.iter().find(|number| !self.instances.contains_key(number));
+        let unknown = desired.leaving.iter().find(|number| !self.instances.contains_key(number));
         unknown.map_or(Ok(()), |number| Err(Refused::NoInstanceNumber(*number)))
     }
 
-    fn apply_topology(&mut self, wishes: &DesiredTopology, at: Millis) -> Result<String, Refused> {
-        self.check_topology(wishes)?;
-        let text = format!("the model is applied: {}", self.describe(wishes));
-        if *wishes != DesiredTopology::default() {
-            self.supersede(self.blueprint(&DesiredTopology::default()), at);
+    fn apply_topology(&mut self, desired: &DesiredTopology, at: Millis) -> Result<String, Refused> {
+        self.check_topology(desired)?;
+        let text = format!("the model is applied: {}", self.describe_topology_change(desired));
+        if *desired != DesiredTopology::default() {
+            self.archive_version(self.declared_topology(&DesiredTopology::default()), at);
         }
-        wishes.hosts.iter().for_each(|hosts| self.topology.hosts.clone_from(hosts));
-        let seats = self.seats();
-        if self.topology.managers == 0 && wishes.leaving.iter().any(|number| seats.contains_key(number)) {
-            self.topology.managers = seats.len();
+        desired.hosts.iter().for_each(|hosts| self.topology.hosts.clone_from(hosts));
+        let memberships = self.memberships();
+        if self.topology.managers == 0 && desired.leaving.iter().any(|number| memberships.contains_key(number)) {
+            self.topology.managers = memberships.len();
         }
-        self.topology.wanted.leaving.extend(&wishes.leaving);
-        self.topology.wanted.k = wishes.k.or(self.topology.wanted.k);
-        let mut expected = wishes.expected.clone();
+        self.topology.wanted.leaving.extend(&desired.leaving);
+        self.topology.wanted.k = desired.k.or(self.topology.wanted.k);
+        let mut expected = desired.expected.clone();
         expected.retain(|name, _| {
             !self.staying().any(|instance| instance.full_name() == *name && instance.incarnation > 0)
         });
@@ -121,10 +121,10 @@ impl Model {
 
     fn write_off(&mut self, instance: InstanceNumber, at: Millis) -> Option<String> {
         let name = self.instances.get(&instance)?.full_name();
-        for number in self.remains(instance).map(|element| element.number).collect::<Vec<_>>() {
+        for number in self.leftover_elements(instance).map(|element| element.number).collect::<Vec<_>>() {
             self.elements.get_mut(&number)?.status = Status::Destroyed;
         }
-        self.forget_destroyed(at);
+        self.purge_destroyed(at);
         Some(format!("destroyed databases no longer wait for {name}"))
     }
 
@@ -147,7 +147,7 @@ impl Model {
         topology.departed.insert(number, name.clone());
         self.instances.remove(&number);
         self.elements.retain(|_, element| element.instance != number);
-        self.forget_destroyed(at);
+        self.purge_destroyed(at);
         Some(format!("instance {name} is deleted"))
     }
 
@@ -175,8 +175,8 @@ impl Model {
     }
 
     /// Begins a new version after one that was so until now.
-    pub(crate) fn supersede(&mut self, blueprint: Blueprint, at: Millis) {
-        let version = Version { number: self.current_version(), until_ms: at, blueprint };
+    pub(crate) fn archive_version(&mut self, declared: DeclaredTopology, at: Millis) {
+        let version = Version { number: self.current_version(), until_ms: at, topology: declared };
         self.topology.versions.push_back(version);
         if self.topology.versions.len() > VERSIONS_KEPT {
             self.topology.versions.pop_front();

@@ -16,8 +16,8 @@ impl Model {
 
     /// Whether an accepted credential is still valid.
     #[must_use]
-    pub fn takes(&self, proof: &Credential) -> bool {
-        match proof {
+    pub fn accepts_credential(&self, credential: &Credential) -> bool {
+        match credential {
             Credential::Key(key) => !self.refused_keys().contains(key),
             Credential::Password(role, version) => {
                 self.roles.all.get(role).is_some_and(|role| role.changed <= *version)
@@ -26,7 +26,7 @@ impl Model {
     }
 
     pub(crate) fn user_of(&self, key: &str) -> Option<String> {
-        let user = self.instances.values().find(|instance| self.keys.present(instance.number) == Some(key));
+        let user = self.instances.values().find(|instance| self.keys.current_key(instance.number) == Some(key));
         user.map(|instance| instance.full_name())
     }
 }

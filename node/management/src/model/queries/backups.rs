@@ -19,13 +19,13 @@ impl Model {
     }
 
     /// The jobs with which other databases reserve a folder.
-    pub(crate) fn rival_writers<'m>(
+    pub(crate) fn conflicting_writers<'m>(
         &'m self,
         database: &Database,
         place: &BackupLocation,
     ) -> impl Iterator<Item = (&'m Database, &'m Job)> {
         self.backup_writers(&place.location).filter(move |(other, job)| {
-            other.number != database.number && job.wish.place.is_same_folder(place) && self.reserves_folder(job)
+            other.number != database.number && job.request.location.is_same_folder(place) && self.reserves_folder(job)
         })
     }
 
@@ -34,8 +34,8 @@ impl Model {
         if database.is_hidden() || database.backups.incomplete().is_some() {
             return Vec::new();
         }
-        let is_settled = |job: &Job| job.is_continuous() || job.wish.warn_after == Some(0);
-        let recorded = self.grid_backups.values().map(|request| &request.place);
+        let is_settled = |job: &Job| job.is_continuous() || job.request.warn_after == Some(0);
+        let recorded = self.grid_backups.values().map(|request| &request.location);
         let missed = recorded
             .filter(|place| !database.backups.writer(&place.location).is_some_and(is_settled))
             .chain(self.unrecorded_grid_backup(database));
@@ -47,8 +47,9 @@ impl Model {
                 place.arguments()
             )
         }));
-        for place in database.backups.jobs.iter().filter(|job| job.is_continuous()).map(|job| &job.wish.place) {
-            warnings.extend(self.rival_writers(database, place).find(|(_, job)| job.is_open()).map(|(other, _)| {
+        for place in database.backups.jobs.iter().filter(|job| job.is_continuous()).map(|job| &job.request.location) {
+            warnings
+                .extend(self.conflicting_writers(database, place).find(|(_, job)| job.is_open()).map(|(other, _)| {
                 format!(
                     "database {} is backed up to the same folder of {}; cancel one of the two jobs and start it again",
                     other.name, place.location
@@ -61,15 +62,15 @@ impl Model {
     /// A continuous backup that began before a database without backups was created, and covers all databases of that
     /// time. A grid backup that was started below feature level 4 leaves no other trace.
     fn unrecorded_grid_backup(&self, database: &Database) -> Option<&BackupLocation> {
-        if !self.grid_backups.is_empty() || database.backups.jobs.iter().any(|job| job.wish.work.writes()) {
+        if !self.grid_backups.is_empty() || database.backups.jobs.iter().any(|job| job.request.kind.writes()) {
             return None;
         }
         let visible = || self.databases.values().filter(|database| !database.is_hidden());
         let covers_all = |job: &&Job| {
             let mut earlier = visible().filter(|other| other.created_ms <= job.since_ms);
-            earlier.all(|other| other.backups.writer(&job.wish.place.location).is_some_and(Job::is_continuous))
+            earlier.all(|other| other.backups.writer(&job.request.location.location).is_some_and(Job::is_continuous))
         };
         let mut jobs = visible().flat_map(|other| &other.backups.jobs).filter(|job| job.is_continuous());
-        jobs.find(covers_all).map(|job| &job.wish.place)
+        jobs.find(covers_all).map(|job| &job.request.location)
     }
 }

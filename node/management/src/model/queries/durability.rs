@@ -26,26 +26,29 @@ impl Model {
 
     /// Whether forgetful copies leave a set without a majority of those that run, so that going back is the way to do
     /// without the others.
-    pub(crate) fn can_go_back_to_epoch(&self, database: &Database) -> bool {
-        let is_lost = |set| self.members(set).any(Element::is_forgetful) && self.has_lost_majority(set);
+    pub(crate) fn can_roll_back_to_epoch(&self, database: &Database) -> bool {
+        let is_lost = |set| self.members(set).any(Element::may_have_lost_writes) && self.has_lost_majority(set);
         let phase = database.durability.phase;
-        phase == Phase::GoingBack || (phase != Phase::Synced && database.sets.iter().any(is_lost))
+        phase == Phase::RollingBack || (phase != Phase::Synced && database.sets.iter().any(is_lost))
     }
 
     /// Whether the next load takes a database back: no instance that is started would give that set a majority.
-    pub(crate) fn has_to_go_back(&self, database: &Database) -> bool {
-        let is_beyond_help = |set: &ReplicaSet| {
-            self.members(set).any(Element::is_forgetful)
+    pub(crate) fn needs_epoch_rollback(&self, database: &Database) -> bool {
+        let is_unrecoverable = |set: &ReplicaSet| {
+            self.members(set).any(Element::may_have_lost_writes)
                 && self.members(set).filter(|member| member.can_vote()).count() * 2 <= set.members.len()
         };
-        database.durability.phase != Phase::Synced && database.sets.iter().any(is_beyond_help)
+        database.durability.phase != Phase::Synced && database.sets.iter().any(is_unrecoverable)
     }
 
     /// Whether it would go back if an operator insisted, and will not otherwise.
-    pub(crate) fn needs_insisting(&self, database: &Database) -> bool {
+    pub(crate) fn needs_forced_rollback(&self, database: &Database) -> bool {
         match database.durability.phase {
-            Phase::GoingBack => self.plan(database, false).is_none() && self.plan(database, true).is_some(),
-            _ => self.can_go_back_to_epoch(database) && !self.has_to_go_back(database),
+            Phase::RollingBack => {
+                self.epoch_rollback_plan(database, false).is_none()
+                    && self.epoch_rollback_plan(database, true).is_some()
+            }
+            _ => self.can_roll_back_to_epoch(database) && !self.needs_epoch_rollback(database),
         }
     }
 
@@ -54,7 +57,7 @@ impl Model {
         if attempt.since != since || database.target < Target::Loaded {
             return None;
         }
-        match (phase, attempt.is_made, self.has_lost_set(database)) {
+        match (phase, attempt.succeeded, self.has_lost_set(database)) {
             (Phase::Changing | Phase::ReadOnly, true, false) if database.distribution.goal.is_none() => {
                 Some(if is_zero { Phase::Relaxed } else { Phase::Synced })
             }
@@ -64,23 +67,24 @@ impl Model {
     }
 
     /// The copy of a set with the highest last log id, which has all that a majority has synced. There is none before
-    /// all that can have said what they have; and they have to be most, unless it is `insisted` on.
-    fn seed<'m>(&'m self, set: &'m ReplicaSet, insisted: bool) -> Option<(&'m Element, &'m RecoveryState)> {
+    /// all that can have said what they have; and they have to be most, unless it is `is_forced` on.
+    fn seed<'m>(&'m self, set: &'m ReplicaSet, is_forced: bool) -> Option<(&'m Element, &'m RecoveryState)> {
         let is_up = |copy: &Element| self.instances[&copy.instance].up && !copy.status.is_failed();
         let has = |copy: &'m Element| {
-            copy.recollection.as_ref().filter(|_| copy.status == Status::WaitingForSeed).map(|has| (copy, has))
+            copy.recovery_state.as_ref().filter(|_| copy.status == Status::WaitingForSeed).map(|has| (copy, has))
         };
         let told = Vec::from_iter(self.copies(set).filter_map(has).filter(|(_, has)| has.last.1 > 0));
-        let is_enough = (insisted || told.len() * 2 > self.copies(set).count())
+        let is_enough = (is_forced || told.len() * 2 > self.copies(set).count())
             && self.copies(set).all(|copy| has(copy).is_some() || !is_up(copy) || !copy.created);
         told.into_iter().max_by_key(|(copy, has)| (has.last, copy.number == set.preferred_leader)).filter(|_| is_enough)
     }
 
-    pub(crate) fn plan(&self, database: &Database, insisted: bool) -> Option<Plan> {
-        if database.durability.phase != Phase::GoingBack || database.target < Target::Loaded {
+    pub(crate) fn epoch_rollback_plan(&self, database: &Database, is_forced: bool) -> Option<Plan> {
+        if database.durability.phase != Phase::RollingBack || database.target < Target::Loaded {
             return None;
         }
-        let told = database.sets.iter().flat_map(|set| self.copies(set)).filter_map(|copy| copy.recollection.as_ref());
+        let told =
+            database.sets.iter().flat_map(|set| self.copies(set)).filter_map(|copy| copy.recovery_state.as_ref());
         let newest = told.filter_map(|has| has.epochs.last()).max_by_key(|epoch| epoch.number);
         // One that has taken the place of an evicted set since has nothing to take back.
         let is_new = |set: &ReplicaSet| {
@@ -88,10 +92,10 @@ impl Model {
                 && !self.copies(set).any(|copy| copy.seed.is_some())
                 && newest.is_some_and(|newest| !newest.sets.contains(&set.id))
         };
-        let seeds = database.sets.iter().filter(|set| !is_new(set)).map(|set| self.seed(set, insisted));
+        let seeds = database.sets.iter().filter(|set| !is_new(set)).map(|set| self.seed(set, is_forced));
         let seeds = seeds.collect::<Option<Vec<_>>>()?;
         let common =
             seeds.first()?.1.epochs.iter().rfind(|epoch| seeds.iter().all(|(_, has)| has.epochs.contains(epoch)));
-        (common.is_some() || insisted).then(|| (seeds.iter().map(|(copy, _)| copy.number).collect(), common.cloned()))
+        (common.is_some() || is_forced).then(|| (seeds.iter().map(|(copy, _)| copy.number).collect(), common.cloned()))
     }
 }

@@ -49,29 +49,33 @@ impl Model {
     }
 
     /// The members of a set but those that go.
-    pub(crate) fn posts(&self, set: &ReplicaSet, going: &[ElementNumber]) -> Vec<MemberSpec> {
-        self.members(set).filter(|member| !going.contains(&member.number)).map(Element::post).collect()
+    pub(crate) fn member_specs(&self, set: &ReplicaSet, leaving: &[ElementNumber]) -> Vec<MemberSpec> {
+        self.members(set).filter(|member| !leaving.contains(&member.number)).map(Element::member_spec).collect()
     }
 
     /// Whether a member may be there beside the others. Data space groups are for copies: with two of them, a witness
     /// has none of its own.
-    pub(crate) fn suits(&self, post: MemberSpec, others: &[MemberSpec]) -> bool {
-        let target = &self.instances[&post.instance];
-        let apart = |other: &MemberSpec| match (&self.instances[&other.instance], post.witness || other.witness) {
+    pub(crate) fn can_place(&self, member_spec: MemberSpec, others: &[MemberSpec]) -> bool {
+        let target = &self.instances[&member_spec.instance];
+        let apart = |other: &MemberSpec| match (&self.instances[&other.instance], member_spec.witness || other.witness)
+        {
             (other, true) => other.number != target.number && !other.spec.shares_machine(&target.spec),
             (other, false) => other.is_apart_from(target),
         };
-        (post.witness || target.spec.data) && others.iter().all(apart)
+        (member_spec.witness || target.spec.data) && others.iter().all(apart)
     }
 
     /// Whether the members of a set would be far enough apart with `element` on `target`.
-    pub(crate) fn fits(&self, set: &ReplicaSet, element: &Element, target: &Instance) -> bool {
+    pub(crate) fn can_move_to(&self, set: &ReplicaSet, element: &Element, target: &Instance) -> bool {
         target.number != element.instance
-            && self.suits(MemberSpec { instance: target.number, ..element.post() }, &self.posts(set, &[element.number]))
+            && self.can_place(
+                MemberSpec { instance: target.number, ..element.member_spec() },
+                &self.member_specs(set, &[element.number]),
+            )
     }
 
     /// Whether an instance has anything of an element's set: there is one log for a set on an instance.
-    pub(crate) fn has_any_of(&self, instance: InstanceNumber, element: &Element) -> bool {
+    pub(crate) fn hosts_set_of(&self, instance: InstanceNumber, element: &Element) -> bool {
         self.elements_of(element.database).any(|other| other.set == element.set && other.instance == instance)
     }
 
@@ -82,22 +86,22 @@ impl Model {
 
     /// A step for people.
     pub(crate) fn describe_step(&self, step: &Step) -> String {
-        let (set, name) = (self.set_name(&self.elements[&step.members[0]]), |post: MemberSpec| {
-            self.instances[&post.instance].full_name()
+        let (set, name) = (self.set_name(&self.elements[&step.members[0]]), |member_spec: MemberSpec| {
+            self.instances[&member_spec.instance].full_name()
         });
-        let from: Vec<MemberSpec> = step.from.iter().map(|old| self.elements[old].post()).collect();
+        let from: Vec<MemberSpec> = step.from.iter().map(|old| self.elements[old].member_spec()).collect();
         if self.keeps_shape(step) {
             let kind = if from[0].witness { "the witness of " } else { "" };
             return format!("move {kind}{set} from {} to {}", name(from[0]), name(step.to[0]));
         }
-        let part = |verb, post: &MemberSpec| {
-            format!("{verb} {} on {}", if post.witness { "witness" } else { "copy" }, name(*post))
+        let part = |verb, member_spec: &MemberSpec| {
+            format!("{verb} {} on {}", if member_spec.witness { "witness" } else { "copy" }, name(*member_spec))
         };
         let parts: Vec<_> = step
             .to
             .iter()
-            .map(|post| part("add a", post))
-            .chain(from.iter().map(|post| part("drop the", post)))
+            .map(|member_spec| part("add a", member_spec))
+            .chain(from.iter().map(|member_spec| part("drop the", member_spec)))
             .collect();
         format!("change {set}: {}", parts.join(", "))
     }

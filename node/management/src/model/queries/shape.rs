@@ -3,10 +3,10 @@
 //! While k changes, sets differ. The grid keeps its old k, which new databases get too, until all sets have the new
 //! one.
 
-use crate::model::database::{ReplicaSet, WITNESSED};
+use crate::model::database::{K_WITH_WITNESS, ReplicaSet};
 use crate::model::ids::InstanceNumber;
 use crate::model::instance::Instance;
-use crate::model::layout::NoLayout;
+use crate::model::layout::LayoutError;
 use crate::model::lifecycle::Target;
 use crate::model::moves::MemberSpec;
 use crate::model::state::Model;
@@ -22,21 +22,27 @@ impl Model {
 
     /// The members of the `index`th set of a new database, whose copies are on these instances. Witnesses are dealt out
     /// in turn, to instances without data if there are any.
-    pub(crate) fn initial_members(&self, copies: &[InstanceNumber], index: usize) -> Result<Vec<MemberSpec>, NoLayout> {
-        let mut posts: Vec<MemberSpec> =
+    pub(crate) fn initial_members(
+        &self,
+        copies: &[InstanceNumber],
+        index: usize,
+    ) -> Result<Vec<MemberSpec>, LayoutError> {
+        let mut member_specs: Vec<MemberSpec> =
             copies.iter().map(|&instance| MemberSpec { instance, witness: false }).collect();
-        if copies.len() == WITNESSED {
-            let post = |host: &Instance| MemberSpec { instance: host.number, witness: true };
-            let (large, small): (Vec<_>, Vec<_>) =
-                self.staying().filter(|host| self.suits(post(host), &posts)).partition(|host| host.spec.data);
+        if copies.len() == K_WITH_WITNESS {
+            let member_spec = |host: &Instance| MemberSpec { instance: host.number, witness: true };
+            let (large, small): (Vec<_>, Vec<_>) = self
+                .staying()
+                .filter(|host| self.can_place(member_spec(host), &member_specs))
+                .partition(|host| host.spec.data);
             let hosts = if small.is_empty() { large } else { small };
-            let host = hosts.iter().cycle().nth(index).ok_or_else(|| NoLayout {
+            let host = hosts.iter().cycle().nth(index).ok_or_else(|| LayoutError {
                 why: "k = 2 needs an instance on a third host, for the witnesses".to_owned(),
                 hint: "Start one (with roles = [\"management\"] if it should store no rows), and repeat the command"
                     .to_owned(),
             })?;
-            posts.push(post(host));
+            member_specs.push(member_spec(host));
         }
-        Ok(posts)
+        Ok(member_specs)
     }
 }

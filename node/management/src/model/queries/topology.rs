@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::model::blueprint::{Blueprint, DeclaredInstance};
 use crate::model::database::Element;
+use crate::model::declared_topology::{DeclaredInstance, DeclaredTopology};
 use crate::model::ids::InstanceNumber;
 use crate::model::instance::{Instance, InstanceSpec};
 use crate::model::lifecycle::{Status, Target};
@@ -12,23 +12,23 @@ use crate::model::topology::DesiredTopology;
 
 impl Model {
     /// Requests in a line.
-    pub(crate) fn describe(&self, wishes: &DesiredTopology) -> String {
-        let leaving = wishes.leaving.iter().map(|number| format!("delete {}", self.instances[number].full_name()));
-        let (was, is) = (&self.topology.hosts, wishes.hosts.as_ref().unwrap_or(&self.topology.hosts));
+    pub(crate) fn describe_topology_change(&self, desired: &DesiredTopology) -> String {
+        let leaving = desired.leaving.iter().map(|number| format!("delete {}", self.instances[number].full_name()));
+        let (was, is) = (&self.topology.hosts, desired.hosts.as_ref().unwrap_or(&self.topology.hosts));
         let changed: BTreeSet<_> = was.keys().chain(is.keys()).filter(|host| was.get(*host) != is.get(*host)).collect();
         let hosts = changed
             .into_iter()
             .map(|host| format!("{} host {host}", if is.contains_key(host) { "describe" } else { "delete" }));
         let parts: Vec<String> = hosts
             .chain(leaving)
-            .chain(wishes.expected.keys().map(|name| format!("create {name}")))
-            .chain(wishes.k.map(|k| format!("set k to {k}")))
+            .chain(desired.expected.keys().map(|name| format!("create {name}")))
+            .chain(desired.k.map(|k| format!("set k to {k}")))
             .collect();
         if parts.is_empty() { "no change".to_owned() } else { parts.join(", ") }
     }
 
     /// The elements of destroyed databases that an instance has not removed yet.
-    pub(crate) fn remains(&self, instance: InstanceNumber) -> impl Iterator<Item = &Element> {
+    pub(crate) fn leftover_elements(&self, instance: InstanceNumber) -> impl Iterator<Item = &Element> {
         let left = self
             .elements
             .values()
@@ -41,14 +41,14 @@ impl Model {
         let mut hosted = self.elements.values().filter(|element| element.instance == instance.number);
         let is_done_with = |element: &Element| {
             let is_settled = matches!(element.status, Status::Evicted | Status::Destroyed);
-            element.is_out() && self.set_of(element).is_none() && (is_settled || !instance.up)
+            element.is_removed() && self.set_of(element).is_none() && (is_settled || !instance.up)
         };
         !self.manages(instance) && hosted.all(is_done_with)
     }
 
     /// The layout of the grid after all applied changes and `draft` are complete.
     #[must_use]
-    pub fn blueprint(&self, draft: &DesiredTopology) -> Blueprint {
+    pub fn declared_topology(&self, draft: &DesiredTopology) -> DeclaredTopology {
         let declared = draft.hosts.as_ref().unwrap_or(&self.topology.hosts);
         let mut hosts = declared.clone();
         hosts.values_mut().for_each(|host| host.instances.clear());
@@ -71,7 +71,7 @@ impl Model {
                 }
             }
         }
-        Blueprint { k: draft.k.or(self.topology.wanted.k).unwrap_or(self.k()), hosts }
+        DeclaredTopology { k: draft.k.or(self.topology.wanted.k).unwrap_or(self.k()), hosts }
     }
 
     /// The number of the current version. The draft has the next.

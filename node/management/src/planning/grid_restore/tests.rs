@@ -4,7 +4,7 @@ use super::*;
 use crate::commands::{Command, databases, keys, roles};
 use crate::model::Isolation;
 use crate::model::backup::{BackupLocation, BackupRequest, JobKind, Origin};
-use crate::testing::{self, THEN, accept};
+use crate::testing::{self, FIXED_TIME, accept};
 
 fn empty() -> Model {
     let mut model = Model { level: 3, ..testing::grid(3, 3) };
@@ -19,12 +19,15 @@ fn secret(text: &str) -> Secret {
 fn set_role(model: &mut Model, name: &str, password: Option<&str>) {
     let role = password.map(|password| Role { login: true, verifier: Some(secret(password)), ..Role::default() });
     let (version, roles) = (model.roles.version, [(name.to_owned(), role)].into());
-    accept(model, Command::Roles { change: roles::Change::Replace { version, roles, by: String::new() }, at_ms: THEN });
+    accept(
+        model,
+        Command::Roles { change: roles::Change::Replace { version, roles, by: String::new() }, at_ms: FIXED_TIME },
+    );
 }
 
 fn secure(model: &mut Model, password: &str) {
     let change = roles::Change::Secure { superuser: "root".into(), verifier: secret(password), seed: secret("old") };
-    accept(model, Command::Roles { change, at_ms: THEN });
+    accept(model, Command::Roles { change, at_ms: FIXED_TIME });
 }
 
 /// A secured grid with the databases `shop` and `crm`, and one revoked key.
@@ -38,7 +41,7 @@ fn lost() -> Model {
                 replica_sets: None,
                 isolation,
                 auto_placement: false,
-                at_ms: THEN,
+                at_ms: FIXED_TIME,
             },
         );
     }
@@ -46,16 +49,18 @@ fn lost() -> Model {
     secure(&mut model, "hush-root");
     set_role(&mut model, "ann", Some("hush-ann"));
     set_role(&mut model, "bob", Some("hush-bob"));
-    accept(&mut model, Command::Keys { change: keys::Change::Revoke("stolen".into()), at_ms: THEN });
+    accept(&mut model, Command::Keys { change: keys::Change::Revoke("stolen".into()), at_ms: FIXED_TIME });
     model
 }
 
 fn back_up(model: &Model, name: &str, has_passwords: bool) -> Folder {
-    let stored = GridDescriptor::of(model, model.database(name).unwrap().number, has_passwords, THEN).unwrap().encode();
+    let stored =
+        GridDescriptor::of(model, model.database(name).unwrap().number, has_passwords, FIXED_TIME).unwrap().encode();
     assert_eq!(String::from_utf8_lossy(&stored).contains("hush"), has_passwords);
     let place = BackupLocation { location: "/b".into(), database: name.into(), key_file: None };
     let origin = Origin { replica_sets: 5, ..Origin::default() };
-    let source = Source { wish: BackupRequest::new(place, JobKind::Restore("1".into())), time_ms: THEN, origin };
+    let source =
+        Source { request: BackupRequest::new(place, JobKind::Restore("1".into())), time_ms: FIXED_TIME, origin };
     let owner = Owner { exists: false, ..Owner::of(model, model.database(name).unwrap()) };
     Folder { sources: vec![(owner, source)], description: Some(GridDescriptor::decode(&stored).unwrap()) }
 }
@@ -63,7 +68,7 @@ fn back_up(model: &Model, name: &str, has_passwords: bool) -> Folder {
 fn restore(model: &mut Model, folders: &[Folder]) -> Result<Plan, u32> {
     let plan = Plan::new(model, folders, secret("new"));
     let change = databases::Change::RestoreGrid(Box::new(plan.restore.clone()));
-    let command = Command::decode(&Command::Databases { change, at_ms: THEN }.encode()).unwrap();
+    let command = Command::decode(&Command::Databases { change, at_ms: FIXED_TIME }.encode()).unwrap();
     model.apply(&command).map(|_| plan).map_err(|refused| refused.number())
 }
 
@@ -72,14 +77,14 @@ fn passwords(model: &Model) -> Vec<(&str, Option<&str>)> {
 }
 
 #[test]
-fn a_secured_grid_comes_back_with_its_roles_revocations_and_settings() {
+fn a_secured_grid_is_restored_with_its_roles_revocations_and_settings() {
     let (old, mut new) = (lost(), empty());
     let folders = [back_up(&old, "shop", true), back_up(&old, "crm", true)];
     let plan = restore(&mut new, &folders).unwrap();
     assert!(plan.missing.is_empty() && plan.notes.is_empty(), "{plan:?}");
     assert_eq!(passwords(&new), passwords(&old));
     assert!(new.roles.seed.is_some() && new.roles.all["root"].superuser);
-    assert!(!new.takes(&crate::model::keys::Credential::Key("stolen".into())));
+    assert!(!new.accepts_credential(&crate::model::keys::Credential::Key("stolen".into())));
     let shop = new.database("shop").unwrap();
     assert_eq!(
         (shop.sets.len(), shop.isolation, shop.options.connection_limit),
@@ -113,7 +118,7 @@ fn renamed_dropped_and_unsaved_databases_are_told_apart() {
         databases::Change::Drop { database: 2, by: String::new() },
         databases::Change::Rename { database: 1, name: "store".into(), by: String::new() },
     ] {
-        accept(&mut old, Command::Databases { change, at_ms: THEN });
+        accept(&mut old, Command::Databases { change, at_ms: FIXED_TIME });
     }
     accept(
         &mut old,
@@ -122,7 +127,7 @@ fn renamed_dropped_and_unsaved_databases_are_told_apart() {
             replica_sets: None,
             isolation: None,
             auto_placement: false,
-            at_ms: THEN,
+            at_ms: FIXED_TIME,
         },
     );
     renamed.description = back_up(&old, "store", true).description;
@@ -134,7 +139,7 @@ fn renamed_dropped_and_unsaved_databases_are_told_apart() {
 #[test]
 fn backups_without_descriptions_restore_their_databases() {
     let (old, mut new) = (lost(), empty());
-    assert_eq!(GridDescriptor::of(&Model { level: 2, ..lost() }, 1, true, THEN), None);
+    assert_eq!(GridDescriptor::of(&Model { level: 2, ..lost() }, 1, true, FIXED_TIME), None);
     let plan = restore(&mut new, &[Folder { description: None, ..back_up(&old, "shop", true) }]).unwrap();
     assert!(new.database("shop").is_some() && new.roles.all.is_empty() && plan.notes[0].contains("no roles"));
 }

@@ -1,71 +1,71 @@
 //! The planner's steps towards another k, and for witnesses. Each is one move, after which a set has one, three or five
 //! members.
 
-use super::{Next, Planner, first_possible};
+use super::{NextStep, Planner, first_possible};
 use crate::commands::topology::Change;
-use crate::model::database::WITNESSED;
+use crate::model::database::K_WITH_WITNESS;
 use crate::model::moves::MemberSpec;
 use crate::model::{Element, ReplicaSet};
 
 impl Planner<'_> {
     /// Brings a set nearer to the wanted k.
-    pub(super) fn reshape(&self) -> Option<Next> {
+    pub(super) fn reshape(&self) -> Option<NextStep> {
         let model = self.model;
         model.topology.wanted.k?;
         let steps = model.databases.values().flat_map(|database| &database.sets).filter_map(|set| {
             let copies = model.next_shape(set)?;
-            Some(self.blocker(set).unwrap_or_else(|| self.give_shape(set, copies)))
+            Some(self.blocker(set).unwrap_or_else(|| self.reshape_set(set, copies)))
         });
         first_possible(steps).or_else(|| model.moves().next().is_none().then(|| self.change(Change::Reshaped)))
     }
 
     /// The healthiest copies stay, and the preferred leader among equals, unless only another choice leaves a host for
     /// the witness.
-    fn give_shape(&self, set: &ReplicaSet, copies: usize) -> Next {
-        let ailments = |copy: &Element| (!copy.status.is_loaded(), self.model.is_leaving(copy.instance));
+    fn reshape_set(&self, set: &ReplicaSet, copies: usize) -> NextStep {
+        let problems = |copy: &Element| (!copy.status.is_loaded(), self.model.is_leaving(copy.instance));
         let mut best: Vec<&Element> = self.model.copies(set).collect();
-        best.sort_by_key(|copy| (ailments(copy), copy.number != set.preferred_leader));
+        best.sort_by_key(|copy| (problems(copy), copy.number != set.preferred_leader));
         let spare = best.get(copies).copied();
         best.truncate(copies);
         let others = (0..best.len()).rev().filter_map(|goes| {
             let mut kept = best.clone();
-            kept[goes] = spare.filter(|spare| ailments(spare) == ailments(best[goes]))?;
+            kept[goes] = spare.filter(|spare| problems(spare) == problems(best[goes]))?;
             Some(kept)
         });
-        first_possible([best.clone()].into_iter().chain(others).map(|kept| self.shape_around(set, &kept, copies)))
+        first_possible([best.clone()].into_iter().chain(others).map(|kept| self.reshape_keeping(set, &kept, copies)))
             .expect("the best choice is always tried")
     }
 
-    fn shape_around(&self, set: &ReplicaSet, kept: &[&Element], copies: usize) -> Next {
+    fn reshape_keeping(&self, set: &ReplicaSet, kept: &[&Element], copies: usize) -> NextStep {
         let model = self.model;
         let from: Vec<_> =
             model.members(set).filter(|member| !kept.contains(member)).map(|member| member.number).collect();
-        let mut posts = model.posts(set, &from);
-        for witness in (kept.len()..copies).map(|_| false).chain((copies == WITNESSED).then_some(true)) {
-            match self.target(set, &posts, witness) {
-                Ok(target) => posts.push(MemberSpec { instance: target.number, witness }),
-                Err(why) => return self.make_way(set, &posts, why),
+        let mut member_specs = model.member_specs(set, &from);
+        for witness in (kept.len()..copies).map(|_| false).chain((copies == K_WITH_WITNESS).then_some(true)) {
+            match self.target(set, &member_specs, witness) {
+                Ok(target) => member_specs.push(MemberSpec { instance: target.number, witness }),
+                Err(why) => return self.move_blocking_witness(set, &member_specs, why),
             }
         }
-        self.begin(set, from, posts.split_off(kept.len()))
+        self.begin(set, from, member_specs.split_off(kept.len()))
     }
 
     /// Moves the set's witness if only that keeps a new copy from a place beside `others`. Else the set waits, for the
     /// reason `why`.
-    pub(super) fn make_way(&self, set: &ReplicaSet, others: &[MemberSpec], why: String) -> Next {
+    pub(super) fn move_blocking_witness(&self, set: &ReplicaSet, others: &[MemberSpec], why: String) -> NextStep {
         let model = self.model;
-        let Some(witness) = model.members(set).find(|member| member.witness) else { return Next::Wait(why) };
-        let staying: Vec<MemberSpec> = others.iter().copied().filter(|post| !post.witness).collect();
+        let Some(witness) = model.members(set).find(|member| member.witness) else { return NextStep::Wait(why) };
+        let staying: Vec<MemberSpec> = others.iter().copied().filter(|member_spec| !member_spec.witness).collect();
         let places =
             model.staying().filter(|host| host.up).map(|host| MemberSpec { instance: host.number, witness: false });
-        let refuge = places.filter(|place| model.suits(*place, &staying)).find_map(|place| {
-            self.target(set, &[model.posts(set, &[witness.number]), vec![place]].concat(), true).ok()
+        let witness_target = places.filter(|place| model.can_place(*place, &staying)).find_map(|place| {
+            self.target(set, &[model.member_specs(set, &[witness.number]), vec![place]].concat(), true).ok()
         });
         let name = |element: &Element| model.instances[&element.instance].full_name();
-        match (refuge, model.copies(set).find(|copy| !copy.status.is_loaded())) {
-            (None, _) => Next::Wait(why),
-            (Some(refuge), None) => self.shift(set, witness, refuge),
-            (Some(_), Some(away)) => Next::Wait(format!(
+        match (witness_target, model.copies(set).find(|copy| !copy.status.is_loaded())) {
+            (None, _) => NextStep::Wait(why),
+            (Some(witness_target), None) => self.move_element(set, witness, witness_target),
+            (Some(_), Some(away)) => NextStep::Wait(format!(
                 "{why}; its witness on {} cannot be moved without the copy on {}, unless you set k to 1 and then back",
                 name(witness),
                 name(away)
@@ -75,7 +75,7 @@ impl Planner<'_> {
 
     /// Moves a witness from a data instance, where it may be in the way of a copy, to one without data. Nothing waits
     /// for that.
-    pub(super) fn relieve(&self) -> Option<Next> {
+    pub(super) fn move_witness_off_data_instance(&self) -> Option<NextStep> {
         let model = self.model;
         let small = model.topology.balancing && model.staying().any(|instance| !instance.spec.data);
         let all = model.databases.values().filter(|_| small).flat_map(|database| self.members(database));
@@ -85,9 +85,9 @@ impl Planner<'_> {
         // It may just have made way.
         .filter(|(set, _)| !model.copies(set).any(|copy| model.is_leaving(copy.instance)))
         .filter_map(|(set, witness)| {
-            let target = self.target(set, &model.posts(set, &[witness.number]), true).ok()?;
-            (!target.spec.data).then(|| self.shift(set, witness, target))
+            let target = self.target(set, &model.member_specs(set, &[witness.number]), true).ok()?;
+            (!target.spec.data).then(|| self.move_element(set, witness, target))
         })
-        .find(|step| matches!(step, Next::Do(_)))
+        .find(|step| matches!(step, NextStep::Do(_)))
     }
 }

@@ -2,7 +2,7 @@
 
 use uuid::Uuid;
 
-use super::{Next, Planner, next};
+use super::{NextStep, Planner, next};
 use crate::commands::topology::Change;
 use crate::commands::{Command, Refused};
 use crate::model::lifecycle::{Status, Target};
@@ -18,9 +18,9 @@ pub struct Plan {
     /// The copies that will be sent: an element of today that has the same rows, and where to.
     pub copies: Vec<(ElementNumber, InstanceNumber)>,
     /// Why a leaving instance will not get rid of what it has, or k will not be reached.
-    pub obstacle: Option<String>,
+    pub blocker: Option<String>,
     /// Why the grid would not survive the loss of some host afterwards.
-    pub frailty: Option<String>,
+    pub single_point_of_failure: Option<String>,
 }
 
 /// Carries out on a copy of the model all that is wanted.
@@ -28,8 +28,8 @@ pub struct Plan {
 /// # Errors
 /// When an expected instance could not join.
 pub fn simulate(today: &Model) -> Result<Plan, Refused> {
-    if let Some(Next::Wait(why)) = stranded(today) {
-        return Ok(Plan { obstacle: Some(why), ..Plan::default() });
+    if let Some(NextStep::Wait(why)) = blocked_set(today) {
+        return Ok(Plan { blocker: Some(why), ..Plan::default() });
     }
     let (mut model, mut plan) = (today.clone(), Plan::default());
     model.topology.paused = false;
@@ -50,11 +50,13 @@ pub fn simulate(today: &Model) -> Result<Plan, Refused> {
     loop {
         assume_success(&mut model)?;
         let command = match next(&model, 0) {
-            Next::Do(command) => command,
-            Next::Wait(why) if model.topology.wanted != DesiredTopology::default() => {
-                return Ok(Plan { obstacle: Some(why), ..plan });
+            NextStep::Do(command) => command,
+            NextStep::Wait(why) if model.topology.wanted != DesiredTopology::default() => {
+                return Ok(Plan { blocker: Some(why), ..plan });
             }
-            Next::Wait(_) | Next::Done => return Ok(Plan { frailty: model.single_point_of_failure(), ..plan }),
+            NextStep::Wait(_) | NextStep::Done => {
+                return Ok(Plan { single_point_of_failure: model.single_point_of_failure(), ..plan });
+            }
         };
         let name = |instance| model.instances[instance].full_name();
         plan.steps.extend(match &command {
@@ -81,18 +83,18 @@ pub fn simulate(today: &Model) -> Result<Plan, Refused> {
 
 /// A set that cannot do without a leaving instance which is down. No success is assumed for it: operators empty the
 /// directory of an instance whose replacement was accepted.
-fn stranded(model: &Model) -> Option<Next> {
+fn blocked_set(model: &Model) -> Option<NextStep> {
     let planner = Planner { model, now: 0 };
     let kept = model.databases.values().filter(|database| database.target != Target::Destroyed);
     kept.flat_map(|database| planner.members(database))
         .filter(|(_, member)| model.is_leaving(member.instance) && !model.instances[&member.instance].up)
         .find_map(|(set, _)| planner.blocker(set))
-        .or_else(|| model.moves().find_map(|(set, moving)| stranded_after(model, set, moving)))
+        .or_else(|| model.moves().find_map(|(set, moving)| blocked_after_move(model, set, moving)))
 }
 
 /// The same for the voters that a move leads to. Until its outcome is recorded they may be the voters already, even if
 /// it is being given up.
-fn stranded_after(model: &Model, set: &ReplicaSet, moving: &Move) -> Option<Next> {
+fn blocked_after_move(model: &Model, set: &ReplicaSet, moving: &Move) -> Option<NextStep> {
     let stay = model.members(set).filter(|member| !moving.from.contains(&member.number));
     let voters: Vec<&Element> = stay.chain(moving.to.iter().map(|to| &model.elements[&to.element])).collect();
     let is_up = |voter: &Element| model.instances[&voter.instance].up;
@@ -100,7 +102,7 @@ fn stranded_after(model: &Model, set: &ReplicaSet, moving: &Move) -> Option<Next
     // A newcomer that is not loaded yet counts: it either has no vote, or has caught up.
     let left = voters.iter().filter(|voter| is_up(voter) && !voter.status.is_failed()).count();
     (left * 2 <= voters.len() && model.databases[&missed.database].target != Target::Destroyed).then(|| {
-        Next::Wait(format!(
+        NextStep::Wait(format!(
             "{} is changing its members, and may now have no majority without {}",
             model.set_name(missed),
             model.instances[&missed.instance].full_name()
@@ -111,18 +113,18 @@ fn stranded_after(model: &Model, set: &ReplicaSet, moving: &Move) -> Option<Next
 /// Ends what is in progress as instances would.
 fn assume_success(model: &mut Model) -> Result<(), Refused> {
     for moving in model.moves().map(|(_, moving)| moving.clone()).collect::<Vec<_>>() {
-        model.end_move(Outcome { id: moving.id, arrived: !moving.abandoned });
+        model.end_move(Outcome { id: moving.id, completed: !moving.abandoned });
     }
     model.elements.retain(|_, element| element.replaced_by.is_none());
     for element in model.elements.values_mut().filter(|element| model.instances[&element.instance].up) {
         if model.databases[&element.database].target == Target::Destroyed {
             element.status = Status::Destroyed;
-        } else if !element.founder && !element.status.is_failed() && !element.is_out() {
+        } else if !element.is_initial_member && !element.status.is_failed() && !element.is_removed() {
             (element.status, element.created) = (Status::Loaded, true);
         }
     }
-    model.forget_destroyed(0);
-    model.seats_taken(&model.seats(), 0);
+    model.purge_destroyed(0);
+    model.confirm_memberships(&model.memberships(), 0);
     model
         .topology
         .released

@@ -62,7 +62,7 @@ impl DatabaseView<'_> {
             format!(
                 "an eviction loses all rows in replica set {sets}, and a revival the commits that its copy lacks; a \
                  restore instead loses every commit since the backup, in all tables: {}",
-                job.wish.place.restore_command(&self.database.name)
+                job.request.location.restore_command(&self.database.name)
             )
         })
     }

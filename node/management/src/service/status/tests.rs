@@ -4,7 +4,7 @@ use super::*;
 use crate::commands::Command;
 use crate::model::lifecycle::Status;
 use crate::service::live::{SILENT, Unreachable};
-use crate::testing::{THEN, a1_open, accept, all_report, grid, instance_down, loaded, replace, report};
+use crate::testing::{FIXED_TIME, a1_open, accept, all_report, grid, instance_down, loaded, replace, report};
 
 /// A view in which everybody answers and the preferred elements lead.
 fn live(model: &Model) -> LiveView {
@@ -12,16 +12,16 @@ fn live(model: &Model) -> LiveView {
         .databases
         .values()
         .flat_map(|database| database.sets.iter().map(|set| ((database.number, set.id), set.preferred_leader)));
-    LiveView { now_ms: THEN, active: Some(1), leaders: sets.collect(), ..LiveView::default() }
+    LiveView { now_ms: FIXED_TIME, active: Some(1), leaders: sets.collect(), ..LiveView::default() }
 }
 
-fn seen(model: &Model) -> pb::DatabaseStatus {
+fn observed(model: &Model) -> pb::DatabaseStatus {
     database_status(model, "demo", &live(model)).expect("it exists")
 }
 
 /// State words, counters (created, loaded, sets created, sets loaded, open), whether it is settled, health.
 fn line(model: &Model) -> String {
-    let status = seen(model);
+    let status = observed(model);
     let count = status.counters.expect("always there");
     let of = count.elements;
     let sets = count.replica_sets;
@@ -45,7 +45,7 @@ fn demo(command: fn(String) -> Command) -> Command {
 }
 
 #[test]
-fn the_life_of_a_database_in_one_line_a_step() {
+fn the_status_follows_each_step_of_the_database_lifecycle() {
     let mut model = grid(3, 3);
     accept(
         &mut model,
@@ -54,30 +54,30 @@ fn the_life_of_a_database_in_one_line_a_step() {
             replica_sets: Some(2),
             isolation: None,
             auto_placement: false,
-            at_ms: THEN,
+            at_ms: FIXED_TIME,
         },
     );
-    let mut story = vec![line(&model)];
+    let mut lines = vec![line(&model)];
     let mut step = |model: &mut Model, status| {
         all_report(model, status);
-        story.push(line(model));
+        lines.push(line(model));
     };
     step(&mut model, Status::Creating);
     step(&mut model, Status::Loading);
     step(&mut model, Status::Loaded);
-    accept(&mut model, demo(|name| Command::OpenDatabase { name, at_ms: THEN }));
+    accept(&mut model, demo(|name| Command::OpenDatabase { name, at_ms: FIXED_TIME }));
     step(&mut model, Status::Opening);
     step(&mut model, Status::Opened);
-    accept(&mut model, demo(|name| Command::CloseDatabase { name, at_ms: THEN }));
+    accept(&mut model, demo(|name| Command::CloseDatabase { name, at_ms: FIXED_TIME }));
     step(&mut model, Status::Closing);
     step(&mut model, Status::Loaded);
-    accept(&mut model, demo(|name| Command::UnloadDatabase { name, force: false, at_ms: THEN }));
+    accept(&mut model, demo(|name| Command::UnloadDatabase { name, force: false, at_ms: FIXED_TIME }));
     step(&mut model, Status::Unloading);
     step(&mut model, Status::Unloaded);
-    accept(&mut model, demo(|name| Command::DestroyDatabase { name, at_ms: THEN }));
+    accept(&mut model, demo(|name| Command::DestroyDatabase { name, at_ms: FIXED_TIME }));
     step(&mut model, Status::Destroying);
     assert_eq!(
-        story.join("\n"),
+        lines.join("\n"),
         "\
 creating,loading,closed 0/6 0/6 0/2 0/2 0/6 moving DatabaseRestarting
 creating,loading,closed 0/6 0/6 0/2 0/2 0/6 moving DatabaseRestarting
@@ -94,18 +94,18 @@ destroying,unloaded,closed 0/6 0/6 0/2 0/2 0/6 moving DatabaseDown"
 }
 
 #[test]
-fn failures_of_instances_one_after_the_other() {
+fn the_status_follows_successive_instance_failures() {
     // Two sets of three on six instances: set 1 on 1 to 3, set 2 on 4 to 6.
     let mut model = loaded(6, 3, None);
-    accept(&mut model, demo(|name| Command::OpenDatabase { name, at_ms: THEN }));
+    accept(&mut model, demo(|name| Command::OpenDatabase { name, at_ms: FIXED_TIME }));
     all_report(&mut model, Status::Opened);
-    let mut story = vec![line(&model)];
+    let mut lines = vec![line(&model)];
     for instance in [4, 5, 6, 1, 2, 3] {
         instance_down(&mut model, instance);
-        story.push(line(&model));
+        lines.push(line(&model));
     }
     assert_eq!(
-        story.join("\n"),
+        lines.join("\n"),
         "\
 created,loaded-complete,open 6/6 6/6 2/2 2/2 6/6 settled Normal
 created,loaded-functional,open 6/6 5/6 2/2 1/2 5/6 moving DatabaseImpeded
@@ -115,15 +115,15 @@ created,loaded-incomplete,open 6/6 2/6 2/2 0/2 2/6 moving DatabasePartial
 created,loaded-incomplete,open 6/6 1/6 2/2 0/2 1/6 moving DatabaseDown
 created,unloaded,opening 6/6 0/6 2/2 0/2 0/6 moving DatabaseDown"
     );
-    accept(&mut model, Command::InstanceUp { instance: 4, incarnation: 2, start: None, at_ms: THEN });
+    accept(&mut model, Command::InstanceUp { instance: 4, incarnation: 2, start: None, at_ms: FIXED_TIME });
     assert_eq!(line(&model), "created,loading,opening 6/6 0/6 2/2 0/2 0/6 moving DatabaseRestarting");
 }
 
 #[test]
-fn verdicts_say_what_to_do() {
+fn health_summaries_name_the_next_steps() {
     let mut model = loaded(6, 3, None);
     let verdict = |model: &Model| {
-        let status = seen(model);
+        let status = observed(model);
         format!("{} → {}", status.verdict, status.next_steps.join(" | "))
     };
     assert_eq!(verdict(&model), "healthy, not open → quorate-admin dbOpen demo");
@@ -132,9 +132,9 @@ fn verdicts_say_what_to_do() {
         verdict(&model),
         "not open; 1 of 6 elements is not loaded → start instance host4.instance1 (on host4: quorate start --config FILE) | quorate-admin dbOpen demo"
     );
-    accept(&mut model, Command::InstanceUp { instance: 4, incarnation: 2, start: None, at_ms: THEN });
+    accept(&mut model, Command::InstanceUp { instance: 4, incarnation: 2, start: None, at_ms: FIXED_TIME });
     all_report(&mut model, Status::Loaded);
-    accept(&mut model, demo(|name| Command::OpenDatabase { name, at_ms: THEN }));
+    accept(&mut model, demo(|name| Command::OpenDatabase { name, at_ms: FIXED_TIME }));
     report(&mut model, 1, &[(1, Status::OpenFailed, "port in use")]);
     assert_eq!(
         verdict(&model),
@@ -156,7 +156,7 @@ fn verdicts_say_what_to_do() {
 }
 
 #[test]
-fn what_goes_on_by_itself_is_called_by_its_name() {
+fn an_operation_in_progress_is_named_in_the_status() {
     let mut model = grid(3, 3);
     accept(
         &mut model,
@@ -165,11 +165,11 @@ fn what_goes_on_by_itself_is_called_by_its_name() {
             replica_sets: Some(2),
             isolation: None,
             auto_placement: false,
-            at_ms: THEN,
+            at_ms: FIXED_TIME,
         },
     );
     let told = |model: &Model| {
-        let status = seen(model);
+        let status = observed(model);
         (status.verdict, status.next_steps)
     };
     let only = |text: &str| (text.to_owned(), Vec::new());
@@ -179,9 +179,9 @@ fn what_goes_on_by_itself_is_called_by_its_name() {
     }
     assert_eq!(told(&model), only("being created"), "one set of two has a majority");
     all_report(&mut model, Status::Loaded);
-    accept(&mut model, demo(|name| Command::UnloadDatabase { name, force: false, at_ms: THEN }));
+    accept(&mut model, demo(|name| Command::UnloadDatabase { name, force: false, at_ms: FIXED_TIME }));
     all_report(&mut model, Status::Unloaded);
-    accept(&mut model, demo(|name| Command::LoadDatabase { name, instance: None, at_ms: THEN }));
+    accept(&mut model, demo(|name| Command::LoadDatabase { name, instance: None, at_ms: FIXED_TIME }));
     all_report(&mut model, Status::Loading);
     assert_eq!(told(&model), only("being loaded"));
     instance_down(&mut model, 1);
@@ -206,14 +206,14 @@ fn an_element_that_cannot_be_created_waits_for_its_instance() {
             replica_sets: Some(1),
             isolation: None,
             auto_placement: false,
-            at_ms: THEN,
+            at_ms: FIXED_TIME,
         },
     );
-    accept(&mut model, demo(|name| Command::OpenDatabase { name, at_ms: THEN }));
+    accept(&mut model, demo(|name| Command::OpenDatabase { name, at_ms: FIXED_TIME }));
     for instance in 1..=2 {
         report(&mut model, instance, &[(u64::from(instance), Status::Opened, "")]);
     }
-    let status = seen(&model);
+    let status = observed(&model);
     assert_eq!(status.verdict, "all data is available; 1 of 3 elements is not loaded");
     assert_eq!(status.next_steps, ["start instance host3.instance1 (on host3: quorate start --config FILE)"]);
 }
@@ -221,28 +221,28 @@ fn an_element_that_cannot_be_created_waits_for_its_instance() {
 #[test]
 fn an_element_that_cannot_be_destroyed_waits_for_its_instance() {
     let mut model = a1_open();
-    accept(&mut model, demo(|name| Command::CloseDatabase { name, at_ms: THEN }));
+    accept(&mut model, demo(|name| Command::CloseDatabase { name, at_ms: FIXED_TIME }));
     all_report(&mut model, Status::Loaded);
-    accept(&mut model, demo(|name| Command::UnloadDatabase { name, force: false, at_ms: THEN }));
+    accept(&mut model, demo(|name| Command::UnloadDatabase { name, force: false, at_ms: FIXED_TIME }));
     all_report(&mut model, Status::Unloaded);
-    accept(&mut model, demo(|name| Command::DestroyDatabase { name, at_ms: THEN }));
+    accept(&mut model, demo(|name| Command::DestroyDatabase { name, at_ms: FIXED_TIME }));
     for (instance, elements) in [(1, [1, 4, 7]), (2, [2, 5, 8])] {
         report(&mut model, instance, &elements.map(|element| (element, Status::Destroyed, "")));
     }
     report(&mut model, 3, &[(3, Status::Destroying, "")]);
     instance_down(&mut model, 3);
-    let status = seen(&model);
+    let status = observed(&model);
     assert_eq!(status.next_steps, ["start instance host3.instance1 (on host3: quorate start --config FILE)"]);
     assert_eq!(status.elements[2].message, "its instance is not up");
 }
 
 #[test]
-fn a_failure_is_recovering_while_it_is_repeated() {
+fn a_failure_shows_as_recovering_while_it_is_retried() {
     let mut model = a1_open();
-    let recovering = |model: &Model| seen(model).elements[4].recovering;
+    let recovering = |model: &Model| observed(model).elements[4].recovering;
     report(&mut model, 2, &[(5, Status::LoadFailed, "permission denied")]);
     assert!(!recovering(&model));
-    accept(&mut model, demo(|name| Command::LoadDatabase { name, instance: None, at_ms: THEN }));
+    accept(&mut model, demo(|name| Command::LoadDatabase { name, instance: None, at_ms: FIXED_TIME }));
     assert!(recovering(&model));
     // It failed again, for the same reason, and nothing was seen in between.
     report(&mut model, 2, &[(5, Status::LoadFailed, "permission denied")]);
@@ -252,27 +252,27 @@ fn a_failure_is_recovering_while_it_is_repeated() {
 }
 
 #[test]
-fn lost_files_are_no_work_for_the_operator_while_a_majority_is_loaded() {
+fn lost_files_need_no_operator_action_while_a_majority_is_loaded() {
     let mut model = a1_open();
     report(&mut model, 2, &[(5, Status::LoadFailed, "files lost or damaged: elements/5 is missing")]);
-    let status = seen(&model);
+    let status = observed(&model);
     assert_eq!(
         status.verdict,
         "all data is available; 1 of 9 elements is not loaded; element 5 will be replaced automatically"
     );
     assert!(status.next_steps.is_empty(), "{:?}", status.next_steps);
     replace(&mut model, 5);
-    let status = seen(&model);
+    let status = observed(&model);
     assert_eq!(status.verdict, "all data is available; 1 of 9 elements is not loaded", "the old one does not count");
     let mut model = a1_open();
     report(&mut model, 2, &[(5, Status::LoadFailed, "files lost or damaged: elements/5 is missing")]);
     instance_down(&mut model, 3);
-    let steps = seen(&model).next_steps;
+    let steps = observed(&model).next_steps;
     assert!(steps.iter().any(|step| step.starts_with("load a majority of replica set 2, ")), "{steps:?}");
 }
 
 #[test]
-fn sessions_that_are_left_after_closing_are_told() {
+fn sessions_that_remain_after_closing_are_reported() {
     let model = loaded(3, 3, None);
     let mut view = live(&model);
     view.sessions.insert("demo".to_owned(), 2);
@@ -283,34 +283,34 @@ fn sessions_that_are_left_after_closing_are_told() {
 }
 
 #[test]
-fn what_does_not_answer_is_down_at_once() {
+fn an_unreachable_instance_shows_as_down_at_once() {
     let model = a1_open();
     let mut view = live(&model);
     let reason = "connection refused".to_owned();
-    view.unreachable.insert(2, Unreachable { reason, since_ms: THEN + 700 });
+    view.unreachable.insert(2, Unreachable { reason, since_ms: FIXED_TIME + 700 });
     let status = database_status(&model, "demo", &view).expect("it exists");
     let element = &status.elements[4];
     assert_eq!(
         (element.status.as_str(), element.since_ms, element.message.as_str()),
-        ("down", THEN + 700, "connection refused")
+        ("down", FIXED_TIME + 700, "connection refused")
     );
     assert_eq!(status.replica_sets[1].leader, 0, "nobody who does not answer leads");
     assert!(status.replica_sets[1].available);
     let instance = &grid_display(&model, &view).expect("a grid").instances[1];
-    assert_eq!((instance.up, instance.since_ms), (false, THEN + 700), "not the time when it came up");
+    assert_eq!((instance.up, instance.since_ms), (false, FIXED_TIME + 700), "not the time when it came up");
     assert!(status.next_steps[0].starts_with("start instance host2.instance1 ("), "{:?}", status.next_steps);
     // Where its process is still there it cannot simply be started.
-    view.unreachable.insert(2, Unreachable { reason: SILENT.to_owned(), since_ms: THEN + 700 });
+    view.unreachable.insert(2, Unreachable { reason: SILENT.to_owned(), since_ms: FIXED_TIME + 700 });
     let status = database_status(&model, "demo", &view).expect("it exists");
     let advice = "instance host2.instance1 does not answer: check its network; if its process hangs, kill and restart it (on host2: quorate start --config FILE)";
     assert_eq!(status.next_steps, [advice]);
 }
 
 #[test]
-fn progress_is_shown_where_nothing_worse_is_to_say() {
+fn progress_is_shown_unless_there_is_a_worse_problem() {
     let mut model = a1_open();
     instance_down(&mut model, 2);
-    accept(&mut model, Command::InstanceUp { instance: 2, incarnation: 2, start: None, at_ms: THEN });
+    accept(&mut model, Command::InstanceUp { instance: 2, incarnation: 2, start: None, at_ms: FIXED_TIME });
     let mut view = live(&model);
     view.notes.insert(2, "catching up: 1200 entries to go".to_owned());
     let status = database_status(&model, "demo", &view).expect("it exists");
@@ -318,12 +318,12 @@ fn progress_is_shown_where_nothing_worse_is_to_say() {
 }
 
 #[test]
-fn a_rebuilt_element_is_visible_until_it_is_whole() {
+fn a_rebuild_is_shown_until_it_is_complete() {
     let mut model = a1_open();
     report(&mut model, 2, &[(5, Status::LoadFailed, "damaged")]);
     replace(&mut model, 5);
     let row = |model: &Model, number| {
-        let status = seen(model);
+        let status = observed(model);
         let element = status.elements.iter().find(|element| element.number == number).expect("listed").clone();
         (element.status, element.replica_set)
     };
@@ -344,7 +344,7 @@ fn every_database_is_listed_by_name() {
             replica_sets: None,
             isolation: None,
             auto_placement: false,
-            at_ms: THEN,
+            at_ms: FIXED_TIME,
         },
     );
     let names: Vec<String> =
@@ -386,13 +386,13 @@ fn an_eviction_is_not_advised_to_wait_for_a_set_that_must_be_revived() {
     let (name, replica_sets) = ("demo".to_owned(), Some(4));
     accept(
         &mut model,
-        Command::CreateDatabase { name, replica_sets, isolation: None, auto_placement: false, at_ms: THEN },
+        Command::CreateDatabase { name, replica_sets, isolation: None, auto_placement: false, at_ms: FIXED_TIME },
     );
     all_report(&mut model, Status::Loaded);
     let first = &model.databases.values().next().unwrap().sets[0];
     let hosts = Vec::from_iter(model.copies(first).map(|copy| copy.instance));
     hosts.into_iter().for_each(|instance| instance_down(&mut model, instance));
-    let steps = seen(&model).next_steps;
+    let steps = observed(&model).next_steps;
     assert!(steps.iter().any(|step| step.ends_with(" -apply -nowait, then dbRevive demo")), "{steps:?}");
 }
 

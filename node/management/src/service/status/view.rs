@@ -28,7 +28,7 @@ pub(super) struct ObservedElement<'a> {
 
 impl<'a> DatabaseView<'a> {
     /// A warning if epochs fail although all sets are there.
-    pub(super) fn without_epochs(&self) -> Option<String> {
+    pub(super) fn epoch_warning(&self) -> Option<String> {
         let first = self.database.sets.iter().map(|set| set.id).min()?;
         let maker = self.model.elements[&self.leader(first)?].instance;
         let fails = self.live.failed_epochs.contains(&(self.database.number, maker));
@@ -46,11 +46,11 @@ impl<'a> DatabaseView<'a> {
             wanted: u32::from(!durability.is_zero),
             changing: durability.phase == Phase::Changing,
             read_only: durability.is_read_only(),
-            went_back: durability.went_back.as_ref().map(shown),
+            went_back: durability.last_rollback.as_ref().map(shown),
         })
     }
 
-    pub(super) fn see(&self, element: &'a Element) -> ObservedElement<'a> {
+    pub(super) fn observe(&self, element: &'a Element) -> ObservedElement<'a> {
         let unreachable = self.live.unreachable.get(&element.instance);
         let set = self.database.sets.iter().position(|set| set.members.contains(&element.number));
         let mut status = element.status;
@@ -97,28 +97,28 @@ impl<'a> DatabaseView<'a> {
             && !self.live.unreachable.contains_key(&instance)
     }
 
-    pub(super) fn row(&self, seen: &ObservedElement) -> pb::Element {
-        let element = seen.element;
+    pub(super) fn row(&self, observed: &ObservedElement) -> pb::Element {
+        let element = observed.element;
         let instance = self.model.instances.get(&element.instance);
         let set = self.model.set_of(element);
         pb::Element {
             number: element.number,
             host: instance.map(|instance| instance.spec.host.clone()).unwrap_or_default(),
             instance: instance.map(|instance| instance.spec.name.clone()).unwrap_or_default(),
-            status: seen.status.word().to_owned(),
-            since_ms: seen.since_ms,
-            message: seen.message.clone(),
-            replica_set: seen.set,
+            status: observed.status.as_str().to_owned(),
+            since_ms: observed.since_ms,
+            message: observed.message.clone(),
+            replica_set: observed.set,
             data_space_group: element.group,
             witness: element.witness,
             leader: set.is_some() && self.leader(element.set) == Some(element.number),
             preferred_leader: set.is_some_and(|set| set.preferred_leader == element.number),
             instance_up: self.is_up(element.instance),
-            loadable: seen.set != 0
-                && !matches!(seen.status, Status::Down | Status::CreateFailed)
-                && (seen.status != Status::Uncreated || self.is_up(element.instance))
-                && !(seen.status == Status::LoadFailed && seen.message.starts_with(LOST_FILES)),
-            recovering: seen.status.is_failed()
+            loadable: observed.set != 0
+                && !matches!(observed.status, Status::Down | Status::CreateFailed)
+                && (observed.status != Status::Uncreated || self.is_up(element.instance))
+                && !(observed.status == Status::LoadFailed && observed.message.starts_with(LOST_FILES)),
+            recovering: observed.status.is_failed()
                 && (element.failed_at.is_some_and(|failed| failed < element.attempt)
                     || will_be_replaced(self.model, element)),
         }
@@ -131,10 +131,11 @@ impl<'a> DatabaseView<'a> {
         (!self.live.unreachable.contains_key(&element.instance)).then_some(leader)
     }
 
-    pub(super) fn sets(&self, seen: &[ObservedElement]) -> Vec<pb::ReplicaSet> {
+    pub(super) fn sets(&self, observed: &[ObservedElement]) -> Vec<pb::ReplicaSet> {
         let sets = self.database.sets.iter().zip(1..);
         sets.map(|(set, number)| {
-            let loaded = seen.iter().filter(|seen| seen.set == number && seen.status.is_loaded()).count();
+            let loaded =
+                observed.iter().filter(|observed| observed.set == number && observed.status.is_loaded()).count();
             pb::ReplicaSet {
                 number,
                 group: u64::from(self.database.number) << 32 | u64::from(set.id),
@@ -147,32 +148,34 @@ impl<'a> DatabaseView<'a> {
         .collect()
     }
 
-    pub(super) fn counters(&self, seen: &[ObservedElement]) -> pb::Counters {
-        let count = |counts: &dyn Fn(&ObservedElement) -> bool| seen.iter().filter(|seen| counts(seen)).count() as u32;
+    pub(super) fn counters(&self, observed: &[ObservedElement]) -> pb::Counters {
+        let count = |counts: &dyn Fn(&ObservedElement) -> bool| {
+            observed.iter().filter(|observed| counts(observed)).count() as u32
+        };
         let sets = |counts: &dyn Fn(&ObservedElement) -> bool| {
             let complete = (1..=self.database.sets.len() as u32)
-                .filter(|number| seen.iter().filter(|seen| seen.set == *number).all(counts));
+                .filter(|number| observed.iter().filter(|observed| observed.set == *number).all(counts));
             complete.count() as u32
         };
         pb::Counters {
-            elements: seen.len() as u32,
-            elements_created: count(&|seen| seen.element.created),
-            elements_creating: count(&|seen| seen.status == Status::Creating),
-            elements_loaded: count(&|seen| seen.status.is_loaded()),
-            elements_loading: count(&|seen| matches!(seen.status, Status::Loading | Status::WaitingForSeed)),
-            elements_open: count(&|seen| seen.status == Status::Opened),
-            elements_opening: count(&|seen| seen.status == Status::Opening),
+            elements: observed.len() as u32,
+            elements_created: count(&|observed| observed.element.created),
+            elements_creating: count(&|observed| observed.status == Status::Creating),
+            elements_loaded: count(&|observed| observed.status.is_loaded()),
+            elements_loading: count(&|observed| matches!(observed.status, Status::Loading | Status::WaitingForSeed)),
+            elements_open: count(&|observed| observed.status == Status::Opened),
+            elements_opening: count(&|observed| observed.status == Status::Opening),
             replica_sets: self.database.sets.len() as u32,
-            replica_sets_created: sets(&|seen| seen.element.created),
-            replica_sets_loaded: sets(&|seen| seen.status.is_loaded()),
+            replica_sets_created: sets(&|observed| observed.element.created),
+            replica_sets_loaded: sets(&|observed| observed.status.is_loaded()),
         }
     }
 
-    pub(super) fn create_word(&self, seen: &[ObservedElement]) -> &'static str {
-        let mut mapped = seen.iter().filter(|seen| seen.set != 0);
+    pub(super) fn create_state(&self, observed: &[ObservedElement]) -> &'static str {
+        let mut mapped = observed.iter().filter(|observed| observed.set != 0);
         if self.database.target == Target::Destroyed {
             "destroying"
-        } else if mapped.all(|seen| seen.element.created) {
+        } else if mapped.all(|observed| observed.element.created) {
             "created"
         } else {
             "creating"
@@ -180,22 +183,23 @@ impl<'a> DatabaseView<'a> {
     }
 
     /// One word that answers whether all data can be reached.
-    pub(super) fn load_word(&self, seen: &[ObservedElement], sets: &[pb::ReplicaSet]) -> &'static str {
-        let mapped = || seen.iter().filter(|seen| seen.set != 0);
-        let loaded = mapped().filter(|seen| seen.status.is_loaded()).count();
+    pub(super) fn load_state(&self, observed: &[ObservedElement], sets: &[pb::ReplicaSet]) -> &'static str {
+        let mapped = || observed.iter().filter(|observed| observed.set != 0);
+        let loaded = mapped().filter(|observed| observed.status.is_loaded()).count();
         if matches!(self.database.target, Target::Unloaded | Target::Destroyed) {
-            let busy = loaded > 0 || mapped().any(|seen| matches!(seen.status, Status::Unloading | Status::Loading));
+            let busy =
+                loaded > 0 || mapped().any(|observed| matches!(observed.status, Status::Unloading | Status::Loading));
             return if busy { "unloading" } else { "unloaded" };
         }
-        let under_way = mapped().any(|seen| {
-            matches!(seen.status, Status::Uncreated | Status::Creating | Status::Loading | Status::WaitingForSeed)
+        let in_progress = mapped().any(|observed| {
+            matches!(observed.status, Status::Uncreated | Status::Creating | Status::Loading | Status::WaitingForSeed)
         });
-        if mapped().all(|seen| seen.status.is_loaded()) {
+        if mapped().all(|observed| observed.status.is_loaded()) {
             "loaded-complete"
         } else if sets.iter().all(|set| set.available) {
             "loaded-functional"
         } else {
-            match (loaded, under_way) {
+            match (loaded, in_progress) {
                 (0, true) => "loading",
                 (0, false) => "unloaded",
                 (_, true) => "loading-partial",
@@ -204,9 +208,9 @@ impl<'a> DatabaseView<'a> {
         }
     }
 
-    pub(super) fn open_word(&self, seen: &[ObservedElement]) -> &'static str {
-        let opened = seen.iter().any(|seen| seen.status == Status::Opened);
-        let closing = seen.iter().any(|seen| matches!(seen.status, Status::Closing | Status::CloseFailed));
+    pub(super) fn open_state(&self, observed: &[ObservedElement]) -> &'static str {
+        let opened = observed.iter().any(|observed| observed.status == Status::Opened);
+        let closing = observed.iter().any(|observed| matches!(observed.status, Status::Closing | Status::CloseFailed));
         match (self.database.target, opened, closing) {
             (Target::Open, true, _) => "open",
             (Target::Open, false, _) => "opening",
@@ -215,15 +219,15 @@ impl<'a> DatabaseView<'a> {
         }
     }
 
-    pub(super) fn settled(&self, seen: &[ObservedElement]) -> bool {
+    pub(super) fn is_settled(&self, observed: &[ObservedElement]) -> bool {
         let is_distributing = self.database.distribution.goal.is_some() && self.database.target >= Target::Loaded;
         !is_distributing
-            && seen.iter().all(|seen| {
-                if seen.element.replaced_by.is_some() {
+            && observed.iter().all(|observed| {
+                if observed.element.replaced_by.is_some() {
                     return false;
                 }
-                let out_of_map = seen.set == 0 && matches!(seen.status, Status::Evicted | Status::Destroyed);
-                out_of_map || seen.status.has_reached(self.database.target)
+                let out_of_map = observed.set == 0 && matches!(observed.status, Status::Evicted | Status::Destroyed);
+                out_of_map || observed.status.has_reached(self.database.target)
             })
     }
 }

@@ -13,7 +13,7 @@ use super::Transaction;
 use crate::clock::Timestamp;
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::link::SetLink;
-use crate::coordinator::shared::{Backoff, Shared, unexpected};
+use crate::coordinator::shared::{Backoff, CoordinatorState, unexpected};
 use crate::coordinator::totals;
 use crate::protocol::{Backfill, Operation, Reply, SetId, Write};
 
@@ -33,9 +33,9 @@ impl Transaction {
         by_set: impl IntoIterator<Item = (SetId, Vec<Write>)>,
     ) -> Result<Vec<Write>, TxnError> {
         let snapshot = self.snapshot.ok_or_else(|| TxnError::Fatal("a backfill needs a snapshot".into()))?;
-        let (mut tasks, mut left_out) = (JoinSet::new(), Vec::new());
+        let (mut tasks, mut skipped) = (JoinSet::new(), Vec::new());
         for (set, mut writes) in by_set {
-            left_out.extend(writes.extract_if(.., |write| size(write) > BATCH_BYTES));
+            skipped.extend(writes.extract_if(.., |write| size(write) > BATCH_BYTES));
             for writes in batches(writes) {
                 let (shared, link, guard) = (Arc::clone(&self.shared), self.shared.link(set), guard.clone());
                 tasks
@@ -43,9 +43,9 @@ impl Transaction {
             }
         }
         while let Some(sent) = tasks.join_next().await {
-            left_out.extend(sent.map_err(|ended| TxnError::Fatal(format!("a backfill has ended: {ended}")))??);
+            skipped.extend(sent.map_err(|ended| TxnError::Fatal(format!("a backfill has ended: {ended}")))??);
         }
-        Ok(left_out)
+        Ok(skipped)
     }
 }
 
@@ -71,7 +71,7 @@ fn batches(writes: Vec<Write>) -> Vec<Vec<Write>> {
 }
 
 async fn send(
-    shared: &Shared,
+    shared: &CoordinatorState,
     link: &SetLink,
     snapshot: Timestamp,
     guard: (Bytes, Bytes),
@@ -81,11 +81,11 @@ async fn send(
     for _ in 0..ATTEMPTS_MAX {
         let id = shared.ids.begin();
         let request = Backfill { txn: id.txn(), snapshot, guard: guard.clone(), writes: Arc::clone(&writes) };
-        match shared.ask(link, Some(id.txn()), Operation::Backfill(Box::new(request))).await {
-            Ok(Reply::Backfilled { left_out }) => {
-                totals::BULK_LOADED.add(writes.len().saturating_sub(left_out.len()));
-                let left_out: Option<_> = left_out.into_iter().map(|at| writes.get(at as usize).cloned()).collect();
-                return left_out.ok_or_else(|| TxnError::Fatal("a backfill left out an unknown write".into()));
+        match shared.request_with_retry(link, Some(id.txn()), Operation::Backfill(Box::new(request))).await {
+            Ok(Reply::Backfilled { skipped }) => {
+                totals::BULK_LOADED.add(writes.len().saturating_sub(skipped.len()));
+                let skipped: Option<_> = skipped.into_iter().map(|at| writes.get(at as usize).cloned()).collect();
+                return skipped.ok_or_else(|| TxnError::Fatal("a backfill left out an unknown write".into()));
             }
             // The first response was lost, and with it the list. The next attempt finds the committed entries equal.
             Ok(Reply::Committed(_)) => {}

@@ -6,9 +6,9 @@
 use bytes::Bytes;
 
 use super::read::{SetRequest, value_of};
-use super::{Page, ScanRange, Transaction, View};
+use super::{Page, ReadView, ScanRange, Transaction};
 use crate::coordinator::error::TxnError;
-use crate::protocol::{ReadOp, ReadResult, Search, SetId, is_system_key};
+use crate::protocol::{PredicateRead, ReadOp, ReadResult, SetId, is_system_key};
 
 /// The reads of a batch that go to one replica set.
 #[derive(Clone, Debug, Default)]
@@ -27,7 +27,7 @@ pub struct SetResults {
     /// One value for each key.
     pub values: Vec<Option<Bytes>>,
     /// A page for each of the first ranges, at least one. The others did not fit into the response
-    /// ([`ANSWER_BYTES`](crate::protocol::ANSWER_BYTES)) and were not read.
+    /// ([`RESPONSE_BYTES_MAX`](crate::protocol::ANSWER_BYTES)) and were not read.
     pub pages: Vec<Page>,
 }
 
@@ -36,20 +36,20 @@ impl Transaction {
     /// same order. If there is no snapshot yet, the first set issues it.
     pub async fn read_batch(
         &mut self,
-        view: Option<&mut View>,
+        view: Option<&mut ReadView>,
         batch: &[SetReads],
     ) -> Result<Vec<SetResults>, TxnError> {
-        self.read_batch_within(view, batch, None).await
+        self.read_batch_with_timeout(view, batch, None).await
     }
 
     /// See [`SetRequest::intent_wait_ms`].
-    pub(super) async fn read_batch_within(
+    pub(super) async fn read_batch_with_timeout(
         &mut self,
-        mut view: Option<&mut View>,
+        mut view: Option<&mut ReadView>,
         batch: &[SetReads],
         intent_wait_ms: Option<u32>,
     ) -> Result<Vec<SetResults>, TxnError> {
-        self.usable()?;
+        self.check_usable()?;
         self.check_mark(
             batch.iter().flat_map(|reads| reads.keys.iter().chain(reads.ranges.iter().map(|it| &it.start))),
         )?;
@@ -61,8 +61,8 @@ impl Transaction {
         let mut requests = Vec::with_capacity(batch.len());
         for (ops, at) in ops.iter().zip(&parts).filter(|(ops, _)| !ops.is_empty()) {
             let gets = ops.iter().take_while(|op| matches!(op, ReadOp::Get { .. })).count();
-            let (_, its) = self.reader(view.as_deref_mut(), *at);
-            let mut request = SetRequest::new(its, ops, ops.len().min(gets + 1));
+            let (_, reader_part) = self.reader(view.as_deref_mut(), *at);
+            let mut request = SetRequest::new(reader_part, ops, ops.len().min(gets + 1));
             request.intent_wait_ms = intent_wait_ms;
             requests.push(request);
         }
@@ -90,20 +90,20 @@ impl Transaction {
     }
 
     fn scan_op(&self, at: usize, range: &ScanRange) -> ReadOp {
-        let scan = |rows_max: u32, bytes_max, program| ReadOp::Scan {
+        let scan = |rows_max: u32, bytes_max, pushdown| ReadOp::Scan {
             start: range.start.clone(),
             end: range.end.clone(),
             reverse: range.reverse,
             rows_max: rows_max.max(1),
             bytes_max,
-            program,
+            pushdown,
         };
         let (plain, part) = (scan(range.rows_max, range.bytes_max, None), &self.parts[at]);
         // A program must neither meet a row that an own write hides, nor miss one that an own write creates.
         let is_written =
-            || part.has_staged(std::slice::from_ref(&plain)) || part.writes.touch(&range.start, &range.end);
-        match &range.program {
-            Some(program) if !is_written() => scan(program.rows_max, program.bytes_max, Some(program.code.clone())),
+            || part.has_staged(std::slice::from_ref(&plain)) || part.writes.has_writes_in(&range.start, &range.end);
+        match &range.pushdown {
+            Some(pushdown) if !is_written() => scan(pushdown.rows_max, pushdown.bytes_max, Some(pushdown.plan.clone())),
             _ => plain,
         }
     }
@@ -111,7 +111,7 @@ impl Transaction {
     /// Records the spans that the results of [`Self::read_ops`] cover, and overlays the buffered writes.
     fn record_results(
         &mut self,
-        mut view: Option<&mut View>,
+        mut view: Option<&mut ReadView>,
         at: usize,
         reads: &SetReads,
         results: Vec<ReadResult>,
@@ -123,8 +123,8 @@ impl Transaction {
                 continue;
             }
             let value = value_of(results.next().ok_or_else(|| TxnError::Fatal("a read was answered in part".into()))?)?;
-            let (reader, its) = self.reader(view.as_deref_mut(), at);
-            reader.record_key(its, key.clone(), value.is_some());
+            let (reader, reader_part) = self.reader(view.as_deref_mut(), at);
+            reader.record_key(reader_part, key.clone(), value.is_some());
             found.values.push(value);
         }
         for range in &reads.ranges {
@@ -133,11 +133,11 @@ impl Transaction {
                 continue;
             }
             let Some(result) = results.next() else { break };
-            let (reader, its) = self.reader(view.as_deref_mut(), at);
-            let mut page = reader.record_page(its, range, result)?;
+            let (reader, reader_part) = self.reader(view.as_deref_mut(), at);
+            let mut page = reader.record_page(reader_part, range, result)?;
             if page.output.is_none() {
                 let (start, end) = covered(range, page.resume.as_ref());
-                page.rows = self.merge_own(at, page.rows, (start, end), range.reverse);
+                page.rows = self.overlay_own_writes(at, page.rows, (start, end), range.reverse);
             }
             found.pages.push(page);
         }
@@ -152,10 +152,12 @@ impl Transaction {
             }
             other => return Err(TxnError::Fatal(format!("a page was expected, {other:?} came"))),
         };
-        let ((start, end), spans) = (covered(range, page.resume.as_ref()), &mut self.parts[at].spans);
-        match range.condition.clone().filter(|_| self.options.queues) {
-            Some(condition) => spans.search(Search { start: start.clone(), end: end.clone(), condition }),
-            None => spans.range(start.clone(), end.clone()),
+        let ((start, end), spans) = (covered(range, page.resume.as_ref()), &mut self.parts[at].read_set);
+        match range.predicate.clone().filter(|_| self.options.detects_deadlocks) {
+            Some(predicate) => {
+                spans.add_predicate_read(PredicateRead { start: start.clone(), end: end.clone(), predicate })
+            }
+            None => spans.add_range(start.clone(), end.clone()),
         }
         if !is_system_key(start) {
             self.rows_read += examined;

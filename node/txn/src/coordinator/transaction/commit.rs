@@ -1,7 +1,7 @@
 //! The end of a transaction: commit with one message to one set, or one parallel round of prepares.
 //!
 //! From the first message on, somebody must find out what became of it: either this function, or, when its session
-//! gives up or goes away in the middle, the coordinator's background ([`Promise`]).
+//! gives up or goes away in the middle, the coordinator's background ([`InDoubtGuard`]).
 
 use std::sync::Arc;
 
@@ -12,13 +12,13 @@ use tokio::time::Instant;
 
 use super::Transaction;
 use crate::clock::Timestamp;
-use crate::coordinator::background::{InDoubt, settle};
+use crate::coordinator::background::{InDoubt, query_outcome};
 use crate::coordinator::error::TxnError;
-use crate::coordinator::ids::Unfinished;
-use crate::coordinator::link::{News, SetLink};
-use crate::coordinator::shared::{Delivered, Shared};
+use crate::coordinator::ids::TxnIdGuard;
+use crate::coordinator::link::{Notification, SetLink};
+use crate::coordinator::shared::{CoordinatorState, DeliveryResult};
 use crate::coordinator::totals::{ONE_PHASE_COMMITS, TWO_PHASE_COMMITS};
-use crate::coordinator::{Breaks, RetryCause};
+use crate::coordinator::{InjectedFaults, RetryCause};
 use crate::failpoint;
 use crate::protocol::{COMMIT_BYTES_MAX, Operation, Outcome, SetId, Write};
 
@@ -27,19 +27,19 @@ const UNSTAGED_MAX: usize = COMMIT_BYTES_MAX / 2;
 const UNSTAGED_REST: usize = 128 << 10;
 
 /// The promise that what became of a transaction will be found out; kept by the background if it is dropped.
-struct Promise<'a> {
-    shared: &'a Shared,
-    txn: &'a Arc<Unfinished>,
+struct InDoubtGuard<'a> {
+    shared: &'a CoordinatorState,
+    txn: &'a Arc<TxnIdGuard>,
     participants: Option<Vec<SetId>>,
 }
 
-impl Promise<'_> {
-    fn kept(mut self) {
+impl InDoubtGuard<'_> {
+    fn disarm(mut self) {
         self.participants = None;
     }
 }
 
-impl Drop for Promise<'_> {
+impl Drop for InDoubtGuard<'_> {
     fn drop(&mut self) {
         if let Some(participants) = self.participants.take() {
             // If the coordinator has stopped, the participants find out among themselves.
@@ -58,8 +58,8 @@ enum Vote {
     No,
 }
 
-fn shared_breaks(shared: &Shared) -> &Breaks {
-    &shared.config.breaks
+fn faults_of(shared: &CoordinatorState) -> &InjectedFaults {
+    &shared.config.faults
 }
 
 impl Transaction {
@@ -74,22 +74,22 @@ impl Transaction {
             // A leader refuses a lost tenure like any aborted transaction.
             ended = Err(TxnError::retry(RetryCause::LockLost));
         }
-        if shared_breaks(&self.shared).read_again
+        if faults_of(&self.shared).retry_without_reading
             && matches!(ended, Err(TxnError::Retry { .. }))
             && self.snapshot.is_some()
             && self.has_written()
         {
-            return self.repeat_blindly().await;
+            return self.retry_without_reading().await;
         }
         if ended.is_err() && self.parts.iter().any(|part| part.staged > 0) {
             // Nobody who inserts waits for staged writes, and the client's next transaction would lose against them.
-            Box::pin(self.end()).await;
+            Box::pin(self.roll_back_and_wait()).await;
         }
         ended
     }
 
     pub(super) async fn try_commit(&mut self) -> Result<Option<Timestamp>, TxnError> {
-        self.usable()?;
+        self.check_usable()?;
         if !self.has_written() {
             if self.has_explicit_locks() {
                 // The locked rows may have moved to another set since an earlier validation.
@@ -98,45 +98,45 @@ impl Transaction {
             } else {
                 self.validate().await?;
             }
-            self.give_up_locks().await;
+            self.release_all_locks().await;
             return Ok(None);
         }
         // Nothing is taken back any more, so all of it can be staged. What is not, is validated and installed while others wait.
         (self.marks, self.read_mark) = (Vec::new(), None);
-        self.cross();
-        if self.parts.iter().any(|part| part.staged > 0 || part.writes.settled() > UNSTAGED_MAX) {
+        self.make_savepoints_irreversible();
+        if self.parts.iter().any(|part| part.staged > 0 || part.writes.stageable_bytes() > UNSTAGED_MAX) {
             Box::pin(self.stage(UNSTAGED_REST)).await?;
             Box::pin(self.await_staging()).await?;
         }
-        if self.parts.iter().any(|part| !part.spans.searches().is_empty()) {
-            Box::pin(self.close_searches()).await?;
+        if self.parts.iter().any(|part| !part.read_set.predicate_reads().is_empty()) {
+            Box::pin(self.finalize_predicate_reads()).await?;
         }
-        let id = Arc::clone(self.unfinished());
+        let id = Arc::clone(self.id_guard());
         // Sets where a lock was asked for and nothing read or written.
-        self.unlock(|part| !part.involved());
+        self.unlock(|part| !part.is_participant());
         // From here on locks and staged writes go with the outcome. Only where it certainly failed they are dropped by hand.
         self.committing = true;
-        let (ended, total) = match self.parts.iter().filter(|part| part.involved()).count() {
+        let (ended, total) = match self.parts.iter().filter(|part| part.is_participant()).count() {
             1 if self.parts.iter().all(|part| part.staged == 0) => {
-                (Box::pin(self.commit_in_one(&id)).await, &ONE_PHASE_COMMITS)
+                (Box::pin(self.commit_one_phase(&id)).await, &ONE_PHASE_COMMITS)
             }
             _ => {
                 quorate_budget::Charge::current().add_two_phase_commit();
-                (Box::pin(self.commit_in_several(&id)).await, &TWO_PHASE_COMMITS)
+                (Box::pin(self.commit_two_phase(&id)).await, &TWO_PHASE_COMMITS)
             }
         };
         self.committing = matches!(&ended, Ok(_) | Err(TxnError::Unknown { .. } | TxnError::Fatal(_)));
-        if shared_breaks(&self.shared).unknown && matches!(ended, Err(TxnError::Unknown { .. })) {
+        if faults_of(&self.shared).unknown_as_failed && matches!(ended, Err(TxnError::Unknown { .. })) {
             return Err(TxnError::conflict());
         }
         let at = ended?;
-        total.count();
-        self.shared.acknowledged.fetch_max(at.0, std::sync::atomic::Ordering::Relaxed);
+        total.increment();
+        self.shared.last_acknowledged.fetch_max(at.0, std::sync::atomic::Ordering::Relaxed);
         Ok(Some(at))
     }
 
-    /// See [`Breaks::read_again`].
-    fn repeat_blindly(self) -> BoxFuture<'static, Result<Option<Timestamp>, TxnError>> {
+    /// See [`InjectedFaults::retry_without_reading`].
+    fn retry_without_reading(self) -> BoxFuture<'static, Result<Option<Timestamp>, TxnError>> {
         Box::pin(async move {
             let mut again = Transaction::new(Arc::clone(&self.shared), self.options.clone());
             for part in &self.parts {
@@ -149,52 +149,58 @@ impl Transaction {
         })
     }
 
-    async fn commit_in_one(&mut self, id: &Arc<Unfinished>) -> Result<Timestamp, TxnError> {
+    async fn commit_one_phase(&mut self, id: &Arc<TxnIdGuard>) -> Result<Timestamp, TxnError> {
         let shared = Arc::clone(&self.shared);
         let txn = id.txn();
         let snapshot = self.snapshot.unwrap_or(Timestamp::ZERO);
-        let part = self.parts.iter_mut().find(|part| part.involved()).expect("something was written");
-        let (reads, writes) = (part.spans.tidied(), part.writes.to_vec());
-        let claims = part.spans.claims();
-        let promise = Promise { shared: &shared, txn: id, participants: Some(vec![part.link.set]) };
+        let part = self.parts.iter_mut().find(|part| part.is_participant()).expect("something was written");
+        let (reads, writes) = (part.read_set.finalize(), part.writes.to_vec());
+        let required_locks = part.read_set.required_locks();
+        let in_doubt_guard = InDoubtGuard { shared: &shared, txn: id, participants: Some(vec![part.link.set]) };
         let commit = |term| {
-            claims.attach(Operation::Commit { term, txn, snapshot, reads: reads.clone(), writes: writes.clone() })
+            required_locks.attach(Operation::Commit {
+                term,
+                txn,
+                snapshot,
+                reads: reads.clone(),
+                writes: writes.clone(),
+            })
         };
-        let outcome = match shared.deliver(&part.link, shared.clock.now(), commit).await? {
-            Delivered::At(at) => Outcome::Committed(at),
-            Delivered::Refused(refusal) => {
-                promise.kept();
+        let outcome = match shared.deliver_once(&part.link, shared.clock.now(), commit).await? {
+            DeliveryResult::At(at) => Outcome::Committed(at),
+            DeliveryResult::Refused(refusal) => {
+                in_doubt_guard.disarm();
                 return Err(TxnError::refused(refusal, Some(txn)));
             }
-            Delivered::Never => {
-                promise.kept();
+            DeliveryResult::NotExecuted => {
+                in_doubt_guard.disarm();
                 return Err(TxnError::Unavailable { set: part.link.set });
             }
-            Delivered::Unknown => {
+            DeliveryResult::Unknown => {
                 let until = Instant::now() + shared.config.replica_set_timeout;
                 let links = [Arc::clone(&part.link)];
-                match Box::pin(settle(&shared, txn, &links, vec![None], Some(until))).await? {
+                match Box::pin(query_outcome(&shared, txn, &links, vec![None], Some(until))).await? {
                     Some(outcome) => outcome,
                     None => return Err(TxnError::Unknown { txn }),
                 }
             }
-            Delivered::Done => return Err(TxnError::Fatal("a commit was answered 'done'".into())),
+            DeliveryResult::Done => return Err(TxnError::Fatal("a commit was answered 'done'".into())),
         };
-        promise.kept();
+        in_doubt_guard.disarm();
         match outcome {
             Outcome::Committed(at) => Ok(at),
             Outcome::Aborted => Err(TxnError::retry(RetryCause::LeaderChanged)),
         }
     }
 
-    async fn commit_in_several(&mut self, id: &Arc<Unfinished>) -> Result<Timestamp, TxnError> {
+    async fn commit_two_phase(&mut self, id: &Arc<TxnIdGuard>) -> Result<Timestamp, TxnError> {
         let shared = Arc::clone(&self.shared);
         let txn = id.txn();
         let snapshot = self.snapshot.unwrap_or(Timestamp::ZERO);
         let links: Vec<Arc<SetLink>> =
-            self.parts.iter().filter(|part| part.involved()).map(|part| Arc::clone(&part.link)).collect();
+            self.parts.iter().filter(|part| part.is_participant()).map(|part| Arc::clone(&part.link)).collect();
         let participants: Vec<SetId> = links.iter().map(|link| link.set).collect();
-        let promise = Promise { shared: &shared, txn: id, participants: Some(participants.clone()) };
+        let in_doubt_guard = InDoubtGuard { shared: &shared, txn: id, participants: Some(participants.clone()) };
 
         failpoint::hit("gateway.before_prepare");
         let mut votes: Vec<Vote> = links.iter().map(|_| Vote::Pending).collect();
@@ -203,13 +209,14 @@ impl Transaction {
         {
             // One for all, or two transactions could each wait for the other (rule 13).
             let sent = shared.clock.now();
-            let prepare = |at: usize, part: &mut super::Part| {
-                let (reads, writes): (_, Vec<Write>) = (part.spans.tidied(), part.writes.to_vec());
-                let (link, staged, claims) = (Arc::clone(&part.link), part.staged, part.spans.claims());
+            let prepare = |at: usize, part: &mut super::TxnPart| {
+                let (reads, writes): (_, Vec<Write>) = (part.read_set.finalize(), part.writes.to_vec());
+                let (link, staged, required_locks) =
+                    (Arc::clone(&part.link), part.staged, part.read_set.required_locks());
                 let (shared, participants) = (&shared, &participants);
                 async move {
                     let prepare = |term| {
-                        claims.attach(Operation::Prepare {
+                        required_locks.attach(Operation::Prepare {
                             term,
                             txn,
                             snapshot,
@@ -219,35 +226,35 @@ impl Transaction {
                             participants: participants.clone(),
                         })
                     };
-                    (at, shared.deliver(&link, sent, prepare).await)
+                    (at, shared.deliver_once(&link, sent, prepare).await)
                 }
             };
-            let involved = self.parts.iter_mut().filter(|part| part.involved()).enumerate();
-            let mut answers: FuturesUnordered<_> = involved.map(|(at, part)| prepare(at, part)).collect();
-            while let Some((at, answer)) = answers.next().await {
-                let (vote, error) = match answer? {
-                    Delivered::At(ts) => (Vote::Prepared(ts), None),
-                    Delivered::Unknown => (Vote::Unknown, None),
-                    Delivered::Never => (Vote::No, Some(TxnError::Unavailable { set: links[at].set })),
-                    Delivered::Refused(refusal) => (Vote::No, Some(TxnError::refused(refusal, Some(txn)))),
-                    Delivered::Done => return Err(TxnError::Fatal("a prepare was answered 'done'".into())),
+            let involved = self.parts.iter_mut().filter(|part| part.is_participant()).enumerate();
+            let mut responses: FuturesUnordered<_> = involved.map(|(at, part)| prepare(at, part)).collect();
+            while let Some((at, response)) = responses.next().await {
+                let (vote, error) = match response? {
+                    DeliveryResult::At(ts) => (Vote::Prepared(ts), None),
+                    DeliveryResult::Unknown => (Vote::Unknown, None),
+                    DeliveryResult::NotExecuted => (Vote::No, Some(TxnError::Unavailable { set: links[at].set })),
+                    DeliveryResult::Refused(refusal) => (Vote::No, Some(TxnError::refused(refusal, Some(txn)))),
+                    DeliveryResult::Done => return Err(TxnError::Fatal("a prepare was answered 'done'".into())),
                 };
                 votes[at] = vote;
                 failpoint::hit("gateway.after_first_prepare");
                 // "Exists" is an answer only if everything else that was read held too, so the other votes decide.
-                let is_answer = |e: &TxnError| matches!(e, TxnError::Duplicate { .. });
-                with_duplicates.extend(error.as_ref().is_some_and(is_answer).then_some(links[at].set));
+                let is_duplicate = |e: &TxnError| matches!(e, TxnError::Duplicate { .. });
+                with_duplicates.extend(error.as_ref().is_some_and(is_duplicate).then_some(links[at].set));
                 failed = match (failed.take(), error) {
-                    (Some(first), Some(next)) if is_answer(&first) => Some(next),
+                    (Some(first), Some(next)) if is_duplicate(&first) => Some(next),
                     (first, next) => first.or(next),
                 };
-                if failed.as_ref().is_some_and(|e| !is_answer(e)) && !shared_breaks(&shared).early_ack {
+                if failed.as_ref().is_some_and(|e| !is_duplicate(e)) && !faults_of(&shared).early_ack {
                     break;
                 }
             }
         }
         failpoint::hit("gateway.after_prepares");
-        if shared_breaks(&shared).early_ack && votes.iter().any(|vote| matches!(vote, Vote::Prepared(_))) {
+        if faults_of(&shared).early_ack && votes.iter().any(|vote| matches!(vote, Vote::Prepared(_))) {
             failed = None;
             votes.iter_mut().filter(|vote| !matches!(vote, Vote::Prepared(_))).for_each(|vote| *vote = Vote::No);
         }
@@ -267,26 +274,26 @@ impl Transaction {
                     Vote::Pending | Vote::Unknown => None,
                 });
                 let until = Instant::now() + shared.config.replica_set_timeout;
-                match settle(&shared, txn, &links, prepared.collect(), Some(until)).await? {
+                match query_outcome(&shared, txn, &links, prepared.collect(), Some(until)).await? {
                     Some(outcome) => outcome,
                     None => return Err(TxnError::Unknown { txn }),
                 }
             }
         };
-        promise.kept();
+        in_doubt_guard.disarm();
         failpoint::hit("gateway.before_outcomes");
-        let told = if shared_breaks(&shared).forget { id.detached() } else { Arc::clone(id) };
-        for (part, vote) in self.parts.iter_mut().filter(|part| part.involved()).zip(&votes) {
+        let told = if faults_of(&shared).early_watermark { id.detached() } else { Arc::clone(id) };
+        for (part, vote) in self.parts.iter_mut().filter(|part| part.is_participant()).zip(&votes) {
             if let (Vote::Prepared(at), Some(TxnError::Duplicate { .. })) = (vote, &failed) {
                 // An answer too: the client's next snapshot is to meet these intents, and wait until they are gone.
-                shared.acknowledged.fetch_max(at.0, std::sync::atomic::Ordering::Relaxed);
+                shared.last_acknowledged.fetch_max(at.0, std::sync::atomic::Ordering::Relaxed);
             }
             if !matches!(vote, Vote::No) {
                 match self.aborts_sent.as_mut().filter(|_| outcome == Outcome::Aborted) {
-                    Some(sent) => sent.push(part.link.tell_watched(News::Outcome(outcome), &told)),
-                    None => part.link.tell(News::Outcome(outcome), &told),
+                    Some(sent) => sent.push(part.link.notify_watched(Notification::Outcome(outcome), &told)),
+                    None => part.link.notify(Notification::Outcome(outcome), &told),
                 }
-                part.hold = None;
+                part.lock_registration = None;
             }
         }
         // The last duplicate is reported. The others' sets have kept nothing closed, and may have judged before it existed (rule 11).

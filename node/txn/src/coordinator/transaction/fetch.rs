@@ -7,13 +7,13 @@
 //! A [`Fetch`] only borrows the transaction, so that several sets can be read concurrently. The caller must hand its
 //! [`FetchState`] to [`Transaction::finish_fetch`] before it uses the rows.
 
-use super::read::is_of_system;
-use super::{Part, Transaction};
+use super::read::is_system_read;
+use super::{Transaction, TxnPart};
 use crate::clock::Timestamp;
 use crate::coordinator::error::TxnError;
-use crate::coordinator::lane::Want;
 use crate::coordinator::shared::unexpected;
-use crate::protocol::{LogIndex, Operation, Patience, ReadAnswer, ReadOp, Reply, UNSETTLED};
+use crate::coordinator::snapshot_batcher::SnapshotRequest;
+use crate::protocol::{LogIndex, NO_INDEX, Operation, ReadOp, ReadResponse, Reply, WaitPolicy};
 use crate::traits::LocalReads;
 
 /// The changes that a fetch makes to its transaction.
@@ -21,26 +21,36 @@ use crate::traits::LocalReads;
 pub(super) struct FetchState {
     /// The transaction's snapshot, or the one that this fetch obtained.
     snapshot: Option<Timestamp>,
-    /// As [`Part::index`].
+    /// As [`TxnPart::index`].
     index: Option<LogIndex>,
-    /// As [`Transaction::unproven`].
-    unproven: bool,
+    /// As [`Transaction::has_unconfirmed_reads`].
+    has_unconfirmed_reads: bool,
     /// Requests sent to the leader, one after the other.
     pub(super) requests: u64,
 }
 
 pub(super) struct Fetch<'a> {
     reader: &'a Transaction,
-    part: &'a Part,
-    patience: Patience,
+    part: &'a TxnPart,
+    wait_policy: WaitPolicy,
     state: &'a mut FetchState,
 }
 
 impl Transaction {
-    pub(super) fn start_fetch<'a>(&'a self, at: usize, patience: Patience, state: &'a mut FetchState) -> Fetch<'a> {
+    pub(super) fn start_fetch<'a>(
+        &'a self,
+        at: usize,
+        wait_policy: WaitPolicy,
+        state: &'a mut FetchState,
+    ) -> Fetch<'a> {
         let part = &self.parts[at];
-        *state = FetchState { snapshot: self.snapshot, index: part.index, unproven: self.unproven, requests: 0 };
-        Fetch { reader: self, part, patience, state }
+        *state = FetchState {
+            snapshot: self.snapshot,
+            index: part.index,
+            has_unconfirmed_reads: self.has_unconfirmed_reads,
+            requests: 0,
+        };
+        Fetch { reader: self, part, wait_policy, state }
     }
 
     /// Whether a reader's fetch would begin by asking the leader for the index that covers the snapshot.
@@ -48,17 +58,17 @@ impl Transaction {
         let part = &self.parts[at];
         part.index.is_none()
             && self.snapshot.is_some()
-            && !(self.past || self.cut.is_some() || part.has_staged(reads))
-            && self.shared.sets.local(part.link.set).is_some()
+            && !(self.is_historical || self.global_snapshot.is_some() || part.has_staged(reads))
+            && self.shared.router.local_element(part.link.set).is_some()
     }
 
     pub(super) fn finish_fetch(&mut self, at: usize, state: FetchState) {
         if let (None, Some(snapshot)) = (self.snapshot, state.snapshot) {
-            self.origin = Some(self.parts[at].link.set);
+            self.snapshot_origin = Some(self.parts[at].link.set);
             self.set_snapshot(snapshot);
         }
         self.parts[at].index = state.index;
-        self.unproven |= state.unproven;
+        self.has_unconfirmed_reads |= state.has_unconfirmed_reads;
     }
 }
 
@@ -66,141 +76,168 @@ impl Fetch<'_> {
     /// Takes an index that was obtained for the snapshot without a leadership check, in one round trip.
     pub(super) fn with_index(self, index: Option<LogIndex>) -> Self {
         if index.is_some() {
-            (self.state.index, self.state.unproven, self.state.requests) = (index, true, 1);
+            (self.state.index, self.state.has_unconfirmed_reads, self.state.requests) = (index, true, 1);
         }
         self
     }
 
     /// Answers the first of the reads, or all of them.
-    pub(super) async fn read(mut self, reads: &[ReadOp]) -> Result<ReadAnswer, TxnError> {
+    pub(super) async fn read(mut self, reads: &[ReadOp]) -> Result<ReadResponse, TxnError> {
         let (reader, set) = (self.reader, self.part.link.set);
-        if reader.past {
+        if reader.is_historical {
             return Box::pin(self.read_at_epoch(reads)).await.map_err(TxnError::at_epoch);
         }
-        if let Some(index) = reader.cut.as_ref().and_then(|cut| cut.indexes.get(&set)) {
-            return Box::pin(self.read_at_cut(*index, reads)).await;
+        if let Some(index) =
+            reader.global_snapshot.as_ref().and_then(|global_snapshot| global_snapshot.indexes.get(&set))
+        {
+            return Box::pin(self.read_at_global_snapshot(*index, reads)).await;
         }
-        let writing = reader.writing();
-        let local = if self.part.has_staged(reads) { None } else { reader.shared.sets.local(set) };
+        let writing = reader.has_writes_or_locks();
+        let local = if self.part.has_staged(reads) { None } else { reader.shared.router.local_element(set) };
         let Some(local) = local else { return Box::pin(self.read_at_leader(reads, writing)).await };
         if !writing {
-            self.ask_index().await?;
+            self.request_index().await?;
         }
         let (Some(snapshot), Some(index)) = (self.state.snapshot, self.index_for(reads)) else {
             return Box::pin(self.read_at_leader(reads, writing)).await;
         };
-        self.state.unproven |= !self.is_origin();
-        let has_rows = if writing { local.applied() >= index } else { self.reaches(&*local, index).await };
-        if has_rows && let Some(answer) = local.read(snapshot, false, reads) {
-            return Ok(answer);
+        self.state.has_unconfirmed_reads |= !self.is_origin();
+        let has_rows = if writing { local.applied() >= index } else { self.wait_applied(&*local, index).await };
+        if has_rows && let Some(response) = local.read(snapshot, false, reads) {
+            return Ok(response);
         }
         Box::pin(self.read_at_leader(reads, writing)).await
     }
 
     /// Whether the snapshot comes from this set, or is about to.
     fn is_origin(&self) -> bool {
-        self.reader.snapshot.is_none() || self.reader.origin == Some(self.part.link.set)
+        self.reader.snapshot.is_none() || self.reader.snapshot_origin == Some(self.part.link.set)
     }
 
     /// The index that a replica must have applied to answer these reads at the snapshot, if it is known.
     fn index_for(&self, reads: &[ReadOp]) -> Option<LogIndex> {
-        let is_enough = |up_to| self.state.snapshot <= Some(up_to) && reads.iter().all(is_of_system);
+        let is_enough = |up_to| self.state.snapshot <= Some(up_to) && reads.iter().all(is_system_read);
         self.part.system_index.filter(|(up_to, _)| is_enough(*up_to)).map(|(_, index)| index).or(self.state.index)
     }
 
     /// Whether this instance's own element has applied an entry, or does so in a moment. After a timeout the element
     /// is not waited for again for a while: it may be cut off from its leader, or be far behind.
-    async fn reaches(&self, local: &dyn LocalReads, index: LogIndex) -> bool {
+    async fn wait_applied(&self, local: &dyn LocalReads, index: LogIndex) -> bool {
         if local.applied() >= index {
             return true;
         }
         let link = &self.part.link;
-        if link.lags() {
+        if link.is_lagging() {
             return false;
         }
         let limit = self.reader.shared.config.follower_lag;
-        let reached = local.reached(index, limit).await;
+        let reached = local.wait_applied(index, limit).await;
         if !reached {
-            link.lagged(limit);
+            link.record_lag(limit);
         }
         reached
     }
 
     /// Asks the leader for the index that covers the transaction's snapshot.
-    async fn covering_index(&mut self, proof: bool) -> Result<LogIndex, TxnError> {
+    async fn covering_index(&mut self, quorum_check: bool) -> Result<LogIndex, TxnError> {
         self.state.requests += 1;
-        Ok(self.reader.shared.snapshot(&self.part.link, Want { at: self.state.snapshot, proof }).await?.index)
+        Ok(self
+            .reader
+            .shared
+            .snapshot(&self.part.link, SnapshotRequest { at: self.state.snapshot, quorum_check })
+            .await?
+            .index)
     }
 
-    async fn ask_leader(&mut self, read: Operation) -> Result<Reply, TxnError> {
+    async fn request_leader(&mut self, read: Operation) -> Result<Reply, TxnError> {
         self.state.requests += 1;
-        self.reader.shared.ask(&self.part.link, self.reader.txn(), read).await
+        self.reader.shared.request_with_retry(&self.part.link, self.reader.txn(), read).await
     }
 
-    async fn read_at_epoch(&mut self, reads: &[ReadOp]) -> Result<ReadAnswer, TxnError> {
+    async fn read_at_epoch(&mut self, reads: &[ReadOp]) -> Result<ReadResponse, TxnError> {
         let index = match self.state.index {
             Some(index) => index,
             // Any leader that has passed the epoch names an index that covers it, so leadership needs no check.
             None => self.covering_index(false).await?,
         };
         self.state.index = Some(index);
-        self.read_at_cut(index, reads).await
+        self.read_at_global_snapshot(index, reads).await
     }
 
-    async fn read_at_cut(&mut self, mut index: LogIndex, reads: &[ReadOp]) -> Result<ReadAnswer, TxnError> {
+    async fn read_at_global_snapshot(
+        &mut self,
+        mut index: LogIndex,
+        reads: &[ReadOp],
+    ) -> Result<ReadResponse, TxnError> {
         let at = self.state.snapshot.ok_or_else(|| TxnError::Fatal("a cut without a snapshot".into()))?;
         if self.part.has_staged(reads) {
             // Writes that were staged after the cut lie behind the cut's position in the log.
             index = self.covering_index(true).await?;
-        } else if let Some(local) = self.reader.shared.sets.local(self.part.link.set)
-            && self.reaches(&*local, index).await
-            && let Some(answer) = local.read(at, true, reads)
+        } else if let Some(local) = self.reader.shared.router.local_element(self.part.link.set)
+            && self.wait_applied(&*local, index).await
+            && let Some(response) = local.read(at, true, reads)
         {
-            return Ok(answer);
+            return Ok(response);
         }
-        match self.ask_leader(Operation::ReadCut { at, index, patience: self.patience, reads: reads.to_vec() }).await? {
-            Reply::Read { results, .. } => Ok(ReadAnswer::Rows(results)),
+        match self
+            .request_leader(Operation::ReadAtGlobalSnapshot {
+                at,
+                index,
+                wait_policy: self.wait_policy,
+                reads: reads.to_vec(),
+            })
+            .await?
+        {
+            Reply::Read { results, .. } => Ok(ReadResponse::Rows(results)),
             other => Err(unexpected("Read", &other)),
         }
     }
 
     /// Whether the request must check leadership because all reads so far are covered by such a check. If not, the
     /// transaction will have to validate.
-    fn proof(&mut self, writing: bool) -> bool {
-        self.state.unproven |= writing || !self.is_origin();
-        !self.state.unproven
+    fn needs_quorum_check(&mut self, writing: bool) -> bool {
+        self.state.has_unconfirmed_reads |= writing || !self.is_origin();
+        !self.state.has_unconfirmed_reads
     }
 
     /// Learns the index that covers the snapshot, which is a new one if there is none yet.
-    async fn ask_index(&mut self) -> Result<(), TxnError> {
+    async fn request_index(&mut self) -> Result<(), TxnError> {
         if self.state.snapshot.is_some() && self.state.index.is_some() {
             return Ok(());
         }
-        let (want, link) = (Want { at: self.state.snapshot, proof: self.proof(false) }, &self.part.link);
-        let lane = if want.at.is_none() { &link.fresh } else { &link.moved };
+        let (request, link) = (
+            SnapshotRequest { at: self.state.snapshot, quorum_check: self.needs_quorum_check(false) },
+            &self.part.link,
+        );
+        let batcher = if request.at.is_none() { &link.new_snapshots } else { &link.foreign_snapshots };
         self.state.requests += 1;
-        let given = lane.take(&self.reader.shared, link, want).await?;
-        self.state.index = Some(given.index);
-        self.state.snapshot.get_or_insert(given.snapshot);
+        let granted = batcher.request(&self.reader.shared, link, request).await?;
+        self.state.index = Some(granted.index);
+        self.state.snapshot.get_or_insert(granted.snapshot);
         Ok(())
     }
 
-    async fn read_at_leader(&mut self, reads: &[ReadOp], writing: bool) -> Result<ReadAnswer, TxnError> {
-        // As in `ask_index`, the check that came with the index covers all reads at this snapshot.
+    async fn read_at_leader(&mut self, reads: &[ReadOp], writing: bool) -> Result<ReadResponse, TxnError> {
+        // As in `request_index`, the check that came with the index covers all reads at this snapshot.
         let is_checked = self.state.snapshot.is_some() && self.state.index.is_some();
         // A deposed leader may lack this transaction's staged writes, and the commit does not validate own writes.
-        let proof = (self.proof(writing) && !is_checked) || self.part.has_staged(reads);
-        let read = Operation::Read { at: self.state.snapshot, proof, patience: self.patience, reads: reads.to_vec() };
-        match self.ask_leader(read).await? {
+        let quorum_check = (self.needs_quorum_check(writing) && !is_checked) || self.part.has_staged(reads);
+        let read = Operation::Read {
+            at: self.state.snapshot,
+            quorum_check,
+            wait_policy: self.wait_policy,
+            reads: reads.to_vec(),
+        };
+        match self.request_leader(read).await? {
             Reply::Read { snapshot, index, results } => {
                 self.state.snapshot.get_or_insert(snapshot);
                 // An earlier index covers the snapshot too, and the own element may never catch up with the newest.
-                if index != UNSETTLED {
+                if index != NO_INDEX {
                     self.state.index.get_or_insert(index);
                 }
-                Ok(ReadAnswer::Rows(results))
+                Ok(ReadResponse::Rows(results))
             }
-            Reply::Uncertain(to) => Ok(ReadAnswer::Uncertain(to)),
+            Reply::Uncertain(to) => Ok(ReadResponse::Uncertain(to)),
             other => Err(unexpected("Read", &other)),
         }
     }

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 
 use super::lock::LockResponse;
-use super::{Locked, Locking, Transaction};
+use super::{LockParams, LockResult, Transaction};
 use crate::coordinator::error::{RetryCause, TxnError};
-use crate::protocol::{LockMode, LockOptions, LockRequest, Operation, SetId, Tenure};
+use crate::protocol::{LockMode, LockOptions, LockRequest, LockSessionId, Operation, SetId};
 
 /// The values of some keys of one set; `None` for a key without a row.
 type Values = Vec<Option<Bytes>>;
@@ -30,9 +30,9 @@ impl Transaction {
     /// Has the commit take these keys in [`LockMode::KeyShare`], as far as it can claim more. Sends nothing.
     pub fn claim_key_shares(&mut self, set: SetId, keys: &[Bytes]) {
         let at = self.part(set);
-        let spans = &mut self.parts[at].spans;
+        let spans = &mut self.parts[at].read_set;
         if spans.can_claim_key_shares(keys) {
-            keys.iter().for_each(|key| spans.key_share(key));
+            keys.iter().for_each(|key| spans.add_key_share(key));
         }
     }
 
@@ -40,32 +40,34 @@ impl Transaction {
     pub fn can_claim(&mut self, checks: &[KeyCheck]) -> bool {
         checks.iter().all(|check| {
             let at = self.part(check.set);
-            self.parts[at].spans.can_claim_key_shares(&check.rows)
+            self.parts[at].read_set.can_claim_key_shares(&check.rows)
         })
     }
 
     /// Whether the transaction holds so many key shares in a set that it should lock a range instead of further keys.
     pub fn has_too_many_key_shares(&self, set: SetId) -> bool {
-        self.parts.iter().any(|part| part.link.set == set && part.spans.has_too_many_key_shares())
+        self.parts.iter().any(|part| part.link.set == set && part.read_set.has_too_many_key_shares())
     }
 
     /// Holds rows against removal, and returns the newest values of the reads of each check. Without reads, the
     /// snapshot moves up to the rows, so that earlier reads which their last writers have changed are a conflict now.
     pub async fn check_keys(&mut self, checks: &[KeyCheck]) -> Result<Vec<Values>, TxnError> {
         let (mut values, mut responses) = (vec![Values::new(); checks.len()], Vec::new());
-        for (number, response) in self.request_all(checks, LockMode::KeyShare).await? {
+        for (number, response) in self.request_locks(checks, LockMode::KeyShare).await? {
             let at = self.part(checks[number].set);
-            checks[number].rows.iter().for_each(|key| self.parts[at].spans.key_share(key));
-            if self.parts[at].spans.has_unclaimed_key_shares() {
-                self.rely_on_tenure(at, response.tenure)?;
+            checks[number].rows.iter().for_each(|key| self.parts[at].read_set.add_key_share(key));
+            if self.parts[at].read_set.has_unclaimed_key_shares() {
+                self.require_lock_session(at, response.lock_session)?;
             }
             responses.push((number, response));
         }
         for (number, response) in responses {
             let KeyCheck { set, rows, reads } = &checks[number];
             values[number] = match reads.is_empty() {
-                true => self.complete(*set, rows, LockMode::KeyShare, response).await.map(|_| Values::new())?,
-                false => self.complete(*set, reads, LockMode::Unlocked, response).await?,
+                true => {
+                    self.finish_lock_request(*set, rows, LockMode::KeyShare, response).await.map(|_| Values::new())?
+                }
+                false => self.finish_lock_request(*set, reads, LockMode::Unlocked, response).await?,
             };
         }
         Ok(values)
@@ -75,8 +77,9 @@ impl Transaction {
     /// locked or validated.
     pub async fn probe(&mut self, batch: &[(SetId, Vec<Bytes>)]) -> Result<Vec<Values>, TxnError> {
         let mut values = vec![Values::new(); batch.len()];
-        for (number, response) in self.request_all(&checks_of(batch), LockMode::Probe).await? {
-            values[number] = self.complete(batch[number].0, &batch[number].1, LockMode::Probe, response).await?;
+        for (number, response) in self.request_locks(&checks_of(batch), LockMode::Probe).await? {
+            values[number] =
+                self.finish_lock_request(batch[number].0, &batch[number].1, LockMode::Probe, response).await?;
         }
         Ok(values)
     }
@@ -84,67 +87,69 @@ impl Transaction {
     /// Keeps transactions that have read these keys from committing, until this one ends. Those that were committing
     /// have ended when this returns. The commit fails if a guard is lost.
     pub async fn guard(&mut self, batch: &[(SetId, Vec<Bytes>)]) -> Result<(), TxnError> {
-        for (number, response) in self.request_all(&checks_of(batch), LockMode::Guard).await? {
+        for (number, response) in self.request_locks(&checks_of(batch), LockMode::Guard).await? {
             let (set, keys) = &batch[number];
             let at = self.part(*set);
-            self.rely_on_tenure(at, response.tenure)?;
-            self.parts[at].spans.record_response();
-            keys.iter().for_each(|key| self.parts[at].spans.guard(key));
+            self.require_lock_session(at, response.lock_session)?;
+            self.parts[at].read_set.record_response();
+            keys.iter().for_each(|key| self.parts[at].read_set.add_guard(key));
         }
         Ok(())
     }
 
     /// Has the commit claim the tenure of a response. Fails if earlier locks belong to another.
-    fn rely_on_tenure(&mut self, at: usize, tenure: Option<Tenure>) -> Result<(), TxnError> {
-        let claimed = &mut self.parts[at].spans.tenure;
-        if claimed.is_some() && *claimed != tenure {
+    fn require_lock_session(&mut self, at: usize, lock_session: Option<LockSessionId>) -> Result<(), TxnError> {
+        let claimed = &mut self.parts[at].read_set.lock_session;
+        if claimed.is_some() && *claimed != lock_session {
             self.doomed = true;
             return Err(TxnError::retry(RetryCause::LeaderChanged));
         }
-        *claimed = tenure;
+        *claimed = lock_session;
         Ok(())
     }
 
     /// Records a response, and requests the keys that did not fit into it.
-    async fn complete(
+    async fn finish_lock_request(
         &mut self,
         set: SetId,
         keys: &[Bytes],
         mode: LockMode,
         response: LockResponse,
     ) -> Result<Values, TxnError> {
-        let (at, how, mut locked) = (self.part(set), Locking { mode, ..Locking::default() }, Vec::new());
-        self.record_locked(at, keys, how, response, &mut locked).await?;
-        locked.extend(self.lock(set, &keys[locked.len()..], how).await?);
-        locked.into_iter().map(Locked::into_value).collect()
+        let (at, params, mut locked) = (self.part(set), LockParams { mode, ..LockParams::default() }, Vec::new());
+        self.record_locked(at, keys, params, response, &mut locked).await?;
+        locked.extend(self.lock(set, &keys[locked.len()..], params).await?);
+        locked.into_iter().map(LockResult::into_value).collect()
     }
 
     /// Returns each response with the position of its check. In that order, none lies behind the snapshot that an
     /// earlier one sets or moves.
-    async fn request_all(
+    async fn request_locks(
         &mut self,
         checks: &[KeyCheck],
         mode: LockMode,
     ) -> Result<Vec<(usize, LockResponse)>, TxnError> {
-        self.writable()?;
+        self.check_writable()?;
         self.await_staging().await?;
-        let (txn, patience) = (self.id(), self.patience(self.shared.config.lock_timeout));
+        let (txn, wait_policy) = (self.id(), self.wait_policy(self.shared.config.lock_timeout));
         let parts = Vec::from_iter(checks.iter().map(|check| self.part(check.set)));
         for (at, check) in parts.iter().zip(checks).filter(|_| mode != LockMode::Probe) {
-            self.hold(*at);
-            self.parts[*at].spans.record_request(&check.rows, mode);
+            self.register_locks(*at);
+            self.parts[*at].read_set.record_request(&check.rows, mode);
         }
         self.round_trips += u64::from(!checks.is_empty());
         let (this, mut pending) = (&*self, Vec::with_capacity(checks.len()));
         for (number, (at, check)) in parts.into_iter().zip(checks).enumerate() {
-            let request = move |patience| {
-                let request = LockRequest { patience, keys: check.rows.clone(), mode, skip: false, at: this.snapshot };
+            let request = move |wait_policy| {
+                let request =
+                    LockRequest { wait_policy, keys: check.rows.clone(), mode, skip_locked: false, at: this.snapshot };
                 let options = LockOptions { reads: check.reads.clone(), ..LockOptions::default() };
                 Operation::LockKeys(Box::new((request, options)))
             };
             pending.push(async move {
-                let reply = this.await_lock(at, txn, patience, request).await?;
-                LockResponse::of(reply, check.rows.len().max(check.reads.len())).map(|response| (number, response))
+                let reply = this.await_lock(at, txn, wait_policy, request).await?;
+                LockResponse::from_reply(reply, check.rows.len().max(check.reads.len()))
+                    .map(|response| (number, response))
             });
         }
         let mut responses = try_join_all(pending).await?;

@@ -16,7 +16,7 @@ use crate::coordinator::error::TxnError;
 use crate::protocol::SetId;
 
 /// A leader that has been silent for longer is asked something before a commit is sent to it, whose outcome would be unknown if it is gone.
-const HEARD_WITHIN_MS: u64 = 100;
+const RECENT_RESPONSE_MS: u64 = 100;
 
 impl Transaction {
     /// Takes the snapshot from this instance's element of a set if that has a lease, and is current by it. Whether it did; never once anything was read or written.
@@ -26,15 +26,15 @@ impl Transaction {
 
     /// The same without a lease. The transaction loses if the element lacks a change of what it reads, so it should be one that can be repeated unseen.
     pub fn begin_optimistically(&mut self, set: SetId) -> bool {
-        let answered = self.shared.link(set).answered.load(Ordering::Relaxed);
-        self.shared.milliseconds() <= answered + HEARD_WITHIN_MS && self.begin_locally(set, false)
+        let answered = self.shared.link(set).last_response_ms.load(Ordering::Relaxed);
+        self.shared.milliseconds() <= answered + RECENT_RESPONSE_MS && self.begin_locally(set, false)
     }
 
     fn begin_locally(&mut self, set: SetId, by_lease: bool) -> bool {
-        if self.snapshot.is_some() || self.writing() || self.options.shared_locks {
+        if self.snapshot.is_some() || self.has_writes_or_locks() || self.options.shared_locks {
             return false;
         }
-        let Some(local) = self.shared.sets.local(set).filter(|local| !by_lease || local.is_current()) else {
+        let Some(local) = self.shared.router.local_element(set).filter(|local| !by_lease || local.is_current()) else {
             return false;
         };
         let (snapshot, index) = local.newest_snapshot();
@@ -44,29 +44,29 @@ impl Transaction {
         }
         let at = self.part(set);
         self.set_snapshot(snapshot);
-        (self.origin, self.parts[at].index) = (Some(set), Some(index));
-        (self.is_local, self.unproven) = (true, !by_lease);
+        (self.snapshot_origin, self.parts[at].index) = (Some(set), Some(index));
+        (self.is_local, self.has_unconfirmed_reads) = (true, !by_lease);
         true
     }
 
     /// Reads other sets than the one that gave a local snapshot. Such a snapshot is as old as its set's last entry, so
     /// it moves up. The earlier reads are validated in the same round trip. The new ones count only if that succeeds.
     pub(super) async fn read_beyond_local_snapshot(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
-        let to = self.above(self.shared.clock.now());
-        let mut read = (0..self.parts.len()).filter(|at| !self.parts[*at].spans.is_empty());
-        let only = read.next().filter(|at| read.next().is_none() && self.parts[*at].spans.is_small());
-        let Some(at) = only.filter(|_| self.staging.is_none() && !self.shared.config.breaks.raise) else {
-            self.raise(to).await?;
+        let to = self.above_snapshot(self.shared.clock.now());
+        let mut read = (0..self.parts.len()).filter(|at| !self.parts[*at].read_set.is_empty());
+        let only = read.next().filter(|at| read.next().is_none() && self.parts[*at].read_set.is_small());
+        let Some(at) = only.filter(|_| self.staging.is_none() && !self.shared.config.faults.advance_unvalidated) else {
+            self.advance_snapshot(to).await?;
             return self.read_at_snapshot(requests).await;
         };
-        let (from, shared) = (self.moved_from(to)?, Arc::clone(&self.shared));
-        let (link, spans) = (Arc::clone(&self.parts[at].link), self.parts[at].spans.plain());
-        let validation = Validation { shared: &shared, txn: self.txn(), snapshot: from, raise_to: Some(to) };
+        let (from, shared) = (self.snapshot_below(to)?, Arc::clone(&self.shared));
+        let (link, spans) = (Arc::clone(&self.parts[at].link), self.parts[at].read_set.plain_spans());
+        let validation = Validation { shared: &shared, txn: self.txn(), snapshot: from, advance_to: Some(to) };
         // If the caller stops waiting, the move is never validated.
         let was_doomed = std::mem::replace(&mut self.doomed, true);
-        self.move_unvalidated(to);
-        let (index, read) = join(validation.of_spans(&link, &spans), self.read_at_snapshot(requests)).await;
-        let index = index.inspect_err(|_| self.move_unvalidated(from))?;
+        self.set_snapshot_unvalidated(to);
+        let (index, read) = join(validation.validate_spans(&link, &spans), self.read_at_snapshot(requests)).await;
+        let index = index.inspect_err(|_| self.set_snapshot_unvalidated(from))?;
         self.doomed = was_doomed;
         if self.snapshot == Some(to) {
             self.parts[at].index = self.parts[at].index.or(index);
@@ -74,10 +74,10 @@ impl Transaction {
         read
     }
 
-    fn move_unvalidated(&mut self, to: Timestamp) {
+    fn set_snapshot_unvalidated(&mut self, to: Timestamp) {
         self.parts.iter_mut().for_each(|part| part.index = None);
         self.set_snapshot(to);
-        (self.unproven, self.validated) = (true, false);
+        (self.has_unconfirmed_reads, self.validated) = (true, false);
     }
 }
 
@@ -91,17 +91,17 @@ mod tests {
     use super::*;
     use crate::clock::{Clock, SystemTimeSource};
     use crate::coordinator::{Config, Coordinator, Options};
-    use crate::protocol::{GatewayId, LogIndex, ReadAnswer, ReadOp, Request, Response};
-    use crate::traits::{CallError, LocalReads, Sets};
+    use crate::protocol::{GatewayId, LogIndex, ReadOp, ReadResponse, Request, Response};
+    use crate::traits::{CallError, LocalReads, SetRouter};
 
     /// An element that gains or loses its lease just as its snapshot is taken.
-    struct Holder {
+    struct LeaseHolder {
         leased: AtomicBool,
         after: bool,
     }
 
     #[async_trait]
-    impl LocalReads for Holder {
+    impl LocalReads for LeaseHolder {
         fn applied(&self) -> LogIndex {
             1
         }
@@ -115,24 +115,24 @@ mod tests {
             self.leased.load(Ordering::Relaxed)
         }
 
-        async fn reached(&self, _: LogIndex, _: Duration) -> bool {
+        async fn wait_applied(&self, _: LogIndex, _: Duration) -> bool {
             true
         }
 
-        fn read(&self, _: Timestamp, _: bool, _: &[ReadOp]) -> Option<ReadAnswer> {
+        fn read(&self, _: Timestamp, _: bool, _: &[ReadOp]) -> Option<ReadResponse> {
             None
         }
     }
 
-    struct CutOff(Arc<dyn LocalReads>);
+    struct UnreachableRouter(Arc<dyn LocalReads>);
 
     #[async_trait]
-    impl Sets for CutOff {
+    impl SetRouter for UnreachableRouter {
         async fn call(&self, set: SetId, _: Request) -> Result<Response, CallError> {
             Err(CallError::Unavailable(set))
         }
 
-        fn local(&self, _: SetId) -> Option<Arc<dyn LocalReads>> {
+        fn local_element(&self, _: SetId) -> Option<Arc<dyn LocalReads>> {
             Some(Arc::clone(&self.0))
         }
     }
@@ -140,7 +140,7 @@ mod tests {
     #[tokio::test]
     async fn a_lease_must_hold_both_before_and_after_the_snapshot_is_taken() {
         for (before, after) in [(true, true), (true, false), (false, true)] {
-            let sets = Arc::new(CutOff(Arc::new(Holder { leased: before.into(), after })));
+            let sets = Arc::new(UnreachableRouter(Arc::new(LeaseHolder { leased: before.into(), after })));
             let clock = Arc::new(Clock::new(Arc::new(SystemTimeSource::new())));
             let coordinator = Coordinator::new(GatewayId::new(1, 1), 1, sets, clock, Config::default());
             assert_eq!(coordinator.begin(Options::default()).begin_by_lease(1), before && after, "{before}, {after}");

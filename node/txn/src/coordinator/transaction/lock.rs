@@ -11,69 +11,69 @@ use futures::future::join_all;
 use tokio::time::Instant;
 
 use super::read::value_of;
-use super::{HELD_ROWS_MAX, Transaction, View};
+use super::{HELD_ROWS_MAX, ReadView, Transaction};
 use crate::clock::Timestamp;
 use crate::coordinator::error::{RetryCause, TxnError};
-use crate::coordinator::link::News;
+use crate::coordinator::link::Notification;
 use crate::coordinator::shared::unexpected;
 use crate::protocol::{
-    LockMode, LockOptions, LockRequest, LockedKeys, LockedRow, LogIndex, Operation, Patience, ReadOp, Reply, SetId,
-    Span, Tenure, TxnId, UNSETTLED, is_system_key,
+    LockMode, LockOptions, LockRequest, LockSessionId, LockedKeys, LockedRow, LogIndex, NO_INDEX, Operation, ReadOp,
+    Reply, SetId, Span, TxnId, WaitPolicy, is_system_key,
 };
 
 /// Further keys are locked exclusively: a leader goes through all shared locks for every lock that it grants.
 const KEYS_SHARED_MAX: usize = 1024;
 /// How long the end of a transaction waits to hear that its locks are gone.
-const UNLOCK_PATIENCE: Duration = Duration::from_millis(250);
+const UNLOCK_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// How keys are locked.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Locking<'a> {
+pub struct LockParams<'a> {
     /// How they are held.
     pub mode: LockMode,
     /// Keys that others hold are passed over.
-    pub skip: bool,
+    pub skip_locked: bool,
     /// A row that is newer than this view ends the transaction ([`RetryCause::Newer`]).
-    pub seen_in: Option<&'a View>,
+    pub read_view: Option<&'a ReadView>,
     /// Keys without a row are neither waited for, locked nor validated. Needs feature level 4.
-    pub only_rows: bool,
-    /// The commit fails if the lock is lost. Must be false without [`Options::tenures`](super::Options::tenures).
+    pub existing_only: bool,
+    /// The commit fails if the lock is lost. Must be false without [`Options::lock_sessions`](super::Options::tenures).
     pub is_explicit: bool,
 }
 
-impl Locking<'_> {
+impl LockParams<'_> {
     /// The request that locks keys in this way.
-    pub(super) fn request(&self, patience: Patience, keys: &[Bytes], at: Option<Timestamp>) -> Operation {
-        let Locking { mode, skip, only_rows, is_explicit, .. } = *self;
-        let request = LockRequest { patience, keys: keys.to_vec(), mode, skip, at };
-        if only_rows || is_explicit || matches!(mode, LockMode::KeyShare | LockMode::Probe | LockMode::Guard) {
-            Operation::LockKeys(Box::new((request, LockOptions { only_rows, ..LockOptions::default() })))
+    pub(super) fn request(&self, wait_policy: WaitPolicy, keys: &[Bytes], at: Option<Timestamp>) -> Operation {
+        let LockParams { mode, skip_locked: skip, existing_only, is_explicit, .. } = *self;
+        let request = LockRequest { wait_policy, keys: keys.to_vec(), mode, skip_locked: skip, at };
+        if existing_only || is_explicit || matches!(mode, LockMode::KeyShare | LockMode::Probe | LockMode::Guard) {
+            Operation::LockKeys(Box::new((request, LockOptions { existing_only, ..LockOptions::default() })))
         } else {
             Operation::LockRows(Box::new(request))
         }
     }
 
     /// Whether the response's row has been locked or read in a way that the commit relies on.
-    fn binds(&self, row: &LockedRow) -> bool {
-        self.mode != LockMode::Probe && (row.value.is_some() || !self.only_rows)
+    fn is_relied_on(&self, row: &LockedRow) -> bool {
+        self.mode != LockMode::Probe && (row.value.is_some() || !self.existing_only)
     }
 }
 
 /// What came of locking one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Locked {
+pub enum LockResult {
     /// Its newest value, own writes included.
     Value(Option<Bytes>),
     /// Another transaction holds it.
     Skipped,
 }
 
-impl Locked {
+impl LockResult {
     /// The value, for a caller that has not asked to skip keys.
     pub(super) fn into_value(self) -> Result<Option<Bytes>, TxnError> {
         match self {
-            Locked::Value(value) => Ok(value),
-            Locked::Skipped => Err(TxnError::Fatal("a key was passed over unasked".into())),
+            LockResult::Value(value) => Ok(value),
+            LockResult::Skipped => Err(TxnError::Fatal("a key was passed over unasked".into())),
         }
     }
 }
@@ -83,33 +83,38 @@ pub(super) struct LockResponse {
     /// A safe snapshot, at which the rows are current.
     pub(super) snapshot: Timestamp,
     index: LogIndex,
-    /// See [`Part::system_index`](super::Part::system_index).
+    /// See [`TxnPart::system_index`](super::Part::system_index).
     system_index: Option<LogIndex>,
     /// The rows of the first keys; `None` for a key that was skipped.
     pub(super) rows: Vec<Option<LockedRow>>,
     /// See [`LockedKeys::moved`].
     moved: Vec<u32>,
-    pub(super) tenure: Option<Tenure>,
+    pub(super) lock_session: Option<LockSessionId>,
 }
 
 impl LockResponse {
-    pub(super) fn of(reply: Reply, keys: usize) -> Result<LockResponse, TxnError> {
+    pub(super) fn from_reply(reply: Reply, keys: usize) -> Result<LockResponse, TxnError> {
         let fits = |rows: usize| (1..=keys).contains(&rows);
         match reply {
             Reply::LockedRows { snapshot, index, rows, system_index } if fits(rows.len()) => {
                 let system_index = Some(system_index);
-                Ok(LockResponse { snapshot, index, system_index, rows, moved: Vec::new(), tenure: None })
+                Ok(LockResponse { snapshot, index, system_index, rows, moved: Vec::new(), lock_session: None })
             }
             Reply::LockedKeys(locked) if fits(locked.rows.len()) => {
-                let LockedKeys { snapshot, index, system_index, rows, moved, tenure } = *locked;
-                Ok(LockResponse { snapshot, index, system_index: Some(system_index), rows, moved, tenure })
+                let LockedKeys { snapshot, index, system_index, rows, moved, lock_session } = *locked;
+                Ok(LockResponse { snapshot, index, system_index: Some(system_index), rows, moved, lock_session })
             }
             Reply::Locked { snapshot, index, rows } if fits(rows.len()) => {
                 let rows = rows.into_iter().map(|row| {
-                    Some(LockedRow { value: row.value, changed: row.changed, committed: row.changed, by: None })
+                    Some(LockedRow {
+                        value: row.value,
+                        changed_at: row.changed_at,
+                        committed_at: row.changed_at,
+                        writer: None,
+                    })
                 });
                 let (rows, moved) = (rows.collect(), Vec::new());
-                Ok(LockResponse { snapshot, index, system_index: None, rows, moved, tenure: None })
+                Ok(LockResponse { snapshot, index, system_index: None, rows, moved, lock_session: None })
             }
             other => Err(unexpected("Locked", &other)),
         }
@@ -118,42 +123,47 @@ impl LockResponse {
 
 /// How long a lock is waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LockLimit {
+pub enum LockWaitLimit {
     /// For [`Config::lock_timeout`](crate::coordinator::Config::lock_timeout); then the transaction has to be repeated.
-    Usual,
+    Configured,
     /// For so long; then [`TxnError::Busy`].
-    Given(Duration),
+    Fixed(Duration),
     /// Until it comes, or a deadlock is found.
     Unbounded,
 }
 
 impl Transaction {
     /// For the locks that are asked for from now on.
-    pub fn set_lock_limit(&mut self, limit: LockLimit) {
-        self.lock_limit = limit;
+    pub fn set_lock_wait_limit(&mut self, limit: LockWaitLimit) {
+        self.lock_wait_limit = limit;
     }
 
     /// Locks keys of one set at its leader and reads their newest values, own writes included; one answer a key. The snapshot
     /// moves up to them if everything read so far is unchanged.
     pub async fn lock_get(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, TxnError> {
-        self.lock(set, keys, Locking::default()).await?.into_iter().map(Locked::into_value).collect()
+        self.lock(set, keys, LockParams::default()).await?.into_iter().map(LockResult::into_value).collect()
     }
 
     /// [`Transaction::lock_get`] in any way.
-    pub async fn lock(&mut self, set: SetId, keys: &[Bytes], mut how: Locking<'_>) -> Result<Vec<Locked>, TxnError> {
+    pub async fn lock(
+        &mut self,
+        set: SetId,
+        keys: &[Bytes],
+        mut params: LockParams<'_>,
+    ) -> Result<Vec<LockResult>, TxnError> {
         let at = self.part(set);
-        if how.mode == LockMode::KeyShare && !self.parts[at].spans.can_claim_key_shares(keys) {
-            how.mode = LockMode::Shared;
+        if params.mode == LockMode::KeyShare && !self.parts[at].read_set.can_claim_key_shares(keys) {
+            params.mode = LockMode::Shared;
         }
-        if how.mode == LockMode::Shared {
+        if params.mode == LockMode::Shared {
             self.keys_shared += keys.len();
             if self.keys_shared > KEYS_SHARED_MAX {
-                how.mode = LockMode::Exclusive;
+                params.mode = LockMode::Exclusive;
             }
         }
         let mut values = Vec::with_capacity(keys.len());
         while values.len() < keys.len() {
-            self.lock_first(set, &keys[values.len()..], how, &mut values).await?;
+            self.lock_first(set, &keys[values.len()..], params, &mut values).await?;
         }
         Ok(values)
     }
@@ -163,26 +173,26 @@ impl Transaction {
         &mut self,
         set: SetId,
         keys: &[Bytes],
-        how: Locking<'_>,
-        values: &mut Vec<Locked>,
+        params: LockParams<'_>,
+        values: &mut Vec<LockResult>,
     ) -> Result<(), TxnError> {
-        self.writable()?;
+        self.check_writable()?;
         let at = self.part(set);
         let staged = self.parts[at].staged_keys.as_ref().filter(|_| self.staging.is_some());
         if staged.is_some_and(|staged| keys.iter().any(|key| staged.contains(key))) {
             Box::pin(self.await_staging()).await?;
         }
-        let response = self.request_keys(at, keys, how).await;
+        let response = self.request_keys(at, keys, params).await;
         if response.is_err() {
             // A refused batch ends the transaction at its leader, and is the error to report.
             Box::pin(self.await_staging()).await?;
         }
-        self.record_locked(at, keys, how, response?, values).await
+        self.record_locked(at, keys, params, response?, values).await
     }
 
     /// Whether a row that was found absent since the last call had got another key after the view's moment.
-    pub fn take_move_after(&mut self, view: &View) -> bool {
-        self.newest_move.take().is_some_and(|row| view.is_before(&row))
+    pub fn take_move_after(&mut self, view: &ReadView) -> bool {
+        self.newest_move.take().is_some_and(|row| view.is_older_than(&row))
     }
 
     /// Moves the snapshot up to the rows of a response, adds their keys to the read set, and appends their values.
@@ -190,43 +200,48 @@ impl Transaction {
         &mut self,
         at: usize,
         keys: &[Bytes],
-        how: Locking<'_>,
-        LockResponse { snapshot: safe, index, system_index, mut rows, moved, tenure }: LockResponse,
-        values: &mut Vec<Locked>,
+        params: LockParams<'_>,
+        LockResponse { snapshot: safe, index, system_index, mut rows, moved, lock_session }: LockResponse,
+        values: &mut Vec<LockResult>,
     ) -> Result<(), TxnError> {
         let set = self.parts[at].link.set;
         if let Some(system_index) = system_index {
             self.parts[at].system_index = Some((safe, system_index));
         }
         let moved = moved.iter().filter_map(|at| rows.get(*at as usize)?.clone());
-        self.newest_move = moved.chain(self.newest_move.take()).max_by_key(|row| row.changed);
+        self.newest_move = moved.chain(self.newest_move.take()).max_by_key(|row| row.changed_at);
         self.validated = false;
-        self.unproven = true;
+        self.has_unconfirmed_reads = true;
         let locked = || keys.iter().zip(&rows).filter_map(|(key, row)| Some((key, row.as_ref()?)));
         self.rows_read += locked().filter(|(key, row)| row.value.is_some() && !is_system_key(key)).count() as u64;
         self.parts[at].was_read = true;
-        if let Some(view) = how.seen_in
-            && let Some((key, row)) = locked().find(|(key, row)| view.is_before(row) && !self.writes(set, key))
+        if let Some(view) = params.read_view
+            && let Some((key, row)) =
+                locked().find(|(key, row)| view.is_older_than(row) && !self.has_buffered_write(set, key))
         {
-            return Err(TxnError::Retry { cause: RetryCause::Newer, key: Some(key.clone()), with: row.by });
+            return Err(TxnError::Retry { cause: RetryCause::Newer, key: Some(key.clone()), with: row.writer });
         }
-        if let Some(view) = how.seen_in {
-            Box::pin(view.admit(set)).await?;
+        if let Some(view) = params.read_view {
+            Box::pin(view.validate_for_locks_in(set)).await?;
         }
-        let changed =
-            locked().filter(|(_, row)| how.binds(row)).map(|(_, row)| row.changed).max().unwrap_or(Timestamp::ZERO);
+        let changed = locked()
+            .filter(|(_, row)| params.is_relied_on(row))
+            .map(|(_, row)| row.changed_at)
+            .max()
+            .unwrap_or(Timestamp::ZERO);
         if self.snapshot.is_none() {
             self.set_snapshot(safe);
-            self.origin = Some(set);
-            self.parts[at].index = Some(index).filter(|index| *index != UNSETTLED);
+            self.snapshot_origin = Some(set);
+            self.parts[at].index = Some(index).filter(|index| *index != NO_INDEX);
         }
         if self.snapshot.is_some_and(|snapshot| changed > snapshot) {
-            Box::pin(self.raise(safe.max(changed))).await?;
+            Box::pin(self.advance_snapshot(safe.max(changed))).await?;
         }
-        let is_read = |row: &LockedRow| how.binds(row) && !matches!(how.mode, LockMode::KeyShare | LockMode::Guard);
+        let is_read =
+            |row: &LockedRow| params.is_relied_on(row) && !matches!(params.mode, LockMode::KeyShare | LockMode::Guard);
         let read = locked().filter(|(_, row)| is_read(row));
         let reads: Vec<ReadOp> = read.map(|(key, _)| ReadOp::Get { key: key.clone() }).collect();
-        let mut are_bound = Vec::from_iter(rows.iter().flatten().map(|row| how.binds(row))).into_iter();
+        let mut are_bound = Vec::from_iter(rows.iter().flatten().map(|row| params.is_relied_on(row))).into_iter();
         // Commit validates from the snapshot on. A leader that knows less than all there is up to it (its clock is behind, and
         // it may be deposed) has not told what the rows are at the snapshot.
         let behind = self.snapshot.is_some_and(|snapshot| safe < snapshot);
@@ -237,54 +252,67 @@ impl Transaction {
                 row.value = value_of(read)?;
             }
         }
-        if how.is_explicit && rows.iter().flatten().any(|row| how.binds(row)) {
-            self.rely_on_explicit_locks(at, tenure)?;
+        if params.is_explicit && rows.iter().flatten().any(|row| params.is_relied_on(row)) {
+            self.rely_on_explicit_locks(at, lock_session)?;
         }
         let part = &mut self.parts[at];
-        part.spans.record_response();
+        part.read_set.record_response();
         for (key, row) in keys.iter().zip(rows) {
             let Some(row) = row else {
-                values.push(Locked::Skipped);
+                values.push(LockResult::Skipped);
                 continue;
             };
-            match how.mode {
+            match params.mode {
                 _ if are_bound.next() != Some(true) => {}
-                LockMode::KeyShare => part.spans.key_share(key),
-                LockMode::Guard => part.spans.guard(key),
-                _ if self.shared.config.breaks.locked => {}
-                LockMode::Unlocked => part.spans.point(self.markers.of(key).unwrap_or_else(|| key.clone())),
+                LockMode::KeyShare => part.read_set.add_key_share(key),
+                LockMode::Guard => part.read_set.add_guard(key),
+                _ if self.shared.config.faults.skip_locked_validation => {}
+                LockMode::Unlocked => part.read_set.add_key(self.markers.of(key).unwrap_or_else(|| key.clone())),
                 _ => {
                     self.has_locked_rows |= row.value.is_some() && !is_system_key(key);
-                    part.spans.locked(key.clone());
+                    part.read_set.add_locked_key(key.clone());
                 }
             }
-            if how.mode.is_exclusive() && keys.len() <= HELD_ROWS_MAX && (row.value.is_some() || !how.only_rows) {
-                part.remember_locked(key, row.value.as_ref(), how.mode, tenure);
+            if params.mode.is_exclusive()
+                && keys.len() <= HELD_ROWS_MAX
+                && (row.value.is_some() || !params.existing_only)
+            {
+                part.remember_locked(key, row.value.as_ref(), params.mode, lock_session);
             }
-            values.push(Locked::Value(part.writes.get(key).cloned().unwrap_or(row.value)));
+            values.push(LockResult::Value(part.writes.get(key).cloned().unwrap_or(row.value)));
         }
         Ok(())
     }
 
-    async fn request_keys(&mut self, at: usize, keys: &[Bytes], how: Locking<'_>) -> Result<LockResponse, TxnError> {
-        let (queues, snapshot) = (self.options.queues, self.snapshot);
-        if !queues && (how.mode != LockMode::Exclusive || how.skip || how.seen_in.is_some() || how.only_rows) {
+    async fn request_keys(
+        &mut self,
+        at: usize,
+        keys: &[Bytes],
+        params: LockParams<'_>,
+    ) -> Result<LockResponse, TxnError> {
+        let (detects_deadlocks, snapshot) = (self.options.detects_deadlocks, self.snapshot);
+        if !detects_deadlocks
+            && (params.mode != LockMode::Exclusive
+                || params.skip_locked
+                || params.read_view.is_some()
+                || params.existing_only)
+        {
             return Err(TxnError::Fatal("a transaction that does not queue locks in one way only".into()));
         }
-        let request = |patience| match queues {
-            true => how.request(patience, keys, snapshot),
-            false => Operation::Lock { patience, keys: keys.to_vec() },
+        let request = |wait_policy| match detects_deadlocks {
+            true => params.request(wait_policy, keys, snapshot),
+            false => Operation::Lock { wait_policy, keys: keys.to_vec() },
         };
-        self.parts[at].spans.record_request(keys, how.mode);
-        LockResponse::of(self.wait_for_lock(at, request).await?, keys.len())
+        self.parts[at].read_set.record_request(keys, params.mode);
+        LockResponse::from_reply(self.wait_for_lock(at, request).await?, keys.len())
     }
 
     /// Locks all keys of `[start, end)` against writers, and moves the snapshot up to now.
     pub async fn lock_range(&mut self, set: SetId, start: Bytes, end: Bytes) -> Result<(), TxnError> {
-        self.writable()?;
+        self.check_writable()?;
         let at = self.part(set);
-        self.share(at, vec![Span::range(start.clone(), end.clone())]).await?;
-        self.parts[at].spans.range(start, end);
+        self.lock_spans_shared(at, vec![Span::range(start.clone(), end.clone())]).await?;
+        self.parts[at].read_set.add_range(start, end);
         self.validated = false;
         Ok(())
     }
@@ -296,12 +324,12 @@ impl Transaction {
             ReadOp::Get { key } => Span::key(key.clone()),
             ReadOp::Scan { start, end, .. } => Span::range(start.clone(), end.clone()),
         };
-        self.share(at, reads.iter().map(span).collect()).await
+        self.lock_spans_shared(at, reads.iter().map(span).collect()).await
     }
 
-    async fn share(&mut self, at: usize, spans: Vec<Span>) -> Result<(), TxnError> {
-        match self.wait_for_lock(at, |patience| Operation::LockShared { patience, spans: spans.clone() }).await? {
-            Reply::Done => self.catch_up(self.parts[at].link.set).await,
+    async fn lock_spans_shared(&mut self, at: usize, spans: Vec<Span>) -> Result<(), TxnError> {
+        match self.wait_for_lock(at, |wait_policy| Operation::LockShared { wait_policy, spans: spans.clone() }).await? {
+            Reply::Done => self.advance_to_latest(self.parts[at].link.set).await,
             other => Err(unexpected("Done", &other)),
         }
     }
@@ -310,13 +338,13 @@ impl Transaction {
     pub(super) async fn wait_for_lock(
         &mut self,
         at: usize,
-        request: impl Fn(Patience) -> Operation,
+        request: impl Fn(WaitPolicy) -> Operation,
     ) -> Result<Reply, TxnError> {
-        let (txn, patience) = (self.id(), self.patience(self.shared.config.lock_timeout));
+        let (txn, wait_policy) = (self.id(), self.wait_policy(self.shared.config.lock_timeout));
         // Before the message leaves: also a lost one may have locked.
-        self.hold(at);
+        self.register_locks(at);
         self.round_trips += 1;
-        self.await_lock(at, txn, patience, request).await
+        self.await_lock(at, txn, wait_policy, request).await
     }
 
     /// Sends a request for locks, and again as long as the limit lasts.
@@ -324,48 +352,50 @@ impl Transaction {
         &self,
         at: usize,
         txn: TxnId,
-        mut patience: Patience,
-        request: impl Fn(Patience) -> Operation,
+        mut wait_policy: WaitPolicy,
+        request: impl Fn(WaitPolicy) -> Operation,
     ) -> Result<Reply, TxnError> {
         let (usual, began) = (self.shared.config.lock_timeout, Instant::now());
         // Its locks shall not keep others waiting for as long as a set is down.
-        let leaves_doubt = patience.holds_locks && self.lock_limit == LockLimit::Usual;
-        patience.holds_locks &= !self.options.queues;
+        let aborts_on_doubt = wait_policy.holds_locks && self.lock_wait_limit == LockWaitLimit::Configured;
+        wait_policy.holds_locks &= !self.options.detects_deadlocks;
         loop {
-            if let LockLimit::Given(limit) = self.lock_limit {
+            if let LockWaitLimit::Fixed(limit) = self.lock_wait_limit {
                 let left = limit.saturating_sub(began.elapsed()).min(usual);
-                patience.limit_ms = u32::try_from(left.as_micros().div_ceil(1000)).unwrap_or(u32::MAX);
+                wait_policy.limit_ms = u32::try_from(left.as_micros().div_ceil(1000)).unwrap_or(u32::MAX);
             }
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
-                answer = self.shared.ask(&self.parts[at].link, Some(txn), request(patience)) => answer,
-                error = async { Box::pin(self.shared.watch_waiting(txn, leaves_doubt)).await }, if self.options.queues => return Err(error),
+                response = self.shared.request_with_retry(&self.parts[at].link, Some(txn), request(wait_policy)) => response,
+                error = async { Box::pin(self.shared.detect_deadlock(txn, aborts_on_doubt)).await }, if self.options.detects_deadlocks => return Err(error),
             };
-            match (answer, self.lock_limit) {
-                (Err(TxnError::Retry { cause: RetryCause::Lock, key, with }), LockLimit::Given(limit))
+            match (response, self.lock_wait_limit) {
+                (Err(TxnError::Retry { cause: RetryCause::Lock, key, with }), LockWaitLimit::Fixed(limit))
                     if began.elapsed() >= limit =>
                 {
                     return Err(TxnError::Busy { key, with });
                 }
-                (Err(TxnError::Retry { cause: RetryCause::Lock, .. }), LockLimit::Given(_) | LockLimit::Unbounded)
-                    if self.options.queues => {}
-                (answer, _) => return answer,
+                (
+                    Err(TxnError::Retry { cause: RetryCause::Lock, .. }),
+                    LockWaitLimit::Fixed(_) | LockWaitLimit::Unbounded,
+                ) if self.options.detects_deadlocks => {}
+                (response, _) => return response,
             }
         }
     }
 
     /// Rolls back, and waits a moment until the locks are gone: who is told of the end next must not find them.
-    pub async fn end(mut self) {
+    pub async fn roll_back_and_wait(mut self) {
         self.staging = None;
-        self.give_up_locks().await;
+        self.release_all_locks().await;
     }
 
-    pub(super) async fn give_up_locks(&mut self) {
-        let Some(id) = self.id.as_ref().filter(|_| self.options.queues && !self.committing) else { return };
-        let held = self.parts.iter_mut().filter_map(|part| part.hold.take().map(|_| &part.link));
-        let told = held.map(|link| (link.tell_watched(News::Unlock, id), link.down.load(Ordering::Relaxed)));
+    pub(super) async fn release_all_locks(&mut self) {
+        let Some(id) = self.id.as_ref().filter(|_| self.options.detects_deadlocks && !self.committing) else { return };
+        let held = self.parts.iter_mut().filter_map(|part| part.lock_registration.take().map(|_| &part.link));
+        let told = held.map(|link| (link.notify_watched(Notification::Unlock, id), link.down.load(Ordering::Relaxed)));
         let heard: Vec<_> = told.filter_map(|(heard, is_down)| (!is_down).then_some(heard)).collect();
         // A set that does not answer is told in the background.
-        let _ = Box::pin(tokio::time::timeout(UNLOCK_PATIENCE, join_all(heard))).await;
+        let _ = Box::pin(tokio::time::timeout(UNLOCK_TIMEOUT, join_all(heard))).await;
     }
 }

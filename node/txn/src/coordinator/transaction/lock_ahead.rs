@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::lock::LockResponse;
-use super::{HELD_ROWS_MAX, Locking, Transaction};
+use super::{HELD_ROWS_MAX, LockParams, Transaction};
 use crate::coordinator::error::TxnError;
 use crate::protocol::{LockMode, SetId, is_system_key};
 
@@ -41,7 +41,7 @@ impl Transaction {
     /// Locks the first keys in an exclusive mode, as far as they are free, and returns their number. The caller must go
     /// on to lock them in this order, and must wait for no other lock meanwhile.
     pub async fn lock_ahead(&mut self, keys: &[(SetId, Bytes)], mode: LockMode) -> Result<usize, TxnError> {
-        self.writable()?;
+        self.check_writable()?;
         if self.has_missed_ahead || !(self.options.batches && self.may_try_locks()) {
             return Ok(0);
         }
@@ -50,8 +50,8 @@ impl Transaction {
             return Ok(end);
         }
         let requests: Vec<(usize, &[Bytes])> = sets.iter().map(|set| (set.at, &set.keys[..])).collect();
-        let how = Locking { mode, ..Locking::default() };
-        let responses = self.try_locks(&requests, how).await?;
+        let params = LockParams { mode, ..LockParams::default() };
+        let responses = self.try_locks(&requests, params).await?;
         let misses = sets.iter().zip(&responses).filter_map(|(set, response)| set.first_miss(response.as_ref()));
         let miss = misses.min();
         self.has_missed_ahead = miss.is_some();
@@ -69,8 +69,8 @@ impl Transaction {
         for (set, mut response) in kept {
             let count = set.count_before(end);
             response.rows.truncate(count);
-            self.parts[set.at].make_room_for_locked(count);
-            self.record_locked(set.at, &set.keys[..count], how, response, &mut Vec::new()).await?;
+            self.parts[set.at].reserve_held_rows(count);
+            self.record_locked(set.at, &set.keys[..count], params, response, &mut Vec::new()).await?;
         }
         // The statements count their own rows.
         self.rows_read = rows_read;
@@ -88,7 +88,7 @@ impl Transaction {
             if part.held_value(key).is_some() {
                 continue;
             }
-            let may_be_locked = part.hold.is_some() && part.spans.may_contain(key, SPANS_SEARCHED_MAX);
+            let may_be_locked = part.lock_registration.is_some() && part.read_set.may_contain(key, SPANS_SEARCHED_MAX);
             if may_be_locked || is_system_key(key) || part.link.down.load(Ordering::Relaxed) {
                 return (sets, position);
             }

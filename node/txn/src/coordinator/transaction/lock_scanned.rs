@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use super::{Transaction, View};
+use super::{ReadView, Transaction};
 use crate::coordinator::error::TxnError;
 use crate::coordinator::shared::unexpected;
 use crate::protocol::{LockMode, LockScanned, Operation, Reply, SetId};
@@ -17,28 +17,28 @@ impl Transaction {
     /// caller must pass all of them to [`Transaction::lock`].
     pub async fn lock_scanned(
         &mut self,
-        view: Option<&View>,
+        view: Option<&ReadView>,
         set: SetId,
         keys: &[Bytes],
         mode: LockMode,
     ) -> Result<bool, TxnError> {
-        self.writable()?;
-        let read_at = view.map_or(self.snapshot, View::snapshot);
+        self.check_writable()?;
+        let read_at = view.map_or(self.snapshot, ReadView::snapshot);
         let (Some(snapshot), Some(read_at)) = (self.snapshot, read_at) else { return Ok(false) };
-        if !self.options.queues || !self.options.batches {
+        if !self.options.detects_deadlocks || !self.options.batches {
             return Ok(false);
         }
         let (at, txn, age) = (self.part(set), self.id(), self.age());
         // Before the message leaves, since a lost one may lock too.
-        self.hold(at);
+        self.register_locks(at);
         self.round_trips += 1;
-        let since = if self.shared.config.breaks.scanned { snapshot } else { snapshot.min(read_at) };
+        let since = if self.shared.config.faults.ignore_view_snapshot { snapshot } else { snapshot.min(read_at) };
         let request = Box::new(LockScanned { txn, age, keys: keys.to_vec(), since, snapshot });
         let request = match mode.excludes_key_shares() {
             true => Operation::LockScannedForRemoval(request),
             false => Operation::LockScanned(request),
         };
-        match self.shared.ask(&self.parts[at].link, Some(txn), request).await {
+        match self.shared.request_with_retry(&self.parts[at].link, Some(txn), request).await {
             Ok(Reply::Unchanged(true)) => {}
             Ok(Reply::Unchanged(false)) => return Ok(false),
             Ok(other) => return Err(unexpected("Unchanged", &other)),
@@ -48,10 +48,10 @@ impl Transaction {
                 return Err(error);
             }
         }
-        (self.validated, self.unproven, self.parts[at].was_read) = (false, true, true);
-        if !self.shared.config.breaks.locked {
+        (self.validated, self.has_unconfirmed_reads, self.parts[at].was_read) = (false, true, true);
+        if !self.shared.config.faults.skip_locked_validation {
             self.has_locked_rows |= !keys.is_empty();
-            keys.iter().for_each(|key| self.parts[at].spans.locked(key.clone()));
+            keys.iter().for_each(|key| self.parts[at].read_set.add_locked_key(key.clone()));
         }
         Ok(true)
     }

@@ -12,10 +12,10 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 
 use super::lock::LockResponse;
-use super::{LockLimit, Locked, Locking, Part, Transaction};
+use super::{LockParams, LockResult, LockWaitLimit, Transaction, TxnPart};
 use crate::coordinator::Options;
 use crate::coordinator::error::{RetryCause, TxnError};
-use crate::protocol::{LockMode, LockRelease, Operation, Patience, SetId, Tenure, Term, is_system_key};
+use crate::protocol::{LockMode, LockRelease, LockSessionId, Operation, SetId, Term, WaitPolicy, is_system_key};
 
 /// The number of locked rows that a transaction remembers in each set.
 pub const HELD_ROWS_MAX: usize = 64;
@@ -40,7 +40,7 @@ pub struct LockedSets {
     /// The newest values for each set of the batch, own writes included.
     pub values: Vec<Values>,
     /// The last set that was asked. `None` if all keys were locked already.
-    pub asked: Option<SetId>,
+    pub last_requested: Option<SetId>,
 }
 
 /// The stored values of the keys that a transaction has most recently locked exclusively in one set.
@@ -56,57 +56,59 @@ struct HeldRow {
     value: Option<Bytes>,
     mode: LockMode,
     /// `None` if the response named none.
-    tenure: Option<Tenure>,
+    lock_session: Option<LockSessionId>,
 }
 
-impl Part {
+impl TxnPart {
     /// The callers of system keys lock them again to find out whether they still hold them.
     pub(super) fn remember_locked(
         &mut self,
         key: &Bytes,
         value: Option<&Bytes>,
         mode: LockMode,
-        tenure: Option<Tenure>,
+        lock_session: Option<LockSessionId>,
     ) {
         if is_system_key(key) || value.is_some_and(|value| value.len() > HELD_VALUE_BYTES_MAX) {
             return;
         }
-        if self.held.term != self.link.term() || self.held.rows.len() == HELD_ROWS_MAX {
-            self.held.term = self.link.term();
-            self.held.rows.clear();
+        if self.held_rows.term != self.link.term() || self.held_rows.rows.len() == HELD_ROWS_MAX {
+            self.held_rows.term = self.link.term();
+            self.held_rows.rows.clear();
         }
-        self.held.rows.push(HeldRow { key: key.clone(), value: value.cloned(), mode, tenure });
+        self.held_rows.rows.push(HeldRow { key: key.clone(), value: value.cloned(), mode, lock_session });
     }
 
     /// Forgets the remembered rows unless so many more fit, so that the new ones are not forgotten with them.
-    pub(super) fn make_room_for_locked(&mut self, rows: usize) {
-        if self.held.rows.len() + rows > HELD_ROWS_MAX {
-            self.held.rows.clear();
+    pub(super) fn reserve_held_rows(&mut self, rows: usize) {
+        if self.held_rows.rows.len() + rows > HELD_ROWS_MAX {
+            self.held_rows.rows.clear();
         }
     }
 
     /// The stored value of a key that is known to be locked exclusively.
     pub(super) fn held_value(&self, key: &Bytes) -> Option<&Option<Bytes>> {
-        self.value_held_in(key, Locking::default())
+        self.value_held_in(key, LockParams::default())
     }
 
     /// The stored value of a key that is known to be locked at least in this way. A staged write would hide it, and
     /// drops the lock.
-    fn value_held_in(&self, key: &Bytes, wanted: Locking<'_>) -> Option<&Option<Bytes>> {
-        let is_current = self.staged == 0 && self.held.term == self.link.term();
+    fn value_held_in(&self, key: &Bytes, wanted: LockParams<'_>) -> Option<&Option<Bytes>> {
+        let is_current = self.staged == 0 && self.held_rows.term == self.link.term();
         let suffices = |mode: LockMode| match wanted.mode {
             LockMode::Move => mode == LockMode::Move,
             LockMode::Removal => mode.excludes_key_shares(),
             _ => true,
         };
-        let is_relied_on = |row: &&HeldRow| row.tenure.is_some() && row.tenure == self.spans.explicit_tenure();
-        let row = self.held.rows.iter().rfind(|row| row.key == key && suffices(row.mode));
+        let is_relied_on =
+            |row: &&HeldRow| row.lock_session.is_some() && row.lock_session == self.read_set.explicit_lock_session();
+        let row = self.held_rows.rows.iter().rfind(|row| row.key == key && suffices(row.mode));
         row.filter(|row| is_current && (!wanted.is_explicit || is_relied_on(row))).map(|row| &row.value)
     }
 
     /// Whether each key is known to be locked, or known not to be. Every locked key is in the read set.
-    fn knows_locks_on(&self, keys: &[Bytes]) -> bool {
-        self.hold.is_none() || !self.spans.may_contain_any(keys.iter().filter(|key| self.held_value(key).is_none()))
+    fn is_lock_state_known(&self, keys: &[Bytes]) -> bool {
+        self.lock_registration.is_none()
+            || !self.read_set.may_contain_any(keys.iter().filter(|key| self.held_value(key).is_none()))
     }
 }
 
@@ -119,46 +121,46 @@ impl Transaction {
         mode: LockMode,
         if_held: IfHeld,
     ) -> Result<LockedSets, TxnError> {
-        self.lock_sets_with(batch, Locking { mode, ..Locking::default() }, if_held).await
+        self.lock_sets_with(batch, LockParams { mode, ..LockParams::default() }, if_held).await
     }
 
     /// [`Transaction::lock_sets`] with options. Keys are not skipped, and rows not checked against a view.
     pub async fn lock_sets_with(
         &mut self,
         batch: &[(SetId, Vec<Bytes>)],
-        Locking { mode, only_rows, is_explicit, .. }: Locking<'_>,
+        LockParams { mode, existing_only, is_explicit, .. }: LockParams<'_>,
         if_held: IfHeld,
     ) -> Result<LockedSets, TxnError> {
-        self.writable()?;
-        let how = Locking { mode, only_rows, is_explicit, ..Locking::default() };
-        let mut values: Vec<Values> = batch.iter().map(|(set, keys)| self.read_held(*set, keys, how)).collect();
+        self.check_writable()?;
+        let params = LockParams { mode, existing_only, is_explicit, ..LockParams::default() };
+        let mut values: Vec<Values> = batch.iter().map(|(set, keys)| self.read_held(*set, keys, params)).collect();
         let open: Vec<usize> = (0..batch.len()).filter(|at| values[*at].len() < batch[*at].1.len()).collect();
         let is_parallel = match if_held {
             IfHeld::Abort => !open.is_empty(),
             IfHeld::Wait => open.len() > 1 && self.may_lock_in_parallel(batch, mode),
         };
         if is_parallel {
-            Box::pin(self.lock_free_keys(batch, &open, how, if_held, &mut values)).await?;
+            Box::pin(self.lock_free_keys(batch, &open, params, if_held, &mut values)).await?;
         }
         for ((set, keys), values) in batch.iter().zip(&mut values) {
             if values.len() < keys.len() {
-                let locked = self.lock(*set, &keys[values.len()..], how).await?;
-                values.extend(locked.into_iter().map(Locked::into_value).collect::<Result<Values, _>>()?);
+                let locked = self.lock(*set, &keys[values.len()..], params).await?;
+                values.extend(locked.into_iter().map(LockResult::into_value).collect::<Result<Values, _>>()?);
             }
         }
-        Ok(LockedSets { values, asked: open.last().map(|at| batch[*at].0) })
+        Ok(LockedSets { values, last_requested: open.last().map(|at| batch[*at].0) })
     }
 
     /// Locks the same keys exclusively in each of the sets, and reads their newest values. Without contention, that takes
     /// two round trips. All callers must name the same set first: they queue there, so the other locks need no order.
-    pub async fn lock_everywhere(&mut self, sets: &[SetId], keys: &[Bytes]) -> Result<Vec<Values>, TxnError> {
+    pub async fn lock_in_all_sets(&mut self, sets: &[SetId], keys: &[Bytes]) -> Result<Vec<Values>, TxnError> {
         let mut values = vec![Values::new(); sets.len()];
         let Some((first, others)) = sets.split_first().filter(|_| !keys.is_empty()) else { return Ok(values) };
         values[0] = self.lock_get(*first, keys).await?;
-        let Options { queues, batches, .. } = self.options;
-        if queues && batches && others.len() > 1 && self.parts.iter().all(|part| part.staged == 0) {
+        let Options { detects_deadlocks, batches, .. } = self.options;
+        if detects_deadlocks && batches && others.len() > 1 && self.parts.iter().all(|part| part.staged == 0) {
             let requests = Vec::from_iter(others.iter().map(|set| (self.part(*set), keys)));
-            let responses = self.try_locks(&requests, Locking::default()).await?;
+            let responses = self.try_locks(&requests, LockParams::default()).await?;
             let responses = responses.into_iter().zip(1..).filter_map(|(response, position)| {
                 response.filter(|it| it.rows.iter().flatten().count() == keys.len()).map(|it| (it, position))
             });
@@ -167,8 +169,8 @@ impl Transaction {
             responses.sort_unstable_by_key(|(response, position)| (response.snapshot, *position));
             for (response, position) in responses {
                 let (at, mut locked) = (self.part(sets[position]), Vec::new());
-                self.record_locked(at, keys, Locking::default(), response, &mut locked).await?;
-                values[position] = locked.into_iter().map(Locked::into_value).collect::<Result<_, _>>()?;
+                self.record_locked(at, keys, LockParams::default(), response, &mut locked).await?;
+                values[position] = locked.into_iter().map(LockResult::into_value).collect::<Result<_, _>>()?;
             }
         }
         for (set, values) in sets.iter().zip(&mut values).filter(|(_, values)| values.is_empty()) {
@@ -178,10 +180,10 @@ impl Transaction {
     }
 
     /// The values of the keys if all of them are known to be locked, and otherwise none.
-    fn read_held(&mut self, set: SetId, keys: &[Bytes], how: Locking<'_>) -> Values {
+    fn read_held(&mut self, set: SetId, keys: &[Bytes], params: LockParams<'_>) -> Values {
         let at = self.part(set);
         let part = &mut self.parts[at];
-        let value = |key| part.value_held_in(key, how).map(|stored| part.writes.get(key).unwrap_or(stored).clone());
+        let value = |key| part.value_held_in(key, params).map(|stored| part.writes.get(key).unwrap_or(stored).clone());
         let Some(values) = keys.iter().map(value).collect::<Option<Values>>() else { return Vec::new() };
         if !values.is_empty() {
             part.was_read = true;
@@ -194,7 +196,11 @@ impl Transaction {
     fn may_lock_in_parallel(&self, batch: &[(SetId, Vec<Bytes>)], mode: LockMode) -> bool {
         let can_release = |(set, keys): &(SetId, Vec<Bytes>)| {
             !keys.iter().any(|key| is_system_key(key))
-                && self.parts.iter().find(|part| part.link.set == *set).is_none_or(|part| part.knows_locks_on(keys))
+                && self
+                    .parts
+                    .iter()
+                    .find(|part| part.link.set == *set)
+                    .is_none_or(|part| part.is_lock_state_known(keys))
         };
         let is_possible = mode == LockMode::Unlocked
             || (mode.is_exclusive() && self.options.batches && batch.iter().all(can_release));
@@ -203,8 +209,8 @@ impl Transaction {
 
     /// Whether [`Self::try_locks`] may precede a wait. It would not heed a short limit.
     pub(super) fn may_try_locks(&self) -> bool {
-        self.options.queues
-            && !matches!(self.lock_limit, LockLimit::Given(_))
+        self.options.detects_deadlocks
+            && !matches!(self.lock_wait_limit, LockWaitLimit::Fixed(_))
             && self.parts.iter().all(|part| part.staged == 0)
     }
 
@@ -213,24 +219,24 @@ impl Transaction {
     pub(super) async fn try_locks(
         &mut self,
         requests: &[(usize, &[Bytes])],
-        how: Locking<'_>,
+        params: LockParams<'_>,
     ) -> Result<Vec<Option<LockResponse>>, TxnError> {
         self.await_staging().await?;
-        let (txn, how) = (self.id(), Locking { skip: how.mode != LockMode::Unlocked, ..how });
+        let (txn, params) = (self.id(), LockParams { skip_locked: params.mode != LockMode::Unlocked, ..params });
         // A holder of locks waits only briefly for write intents, so this round needs no deadlock detection.
-        let patience = Patience { holds_locks: true, ..self.patience(self.shared.config.lock_timeout) };
+        let wait_policy = WaitPolicy { holds_locks: true, ..self.wait_policy(self.shared.config.lock_timeout) };
         for (at, keys) in requests {
-            self.hold(*at);
-            self.parts[*at].spans.record_request(keys, how.mode);
+            self.register_locks(*at);
+            self.parts[*at].read_set.record_request(keys, params.mode);
         }
         self.round_trips += 1;
         let (this, mut responses) = (&*self, Vec::with_capacity(requests.len()));
         for &(at, keys) in requests {
-            let request = how.request(patience, keys, this.snapshot);
+            let request = params.request(wait_policy, keys, this.snapshot);
             responses.push(async move {
-                match this.shared.ask(&this.parts[at].link, Some(txn), request).await {
+                match this.shared.request_with_retry(&this.parts[at].link, Some(txn), request).await {
                     Err(TxnError::Retry { cause: RetryCause::Lock, .. }) => Ok(None),
-                    reply => LockResponse::of(reply?, keys.len()).map(Some),
+                    reply => LockResponse::from_reply(reply?, keys.len()).map(Some),
                 }
             });
         }
@@ -243,7 +249,7 @@ impl Transaction {
         self.round_trips += u64::from(!surplus.is_empty());
         let (txn, number) = (self.id(), self.releases);
         // Without a number, a late copy could take away a lock that is taken again, and leave its tenure intact.
-        let release = |keys| match self.options.tenures {
+        let release = |keys| match self.options.lock_sessions {
             true => Operation::ReleaseLocks(txn, Box::new(LockRelease { number, keys, ..LockRelease::default() })),
             false => Operation::UnlockKeys { txn, keys },
         };
@@ -251,7 +257,7 @@ impl Transaction {
         let mut by_part: BTreeMap<usize, Vec<Bytes>> = BTreeMap::new();
         surplus.into_iter().for_each(|(at, keys)| by_part.entry(at).or_default().extend(keys));
         let calls = Vec::from_iter(by_part.into_iter().map(|(at, keys)| (&*self.parts[at].link, release(keys))));
-        self.shared.ask_all(Some(txn), &calls, false).await.map(drop)
+        self.shared.request_all(Some(txn), &calls, false).await.map(drop)
     }
 
     /// Asks the sets at the `open` positions in parallel, and fills in the values of those whose locks it keeps.
@@ -259,11 +265,11 @@ impl Transaction {
         &mut self,
         batch: &[(SetId, Vec<Bytes>)],
         open: &[usize],
-        how: Locking<'_>,
+        params: LockParams<'_>,
         if_held: IfHeld,
         values: &mut [Values],
     ) -> Result<(), TxnError> {
-        let skip = how.mode != LockMode::Unlocked;
+        let skip = params.mode != LockMode::Unlocked;
         let (mut parts, mut new_keys) = (Vec::with_capacity(open.len()), Vec::with_capacity(open.len()));
         for (set, keys) in open.iter().map(|position| &batch[*position]) {
             let at = self.part(*set);
@@ -271,7 +277,7 @@ impl Transaction {
             new_keys.push(Vec::from_iter(keys.iter().filter(|key| self.parts[at].held_value(key).is_none()).cloned()));
         }
         let requests: Vec<_> = parts.iter().zip(open).map(|(at, position)| (*at, &batch[*position].1[..])).collect();
-        let responses = self.try_locks(&requests, how).await?;
+        let responses = self.try_locks(&requests, params).await?;
 
         let is_complete = |(response, position): &(&Option<LockResponse>, &usize)| {
             response
@@ -283,7 +289,7 @@ impl Transaction {
             self.doomed = true;
             return Err(TxnError::retry(RetryCause::Lock));
         }
-        if skip && !self.shared.config.breaks.lock_order {
+        if skip && !self.shared.config.faults.ignore_lock_order {
             let took_nothing = |response: &LockResponse, asked: usize| {
                 response.rows.iter().filter(|row| row.is_none()).count() == asked
             };
@@ -301,8 +307,8 @@ impl Transaction {
         responses.sort_unstable_by_key(|(response, number)| (response.snapshot, *number));
         for (response, number) in responses {
             let (position, mut locked) = (open[number], Vec::new());
-            self.record_locked(parts[number], &batch[position].1, how, response, &mut locked).await?;
-            values[position] = locked.into_iter().map(Locked::into_value).collect::<Result<_, _>>()?;
+            self.record_locked(parts[number], &batch[position].1, params, response, &mut locked).await?;
+            values[position] = locked.into_iter().map(LockResult::into_value).collect::<Result<_, _>>()?;
         }
         Ok(())
     }

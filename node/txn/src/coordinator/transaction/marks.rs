@@ -35,7 +35,7 @@ struct Image {
     savepoint: Option<u64>,
 }
 
-fn weight(key: &[u8], image: &Image) -> usize {
+fn accounted_bytes(key: &[u8], image: &Image) -> usize {
     OVERHEAD + key.len() + image.buffered.iter().flatten().map(Bytes::len).sum::<usize>()
 }
 
@@ -109,7 +109,7 @@ impl Transaction {
     }
 
     /// Lays the buffered writes that reads see over the stored rows of `[start, end)`.
-    pub(super) fn merge_own(
+    pub(super) fn overlay_own_writes(
         &self,
         at: usize,
         rows: Vec<(Bytes, Bytes)>,
@@ -127,12 +127,12 @@ impl Transaction {
     }
 
     /// Before a write: keeps the key's state for each mark that has no image of it yet.
-    pub(super) fn keep_images(&mut self, set: SetId, key: &Bytes) {
+    pub(super) fn save_images(&mut self, set: SetId, key: &Bytes) {
         let (at, savepoint) = (self.part(set), self.savepoints.last().copied());
         for mark in &mut self.marks {
             if !mark.is_lost && mark.watches(key) && !mark.has_image(at, key) {
                 let image = Image { buffered: self.parts[at].writes.get(key).cloned(), savepoint };
-                mark.bytes += weight(key, &image);
+                mark.bytes += accounted_bytes(key, &image);
                 mark.images.entry(at).or_default().insert(key.clone(), image);
             }
         }
@@ -147,7 +147,7 @@ impl Transaction {
             for (at, images) in &mut mark.images {
                 for key in self.parts[*at].writes.written_after(savepoint) {
                     if let Some(image) = images.get(key).filter(|image| image.savepoint >= Some(savepoint)) {
-                        mark.bytes -= weight(key, image);
+                        mark.bytes -= accounted_bytes(key, image);
                         images.remove(key);
                     }
                 }

@@ -1,6 +1,6 @@
 //! One transaction, as the session that runs it sees it.
 //!
-//! State is kept per replica set ([`Part`]): spans read, writes buffered, what a replica must have applied to be read at
+//! State is kept per replica set ([`TxnPart`]): spans read, writes buffered, what a replica must have applied to be read at
 //! the snapshot, locks held. Reads are in `read`, `batch` and `fetch`, a beginning without messages in `local`, their validation in `validate`, those that are not validated at the commit in `view`, locks in `lock`, writes and staging in `write`, savepoints in `savepoint`, the end in `commit`. After
 //! [`TxnError::Duplicate`] over a write of its own, [`TxnError::Limit`], [`TxnError::Busy`], any error of a view, and an operation that was dropped half way, the
 //! transaction can go back to a savepoint. Any other error ends it: what is left is to roll back.
@@ -17,15 +17,15 @@ mod lock_ahead;
 mod lock_scanned;
 mod lock_sets;
 mod marks;
-mod omission;
+mod partial_read;
 mod read;
 mod read_ahead;
+mod read_view;
 mod recommit;
 mod remote_scan;
 mod savepoint;
 mod staged_ranges;
 mod validate;
-mod view;
 mod write;
 
 use std::fmt;
@@ -38,39 +38,39 @@ use tokio::task::JoinSet;
 
 pub use batch::{SetReads, SetResults};
 pub use key_shares::KeyCheck;
-pub use lock::{LockLimit, Locked, Locking};
+pub use lock::{LockParams, LockResult, LockWaitLimit};
 pub use lock_sets::{HELD_ROWS_MAX, IfHeld, LockedSets};
-pub use omission::{Omissions, PartialRead};
-pub use read::{Page, ScanProgram, ScanRange};
+pub use partial_read::{Omissions, PartialRead};
+pub use read::{Page, ScanPushdown, ScanRange};
 pub use read_ahead::{ReadAhead, ReadAheadExtent};
-pub use view::View;
+pub use read_view::ReadView;
 
-use super::cut::Cut;
 use super::error::TxnError;
-use super::ids::Unfinished;
-use super::link::{Hold, News, SetLink};
+use super::global_snapshot::GlobalSnapshot;
+use super::ids::TxnIdGuard;
+use super::link::{LockRegistration, Notification, SetLink};
 use super::read_set::ReadSet;
-use super::shared::Shared;
+use super::shared::CoordinatorState;
 use super::spans::SpanSet;
 use super::writes::WriteBuffer;
 use crate::clock::Timestamp;
-use crate::protocol::{LockedRow, LogIndex, Patience, SetId, TxnId};
+use crate::protocol::{LockedRow, LogIndex, SetId, TxnId, WaitPolicy};
 
 /// Options of a new transaction.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     /// [`Transaction::age`] of the transaction that this one repeats: it keeps its place among those who wait for locks.
-    pub age_of: Option<u64>,
+    pub inherited_age: Option<u64>,
     /// Read under shared locks. For a transaction over several sets whose validation has failed repeatedly: it then ends, at the
     /// cost of those who write what it reads.
     pub shared_locks: bool,
-    /// Wait for locks whatever the holder's age, and look for deadlocks meanwhile. Needs feature level 2, as does any but the default [`Locking`].
-    pub queues: bool,
+    /// Wait for locks whatever the holder's age, and look for deadlocks meanwhile. Needs feature level 2, as does any but the default [`LockParams`].
+    pub detects_deadlocks: bool,
     /// Send one message per instance to many sets, and lock in several sets in parallel. Needs feature level 3.
     pub batches: bool,
-    /// Leaders name [tenures](crate::protocol::Tenure), which [`Locking::is_explicit`] needs, and releases are
-    /// numbered. Needs feature level 4 and `queues`.
-    pub tenures: bool,
+    /// Leaders name [tenures](crate::protocol::Tenure), which [`LockParams::is_explicit`] needs, and releases are
+    /// numbered. Needs feature level 4 and `detects_deadlocks`.
+    pub lock_sessions: bool,
     /// Where the transaction says its id as soon as it has one, for those who watch it.
     pub id: Option<Arc<AtomicU64>>,
 }
@@ -91,38 +91,38 @@ pub type MarkerOf = fn(&[u8]) -> Option<Bytes>;
 
 /// The keys that are validated in place of others.
 struct Markers {
-    usual: MarkerOf,
+    default_marker: MarkerOf,
     /// Keys, each with the marker that replaces its usual one.
-    special: Vec<(Bytes, Bytes)>,
+    overrides: Vec<(Bytes, Bytes)>,
 }
 
 impl Markers {
     fn of(&self, key: &[u8]) -> Option<Bytes> {
-        let special = self.special.iter().find(|(marked, _)| marked == key);
-        special.map(|(_, marker)| marker.clone()).or_else(|| (self.usual)(key))
+        let special = self.overrides.iter().find(|(marked, _)| marked == key);
+        special.map(|(_, marker)| marker.clone()).or_else(|| (self.default_marker)(key))
     }
 }
 
 /// One transaction. Dropping it without [`Transaction::commit`] rolls it back; its locks are dropped in the background.
 pub struct Transaction {
-    shared: Arc<Shared>,
+    shared: Arc<CoordinatorState>,
     options: Options,
     age: Option<u64>,
     /// Given when it first locks, stages or commits, and not to mere readers.
-    id: Option<Arc<Unfinished>>,
+    id: Option<Arc<TxnIdGuard>>,
     snapshot: Option<Timestamp>,
     /// What its gateway had acknowledged when it began is at or below this.
-    acknowledged: Timestamp,
+    last_acknowledged: Timestamp,
     /// The set whose leader gave the snapshot out.
-    origin: Option<SetId>,
+    snapshot_origin: Option<SetId>,
     /// The snapshot is this cut through all sets: what is read at it was so at one instant.
-    cut: Option<Arc<Cut>>,
+    global_snapshot: Option<Arc<GlobalSnapshot>>,
     /// The snapshot comes from this instance's own element, and may be old.
     is_local: bool,
     /// The snapshot is an epoch: a cut too, of whose sets nothing is known yet.
-    past: bool,
+    is_historical: bool,
     /// Something was read without proof, or elsewhere than where the snapshot comes from, or the snapshot was moved.
-    unproven: bool,
+    has_unconfirmed_reads: bool,
     /// Everything read so far has been validated with proof.
     validated: bool,
     /// The task that delivers what has left the buffer.
@@ -132,7 +132,7 @@ pub struct Transaction {
     /// Savepoints by their numbers, the oldest first.
     savepoints: Vec<u64>,
     /// The newest savepoint there was when writes were staged that it takes back: up to this one there is no way back.
-    crossed: Option<u64>,
+    irreversible_savepoint: Option<u64>,
     /// See [`Transaction::scope_reads_to_savepoints`].
     logs_reads: bool,
     markers: Markers,
@@ -149,7 +149,7 @@ pub struct Transaction {
     aborts_sent: Option<Vec<oneshot::Receiver<()>>>,
     /// Whether an existing row was locked in a mode other than key share. The client may use that row as a mutex.
     has_locked_rows: bool,
-    lock_limit: LockLimit,
+    lock_wait_limit: LockWaitLimit,
     /// Keys that it has asked to share.
     keys_shared: usize,
     /// [`Transaction::lock_ahead`] has met a held row, and is not tried again.
@@ -158,13 +158,13 @@ pub struct Transaction {
     rows_read: u64,
     /// See [`ReadCounters::round_trips`].
     round_trips: u64,
-    parts: Vec<Part>,
+    parts: Vec<TxnPart>,
 }
 
 /// What a transaction did in one replica set.
-struct Part {
+struct TxnPart {
     link: Arc<SetLink>,
-    spans: ReadSet,
+    read_set: ReadSet,
     /// Keys that were read, and validated when they were staged (rule 26).
     staged_reads: SpanSet,
     writes: WriteBuffer,
@@ -173,8 +173,8 @@ struct Part {
     /// Up to this snapshot, one that has applied so much has the system's rows.
     system_index: Option<(Timestamp, LogIndex)>,
     /// It holds locks or staged writes there, or may.
-    hold: Option<Hold>,
-    held: lock_sets::HeldRows,
+    lock_registration: Option<LockRegistration>,
+    held_rows: lock_sets::HeldRows,
     /// Batches staged.
     staged: u32,
     staged_keys: Option<staged_ranges::StagedRanges>,
@@ -184,37 +184,40 @@ struct Part {
     prefetched: Option<Box<read_ahead::PrefetchedPage>>,
 }
 
-impl Part {
-    fn involved(&self) -> bool {
-        self.writes_something() || !self.spans.is_empty() || self.spans.has_claims() || self.spans.needs_locks()
+impl TxnPart {
+    fn is_participant(&self) -> bool {
+        self.has_writes()
+            || !self.read_set.is_empty()
+            || self.read_set.has_key_shares_or_guards()
+            || self.read_set.needs_locks()
     }
 
-    fn writes_something(&self) -> bool {
+    fn has_writes(&self) -> bool {
         self.staged > 0 || !self.writes.is_empty()
     }
 }
 
 impl Transaction {
-    pub(super) fn new(shared: Arc<Shared>, options: Options) -> Self {
+    pub(super) fn new(shared: Arc<CoordinatorState>, options: Options) -> Self {
         Transaction {
-            acknowledged: Timestamp(shared.acknowledged.load(Ordering::Relaxed)),
+            last_acknowledged: Timestamp(shared.last_acknowledged.load(Ordering::Relaxed)),
             shared,
-            age: options.age_of,
+            age: options.inherited_age,
             options,
             id: None,
             snapshot: None,
-            origin: None,
-            cut: None,
+            snapshot_origin: None,
+            global_snapshot: None,
             is_local: false,
-            past: false,
-            unproven: false,
+            is_historical: false,
+            has_unconfirmed_reads: false,
             validated: true,
             staging: None,
             doomed: false,
             savepoints: Vec::new(),
-            crossed: None,
+            irreversible_savepoint: None,
             logs_reads: false,
-            markers: Markers { usual: |_| None, special: Vec::new() },
+            markers: Markers { default_marker: |_| None, overrides: Vec::new() },
             releases: 0,
             newest_move: None,
             marks: Vec::new(),
@@ -222,7 +225,7 @@ impl Transaction {
             committing: false,
             aborts_sent: None,
             has_locked_rows: false,
-            lock_limit: LockLimit::Usual,
+            lock_wait_limit: LockWaitLimit::Configured,
             keys_shared: 0,
             has_missed_ahead: false,
             rows_read: 0,
@@ -231,56 +234,56 @@ impl Transaction {
         }
     }
 
-    pub(super) fn at_epoch(shared: Arc<Shared>, at: Timestamp) -> Self {
+    pub(super) fn at_epoch(shared: Arc<CoordinatorState>, at: Timestamp) -> Self {
         let mut transaction = Transaction::new(shared, Options::default());
         transaction.set_snapshot(at);
-        transaction.past = true;
+        transaction.is_historical = true;
         transaction
     }
 
     /// From now on, a key that is read without a lock and has a marker is not validated; its marker is. Every writer
     /// whose change must conflict with such a read has to write the marker too (rule 14, catalog validation).
     pub fn validate_markers(&mut self, marker_of: MarkerOf) {
-        self.markers.usual = marker_of;
+        self.markers.default_marker = marker_of;
     }
 
     /// Gives one key another marker for later reads, or with `None` its usual one again.
     pub fn set_marker(&mut self, key: Bytes, marker: Option<Bytes>) {
-        self.markers.special.retain(|(marked, _)| *marked != key);
-        self.markers.special.extend(marker.map(|marker| (key, marker)));
+        self.markers.overrides.retain(|(marked, _)| *marked != key);
+        self.markers.overrides.extend(marker.map(|marker| (key, marker)));
     }
 
-    /// See [`Options::tenures`].
-    pub fn has_tenures(&self) -> bool {
-        self.options.tenures
+    /// See [`Options::lock_sessions`].
+    pub fn has_lock_sessions(&self) -> bool {
+        self.options.lock_sessions
     }
 
     /// Whether it reads at an epoch.
-    pub fn is_past(&self) -> bool {
-        self.past
+    pub fn is_historical(&self) -> bool {
+        self.is_historical
     }
 
     /// Whether it has something to commit.
     pub fn has_written(&self) -> bool {
-        self.parts.iter().any(Part::writes_something)
+        self.parts.iter().any(TxnPart::has_writes)
     }
 
     /// Whether it has read or written in more than one set, so that its commit would be a two-phase commit.
     pub fn involves_several_sets(&self) -> bool {
-        self.parts.iter().filter(|part| part.involved()).nth(1).is_some()
+        self.parts.iter().filter(|part| part.is_participant()).nth(1).is_some()
     }
 
     /// The timestamp of the cut that it has taken.
-    pub(super) fn cut_at(&self) -> Option<Timestamp> {
-        self.cut.as_ref().map(|cut| cut.snapshot)
+    pub(super) fn global_snapshot_at(&self) -> Option<Timestamp> {
+        self.global_snapshot.as_ref().map(|global_snapshot| global_snapshot.at)
     }
 
     /// Its id, for `txid_current()`: given now if it has none yet.
     pub fn id(&mut self) -> TxnId {
-        self.unfinished().txn()
+        self.id_guard().txn()
     }
 
-    /// The age to hand to [`Options::age_of`] when this transaction is repeated.
+    /// The age to hand to [`Options::inherited_age`] when this transaction is repeated.
     pub fn age(&mut self) -> u64 {
         // Ages are only compared: a wrong clock costs fairness, no more. The low bits part those of one millisecond.
         let (shared, ids) = (&self.shared, &self.shared.ids);
@@ -296,7 +299,7 @@ impl Transaction {
 
     /// The reads since the last call, without those of its views.
     pub fn take_read_counters(&mut self) -> ReadCounters {
-        let was_read = |part: &mut Part| std::mem::take(&mut part.was_read).then_some(part.link.set);
+        let was_read = |part: &mut TxnPart| std::mem::take(&mut part.was_read).then_some(part.link.set);
         ReadCounters {
             rows: std::mem::take(&mut self.rows_read),
             round_trips: std::mem::take(&mut self.round_trips),
@@ -304,7 +307,7 @@ impl Transaction {
         }
     }
 
-    fn unfinished(&mut self) -> &Arc<Unfinished> {
+    fn id_guard(&mut self) -> &Arc<TxnIdGuard> {
         let (ids, watched) = (&self.shared.ids, &self.options.id);
         self.id.get_or_insert_with(|| {
             let id = ids.begin();
@@ -324,15 +327,15 @@ impl Transaction {
         if let Some(at) = self.parts.iter().position(|part| part.link.set == set) {
             return at;
         }
-        self.parts.push(Part {
+        self.parts.push(TxnPart {
             link: self.shared.link(set),
-            spans: ReadSet::within(self.within().filter(|_| self.logs_reads)),
+            read_set: ReadSet::with_savepoint(self.active_savepoint().filter(|_| self.logs_reads)),
             staged_reads: SpanSet::default(),
             writes: WriteBuffer::default(),
             index: None,
             system_index: None,
-            hold: None,
-            held: lock_sets::HeldRows::default(),
+            lock_registration: None,
+            held_rows: lock_sets::HeldRows::default(),
             staged: 0,
             staged_keys: None,
             was_read: false,
@@ -341,7 +344,7 @@ impl Transaction {
         self.parts.len() - 1
     }
 
-    fn usable(&self) -> Result<(), TxnError> {
+    fn check_usable(&self) -> Result<(), TxnError> {
         if self.doomed {
             return Err(TxnError::retry(super::RetryCause::Doomed));
         }
@@ -349,50 +352,50 @@ impl Transaction {
     }
 
     /// To be called before anything is written or locked.
-    fn writable(&self) -> Result<(), TxnError> {
-        if self.past {
+    fn check_writable(&self) -> Result<(), TxnError> {
+        if self.is_historical {
             return Err(TxnError::Fatal("the past cannot be changed".into()));
         }
-        self.usable()
+        self.check_usable()
     }
 
     /// It has written or locked, so that its commit validates what it reads.
-    fn writing(&self) -> bool {
-        self.parts.iter().any(|part| part.hold.is_some() || part.writes_something())
+    fn has_writes_or_locks(&self) -> bool {
+        self.parts.iter().any(|part| part.lock_registration.is_some() || part.has_writes())
     }
 
-    fn patience(&mut self, limit: std::time::Duration) -> Patience {
-        Patience {
+    fn wait_policy(&mut self, limit: std::time::Duration) -> WaitPolicy {
+        WaitPolicy {
             txn: self.txn(),
             age: self.age(),
-            holds_locks: self.parts.iter().any(|part| part.hold.is_some()),
+            holds_locks: self.parts.iter().any(|part| part.lock_registration.is_some()),
             limit_ms: u32::try_from(limit.as_millis()).unwrap_or(u32::MAX),
         }
     }
 
     fn set_snapshot(&mut self, at: Timestamp) {
-        (self.cut, self.is_local) = (None, false);
-        self.shared.open.open(at);
+        (self.global_snapshot, self.is_local) = (None, false);
+        self.shared.open_snapshots.open(at);
         if let Some(before) = self.snapshot.replace(at) {
-            self.shared.open.close(before);
+            self.shared.open_snapshots.close(before);
         }
     }
 
     /// From now on locks may be held in the set.
-    fn hold(&mut self, at: usize) {
+    fn register_locks(&mut self, at: usize) {
         let part = &mut self.parts[at];
-        if part.hold.is_none() {
-            part.hold = Some(Hold::new(&part.link));
+        if part.lock_registration.is_none() {
+            part.lock_registration = Some(LockRegistration::new(&part.link));
         }
     }
 
     /// Ends it where nothing is committed or prepared: locks and staged writes of the sets chosen go.
-    fn unlock(&mut self, which: impl Fn(&Part) -> bool) {
+    fn unlock(&mut self, which: impl Fn(&TxnPart) -> bool) {
         let Some(id) = &self.id else { return };
         for part in &mut self.parts {
-            if part.hold.is_some() && which(part) {
-                part.link.tell(News::Unlock, id);
-                part.hold = None;
+            if part.lock_registration.is_some() && which(part) {
+                part.link.notify(Notification::Unlock, id);
+                part.lock_registration = None;
             }
         }
     }
@@ -409,7 +412,7 @@ impl Drop for Transaction {
             self.unlock(|_| true);
         }
         if let Some(snapshot) = self.snapshot.take() {
-            self.shared.open.close(snapshot);
+            self.shared.open_snapshots.close(snapshot);
         }
     }
 }

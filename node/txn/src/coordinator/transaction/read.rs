@@ -11,14 +11,14 @@ use bytes::Bytes;
 use futures::future::{try_join, try_join_all};
 
 use super::fetch::FetchState;
-use super::{Part, SetReads, Transaction, View};
+use super::{ReadView, SetReads, Transaction, TxnPart};
 use crate::clock::Timestamp;
-use crate::coordinator::cut::Cut;
 use crate::coordinator::error::{RetryCause, TxnError};
-use crate::protocol::{LogIndex, Patience, ReadAnswer, ReadOp, ReadResult, SetId, is_system_key};
+use crate::coordinator::global_snapshot::GlobalSnapshot;
+use crate::protocol::{LogIndex, ReadOp, ReadResponse, ReadResult, SetId, WaitPolicy, is_system_key};
 
 /// How often one read moves the snapshot past uncertain versions before it gives up (40001).
-const MOVES_MAX: usize = 100;
+const ADVANCES_MAX: usize = 100;
 
 /// What to scan: the rows of `[start, end)`.
 #[derive(Clone, Debug)]
@@ -34,16 +34,16 @@ pub struct ScanRange {
     /// Ends the page once so many bytes are in it.
     pub bytes_max: u32,
     /// Run over the rows where they are, unless the transaction has written into the range.
-    pub program: Option<ScanProgram>,
-    /// Only rows that meet it matter to the reader: see `Search`. Heeded from feature level 2 on, and not in views.
-    pub condition: Option<Bytes>,
+    pub pushdown: Option<ScanPushdown>,
+    /// Only rows that meet it matter to the reader: see `PredicateRead`. Heeded from feature level 2 on, and not in views.
+    pub predicate: Option<Bytes>,
 }
 
-/// A program for a scan ([`Programs`](crate::traits::Programs)), and the bounds of a page for which it is run.
+/// A program for a scan ([`PushdownEngine`](crate::traits::Programs)), and the bounds of a page for which it is run.
 #[derive(Clone, Debug)]
-pub struct ScanProgram {
+pub struct ScanPushdown {
     /// The program.
-    pub code: Bytes,
+    pub plan: Bytes,
     /// The most rows that it is run over, at least 1.
     pub rows_max: u32,
     /// Ends the page once it has met so many bytes.
@@ -82,7 +82,7 @@ impl<'a> SetRequest<'a> {
         SetRequest { at, reads, required, results: Vec::new(), state: None, uncertain: None, intent_wait_ms: None }
     }
 
-    fn is_open(&self) -> bool {
+    fn is_pending(&self) -> bool {
         self.results.len() < self.required
     }
 
@@ -90,34 +90,37 @@ impl<'a> SetRequest<'a> {
     async fn attempt(
         &mut self,
         reader: &Transaction,
-        patience: Patience,
+        wait_policy: WaitPolicy,
         index: Option<LogIndex>,
     ) -> Result<(), TxnError> {
         // Only a reader that holds locks is told the key of an intent that it has waited for in vain.
-        let patience =
-            self.intent_wait_ms.map_or(patience, |limit_ms| Patience { holds_locks: true, limit_ms, ..patience });
+        let wait_policy = self.intent_wait_ms.map_or(wait_policy, |limit_ms| WaitPolicy {
+            holds_locks: true,
+            limit_ms,
+            ..wait_policy
+        });
         let left = &self.reads[self.results.len()..];
-        let fetch = reader.start_fetch(self.at, patience, self.state.get_or_insert_default()).with_index(index);
+        let fetch = reader.start_fetch(self.at, wait_policy, self.state.get_or_insert_default()).with_index(index);
         match fetch.read(left).await? {
-            ReadAnswer::Rows(rows) if !(1..=left.len()).contains(&rows.len()) => {
+            ReadResponse::Rows(rows) if !(1..=left.len()).contains(&rows.len()) => {
                 return Err(TxnError::Fatal(format!("{} reads were answered by {} results", left.len(), rows.len())));
             }
-            ReadAnswer::Rows(rows) if self.results.is_empty() => self.results = rows,
-            ReadAnswer::Rows(rows) => self.results.extend(rows),
-            ReadAnswer::Uncertain(to) => self.uncertain = Some(to),
+            ReadResponse::Rows(rows) if self.results.is_empty() => self.results = rows,
+            ReadResponse::Rows(rows) => self.results.extend(rows),
+            ReadResponse::Uncertain(to) => self.uncertain = Some(to),
         }
         Ok(())
     }
 }
 
-impl Part {
+impl TxnPart {
     /// Whether the reads may cover a write that this transaction has staged.
     pub(super) fn has_staged(&self, reads: &[ReadOp]) -> bool {
         self.staged_keys.as_ref().is_some_and(|keys| reads.iter().any(|read| keys.overlaps(read)))
     }
 }
 
-pub(super) fn is_of_system(read: &ReadOp) -> bool {
+pub(super) fn is_system_read(read: &ReadOp) -> bool {
     matches!(read, ReadOp::Get { key } if is_system_key(key))
 }
 
@@ -135,40 +138,40 @@ impl Transaction {
         set: SetId,
         keys: &'a [Bytes],
     ) -> impl Future<Output = Result<Vec<Option<Bytes>>, TxnError>> + 'a {
-        self.get_by(None, set, keys, false)
+        self.get_with_view(None, set, keys, false)
     }
 
     /// Whether the value of a key is one that this transaction has written and still holds.
-    pub fn writes(&self, set: SetId, key: &[u8]) -> bool {
+    pub fn has_buffered_write(&self, set: SetId, key: &[u8]) -> bool {
         let at = self.parts.iter().position(|part| part.link.set == set);
         at.is_some_and(|at| self.own_write(at, key).is_some())
     }
 
     /// Whether the write buffer holds a deletion of the key.
-    pub fn deletes(&self, set: SetId, key: &[u8]) -> bool {
+    pub fn has_buffered_delete(&self, set: SetId, key: &[u8]) -> bool {
         let at = self.parts.iter().position(|part| part.link.set == set);
         at.is_some_and(|at| self.own_write(at, key) == Some(&None))
     }
 
     /// [`Transaction::get`], even after a failure within a large change: to find out whether the error itself stands. Only for keys that the
     /// transaction does not write.
-    pub fn get_to_check<'a>(
+    pub fn get_even_if_doomed<'a>(
         &'a mut self,
         set: SetId,
         keys: &'a [Bytes],
     ) -> impl Future<Output = Result<Vec<Option<Bytes>>, TxnError>> + 'a {
-        self.get_by(None, set, keys, true)
+        self.get_with_view(None, set, keys, true)
     }
 
-    pub(super) async fn get_by(
+    pub(super) async fn get_with_view(
         &mut self,
-        view: Option<&mut View>,
+        view: Option<&mut ReadView>,
         set: SetId,
         keys: &[Bytes],
         even_if_doomed: bool,
     ) -> Result<Vec<Option<Bytes>>, TxnError> {
         if !even_if_doomed {
-            self.usable()?;
+            self.check_usable()?;
         }
         let at = self.part(set);
         self.check_mark(keys.iter())?;
@@ -180,11 +183,11 @@ impl Transaction {
         if self.staging.is_some() && self.parts[at].has_staged(&reads) {
             Box::pin(self.await_staging()).await?;
         }
-        let (reader, its) = self.reader(view, at);
-        let results = reader.read(its, &reads).await?;
+        let (reader, reader_part) = self.reader(view, at);
+        let results = reader.read(reader_part, &reads).await?;
         for (read, result) in reads.into_iter().zip(&results) {
             if let ReadOp::Get { key } = read {
-                reader.record_key(its, key, matches!(result, ReadResult::Value(Some(_))));
+                reader.record_key(reader_part, key, matches!(result, ReadResult::Value(Some(_))));
             }
         }
         let mut results = results.into_iter();
@@ -203,17 +206,17 @@ impl Transaction {
     /// Records the read of a key for validation and for the counters.
     pub(super) fn record_key(&mut self, at: usize, key: Bytes, exists: bool) {
         self.rows_read += u64::from(exists && !is_system_key(&key));
-        self.parts[at].spans.point(self.markers.of(&key).unwrap_or(key));
+        self.parts[at].read_set.add_key(self.markers.of(&key).unwrap_or(key));
     }
 
     /// Reads a piece of a range of one set at the snapshot, own writes included. What it covered is validated with the rest.
     pub async fn scan(&mut self, set: SetId, range: &ScanRange) -> Result<Page, TxnError> {
-        self.scan_by(None, set, range).await
+        self.scan_with_view(None, set, range).await
     }
 
-    pub(super) async fn scan_by(
+    pub(super) async fn scan_with_view(
         &mut self,
-        view: Option<&mut View>,
+        view: Option<&mut ReadView>,
         set: SetId,
         range: &ScanRange,
     ) -> Result<Page, TxnError> {
@@ -225,35 +228,37 @@ impl Transaction {
     /// Takes a cut through these sets, which are all that take part in commits, read or not, as the snapshot: what is read at it needs no validation,
     /// however much is written meanwhile (rule 17). For transactions that only read; to be called before anything is read. `false` if
     /// no cut can be had now, for instance because a set has no leader: then the transaction reads as any other does.
-    pub async fn take_cut(&mut self, sets: &[SetId]) -> Result<bool, TxnError> {
-        self.cut_through(sets, false).await
+    pub async fn take_global_snapshot(&mut self, sets: &[SetId]) -> Result<bool, TxnError> {
+        self.take_snapshot_of_sets(sets, false).await
     }
 
-    /// [`Transaction::take_cut`] through only the sets that will be read, which needs feature level 4. A read in
+    /// [`Transaction::take_global_snapshot`] through only the sets that will be read, which needs feature level 4. A read in
     /// another set is still correct, but makes the transaction validate all its reads.
-    pub async fn take_partial_cut(&mut self, sets: &[SetId]) -> Result<bool, TxnError> {
-        self.cut_through(sets, true).await
+    pub async fn take_partial_snapshot(&mut self, sets: &[SetId]) -> Result<bool, TxnError> {
+        self.take_snapshot_of_sets(sets, true).await
     }
 
     /// Whether a cut could become its snapshot.
-    pub fn may_take_cut(&self) -> bool {
-        self.snapshot.is_none() && !self.writing() && !self.options.shared_locks
+    pub fn may_take_global_snapshot(&self) -> bool {
+        self.snapshot.is_none() && !self.has_writes_or_locks() && !self.options.shared_locks
     }
 
-    async fn cut_through(&mut self, sets: &[SetId], is_partial: bool) -> Result<bool, TxnError> {
-        self.usable()?;
-        if !self.may_take_cut() {
+    async fn take_snapshot_of_sets(&mut self, sets: &[SetId], is_partial: bool) -> Result<bool, TxnError> {
+        self.check_usable()?;
+        if !self.may_take_global_snapshot() {
             return Ok(false);
         }
-        let Some(cut) = Box::pin(self.shared.cut(sets, is_partial)).await? else { return Ok(false) };
-        self.begin_at_cut(cut);
+        let Some(global_snapshot) = Box::pin(self.shared.request_global_snapshot(sets, is_partial)).await? else {
+            return Ok(false);
+        };
+        self.begin_at_global_snapshot(global_snapshot);
         Ok(true)
     }
 
-    pub(super) fn begin_at_cut(&mut self, cut: Arc<Cut>) {
-        self.round_trips += if cut.indexes.len() > 1 { 3 } else { 2 };
-        self.set_snapshot(cut.snapshot);
-        self.cut = Some(cut);
+    pub(super) fn begin_at_global_snapshot(&mut self, global_snapshot: Arc<GlobalSnapshot>) {
+        self.round_trips += if global_snapshot.indexes.len() > 1 { 3 } else { 2 };
+        self.set_snapshot(global_snapshot.at);
+        self.global_snapshot = Some(global_snapshot);
     }
 
     pub(super) async fn read(&mut self, at: usize, reads: &[ReadOp]) -> Result<Vec<ReadResult>, TxnError> {
@@ -270,7 +275,8 @@ impl Transaction {
         if self.options.shared_locks {
             Box::pin(self.lock_requests(requests)).await?;
         }
-        if self.is_local && requests.iter().any(|request| self.origin != Some(self.parts[request.at].link.set)) {
+        if self.is_local && requests.iter().any(|request| self.snapshot_origin != Some(self.parts[request.at].link.set))
+        {
             return Box::pin(self.read_beyond_local_snapshot(requests)).await;
         }
         self.read_at_snapshot(requests).await
@@ -281,10 +287,10 @@ impl Transaction {
             && self.snapshot.is_none()
         {
             // Reads in several sets are validated anyway, so the snapshot needs no leadership check.
-            Box::pin(self.catch_up(self.parts[first.at].link.set)).await?;
+            Box::pin(self.advance_to_latest(self.parts[first.at].link.set)).await?;
         }
         if requests.iter().any(|request| self.would_miss_acknowledged(request.at, request.reads)) {
-            Box::pin(self.pass(self.acknowledged)).await?;
+            Box::pin(self.advance_past_uncertain(self.last_acknowledged)).await?;
         }
         self.validated = false;
         let mut longest = 0;
@@ -295,26 +301,26 @@ impl Transaction {
             }
         }
         self.round_trips += longest;
-        let mut moves = 0;
-        while requests.iter().any(SetRequest::is_open) {
+        let mut advances = 0;
+        while requests.iter().any(SetRequest::is_pending) {
             let attempt = self.attempt_all(requests).await;
             let uncertain = requests.iter_mut().filter_map(|request| request.uncertain.take()).max();
             match (attempt, uncertain) {
                 // A set's clock may be far ahead of the one that issued the snapshot. A retry would end the same way.
                 (Err(TxnError::Retry { cause: RetryCause::SnapshotTooOld, .. }), _)
-                    if moves == 0 && self.cut.is_none() =>
+                    if advances == 0 && self.global_snapshot.is_none() =>
                 {
                     let sets: Vec<SetId> = requests.iter().map(|request| self.parts[request.at].link.set).collect();
-                    Box::pin(self.catch_up_with(&sets)).await?;
+                    Box::pin(self.advance_to_latest_in(&sets)).await?;
                 }
                 (Err(error), _) => return Err(error),
                 (Ok(()), None) => continue,
-                (Ok(()), Some(_)) if moves == MOVES_MAX => return Err(TxnError::conflict()),
-                (Ok(()), Some(to)) => Box::pin(self.pass(to)).await?,
+                (Ok(()), Some(_)) if advances == ADVANCES_MAX => return Err(TxnError::conflict()),
+                (Ok(()), Some(to)) => Box::pin(self.advance_past_uncertain(to)).await?,
             }
-            moves += 1;
+            advances += 1;
             // The move has validated only the reads of earlier calls.
-            if !self.shared.config.breaks.batch {
+            if !self.shared.config.faults.keep_stale_batch {
                 requests.iter_mut().for_each(|request| request.results.clear());
             }
         }
@@ -333,11 +339,11 @@ impl Transaction {
 
     /// Makes one attempt at each open request. With more than one, the transaction must have its snapshot.
     async fn attempt_all(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
-        let patience = self.patience(self.shared.config.lock_timeout);
+        let wait_policy = self.wait_policy(self.shared.config.lock_timeout);
         let attempt = if let [request] = requests {
-            request.attempt(self, patience, None).await
+            request.attempt(self, wait_policy, None).await
         } else {
-            Box::pin(self.attempt_in_parallel(requests, patience)).await
+            Box::pin(self.attempt_in_parallel(requests, wait_policy)).await
         };
         let mut longest = 0;
         for request in requests {
@@ -352,11 +358,15 @@ impl Transaction {
     }
 
     /// If many sets must name an index before their local elements can be read, each instance is asked once for all.
-    async fn attempt_in_parallel(&self, requests: &mut [SetRequest<'_>], patience: Patience) -> Result<(), TxnError> {
+    async fn attempt_in_parallel(
+        &self,
+        requests: &mut [SetRequest<'_>],
+        wait_policy: WaitPolicy,
+    ) -> Result<(), TxnError> {
         let sets_min = self.shared.config.batch_sets_min;
-        let batches = self.options.batches && requests.len() >= sets_min && !self.writing();
+        let batches = self.options.batches && requests.len() >= sets_min && !self.has_writes_or_locks();
         let (mut batched, mut others) = (Vec::new(), Vec::new());
-        for request in requests.iter_mut().filter(|request| request.is_open()) {
+        for request in requests.iter_mut().filter(|request| request.is_pending()) {
             let is_batched = batches && self.lacks_index(request.at, request.reads);
             if is_batched { batched.push(request) } else { others.push(request) }
         }
@@ -367,14 +377,14 @@ impl Transaction {
         let after_batch = async {
             let mut attempts = Vec::with_capacity(batched.len());
             let indexes = self.shared.snapshots(links, self.snapshot, true).await?;
-            for (request, given) in batched.into_iter().zip(indexes) {
-                attempts.push(request.attempt(self, patience, Some(given.index)));
+            for (request, granted) in batched.into_iter().zip(indexes) {
+                attempts.push(request.attempt(self, wait_policy, Some(granted.index)));
             }
             try_join_all(attempts).await
         };
         let mut attempts = Vec::with_capacity(others.len());
         for request in others {
-            attempts.push(request.attempt(self, patience, None));
+            attempts.push(request.attempt(self, wait_policy, None));
         }
         try_join(after_batch, try_join_all(attempts)).await.map(drop)
     }
@@ -382,21 +392,21 @@ impl Transaction {
     /// A snapshot stays below what is in flight where it comes from, and so perhaps below what another set has committed since. Validation would
     /// find that out, but a client must not lose against its own last transaction. The system's rows change too seldom to be worth a message.
     fn would_miss_acknowledged(&self, at: usize, reads: &[ReadOp]) -> bool {
-        self.snapshot.is_some_and(|snapshot| snapshot < self.acknowledged)
-            && self.origin.is_some_and(|origin| origin != self.parts[at].link.set)
-            && self.cut.is_none()
-            && !reads.iter().all(is_of_system)
+        self.snapshot.is_some_and(|snapshot| snapshot < self.last_acknowledged)
+            && self.snapshot_origin.is_some_and(|origin| origin != self.parts[at].link.set)
+            && self.global_snapshot.is_none()
+            && !reads.iter().all(is_system_read)
     }
 
-    pub(super) fn moved_from(&self, to: Timestamp) -> Result<Timestamp, TxnError> {
+    pub(super) fn snapshot_below(&self, to: Timestamp) -> Result<Timestamp, TxnError> {
         let below = |from: &Timestamp| *from < to;
         self.snapshot.filter(below).ok_or_else(|| TxnError::Fatal(format!("{:?} was to move to {to}", self.snapshot)))
     }
 
     /// Moves the snapshot past an uncertain version (rule 3).
-    async fn pass(&mut self, to: Timestamp) -> Result<(), TxnError> {
-        self.moved_from(to)?;
-        if self.staging.is_none() && self.parts.iter().all(|part| part.spans.is_empty()) {
+    async fn advance_past_uncertain(&mut self, to: Timestamp) -> Result<(), TxnError> {
+        self.snapshot_below(to)?;
+        if self.staging.is_none() && self.parts.iter().all(|part| part.read_set.is_empty()) {
             // Nothing depends on the old one. It still shows all that was acknowledged when the transaction began.
             self.set_snapshot(to);
             for part in &mut self.parts {
@@ -404,27 +414,27 @@ impl Transaction {
             }
             return Ok(());
         }
-        self.raise(to).await
+        self.advance_snapshot(to).await
     }
 
     /// Moves the snapshot up to what a set has now, if everything read so far is unchanged.
-    pub async fn catch_up(&mut self, set: SetId) -> Result<(), TxnError> {
-        self.catch_up_with(&[set]).await
+    pub async fn advance_to_latest(&mut self, set: SetId) -> Result<(), TxnError> {
+        self.advance_to_latest_in(&[set]).await
     }
 
-    /// [`Transaction::catch_up`] with several sets, which are asked in parallel. The snapshot moves at most once.
-    pub async fn catch_up_with(&mut self, sets: &[SetId]) -> Result<(), TxnError> {
+    /// [`Transaction::advance_to_latest`] with several sets, which are asked in parallel. The snapshot moves at most once.
+    pub async fn advance_to_latest_in(&mut self, sets: &[SetId]) -> Result<(), TxnError> {
         let parts: Vec<usize> = sets.iter().map(|set| self.part(*set)).collect();
-        self.unproven |= !sets.is_empty();
+        self.has_unconfirmed_reads |= !sets.is_empty();
         let links = parts.iter().map(|at| &*self.parts[*at].link).collect();
-        let given = self.shared.snapshots(links, None, self.options.batches).await?;
-        let Some((at, now)) = parts.into_iter().zip(given).max_by_key(|(_, now)| now.snapshot) else { return Ok(()) };
+        let granted = self.shared.snapshots(links, None, self.options.batches).await?;
+        let Some((at, now)) = parts.into_iter().zip(granted).max_by_key(|(_, now)| now.snapshot) else { return Ok(()) };
         self.round_trips += 1;
         match self.snapshot {
             Some(snapshot) if now.snapshot <= snapshot => return Ok(()),
-            Some(_) => self.raise(now.snapshot).await?,
+            Some(_) => self.advance_snapshot(now.snapshot).await?,
             None => {
-                self.origin = Some(self.parts[at].link.set);
+                self.snapshot_origin = Some(self.parts[at].link.set);
                 self.set_snapshot(now.snapshot);
             }
         }

@@ -19,9 +19,9 @@ use tokio::task::AbortHandle;
 
 use super::fetch::FetchState;
 use super::remote_scan::RemoteReplica;
-use super::{Options, SetReads, Transaction, View};
+use super::{Options, ReadView, SetReads, Transaction};
 use crate::clock::Timestamp;
-use crate::protocol::{LogIndex, ReadAnswer, ReadOp, ReadResult, SetId};
+use crate::protocol::{LogIndex, ReadOp, ReadResponse, ReadResult, SetId};
 
 /// The shares of the memory limit that the prefetched pages of the process, and of one scan, may take.
 const PROCESS_SHARE: usize = 16;
@@ -75,8 +75,8 @@ impl ReadAhead {
 struct SnapshotKey {
     at: Timestamp,
     origin: Option<SetId>,
-    is_cut: bool,
-    is_past: bool,
+    is_global: bool,
+    is_historical: bool,
 }
 
 /// The pages of one range of a replica set.
@@ -159,7 +159,7 @@ pub(super) struct PrefetchedPage {
     read: ReadOp,
     result: ReadResult,
     index: Option<LogIndex>,
-    unproven: bool,
+    has_unconfirmed_reads: bool,
     round_trips: u64,
 }
 
@@ -170,7 +170,7 @@ impl PrefetchedPage {
     }
 
     /// The request for the following page, unless the range is complete.
-    fn following(&self) -> Option<ReadOp> {
+    fn next_request(&self) -> Option<ReadOp> {
         let (ReadResult::Page { resume, .. } | ReadResult::Output { resume, .. }) = &self.result else { return None };
         let mut read = self.read.clone();
         let ReadOp::Scan { start, end, reverse, .. } = &mut read else { return None };
@@ -184,7 +184,7 @@ impl Transaction {
     /// progress. Ranges that depend on staged writes or need locks are left to the scan.
     pub fn start_read_ahead(
         &mut self,
-        mut view: Option<&mut View>,
+        mut view: Option<&mut ReadView>,
         ahead: &mut ReadAhead,
         batch: &[SetReads],
         extent: ReadAheadExtent,
@@ -194,7 +194,7 @@ impl Transaction {
         for reads in batch {
             let at = self.part(reads.set);
             let read = self.prefetchable_read(at, reads);
-            let (reader, its) = self.reader(view.as_deref_mut(), at);
+            let (reader, reader_part) = self.reader(view.as_deref_mut(), at);
             let wanted = reader.snapshot_key().zip(read);
             if let Some(position) = streams.iter().position(|stream| stream.serves(reads)) {
                 let stream = &streams[position];
@@ -222,11 +222,11 @@ impl Transaction {
                     batch
                         .iter()
                         .any(|other| other.set != reads.set)
-                        .then(|| reader.remote_replica(its, &read))?
+                        .then(|| reader.remote_replica(reader_part, &read))?
                         .map(Arc::new)
                 };
                 let replica = ahead.replicas.entry(reads.set).or_insert_with(choose).clone();
-                streams.push(reader.start_stream(its, snapshot, read, extent, Arc::new(buffer), replica));
+                streams.push(reader.start_stream(reader_part, snapshot, read, extent, Arc::new(buffer), replica));
             }
         }
         ahead.misses += usize::from(has_missed);
@@ -234,7 +234,12 @@ impl Transaction {
 
     /// Waits for the next prefetched page of each set. The caller then passes the same batch to
     /// [`Transaction::read_batch`].
-    pub async fn await_read_ahead(&mut self, mut view: Option<&mut View>, ahead: &mut ReadAhead, batch: &[SetReads]) {
+    pub async fn await_read_ahead(
+        &mut self,
+        mut view: Option<&mut ReadView>,
+        ahead: &mut ReadAhead,
+        batch: &[SetReads],
+    ) {
         let deadline = tokio::time::Instant::now() + PAGE_TIMEOUT;
         let (mut has_hit, mut has_missed) = (false, false);
         for reads in batch {
@@ -248,13 +253,13 @@ impl Transaction {
                 has_missed = true;
                 continue;
             };
-            if let Some(next) = page.following().filter(|_| stream.extent == ReadAheadExtent::Range) {
+            if let Some(next) = page.next_request().filter(|_| stream.extent == ReadAheadExtent::Range) {
                 stream.next = next;
                 ahead.streams.push(stream);
             }
             let at = self.part(reads.set);
-            let (reader, its) = self.reader(view.as_deref_mut(), at);
-            reader.parts[its].prefetched = Some(page);
+            let (reader, reader_part) = self.reader(view.as_deref_mut(), at);
+            reader.parts[reader_part].prefetched = Some(page);
             has_hit = true;
         }
         ahead.hits += usize::from(has_hit);
@@ -274,27 +279,32 @@ impl Transaction {
             return None;
         }
         (part.index, part.was_read) = (part.index.or(page.index), true);
-        self.unproven |= page.unproven;
+        self.has_unconfirmed_reads |= page.has_unconfirmed_reads;
         Some((page.result, page.round_trips))
     }
 
     /// `None` without a snapshot, or with one that the next read may move.
     fn snapshot_key(&self) -> Option<SnapshotKey> {
         let at = self.snapshot.filter(|_| !self.options.shared_locks && !self.is_local)?;
-        Some(SnapshotKey { at, origin: self.origin, is_cut: self.cut.is_some(), is_past: self.past })
+        Some(SnapshotKey {
+            at,
+            origin: self.snapshot_origin,
+            is_global: self.global_snapshot.is_some(),
+            is_historical: self.is_historical,
+        })
     }
 
     /// The request for the first range, if its response does not depend on this transaction.
     fn prefetchable_read(&self, at: usize, reads: &SetReads) -> Option<ReadOp> {
         let (range, part) = (reads.ranges.first().filter(|range| range.start < range.end)?, &self.parts[at]);
-        let (rows_max, bytes_max, program) = match &range.program {
-            Some(program) if !part.writes.touch(&range.start, &range.end) => {
-                (program.rows_max, program.bytes_max, Some(program.code.clone()))
+        let (rows_max, bytes_max, pushdown) = match &range.pushdown {
+            Some(pushdown) if !part.writes.has_writes_in(&range.start, &range.end) => {
+                (pushdown.rows_max, pushdown.bytes_max, Some(pushdown.plan.clone()))
             }
             _ => (range.rows_max, range.bytes_max, None),
         };
         let (start, end) = (range.start.clone(), range.end.clone());
-        let read = ReadOp::Scan { start, end, reverse: range.reverse, rows_max: rows_max.max(1), bytes_max, program };
+        let read = ReadOp::Scan { start, end, reverse: range.reverse, rows_max: rows_max.max(1), bytes_max, pushdown };
         (!part.has_staged(std::slice::from_ref(&read))).then_some(read)
     }
 
@@ -308,23 +318,24 @@ impl Transaction {
         replica: Option<Arc<RemoteReplica>>,
     ) -> Stream {
         let set = self.parts[at].link.set;
-        let options = Options { age_of: Some(self.age()), ..Options::default() };
+        let options = Options { inherited_age: Some(self.age()), ..Options::default() };
         let mut reader = Transaction::new(Arc::clone(&self.shared), options);
         reader.set_snapshot(snapshot.at);
-        (reader.origin, reader.cut, reader.past) = (self.origin, self.cut.clone(), self.past);
-        reader.unproven = self.unproven;
-        let its = reader.part(set);
-        reader.parts[its].index = self.parts[at].index;
+        (reader.snapshot_origin, reader.global_snapshot, reader.is_historical) =
+            (self.snapshot_origin, self.global_snapshot.clone(), self.is_historical);
+        reader.has_unconfirmed_reads = self.has_unconfirmed_reads;
+        let reader_part = reader.part(set);
+        reader.parts[reader_part].index = self.parts[at].index;
 
         let (sender, pages) = mpsc::unbounded_channel();
-        let (mut next, room) = (Some(read.clone()), Arc::clone(&buffer));
+        let (mut next, task_buffer) = (Some(read.clone()), Arc::clone(&buffer));
         let task = async move {
             while let Some(read) = next
-                && let Some(mut reservation) = room.reserve().await
-                && let Some(page) = reader.prefetch(its, snapshot, read, replica.as_deref()).await
+                && let Some(mut reservation) = task_buffer.reserve().await
+                && let Some(page) = reader.prefetch(reader_part, snapshot, read, replica.as_deref()).await
             {
                 reservation.resize(page.bytes());
-                next = page.following().filter(|_| extent == ReadAheadExtent::Range);
+                next = page.next_request().filter(|_| extent == ReadAheadExtent::Range);
                 if sender.send((page, reservation)).is_err() {
                     return;
                 }
@@ -352,16 +363,16 @@ impl Transaction {
         } else {
             self.fetch_page(at, &read).await?
         };
-        let (index, unproven) = (self.parts[at].index, self.unproven);
-        Some(Box::new(PrefetchedPage { snapshot, read, result, index, unproven, round_trips }))
+        let (index, has_unconfirmed_reads) = (self.parts[at].index, self.has_unconfirmed_reads);
+        Some(Box::new(PrefetchedPage { snapshot, read, result, index, has_unconfirmed_reads, round_trips }))
     }
 
     /// A page without an error, and the round trips that it took.
     async fn fetch_page(&mut self, at: usize, read: &ReadOp) -> Option<(ReadResult, u64)> {
-        let (patience, mut state) = (self.patience(PAGE_TIMEOUT), FetchState::default());
-        let answer = self.start_fetch(at, patience, &mut state).read(std::slice::from_ref(read)).await;
+        let (wait_policy, mut state) = (self.wait_policy(PAGE_TIMEOUT), FetchState::default());
+        let response = self.start_fetch(at, wait_policy, &mut state).read(std::slice::from_ref(read)).await;
         self.finish_fetch(at, state);
-        let Ok(ReadAnswer::Rows(mut results)) = answer else { return None };
+        let Ok(ReadResponse::Rows(mut results)) = response else { return None };
         let result = results.pop().filter(|result| !matches!(result, ReadResult::Output { result: Err(_), .. }))?;
         Some((result, state.requests))
     }

@@ -13,7 +13,7 @@ use futures::future::join_all;
 use super::Transaction;
 use crate::clock::Timestamp;
 use crate::coordinator::error::{RetryCause, TxnError};
-use crate::coordinator::link::News;
+use crate::coordinator::link::Notification;
 
 /// The commits that follow the first.
 const RECOMMITS_MAX: usize = 2;
@@ -33,7 +33,7 @@ impl Transaction {
     ) -> Result<Option<Timestamp>, TxnError> {
         for _ in 0..RECOMMITS_MAX {
             let is_self_contained =
-                !self.has_locked_rows && self.parts.iter().all(|part| part.staged == 0 && !part.spans.needs_locks());
+                !self.has_locked_rows && self.parts.iter().all(|part| part.staged == 0 && !part.read_set.needs_locks());
             if !is_self_contained || !matches!(ended, Err(TxnError::Retry { cause: RetryCause::LeaderChanged, .. })) {
                 break;
             }
@@ -45,8 +45,8 @@ impl Transaction {
 
     async fn end_id(&mut self) {
         let (Some(id), Some(sent)) = (self.id.take(), &mut self.aborts_sent) else { return };
-        let held = self.parts.iter_mut().filter_map(|part| part.hold.take().map(|_| &part.link));
-        sent.extend(held.map(|link| link.tell_watched(News::Unlock, &id)));
+        let held = self.parts.iter_mut().filter_map(|part| part.lock_registration.take().map(|_| &part.link));
+        sent.extend(held.map(|link| link.notify_watched(Notification::Unlock, &id)));
         drop(tokio::time::timeout(CLEANUP_MAX, join_all(sent.drain(..))).await);
     }
 }

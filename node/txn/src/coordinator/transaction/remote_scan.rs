@@ -1,13 +1,13 @@
 //! Reads the pages of a large scan at another instance's replica, although this instance has one too.
 //!
-//! Every gateway sends the large scans of a replica set to the same instance ([`Sets::scan_instance`]), so the block
+//! Every gateway sends the large scans of a replica set to the same instance ([`SetRouter::scan_instance`]), so the block
 //! caches and the cores of the instances add up. Only read-ahead at a global read snapshot does so: the snapshot's log
 //! index tells any replica whether it has all the rows.
 //!
 //! The remote replica is never needed. A page that it does not deliver is read as usual. So are all further pages once
 //! the scan has lost too much time to the replica, or has moved too many bytes for the rows that it examined.
 //!
-//! [`Sets::scan_instance`]: crate::traits::Sets::scan_instance
+//! [`SetRouter::scan_instance`]: crate::traits::Sets::scan_instance
 
 use std::time::Duration;
 
@@ -42,28 +42,30 @@ pub(super) struct RemoteReplica {
 impl Transaction {
     /// The replica that should answer this read and those that follow it, unless it is the usual one.
     pub(super) fn remote_replica(&self, at: usize, read: &ReadOp) -> Option<RemoteReplica> {
-        let ReadOp::Scan { start, end, program: Some(_), .. } = read else { return None };
+        let ReadOp::Scan { start, end, pushdown: Some(_), .. } = read else { return None };
         let link = &self.parts[at].link;
         if link.remote_scans_paused_until.lock().is_some_and(|until| Instant::now() < until) {
             return None;
         }
-        let instance = self.shared.sets.scan_instance(link.set, start, end)?;
+        let instance = self.shared.router.scan_instance(link.set, start, end)?;
         Some(RemoteReplica { instance, allowances: Mutex::new((ALLOWANCE, BYTES_ALLOWANCE)) })
     }
 
     /// Makes one attempt at a page. The read must not depend on this transaction's writes.
     pub(super) async fn read_remotely(&self, at: usize, replica: &RemoteReplica, read: &ReadOp) -> Option<ReadResult> {
         let (link, (allowance, bytes)) = (&self.parts[at].link, *replica.allowances.lock());
-        if allowance.is_zero() || bytes == 0 || self.past {
+        if allowance.is_zero() || bytes == 0 || self.is_historical {
             return None;
         }
-        let index = *self.cut.as_ref()?.indexes.get(&link.set)?;
+        let index = *self.global_snapshot.as_ref()?.indexes.get(&link.set)?;
         let request = RemotePageRequest { at: self.snapshot?, index, read: read.clone() };
         let began = Instant::now();
-        let response = self.shared.sets.scan_at(replica.instance, link.set, request);
+        let response = self.shared.router.scan_at(replica.instance, link.set, request);
         let page = tokio::time::timeout(allowance.max(REFUSAL_COST), response).await.ok().flatten();
         let left = match &page {
-            Some(page) => (allowance + page.work + page.work / OVERHEAD_SHARE).saturating_sub(began.elapsed()),
+            Some(page) => {
+                (allowance + page.read_time + page.read_time / OVERHEAD_SHARE).saturating_sub(began.elapsed())
+            }
             None => allowance.saturating_sub(began.elapsed().max(REFUSAL_COST)),
         };
         if left.is_zero() {
@@ -77,7 +79,7 @@ impl Transaction {
 
 /// The allowance of bytes after a page.
 fn bytes_left(allowance: usize, read: &ReadOp, page: &RemotePage) -> usize {
-    let (ReadOp::Scan { program: Some(plan), .. }, ReadResult::Output { examined, .. }) = (read, &page.result) else {
+    let (ReadOp::Scan { pushdown: Some(plan), .. }, ReadResult::Output { examined, .. }) = (read, &page.result) else {
         return 0;
     };
     (allowance + BYTES_PER_ROW * *examined as usize).saturating_sub(plan.len() + page.result.bytes())

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rest_of_a_table_stays_outside_and_every_staged_key_inside() {
+    fn ranges_cover_all_staged_keys_but_not_the_rest_of_a_table() {
         let (mut ranges, random) = (StagedRanges::default(), Rng::new(3));
         let mut all = Vec::from([key(1, 1), key(1, 5), key(2, 9)].map(write));
         ranges.add(&all);

@@ -2,101 +2,124 @@
 
 use futures::future::{try_join, try_join_all};
 
-use super::{Part, Transaction};
+use super::{Transaction, TxnPart};
 use crate::clock::Timestamp;
 use crate::coordinator::error::TxnError;
 use crate::coordinator::link::SetLink;
-use crate::coordinator::shared::{Shared, unexpected};
-use crate::protocol::{LogIndex, Operation, Patience, Recheck, Reply, Search, SetId, Span, TxnId, UNSETTLED};
+use crate::coordinator::shared::{CoordinatorState, unexpected};
+use crate::protocol::{
+    LogIndex, NO_INDEX, Operation, PredicateRead, Reply, SetId, Span, TxnId, ValidatePredicate, WaitPolicy,
+};
 
 /// So many spans go with one message.
-const SPANS_AT_ONCE: usize = 4096;
+const SPANS_PER_REQUEST: usize = 4096;
 
 /// How often searches are gone through before others are kept out of them. Each pass has only what came during the one before.
 const PASSES_MAX: usize = 4;
 
 /// What a validation has met in searches.
 #[derive(Clone, Copy, Debug, Default)]
-struct Met {
+struct PredicateChanges {
     /// Rows that have changed, and do not matter.
-    changes: bool,
+    has_changes: bool,
     /// More than one answer holds.
-    much: bool,
+    is_multi_page: bool,
 }
 
 /// What all messages of one validation ask.
 #[derive(Clone, Copy)]
 pub(super) struct Validation<'a> {
-    pub(super) shared: &'a Shared,
+    pub(super) shared: &'a CoordinatorState,
     pub(super) txn: Option<TxnId>,
     pub(super) snapshot: Timestamp,
     /// Without it, leadership is proved.
-    pub(super) raise_to: Option<Timestamp>,
+    pub(super) advance_to: Option<Timestamp>,
 }
 
 impl Validation<'_> {
     /// Gives the index that the set answers with.
-    pub(super) async fn of_spans(self, link: &SetLink, spans: &[Span]) -> Result<Option<LogIndex>, TxnError> {
-        let (Validation { shared, txn, snapshot, raise_to }, mut covering) = (self, None);
-        for spans in spans.chunks(SPANS_AT_ONCE).map(<[Span]>::to_vec) {
-            let validate = Operation::Validate { txn, snapshot, spans, raise_to, proof: raise_to.is_none() };
-            match shared.ask(link, txn, validate).await? {
-                Reply::Valid { index } => covering = Some(index).filter(|index| *index != UNSETTLED),
+    pub(super) async fn validate_spans(self, link: &SetLink, spans: &[Span]) -> Result<Option<LogIndex>, TxnError> {
+        let (Validation { shared, txn, snapshot, advance_to }, mut covering) = (self, None);
+        for spans in spans.chunks(SPANS_PER_REQUEST).map(<[Span]>::to_vec) {
+            let validate = Operation::Validate { txn, snapshot, spans, advance_to, quorum_check: advance_to.is_none() };
+            match shared.request_with_retry(link, txn, validate).await? {
+                Reply::Valid { index } => covering = Some(index).filter(|index| *index != NO_INDEX),
                 other => return Err(unexpected("Valid", &other)),
             }
         }
         Ok(covering)
     }
 
-    async fn of_search(self, link: &SetLink, search: &Search, patience: Patience) -> Result<(LogIndex, Met), TxnError> {
-        let Validation { shared, txn, snapshot, raise_to } = self;
-        let mut asked = Recheck { patience, snapshot, search: search.clone(), raise_to, proof: raise_to.is_none() };
-        let mut met = Met::default();
+    async fn validate_predicate(
+        self,
+        link: &SetLink,
+        predicate_read: &PredicateRead,
+        wait_policy: WaitPolicy,
+    ) -> Result<(LogIndex, PredicateChanges), TxnError> {
+        let Validation { shared, txn, snapshot, advance_to } = self;
+        let mut request = ValidatePredicate {
+            wait_policy,
+            snapshot,
+            predicate_read: predicate_read.clone(),
+            advance_to,
+            quorum_check: advance_to.is_none(),
+        };
+        let mut changes = PredicateChanges::default();
         loop {
-            match shared.ask(link, txn, Operation::Recheck(Box::new(asked.clone()))).await? {
-                Reply::Rechecked { index, has_changes, resume } => {
-                    met.changes |= has_changes;
-                    let Some(resume) = resume else { return Ok((index, met)) };
-                    (asked.search.start, met.much) = (resume, true);
+            match shared.request_with_retry(link, txn, Operation::ValidatePredicate(Box::new(request.clone()))).await? {
+                Reply::PredicateValid { index, has_changes, resume } => {
+                    changes.has_changes |= has_changes;
+                    let Some(resume) = resume else { return Ok((index, changes)) };
+                    (request.predicate_read.start, changes.is_multi_page) = (resume, true);
                 }
-                other => return Err(unexpected("Rechecked", &other)),
+                other => return Err(unexpected("PredicateValid", &other)),
             }
         }
     }
 
-    fn spans_of(self, part: &mut Part) -> Vec<Span> {
-        let mut spans = part.spans.plain();
-        if self.raise_to.is_none() {
-            spans.extend(part.staged_reads.plain());
+    fn spans_of(self, part: &mut TxnPart) -> Vec<Span> {
+        let mut spans = part.read_set.plain_spans();
+        if self.advance_to.is_none() {
+            spans.extend(part.staged_reads.plain_spans());
         }
         spans
     }
 
     /// Validates parts that have few spans and no searches, with one message per instance.
-    async fn of_small_parts(self, mut parts: Vec<&mut Part>) -> Result<(), TxnError> {
-        let Validation { shared, txn, snapshot, raise_to } = self;
+    async fn validate_small_parts(self, mut parts: Vec<&mut TxnPart>) -> Result<(), TxnError> {
+        let Validation { shared, txn, snapshot, advance_to } = self;
         let spans: Vec<Vec<Span>> = parts.iter_mut().map(|part| self.spans_of(part)).collect();
-        let validate = |spans| Operation::Validate { txn, snapshot, spans, raise_to, proof: raise_to.is_none() };
+        let validate =
+            |spans| Operation::Validate { txn, snapshot, spans, advance_to, quorum_check: advance_to.is_none() };
         let calls: Vec<_> = parts.iter().zip(spans).map(|(part, spans)| (&*part.link, validate(spans))).collect();
-        let replies = shared.ask_all(txn, &calls, true).await?;
+        let replies = shared.request_all(txn, &calls, true).await?;
         for (part, reply) in parts.into_iter().zip(replies) {
             let Reply::Valid { index } = reply else { return Err(unexpected("Valid", &reply)) };
-            if raise_to.is_some() {
-                part.index = Some(index).filter(|index| *index != UNSETTLED);
+            if advance_to.is_some() {
+                part.index = Some(index).filter(|index| *index != NO_INDEX);
             }
         }
         Ok(())
     }
 
-    async fn of_part(self, part: &mut Part, patience: Patience) -> Result<Vec<Met>, TxnError> {
+    async fn validate_part(
+        self,
+        part: &mut TxnPart,
+        wait_policy: WaitPolicy,
+    ) -> Result<Vec<PredicateChanges>, TxnError> {
         let spans = self.spans_of(part);
-        let searches = part.spans.searches().iter().map(|search| self.of_search(&part.link, search, patience));
-        let (index, searches) = try_join(self.of_spans(&part.link, &spans), try_join_all(searches)).await?;
+        let predicate_reads = part
+            .read_set
+            .predicate_reads()
+            .iter()
+            .map(|predicate_read| self.validate_predicate(&part.link, predicate_read, wait_policy));
+        let (index, predicate_reads) =
+            try_join(self.validate_spans(&part.link, &spans), try_join_all(predicate_reads)).await?;
         // Other answers name what is applied, while entries below the snapshot may be in flight (rule 5).
-        if self.raise_to.is_some() {
-            part.index = index.max(searches.iter().map(|(index, _)| *index).max());
+        if self.advance_to.is_some() {
+            part.index = index.max(predicate_reads.iter().map(|(index, _)| *index).max());
         }
-        Ok(searches.into_iter().map(|(_, met)| met).collect())
+        Ok(predicate_reads.into_iter().map(|(_, changes)| changes).collect())
     }
 }
 
@@ -105,8 +128,10 @@ impl Transaction {
     /// which depends on it (an error, the result of a transaction that wrote nothing) may be given. Does nothing if a single
     /// leader has proved it already.
     pub async fn validate(&mut self) -> Result<(), TxnError> {
-        let (true, false, Some(snapshot)) = (self.unproven, self.validated, self.snapshot) else { return Ok(()) };
-        if self.shared.config.breaks.validation {
+        let (true, false, Some(snapshot)) = (self.has_unconfirmed_reads, self.validated, self.snapshot) else {
+            return Ok(());
+        };
+        if self.shared.config.faults.skip_validation {
             return Ok(());
         }
         Box::pin(self.validate_parts(snapshot, None)).await?;
@@ -116,86 +141,98 @@ impl Transaction {
 
     /// Validates, with proof, what was read in these sets alone.
     pub(super) async fn validate_in(&mut self, sets: &[SetId]) -> Result<(), TxnError> {
-        let Some(snapshot) = self.snapshot.filter(|_| !self.shared.config.breaks.validation) else { return Ok(()) };
-        let patience = self.patience(self.shared.config.lock_timeout);
-        let validation = Validation { shared: &self.shared, txn: self.txn(), snapshot, raise_to: None };
+        let Some(snapshot) = self.snapshot.filter(|_| !self.shared.config.faults.skip_validation) else {
+            return Ok(());
+        };
+        let wait_policy = self.wait_policy(self.shared.config.lock_timeout);
+        let validation = Validation { shared: &self.shared, txn: self.txn(), snapshot, advance_to: None };
         let parts = self.parts.iter_mut().filter(|part| sets.contains(&part.link.set));
-        try_join_all(parts.map(|part| validation.of_part(part, patience))).await.map(drop)
+        try_join_all(parts.map(|part| validation.validate_part(part, wait_policy))).await.map(drop)
     }
 
     /// Moves the snapshot up if everything read so far is unchanged.
-    pub(super) async fn raise(&mut self, to: Timestamp) -> Result<(), TxnError> {
-        self.raise_past(to).await.map(drop)
+    pub(super) async fn advance_snapshot(&mut self, to: Timestamp) -> Result<(), TxnError> {
+        self.advance_snapshot_with_changes(to).await.map(drop)
     }
 
-    async fn raise_past(&mut self, to: Timestamp) -> Result<Met, TxnError> {
-        let (from, mut met) = (self.moved_from(to)?, Met::default());
+    async fn advance_snapshot_with_changes(&mut self, to: Timestamp) -> Result<PredicateChanges, TxnError> {
+        let (from, mut changes) = (self.snapshot_below(to)?, PredicateChanges::default());
         for part in &mut self.parts {
             part.index = None;
         }
-        if !self.shared.config.breaks.raise {
-            met = self.validate_parts(from, Some(to)).await?;
+        if !self.shared.config.faults.advance_unvalidated {
+            changes = self.validate_parts(from, Some(to)).await?;
         }
         self.set_snapshot(to);
-        self.unproven = true;
+        self.has_unconfirmed_reads = true;
         self.validated = false;
-        Ok(met)
+        Ok(changes)
     }
 
     /// Has all sets read from validate, at the same time, and keeps the indexes of a snapshot that moves.
-    async fn validate_parts(&mut self, snapshot: Timestamp, raise_to: Option<Timestamp>) -> Result<Met, TxnError> {
+    async fn validate_parts(
+        &mut self,
+        snapshot: Timestamp,
+        advance_to: Option<Timestamp>,
+    ) -> Result<PredicateChanges, TxnError> {
         if self.staging.is_some() {
             Box::pin(self.await_staging()).await?;
         }
-        self.round_trips += u64::from(self.parts.iter().any(|part| !part.spans.is_empty()));
-        let patience = self.patience(self.shared.config.lock_timeout);
-        let validation = Validation { shared: &self.shared, txn: self.txn(), snapshot, raise_to };
+        self.round_trips += u64::from(self.parts.iter().any(|part| !part.read_set.is_empty()));
+        let wait_policy = self.wait_policy(self.shared.config.lock_timeout);
+        let validation = Validation { shared: &self.shared, txn: self.txn(), snapshot, advance_to };
         let batches = self.options.batches && self.parts.len() >= self.shared.config.batch_sets_min;
         let (mut small, mut others) = (Vec::new(), Vec::new());
         for part in &mut self.parts {
-            if batches && !part.spans.is_empty() && part.spans.is_small() && part.staged == 0 {
+            if batches && !part.read_set.is_empty() && part.read_set.is_small() && part.staged == 0 {
                 small.push(part);
             } else {
-                others.push(validation.of_part(part, patience));
+                others.push(validation.validate_part(part, wait_policy));
             }
         }
-        let ((), met) = try_join(validation.of_small_parts(small), try_join_all(others)).await?;
-        let any = |test: fn(&Met) -> bool| met.iter().flatten().any(test);
-        Ok(Met { changes: any(|met| met.changes), much: any(|met| met.much) })
+        let ((), changes) = try_join(validation.validate_small_parts(small), try_join_all(others)).await?;
+        let any = |test: fn(&PredicateChanges) -> bool| changes.iter().flatten().any(test);
+        Ok(PredicateChanges {
+            has_changes: any(|changes| changes.has_changes),
+            is_multi_page: any(|changes| changes.is_multi_page),
+        })
     }
 
     /// To be called last before a commit, to which searches are plain spans: moves the snapshot past all that has changed in them and does not matter.
-    pub(super) async fn close_searches(&mut self) -> Result<(), TxnError> {
+    pub(super) async fn finalize_predicate_reads(&mut self) -> Result<(), TxnError> {
         // A large transaction has too much to lose.
         let mut wants_fences = self.parts.iter().any(|part| part.staged > 0);
         for _ in 0..PASSES_MAX {
-            let met = self.raise_past(self.above(self.shared.clock.now())).await?;
-            wants_fences |= met.changes;
-            if !met.much {
+            let changes = self.advance_snapshot_with_changes(self.above_snapshot(self.shared.clock.now())).await?;
+            wants_fences |= changes.has_changes;
+            if !changes.is_multi_page {
                 break;
             }
         }
         if !wants_fences {
             return Ok(());
         }
-        let searched = |at: &usize| !self.parts[*at].spans.searches().is_empty();
-        let searched: Vec<usize> = (0..self.parts.len()).filter(searched).collect();
-        let (txn, patience) = (self.id(), self.patience(self.shared.config.lock_timeout));
-        searched.iter().for_each(|at| self.hold(*at));
-        let fences = searched.iter().map(|at| async {
-            let Part { link, spans, .. } = &self.parts[*at];
-            let fence = Operation::Fence { patience, spans: spans.searches().iter().map(Search::span).collect() };
-            match self.shared.ask(link, Some(txn), fence).await? {
+        let with_predicates = |at: &usize| !self.parts[*at].read_set.predicate_reads().is_empty();
+        let with_predicates: Vec<usize> = (0..self.parts.len()).filter(with_predicates).collect();
+        let (txn, wait_policy) = (self.id(), self.wait_policy(self.shared.config.lock_timeout));
+        with_predicates.iter().for_each(|at| self.register_locks(*at));
+        let fences = with_predicates.iter().map(|at| async {
+            let TxnPart { link, read_set: spans, .. } = &self.parts[*at];
+            let fence = Operation::Fence {
+                wait_policy,
+                spans: spans.predicate_reads().iter().map(PredicateRead::span).collect(),
+            };
+            match self.shared.request_with_retry(link, Some(txn), fence).await? {
                 Reply::Snapshot { snapshot, .. } => Ok(snapshot),
                 other => Err(unexpected("Snapshot", &other)),
             }
         });
         let quiet_from = try_join_all(fences).await?.into_iter().max().unwrap_or_default();
-        self.raise(self.above(quiet_from)).await
+        self.advance_snapshot(self.above_snapshot(quiet_from)).await
     }
 
     /// The timestamp, unless the snapshot is there already.
-    pub(super) fn above(&self, at: Timestamp) -> Timestamp {
+    pub(super) fn above_snapshot(&self, at: Timestamp) -> Timestamp {
         self.snapshot.map_or(at, |snapshot| at.max(snapshot.next()))
     }
 }

@@ -11,11 +11,11 @@ use quorate_budget::Charge;
 use tokio::task::JoinSet;
 
 use super::validate::Validation;
-use super::{Part, Transaction};
+use super::{Transaction, TxnPart};
 use crate::coordinator::RetryCause;
 use crate::coordinator::error::TxnError;
-use crate::coordinator::link::{Hold, SetLink};
-use crate::coordinator::shared::{Delivered, Shared};
+use crate::coordinator::link::{LockRegistration, SetLink};
+use crate::coordinator::shared::{CoordinatorState, DeliveryResult};
 use crate::failpoint;
 use crate::protocol::stamped::is_unstamped;
 use crate::protocol::{Operation, SetId, Span, TxnId, WRITE_BYTES_MAX, Write};
@@ -28,78 +28,78 @@ impl Transaction {
     /// transaction wrote it, else when it commits ([`TxnError::Duplicate`]; all that was read then held too). What is buffered is staged when it is much; if that
     /// fails, a later call of any kind says so.
     pub async fn put(&mut self, set: SetId, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), TxnError> {
-        self.writable()?;
+        self.check_writable()?;
         let size = key.len() + value.as_ref().map_or(0, Bytes::len);
         if size > WRITE_BYTES_MAX {
             return Err(TxnError::Limit(format!("row is too big: size {size}, maximum size {WRITE_BYTES_MAX}")));
         }
-        let (at, savepoint) = (self.part(set), self.within());
+        let (at, savepoint) = (self.part(set), self.active_savepoint());
         if !(self.marks.is_empty() || insert && matches!(self.parts[at].writes.get(&key), Some(Some(_)))) {
-            self.keep_images(set, &key);
+            self.save_images(set, &key);
         }
         if self.parts[at].writes.put(key.clone(), value, insert, savepoint).is_err() {
-            return Err(Box::pin(self.answer(TxnError::Duplicate { key })).await);
+            return Err(Box::pin(self.validate_before_error(TxnError::Duplicate { key })).await);
         }
-        self.relieve().await
+        self.stage_if_needed().await
     }
 
     /// "Exists" is an answer, and it is newer than the snapshot: what was read must hold up to now (rule 11).
-    async fn answer(&mut self, error: TxnError) -> TxnError {
+    async fn validate_before_error(&mut self, error: TxnError) -> TxnError {
         if !matches!(error, TxnError::Duplicate { .. }) {
             return error;
         }
-        self.unproven = true;
+        self.has_unconfirmed_reads = true;
         self.validated = false;
         self.validate().await.err().unwrap_or(error)
     }
 
     /// Streams what is buffered to its sets when it has become too much: first what no savepoint takes back. If that does not
     /// help, the rest too, and there is no way back to the savepoints that there are.
-    async fn relieve(&mut self) -> Result<(), TxnError> {
-        let most = self.shared.config.transaction_memory;
+    async fn stage_if_needed(&mut self) -> Result<(), TxnError> {
+        let limit = self.shared.config.transaction_memory;
         if self.image_bytes() > 0 {
-            if self.buffered() + self.image_bytes() <= most {
+            if self.buffered_bytes() + self.image_bytes() <= limit {
                 return Ok(());
             }
             Box::pin(self.stage(0)).await?;
             // Without some headroom, every further write would be staged on its own.
-            if self.buffered() + self.image_bytes() <= most / 4 * 3 {
+            if self.buffered_bytes() + self.image_bytes() <= limit / 4 * 3 {
                 return Ok(());
             }
             self.lose_marks();
         }
         // So much would be staged at the commit anyway, and travels better while more is made.
-        let settled_most = most.min(BATCHES_BUFFERED * self.shared.config.staged_batch * self.parts.len());
-        let settled: usize = self.parts.iter().map(|part| part.writes.settled()).sum();
-        if settled > settled_most || (settled > 0 && self.buffered() > most) {
+        let stageable_limit = limit.min(BATCHES_BUFFERED * self.shared.config.staged_batch * self.parts.len());
+        let stageable: usize = self.parts.iter().map(|part| part.writes.stageable_bytes()).sum();
+        if stageable > stageable_limit || (stageable > 0 && self.buffered_bytes() > limit) {
             Box::pin(self.stage(0)).await?;
         }
-        if self.buffered() > most {
-            self.cross();
+        if self.buffered_bytes() > limit {
+            self.make_savepoints_irreversible();
             Box::pin(self.stage(0)).await?;
         }
         Ok(())
     }
 
-    fn buffered(&self) -> usize {
+    fn buffered_bytes(&self) -> usize {
         self.parts.iter().map(|part| part.writes.bytes()).sum()
     }
 
     /// Begins to stage what is buffered, and no savepoint takes back, in every set that has more than `above` bytes of it, once all before it is staged.
     pub(super) async fn stage(&mut self, above: usize) -> Result<(), TxnError> {
         self.await_staging().await?;
-        let (txn, shared, snapshot) = (self.unfinished().txn(), Arc::clone(&self.shared), self.snapshot);
-        let due = self.parts.iter_mut().enumerate().filter(|(_, part)| part.writes.settled() > above);
+        let (txn, shared, snapshot) = (self.id_guard().txn(), Arc::clone(&self.shared), self.snapshot);
+        let due = self.parts.iter_mut().enumerate().filter(|(_, part)| part.writes.stageable_bytes() > above);
         let is_marked = |at, key: &[u8]| self.marks.iter().any(|mark| mark.has_image(at, key));
-        let shipments: Vec<Shipment> = due
-            .map(|(at, part)| part.ship(shared.config.staged_batch, |key| is_unstamped(key) || is_marked(at, key)))
+        let tasks: Vec<StagingTask> = due
+            .map(|(at, part)| {
+                part.take_for_staging(shared.config.staged_batch, |key| is_unstamped(key) || is_marked(at, key))
+            })
             .collect();
         let delivery = async move {
             let shared = &*shared;
-            let validation = snapshot.map(|snapshot| Validation { shared, txn: Some(txn), snapshot, raise_to: None });
-            try_join_all(shipments.into_iter().map(|shipment| shipment.deliver(shared, txn, validation)))
-                .await
-                .map(drop)
+            let validation = snapshot.map(|snapshot| Validation { shared, txn: Some(txn), snapshot, advance_to: None });
+            try_join_all(tasks.into_iter().map(|task| task.deliver(shared, txn, validation))).await.map(drop)
         };
         // Memory is given back to the account that frees it.
         self.staging.insert(JoinSet::new()).spawn(Charge::current().drive(delivery));
@@ -117,12 +117,12 @@ impl Transaction {
             Some(Err(ended)) => TxnError::Fatal(format!("staging has ended: {ended}")),
         };
         self.doomed = true;
-        Err(Box::pin(self.answer(error)).await)
+        Err(Box::pin(self.validate_before_error(error)).await)
     }
 }
 
 /// What is on its way to one set.
-struct Shipment {
+struct StagingTask {
     link: Arc<SetLink>,
     /// The number of the first batch.
     first: u32,
@@ -131,39 +131,44 @@ struct Shipment {
     reads: Vec<Span>,
 }
 
-impl Part {
+impl TxnPart {
     /// Takes the settled writes out of the buffer. From now on they count as staged, for reads and for the end.
-    fn ship(&mut self, batch_bytes: usize, stays: impl Fn(&[u8]) -> bool) -> Shipment {
-        if self.hold.is_none() {
-            self.hold = Some(Hold::new(&self.link));
+    fn take_for_staging(&mut self, batch_bytes: usize, stays: impl Fn(&[u8]) -> bool) -> StagingTask {
+        if self.lock_registration.is_none() {
+            self.lock_registration = Some(LockRegistration::new(&self.link));
         }
         let (first, batches) = (self.staged, self.writes.take(batch_bytes, stays));
         let keys = || batches.iter().flatten().map(|write| &write.key);
         self.staged += batches.len() as u32;
         batches.iter().for_each(|batch| self.staged_keys.get_or_insert_default().add(batch));
-        let reads = self.spans.take_points(keys());
-        self.staged_reads.points(&reads);
-        Shipment { link: Arc::clone(&self.link), first, batches, reads }
+        let reads = self.read_set.take_points(keys());
+        self.staged_reads.add_keys(&reads);
+        StagingTask { link: Arc::clone(&self.link), first, batches, reads }
     }
 }
 
-impl Shipment {
+impl StagingTask {
     /// One batch after the other.
-    async fn deliver(self, shared: &Shared, txn: TxnId, validation: Option<Validation<'_>>) -> Result<(), TxnError> {
+    async fn deliver(
+        self,
+        shared: &CoordinatorState,
+        txn: TxnId,
+        validation: Option<Validation<'_>>,
+    ) -> Result<(), TxnError> {
         for (batch, writes) in (self.first..).zip(self.batches) {
             let writes = Arc::new(writes);
             let stage = |term| Operation::Stage { term, txn, batch, writes: Arc::clone(&writes) };
-            match shared.deliver(&self.link, shared.clock.now(), stage).await? {
-                Delivered::Done => failpoint::hit("gateway.after_stage"),
-                Delivered::Refused(refusal) => return Err(TxnError::refused(refusal, Some(txn))),
-                Delivered::Never => return Err(TxnError::Unavailable { set: self.link.set }),
+            match shared.deliver_once(&self.link, shared.clock.now(), stage).await? {
+                DeliveryResult::Done => failpoint::hit("gateway.after_stage"),
+                DeliveryResult::Refused(refusal) => return Err(TxnError::refused(refusal, Some(txn))),
+                DeliveryResult::NotExecuted => return Err(TxnError::Unavailable { set: self.link.set }),
                 // Nothing is committed before its prepare, so this is a plain failure.
-                Delivered::Unknown => return Err(TxnError::retry(RetryCause::LeaderChanged)),
-                Delivered::At(at) => return Err(TxnError::Fatal(format!("a batch was committed at {at}"))),
+                DeliveryResult::Unknown => return Err(TxnError::retry(RetryCause::LeaderChanged)),
+                DeliveryResult::At(at) => return Err(TxnError::Fatal(format!("a batch was committed at {at}"))),
             }
         }
-        match validation.filter(|_| !shared.config.breaks.staged_reads) {
-            Some(validation) => validation.of_spans(&self.link, &self.reads).await.map(drop),
+        match validation.filter(|_| !shared.config.faults.skip_staged_validation) {
+            Some(validation) => validation.validate_spans(&self.link, &self.reads).await.map(drop),
             None => Ok(()),
         }
     }

@@ -9,20 +9,20 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::LockTable;
-use crate::protocol::{LockMode, LockRelease, Span, Tenure, Term, TxnId};
+use crate::protocol::{LockMode, LockRelease, LockSessionId, Span, Term, TxnId};
 
 /// The number of moves that a leader remembers.
 const MOVES_MAX: usize = 4096;
 
 /// The keys that were last locked in [`LockMode::Move`], each with the transaction that did so.
 #[derive(Debug, Default)]
-pub(super) struct Moves {
+pub(super) struct MovedKeys {
     by_key: BTreeMap<Bytes, TxnId>,
     in_order: VecDeque<Bytes>,
 }
 
-impl Moves {
-    pub(super) fn note(&mut self, key: &[u8], txn: TxnId) {
+impl MovedKeys {
+    pub(super) fn record(&mut self, key: &[u8], txn: TxnId) {
         // A copy, since it outlives the request whose buffer the key is a slice of.
         let key = Bytes::copy_from_slice(key);
         if self.by_key.insert(key.clone(), txn).is_none() {
@@ -43,28 +43,28 @@ impl LockTable {
     }
 
     /// The present tenure of a transaction that holds locks. It is assigned when it is first asked for, in `term`.
-    pub(crate) fn tenure(&mut self, txn: TxnId, term: Term) -> Option<Tenure> {
+    pub(crate) fn lock_session(&mut self, txn: TxnId, term: Term) -> Option<LockSessionId> {
         let owner = self.owners.get_mut(&txn)?;
         self.arrivals += 1;
-        Some(*owner.tenure.get_or_insert(Tenure { term, number: self.arrivals }))
+        Some(*owner.lock_session.get_or_insert(LockSessionId { term, number: self.arrivals }))
     }
 
     /// Whether the transaction holds the key in this mode, or in one that is released together with it.
     pub(crate) fn holds(&self, txn: TxnId, key: &Bytes, mode: LockMode) -> bool {
         match mode {
             LockMode::KeyShare => self.keys.get(key).is_some_and(|lock| lock.sharers.contains(&txn)),
-            _ => self.holder(key) == Some(txn) || self.shares(txn, key),
+            _ => self.holder(key) == Some(txn) || self.holds_span_with(txn, key),
         }
     }
 
     /// Gives a committing transaction a key share, for which it cannot wait.
     pub(crate) fn grant_key_share(&mut self, txn: TxnId, key: &Bytes) {
         self.take_out_of_run(key);
-        self.take(key, (txn, 0), LockMode::KeyShare);
+        self.grant(key, (txn, 0), LockMode::KeyShare);
     }
 
     /// Another transaction whose key share forbids deleting a key.
-    pub(crate) fn forbids_removal(&self, key: &Bytes, txn: TxnId) -> Option<TxnId> {
+    pub(crate) fn removal_blocker(&self, key: &Bytes, txn: TxnId) -> Option<TxnId> {
         self.keys.get(key)?.sharers.iter().copied().find(|sharer| *sharer != txn)
     }
 
@@ -74,7 +74,7 @@ impl LockTable {
     }
 
     /// Whether the transaction guards the key.
-    pub(crate) fn guards(&self, txn: TxnId, key: &Bytes) -> bool {
+    pub(crate) fn holds_guard(&self, txn: TxnId, key: &Bytes) -> bool {
         !self.guards.is_empty() && self.guards.contains(&(key.clone(), txn))
     }
 
@@ -108,8 +108,8 @@ impl LockTable {
     pub(crate) fn release_once(&mut self, now: Duration, txn: TxnId, release: &LockRelease) {
         // Even without locks, so that the number is there when the transaction takes some.
         let owner = self.owners.entry(txn).or_default();
-        if release.number > owner.released {
-            owner.released = release.number;
+        if release.number > owner.last_release {
+            owner.last_release = release.number;
             self.release_some(now, txn, release);
         }
     }

@@ -15,7 +15,7 @@ type Holder = (TxnId, u64);
 
 /// The keys that one request has locked.
 #[derive(Debug)]
-pub(super) struct Run {
+pub(super) struct LockRun {
     holder: Holder,
     excludes_key_shares: bool,
     /// A copy, since the keys of a request may be slices of much larger buffers.
@@ -23,12 +23,12 @@ pub(super) struct Run {
     /// Where each key starts in `bytes`, and where the last one ends.
     offsets: Vec<usize>,
     is_held: Vec<bool>,
-    /// The number of keys that are still held; never 0 in [`Runs`].
+    /// The number of keys that are still held; never 0 in [`LockRuns`].
     held: usize,
 }
 
-impl Run {
-    fn new(holder: Holder, keys: &[Bytes], excludes_key_shares: bool) -> Run {
+impl LockRun {
+    fn new(holder: Holder, keys: &[Bytes], excludes_key_shares: bool) -> LockRun {
         let mut bytes = Vec::with_capacity(keys.iter().map(Bytes::len).sum());
         let mut offsets = Vec::with_capacity(keys.len() + 1);
         offsets.push(0);
@@ -36,7 +36,7 @@ impl Run {
             bytes.extend_from_slice(key);
             offsets.push(bytes.len());
         }
-        Run { holder, excludes_key_shares, bytes, offsets, is_held: vec![true; keys.len()], held: keys.len() }
+        LockRun { holder, excludes_key_shares, bytes, offsets, is_held: vec![true; keys.len()], held: keys.len() }
     }
 
     fn len(&self) -> usize {
@@ -93,15 +93,15 @@ impl Run {
 
 /// All runs, by their first keys.
 #[derive(Debug, Default)]
-pub(super) struct Runs {
-    by_first_key: BTreeMap<Bytes, Run>,
+pub(super) struct LockRuns {
+    by_first_key: BTreeMap<Bytes, LockRun>,
     /// The number of runs of each transaction that has any, so that the others end without a search.
     counts: BTreeMap<TxnId, usize>,
 }
 
-impl Runs {
+impl LockRuns {
     /// The last run that starts at or before the key.
-    fn before(&self, key: &[u8]) -> Option<(&Bytes, &Run)> {
+    fn before(&self, key: &[u8]) -> Option<(&Bytes, &LockRun)> {
         self.by_first_key.range::<[u8], _>((Unbounded, Included(key))).next_back()
     }
 
@@ -112,13 +112,13 @@ impl Runs {
         if self.before(last).is_some_and(|(_, run)| &first[..] <= run.last()) {
             return false;
         }
-        self.by_first_key.insert(Bytes::copy_from_slice(first), Run::new(holder, keys, excludes_key_shares));
+        self.by_first_key.insert(Bytes::copy_from_slice(first), LockRun::new(holder, keys, excludes_key_shares));
         *self.counts.entry(holder.0).or_default() += 1;
         true
     }
 
     /// The runs of a transaction.
-    pub(super) fn of(&self, txn: TxnId) -> impl Iterator<Item = &Run> {
+    pub(super) fn of(&self, txn: TxnId) -> impl Iterator<Item = &LockRun> {
         let all = self.counts.contains_key(&txn).then(|| self.by_first_key.values());
         all.into_iter().flatten().filter(move |run| run.holder.0 == txn)
     }
@@ -173,7 +173,7 @@ impl Runs {
     }
 
     /// Removes and returns the runs of a transaction.
-    pub(super) fn release(&mut self, txn: TxnId) -> Vec<Run> {
+    pub(super) fn release(&mut self, txn: TxnId) -> Vec<LockRun> {
         if self.counts.remove(&txn).is_none() {
             return Vec::new();
         }
@@ -185,9 +185,9 @@ impl Runs {
 mod tests {
     use std::time::Duration;
 
-    use super::super::{Acquired, LockTable};
+    use super::super::{Acquisition, LockTable};
     use super::*;
-    use crate::protocol::{LockMode, Patience};
+    use crate::protocol::{LockMode, WaitPolicy};
     use crate::sim::rng::Rng;
 
     const KEYS: usize = 40;
@@ -210,26 +210,26 @@ mod tests {
         let mut runs_made = 0;
         for seed in 0..300 {
             let (random, mut tables) = (Rng::new(seed), [LockTable::default(), LockTable::default()]);
-            let mut waiting: Vec<[Acquired; 2]> = Vec::new();
+            let mut waiting: Vec<[Acquisition; 2]> = Vec::new();
             for step in 0..60 {
                 let (now, txn) = (Duration::from_millis(step * 20), TxnId(1 + random.below(3) as u64));
-                let patience = Patience { txn: Some(txn), age: txn.0, holds_locks: true, limit_ms: 500 };
+                let wait_policy = WaitPolicy { txn: Some(txn), age: txn.0, holds_locks: true, limit_ms: 500 };
                 let keys = some_keys(&random);
                 let mode = *random.pick(&[LockMode::Exclusive, LockMode::Removal, LockMode::KeyShare]);
                 match random.below(10) {
                     0..=3 => {
                         if mode.is_exclusive() && tables[0].lock_run(txn, txn.0, &keys, mode) {
                             runs_made += 1;
-                            let mut locks = keys.iter().map(|key| tables[1].lock_key(now, txn, &patience, key, mode));
-                            assert!(locks.all(|lock| matches!(lock, Acquired::Now)), "seed {seed}");
+                            let mut locks =
+                                keys.iter().map(|key| tables[1].lock_key(now, txn, &wait_policy, key, mode));
+                            assert!(locks.all(|lock| matches!(lock, Acquisition::Granted)), "seed {seed}");
                         }
                     }
-                    4 => {
-                        waiting.push(tables.each_mut().map(|table| table.lock_key(now, txn, &patience, &keys[0], mode)))
-                    }
+                    4 => waiting
+                        .push(tables.each_mut().map(|table| table.lock_key(now, txn, &wait_policy, &keys[0], mode))),
                     5 => {
                         let span = Span { start: keys[0].clone(), end: keys.get(2).cloned() };
-                        waiting.push(tables.each_mut().map(|table| table.lock_shared(now, txn, &patience, &span)));
+                        waiting.push(tables.each_mut().map(|table| table.lock_shared(now, txn, &wait_policy, &span)));
                     }
                     6 => tables.iter_mut().for_each(|table| table.release_keys(now, txn, &keys)),
                     7 => tables
@@ -241,16 +241,16 @@ mod tests {
                 let seen = tables.each_ref().map(|table| {
                     let of_key = |key: Bytes| {
                         let modes = [LockMode::Exclusive, LockMode::Shared, LockMode::Removal, LockMode::KeyShare];
-                        let in_the_way = modes.map(|mode| table.in_the_way(txn, &key, mode));
-                        (table.holder(&key), table.forbids(&key, txn), in_the_way)
+                        let blocker = modes.map(|mode| table.first_blocker(txn, &key, mode));
+                        (table.holder(&key), table.write_blocker(&key, txn), blocker)
                     };
-                    (Vec::from_iter((0..KEYS).map(key).map(of_key)), table.waits(), table.staged)
+                    (Vec::from_iter((0..KEYS).map(key).map(of_key)), table.wait_graph(), table.released_by_staging)
                 });
                 assert_eq!(seen[0], seen[1], "seed {seed}, step {step}");
                 waiting.retain_mut(|pair| {
                     let granted = pair.each_mut().map(|acquired| match acquired {
-                        Acquired::Now => Ok(true),
-                        Acquired::Later(fate) => fate.try_recv().map(|fate| fate.is_ok()),
+                        Acquisition::Granted => Ok(true),
+                        Acquisition::Queued(grant) => grant.try_recv().map(|grant| grant.is_ok()),
                     });
                     assert_eq!(granted[0], granted[1], "seed {seed}, step {step}");
                     granted[0] == Err(tokio::sync::oneshot::error::TryRecvError::Empty)

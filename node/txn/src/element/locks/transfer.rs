@@ -6,19 +6,19 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::runs::Run;
+use super::runs::LockRun;
 use super::{LockTable, Owner, SpanLock};
-use crate::protocol::{LockMode, Span, Tenure, TxnId};
+use crate::protocol::{LockMode, LockSessionId, Span, TxnId};
 
 /// The bytes of keys that one export holds. Transactions that do not fit lose their locks.
 const EXPORT_BYTES_MAX: usize = 8 << 20;
 
 /// The locks of one transaction. The numbers beside keys and spans are its age.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct HeldLocks {
+pub(crate) struct ExportedLocks {
     txn: TxnId,
-    tenure: Option<Tenure>,
-    released: u64,
+    lock_session: Option<LockSessionId>,
+    last_release: u64,
     keys: Vec<(u64, Bytes, LockMode)>,
     runs: Vec<(u64, Vec<Bytes>, bool)>,
     spans: Vec<(u64, Span)>,
@@ -27,10 +27,10 @@ pub(crate) struct HeldLocks {
 
 impl LockTable {
     /// The locks of the transactions that are `wanted`, the smallest first.
-    pub(crate) fn export(&self, wanted: impl Fn(TxnId) -> bool) -> Vec<HeldLocks> {
+    pub(crate) fn export(&self, wanted: impl Fn(TxnId) -> bool) -> Vec<ExportedLocks> {
         let bytes = |txn, owner: &Owner| {
             let keys = owner.keys.iter().chain(&owner.key_shares).chain(&owner.guards);
-            keys.map(Bytes::len).chain(self.runs.of(txn).map(Run::bytes)).sum::<usize>()
+            keys.map(Bytes::len).chain(self.runs.of(txn).map(LockRun::bytes)).sum::<usize>()
         };
         let owners = self.owners.iter().filter(|(txn, _)| wanted(**txn));
         let mut owners = Vec::from_iter(owners.map(|(txn, owner)| (bytes(*txn, owner), *txn, owner)));
@@ -43,7 +43,7 @@ impl LockTable {
         fitting.map(|(_, txn, owner)| self.locks_of(txn, owner)).collect()
     }
 
-    fn locks_of(&self, txn: TxnId, owner: &Owner) -> HeldLocks {
+    fn locks_of(&self, txn: TxnId, owner: &Owner) -> ExportedLocks {
         let exclusive = owner.keys.iter().filter_map(|key| {
             let lock = self.keys.get(key)?;
             let (_, age) = lock.holder.filter(|(holder, _)| *holder == txn)?;
@@ -51,22 +51,25 @@ impl LockTable {
         });
         let key_shares = owner.key_shares.iter().map(|key| (0, key.clone(), LockMode::KeyShare));
         let spans = self.spans.iter().filter(|lock| lock.txn == txn && lock.waiting.is_none());
-        HeldLocks {
+        ExportedLocks {
             txn,
-            tenure: owner.tenure,
-            released: owner.released,
+            lock_session: owner.lock_session,
+            last_release: owner.last_release,
             keys: exclusive.chain(key_shares).collect(),
-            runs: self.runs.of(txn).map(Run::export).collect(),
+            runs: self.runs.of(txn).map(LockRun::export).collect(),
             spans: spans.map(|lock| (lock.age, lock.span.clone())).collect(),
             guards: owner.guards.iter().cloned().collect(),
         }
     }
 
     /// Grants exported locks. The table must hold nothing but other locks of the same export.
-    pub(crate) fn import(&mut self, HeldLocks { txn, tenure, released, keys, runs, spans, guards }: HeldLocks) {
-        self.owners.insert(txn, Owner { tenure, released, ..Owner::default() });
+    pub(crate) fn import(
+        &mut self,
+        ExportedLocks { txn, lock_session, last_release: released, keys, runs, spans, guards }: ExportedLocks,
+    ) {
+        self.owners.insert(txn, Owner { lock_session, last_release: released, ..Owner::default() });
         for (age, key, mode) in keys {
-            self.take(&key, (txn, age), mode);
+            self.grant(&key, (txn, age), mode);
         }
         for (age, keys, excludes_key_shares) in runs {
             self.runs.add((txn, age), &keys, excludes_key_shares);

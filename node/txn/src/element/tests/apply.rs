@@ -2,15 +2,15 @@
 
 use super::*;
 use crate::apply::Applier;
-use crate::command::{Applied, Command, Logged, Upkeep};
+use crate::command::{ApplyResult, Command, LoggedCommand, Maintenance};
 use crate::protocol::stamped::{stamp, unstamped_key};
 use crate::protocol::{ChangePage, Hold, Outcome};
 use crate::store::kv::{Batch, Family, KeyRange};
 use crate::store::record::{LoggedWrite, PrepareRecord};
-use crate::store::{Opened, Replicated, Store};
+use crate::store::{OpenedStore, ReplicatedState, Store};
 
 fn logged(at: u64, command: Command) -> Bytes {
-    Logged { term: 1, at: Timestamp(at), command }.encode()
+    LoggedCommand { term: 1, at: Timestamp(at), command }.encode()
 }
 
 fn write(key: &str, value: Option<&str>) -> LoggedWrite {
@@ -49,7 +49,11 @@ fn history() -> Vec<AppliedEntry> {
         ],
         vec![logged(
             100,
-            Command::Upkeep(Upkeep { horizon: Timestamp(1000), garbage: Timestamp(15), ..Upkeep::default() }),
+            Command::Maintenance(Maintenance {
+                horizon: Timestamp(1000),
+                gc_threshold: Timestamp(15),
+                ..Maintenance::default()
+            }),
         )],
         vec![
             logged(150, large(1)),
@@ -73,7 +77,7 @@ fn state(index: u64) -> Bytes {
 }
 
 #[test]
-fn replicas_agree_however_the_log_is_cut_into_calls() {
+fn replicas_agree_however_entries_are_batched() {
     let history = history();
     let mut seen = Vec::new();
     for calls in [1, 2, 6] {
@@ -87,17 +91,17 @@ fn replicas_agree_however_the_log_is_cut_into_calls() {
     assert_eq!(seen[0], seen[1]);
     assert_eq!(seen[0], seen[2]);
     let (replies, hash) = &seen[0];
-    let reply = |entry: usize, command: usize| Applied::decode(replies[entry][command].clone()).unwrap();
-    assert_eq!(reply(0, 2), Applied::Ended(Outcome::Committed(Timestamp(11))), "executed once");
-    assert_eq!(reply(2, 4), Applied::Ended(Outcome::Aborted), "a late prepare is refused");
-    assert_eq!(reply(4, 1), Applied::Prepared(Timestamp(160)));
+    let reply = |entry: usize, command: usize| ApplyResult::decode(replies[entry][command].clone()).unwrap();
+    assert_eq!(reply(0, 2), ApplyResult::Ended(Outcome::Committed(Timestamp(11))), "executed once");
+    assert_eq!(reply(2, 4), ApplyResult::Ended(Outcome::Aborted), "a late prepare is refused");
+    assert_eq!(reply(4, 1), ApplyResult::Prepared(Timestamp(160)));
     assert_eq!(hash.rows, 401, "a and b are deleted, c and 400 staged keys are there");
     assert_eq!(hash.index, 5);
 }
 
 /// While old and new programs share a grid, they apply the same log: everything that is written has to be the same, and not only the rows.
 #[test]
-fn at_level_1_the_log_means_what_it_means_to_released_programs() {
+fn apply_at_level_1_matches_released_binaries() {
     let element = open(1, &MemoryDisk::new(), &time(), &options());
     let mut digest = xxhash_rust::xxh3::Xxh3::new();
     for reply in element.apply(&history(), state(6)).unwrap().iter().flatten() {
@@ -148,7 +152,7 @@ fn a_replay_completes_an_outcome_that_was_half_installed() {
     first.apply(&[half], state(5)).unwrap();
     {
         let mut replicated = first.replicated.lock();
-        (replicated.applied, replicated.partial) = (4, 3);
+        (replicated.applied, replicated.partial_commands) = (4, 3);
         let mut batch = crate::store::kv::Batch::default();
         batch.put_position(&replicated);
         batch.put_raft_state(state(4));
@@ -169,24 +173,27 @@ fn a_replay_completes_an_outcome_that_was_half_installed() {
 
 /// Others may be sent to a replica that has applied this position: it must not lack what was made known here.
 #[test]
-fn what_is_known_of_half_an_entry_is_covered_by_the_whole() {
+fn covering_index_includes_a_partly_applied_entry() {
     let history = history();
     let highest = |index: u64| {
-        history[index as usize - 1].commands.iter().map(|c| Logged::decode(c.clone()).unwrap().at).max().unwrap()
+        history[index as usize - 1].commands.iter().map(|c| LoggedCommand::decode(c.clone()).unwrap().at).max().unwrap()
     };
     let element = open(1, &MemoryDisk::new(), &time(), &options());
-    let (mut replicated, breaks, mut halves) = (element.replicated.lock(), Breaks::default(), 0);
-    let applier = crate::apply::Applier::new(&element.store, &mut replicated, &breaks);
-    let mut publish = |replicated: &crate::store::Replicated, _: Vec<crate::apply::Effect>| {
-        halves += usize::from(replicated.partial > 0);
-        assert!(replicated.covering() > 0 && replicated.logged <= highest(replicated.covering()), "{replicated:?}");
+    let (mut replicated, faults, mut halves) = (element.replicated.lock(), InjectedFaults::default(), 0);
+    let applier = crate::apply::Applier::new(&element.store, &mut replicated, &faults);
+    let mut publish = |replicated: &crate::store::ReplicatedState, _: Vec<crate::apply::Effect>| {
+        halves += usize::from(replicated.partial_commands > 0);
+        assert!(
+            replicated.covering_index() > 0 && replicated.max_timestamp <= highest(replicated.covering_index()),
+            "{replicated:?}"
+        );
     };
     applier.run(&history, state(6), &mut publish).unwrap();
     assert!(halves > 0, "a large transaction is installed in the middle of an entry");
 }
 
 #[test]
-fn a_log_whose_timestamps_do_not_rise_is_not_followed() {
+fn non_increasing_timestamps_and_damaged_commands_are_fatal() {
     let element = open(1, &MemoryDisk::new(), &time(), &options());
     let commands = vec![
         logged(10, Command::Commit { txn: id(1), writes: vec![write("a", Some("1"))] }),
@@ -211,9 +218,9 @@ fn a_stamped_row_may_arrive_by_a_move_before_its_transaction_is_resolved() {
         logged(30, Command::Commit { txn: id(2), writes: writes(&key) }),
         logged(40, Command::Resolve { txn: id(1), outcome: Outcome::Committed(Timestamp(25)) }),
     ];
-    let Opened { store, mut replicated, .. } = Store::open(&StoreLocation::Memory(MemoryDisk::new())).unwrap();
+    let OpenedStore { store, mut replicated, .. } = Store::open(&StoreLocation::Memory(MemoryDisk::new())).unwrap();
     let entries = [AppliedEntry { index: 1, term: 1, commands }];
-    Applier::new(&store, &mut replicated, &Breaks::default()).run(&entries, state(1), &mut |_, _| {}).unwrap();
+    Applier::new(&store, &mut replicated, &InjectedFaults::default()).run(&entries, state(1), &mut |_, _| {}).unwrap();
     assert_eq!(store.newest(&key).unwrap().value, Some(b("record")));
 }
 
@@ -225,13 +232,15 @@ fn the_journal_names_just_the_keys_that_changed_also_after_a_restart() {
     };
     let hold = |at, epochs: &[u64]| {
         let epochs = epochs.iter().copied().map(Timestamp).collect();
-        logged(at, Command::Hold(1, Hold { epochs, until: Timestamp(u64::MAX), followed: false }))
+        logged(at, Command::HoldEpochs(1, Hold { epochs, until: Timestamp(u64::MAX), tracks_changes: false }))
     };
     let disk = MemoryDisk::new();
     let apply = |index, commands| {
-        let Opened { store, mut replicated, .. } = Store::open(&StoreLocation::Memory(disk.clone())).unwrap();
+        let OpenedStore { store, mut replicated, .. } = Store::open(&StoreLocation::Memory(disk.clone())).unwrap();
         let entries = [AppliedEntry { index, term: 1, commands }];
-        Applier::new(&store, &mut replicated, &Breaks::default()).run(&entries, state(index), &mut |_, _| {}).unwrap();
+        Applier::new(&store, &mut replicated, &InjectedFaults::default())
+            .run(&entries, state(index), &mut |_, _| {})
+            .unwrap();
         store.flush(&replicated).unwrap();
     };
     let changed = |since, at| {
@@ -254,9 +263,9 @@ fn the_journal_names_just_the_keys_that_changed_also_after_a_restart() {
     assert_eq!(changed(5, 35), None);
 
     // An older program writes the position without the journal's state, and adds no entries.
-    let Opened { store, replicated, .. } = Store::open(&StoreLocation::Memory(disk.clone())).unwrap();
+    let OpenedStore { store, replicated, .. } = Store::open(&StoreLocation::Memory(disk.clone())).unwrap();
     let mut batch = Batch::default();
-    batch.put_position(&Replicated { journal: None, ..replicated.clone() });
+    batch.put_position(&ReplicatedState { journal: None, ..replicated.clone() });
     store.write(batch).and_then(|()| store.flush(&replicated)).unwrap();
     apply(3, vec![commit(60, 1..2), hold(70, &[35]), commit(80, 2..3)]);
     assert_eq!((changed(35, 85), changed(65, 85)), (None, Some(vec![2])));

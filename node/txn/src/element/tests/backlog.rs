@@ -22,22 +22,24 @@ impl TestSet {
 
     async fn tick(&self) {
         self.advance(1);
-        self.settle().await;
+        self.run_until_idle().await;
     }
 
     async fn commit_staged(&self, term: Term, txn: u64, writes: Vec<Write>) {
         let (txn, snapshot, reads) = (id(txn), Timestamp::ZERO, Vec::new());
         let prepare = Operation::Prepare { term, txn, snapshot, reads, writes, staged: 1, participants: vec![1] };
-        let Ok(Reply::Prepared(at)) = self.ask(prepare).await else { panic!("{txn:?} is not prepared") };
-        self.ask(Operation::Resolve { txn, outcome: Outcome::Committed(at) }).await.unwrap();
+        let Ok(Reply::Prepared(at)) = self.call(prepare).await else { panic!("{txn:?} is not prepared") };
+        self.call(Operation::Resolve { txn, outcome: Outcome::Committed(at) }).await.unwrap();
     }
 
     async fn rows_at(&self, at: Timestamp, mut range: [Bytes; 2], reverse: bool, rows_max: u32) -> Vec<(Bytes, Bytes)> {
         let mut all = Vec::new();
         loop {
             let [start, end] = range.clone();
-            let reads = vec![ReadOp::Scan { start, end, reverse, rows_max, bytes_max: 1 << 20, program: None }];
-            let read = self.ask(Operation::Read { at: Some(at), proof: false, patience: patience(None), reads }).await;
+            let reads = vec![ReadOp::Scan { start, end, reverse, rows_max, bytes_max: 1 << 20, pushdown: None }];
+            let read = self
+                .call(Operation::Read { at: Some(at), quorum_check: false, wait_policy: wait_policy(None), reads })
+                .await;
             let Ok(Reply::Read { mut results, .. }) = read else { panic!("{read:?}") };
             let ReadResult::Page { rows, resume } = results.remove(0) else { panic!("no page") };
             all.extend(rows);
@@ -53,13 +55,13 @@ impl TestSet {
 async fn the_outcome_of_a_large_transaction_installs_nothing_and_others_commit_between_its_chunks() {
     let set = TestSet::with_backlog(100).await;
     let rows = (0..1000).map(|number| Write { key: key(number), value: Some(b("large")), insert: true });
-    set.ask(Operation::Stage { term: 1, txn: id(1), batch: 0, writes: Arc::new(rows.collect()) }).await.unwrap();
+    set.call(Operation::Stage { term: 1, txn: id(1), batch: 0, writes: Arc::new(rows.collect()) }).await.unwrap();
     set.commit_staged(1, 1, Vec::new()).await;
     let installed = |number| set.element.store.get(crate::store::kv::Family::Rows, &key(number)).unwrap().is_some();
     assert!(!installed(0) && set.get("k00999").await == Some(b("large")));
     let again = vec![insert("k00500", "again")];
     let again = Operation::Commit { term: 1, txn: id(2), snapshot: Timestamp::ZERO, reads: Vec::new(), writes: again };
-    assert_eq!(set.ask(again).await, Err(Failure::Refused(Refusal::Duplicate { key: key(500) })));
+    assert_eq!(set.call(again).await, Err(Failure::Refused(Refusal::Duplicate { key: key(500) })));
     for chunk in 0..10 {
         assert!(set.element.status().backlog == 1 && !installed(chunk * 100 + 1));
         set.put(3 + chunk as u64, "k00950", "small").await;
@@ -71,7 +73,7 @@ async fn the_outcome_of_a_large_transaction_installs_nothing_and_others_commit_b
 
 /// Large transactions overlap, commit and roll back among small ones and crashes; every snapshot so far is compared with a plain map.
 #[tokio::test]
-async fn every_snapshot_shows_what_was_committed_however_far_it_is_installed() {
+async fn snapshots_are_independent_of_install_progress() {
     for seed in 0..12 {
         let (rng, mut term) = (Rng::new(seed), 1);
         let mut set = TestSet::with_backlog([0, 1, 7][seed as usize % 3]).await;
@@ -79,13 +81,13 @@ async fn every_snapshot_shows_what_was_committed_however_far_it_is_installed() {
         let mut open: Vec<(u64, Vec<Write>)> = Vec::new();
         for txn in 1..250 {
             let is_free = |key: &Bytes| open.iter().flat_map(|(_, writes)| writes).all(|write| write.key != *key);
-            let (first, most) = (rng.below(KEYS), *rng.pick(&[1, 5, KEYS]));
-            let keys = (first..KEYS.min(first + most)).map(key).filter(|key| is_free(key) && rng.chance(70));
+            let (first, limit) = (rng.below(KEYS), *rng.pick(&[1, 5, KEYS]));
+            let keys = (first..KEYS.min(first + limit)).map(key).filter(|key| is_free(key) && rng.chance(70));
             let value = || rng.chance(75).then(|| Bytes::from(txn.to_string()));
             let writes: Vec<Write> = keys.map(|key| Write { key, value: value(), insert: false }).collect();
             let committed = match rng.below(10) {
                 0..4 if !writes.is_empty() && open.len() < 3 => {
-                    set.ask(Operation::Stage { term, txn: id(txn), batch: 0, writes: Arc::new(writes.clone()) })
+                    set.call(Operation::Stage { term, txn: id(txn), batch: 0, writes: Arc::new(writes.clone()) })
                         .await
                         .unwrap();
                     open.push((txn, writes));
@@ -95,7 +97,7 @@ async fn every_snapshot_shows_what_was_committed_however_far_it_is_installed() {
                     let (large, staged) = open.swap_remove(rng.below(open.len()));
                     let last = vec![Write { value: value(), ..rng.pick(&staged).clone() }];
                     if rng.chance(25) {
-                        set.ask(Operation::Unlock { txn: id(large) }).await.unwrap();
+                        set.call(Operation::Unlock { txn: id(large) }).await.unwrap();
                         Vec::new()
                     } else {
                         set.commit_staged(term, large, last.clone()).await;
@@ -113,7 +115,7 @@ async fn every_snapshot_shows_what_was_committed_however_far_it_is_installed() {
                 }
                 _ => {
                     let (snapshot, reads) = (Timestamp::ZERO, Vec::new());
-                    set.ask(Operation::Commit { term, txn: id(txn), snapshot, reads, writes: writes.clone() })
+                    set.call(Operation::Commit { term, txn: id(txn), snapshot, reads, writes: writes.clone() })
                         .await
                         .unwrap();
                     writes
@@ -141,8 +143,9 @@ async fn every_snapshot_shows_what_was_committed_however_far_it_is_installed() {
                     "seed {seed}, step {txn}"
                 );
                 let reads = vec![ReadOp::Get { key: key(start) }];
-                let read =
-                    set.ask(Operation::Read { at: Some(*at), proof: false, patience: patience(None), reads }).await;
+                let read = set
+                    .call(Operation::Read { at: Some(*at), quorum_check: false, wait_policy: wait_policy(None), reads })
+                    .await;
                 let wanted = [ReadResult::Value(rows.get(&key(start)).cloned())];
                 assert!(
                     matches!(&read, Ok(Reply::Read { results, .. }) if *results == wanted),
@@ -155,22 +158,22 @@ async fn every_snapshot_shows_what_was_committed_however_far_it_is_installed() {
 }
 
 #[tokio::test]
-async fn without_room_rows_are_installed_only_when_they_leave_no_older_versions() {
+async fn low_disk_space_defers_installs_that_need_history() {
     let set = TestSet::with_backlog(100).await;
     set.put(1, "deleted", "old").await;
-    set.element.set_short_of_room(true);
+    set.element.set_low_on_disk(true);
     for (txn, write) in [(2, ("added", Some("new"))), (3, ("deleted", None))] {
-        set.ask(Operation::Stage { term: 1, txn: id(txn), batch: 0, writes: Arc::new(writes(&[write])) })
+        set.call(Operation::Stage { term: 1, txn: id(txn), batch: 0, writes: Arc::new(writes(&[write])) })
             .await
             .unwrap();
         set.commit_staged(1, txn, Vec::new()).await;
     }
     set.tick().await;
     assert_eq!(set.element.status().backlog, 2);
-    assert!(set.ask(Operation::Checkpoint { nonce: 1 }).await.is_err(), "it would install all");
+    assert!(set.call(Operation::Checkpoint { nonce: 1 }).await.is_err(), "it would install all");
     // The threshold rises, and then each has its tick.
     set.advance(60_000);
-    set.settle().await;
+    set.run_until_idle().await;
     set.tick().await;
     set.tick().await;
     assert_eq!(
@@ -182,20 +185,26 @@ async fn without_room_rows_are_installed_only_when_they_leave_no_older_versions(
 }
 
 #[tokio::test]
-async fn a_page_of_a_transaction_that_has_staged_does_not_go_through_all_the_backlog() {
+async fn page_with_own_staged_writes_scans_a_bounded_part_of_the_backlog() {
     let (set, many) = (TestSet::with_backlog(0).await, 3 * crate::store::versions::FOREIGN_STAGED_MAX);
     let rows = (0..many).map(|number| Write { key: key(number), value: Some(b("large")), insert: true });
-    set.ask(Operation::Stage { term: 1, txn: id(1), batch: 0, writes: Arc::new(rows.collect()) }).await.unwrap();
+    set.call(Operation::Stage { term: 1, txn: id(1), batch: 0, writes: Arc::new(rows.collect()) }).await.unwrap();
     set.commit_staged(1, 1, Vec::new()).await;
-    set.ask(Operation::Stage { term: 1, txn: id(2), batch: 0, writes: Arc::new(vec![insert("k99999", "own")]) })
+    set.call(Operation::Stage { term: 1, txn: id(2), batch: 0, writes: Arc::new(vec![insert("k99999", "own")]) })
         .await
         .unwrap();
     let (mut from, mut pages) = (Some(b("k")), Vec::new());
     while let Some(start) = from {
         let scan =
-            ReadOp::Scan { start, end: b("l"), reverse: false, rows_max: u32::MAX, bytes_max: 1 << 20, program: None };
-        let read =
-            set.ask(Operation::Read { at: None, proof: false, patience: patience(Some(2)), reads: vec![scan] }).await;
+            ReadOp::Scan { start, end: b("l"), reverse: false, rows_max: u32::MAX, bytes_max: 1 << 20, pushdown: None };
+        let read = set
+            .call(Operation::Read {
+                at: None,
+                quorum_check: false,
+                wait_policy: wait_policy(Some(2)),
+                reads: vec![scan],
+            })
+            .await;
         let Ok(Reply::Read { mut results, .. }) = read else { panic!("{read:?}") };
         let ReadResult::Page { rows, resume } = results.remove(0) else { panic!("no page") };
         pages.push(rows.len());

@@ -7,36 +7,36 @@ impl TestSet {
     async fn with_epochs(options: Options) -> TestSet {
         let set = TestSet::with(1, &Arc::default(), options);
         set.element.raise_level(2);
-        set.pass(0).await;
+        set.advance_seconds(0).await;
         set
     }
 
-    async fn pass(&self, seconds: u64) {
+    async fn advance_seconds(&self, seconds: u64) {
         self.advance(seconds * 1000);
-        self.settle().await;
+        self.run_until_idle().await;
     }
 
-    async fn about_epochs(&self, operation: EpochOperation) {
-        self.ask(Operation::Epochs(operation.into())).await.unwrap();
+    async fn epoch_operation(&self, operation: EpochOperation) {
+        self.call(Operation::Epochs(operation.into())).await.unwrap();
     }
 
     async fn epoch(&self, number: u64) -> Timestamp {
-        self.pass(1).await;
+        self.advance_seconds(1).await;
         let epoch = Epoch { number, at: self.snapshot().await.0, time_ms: self.time.physical_ms(), sets: vec![1] };
-        self.about_epochs(EpochOperation::Mark(epoch.clone())).await;
-        self.about_epochs(EpochOperation::Complete(epoch.clone())).await;
+        self.epoch_operation(EpochOperation::Mark(epoch.clone())).await;
+        self.epoch_operation(EpochOperation::Complete(epoch.clone())).await;
         epoch.at
     }
 
     async fn discards(&self, since: Timestamp) -> bool {
-        let (discarded, ()) = tokio::join!(self.element.discard(since, vec![b("b")..b("c")]), self.settle());
+        let (discarded, ()) = tokio::join!(self.element.discard(since, vec![b("b")..b("c")]), self.run_until_idle());
         discarded.unwrap()
     }
 
-    fn at_cut(&self, at: Timestamp) -> Option<Bytes> {
+    fn read_at_epoch(&self, at: Timestamp) -> Option<Bytes> {
         let reads = [ReadOp::Get { key: b("b1") }];
         match crate::traits::LocalReads::read(&*self.element, at, true, &reads) {
-            Some(crate::protocol::ReadAnswer::Rows(results)) => match &results[..] {
+            Some(crate::protocol::ReadResponse::Rows(results)) => match &results[..] {
                 [ReadResult::Value(value)] => value.clone(),
                 other => panic!("{other:?}"),
             },
@@ -55,19 +55,19 @@ async fn rows_stay_while_a_snapshot_an_epoch_or_a_hold_may_need_them() {
     let since = set.put(9, "catalog", "without b").await;
     assert!(!set.discards(since).await, "snapshots may be open");
     set.epoch(2).await;
-    set.pass(60).await;
+    set.advance_seconds(60).await;
     assert!(!set.discards(since).await, "it is within the retention");
-    set.pass(3600).await;
+    set.advance_seconds(3600).await;
     assert!(!set.discards(since).await, "it is one of the last two epochs");
     let until = since.plus(Duration::from_secs(24 * 3600));
-    let hold = |epochs| EpochOperation::Hold(7, Hold { epochs, until, followed: false });
-    set.about_epochs(hold(vec![before])).await;
+    let hold = |epochs| EpochOperation::Hold(7, Hold { epochs, until, tracks_changes: false });
+    set.epoch_operation(hold(vec![before])).await;
     set.epoch(3).await;
     assert!(!set.discards(since).await, "a backup holds it");
-    assert_eq!(set.at_cut(before), Some(b("row")));
+    assert_eq!(set.read_at_epoch(before), Some(b("row")));
 
-    set.pass(7200).await;
-    set.pass(24 * 3600).await;
+    set.advance_seconds(7200).await;
+    set.advance_seconds(24 * 3600).await;
     assert!(set.discards(since).await && set.element.has_discarded());
     let hash = set.hash(1).await;
     assert_eq!((hash.rows, set.element.first_key(b"b").unwrap()), (3, Some(b("c"))));
@@ -77,37 +77,37 @@ async fn rows_stay_while_a_snapshot_an_epoch_or_a_hold_may_need_them() {
 
 #[tokio::test]
 async fn without_the_rule_an_epoch_loses_its_rows() {
-    let set = TestSet::with_epochs(breaks(|breaks| breaks.discard = true)).await;
+    let set = TestSet::with_epochs(with_faults(|faults| faults.discard_early = true)).await;
     set.put(1, "b1", "row").await;
     let before = set.epoch(1).await;
     assert!(set.discards(set.put(2, "catalog", "without b").await).await);
-    assert_eq!(set.at_cut(before), None);
+    assert_eq!(set.read_at_epoch(before), None);
 }
 
 #[tokio::test]
-async fn the_past_is_given_up_on_request() {
+async fn low_disk_space_ends_epoch_retention() {
     let set = TestSet::with_epochs(options()).await;
     set.epoch(1).await;
     let since = set.put(1, "catalog", "without b").await;
     set.epoch(2).await;
     set.epoch(3).await;
-    set.pass(20).await;
+    set.advance_seconds(20).await;
     assert!(!set.discards(since).await);
-    set.element.set_short_of_room(true);
-    set.pass(20).await;
+    set.element.set_low_on_disk(true);
+    set.advance_seconds(20).await;
     assert!(set.discards(since).await);
 }
 
 #[tokio::test]
-async fn an_epoch_whose_maker_died_is_none_of_the_last_two() {
+async fn incomplete_epoch_does_not_count_among_the_last_two() {
     let set = TestSet::with_epochs(options()).await;
     set.epoch(1).await;
     let since = set.put(1, "catalog", "without b").await;
     let abandoned = Epoch { number: 2, at: set.snapshot().await.0, time_ms: set.time.physical_ms(), sets: vec![1] };
-    set.about_epochs(EpochOperation::Mark(abandoned)).await;
+    set.epoch_operation(EpochOperation::Mark(abandoned)).await;
     set.epoch(3).await;
-    set.pass(7200).await;
-    assert!(set.element.lacks_epochs(since) && !set.discards(since).await);
+    set.advance_seconds(7200).await;
+    assert!(set.element.needs_newer_epochs(since) && !set.discards(since).await);
     set.epoch(4).await;
-    assert!(!set.element.lacks_epochs(since) && set.discards(since).await);
+    assert!(!set.element.needs_newer_epochs(since) && set.discards(since).await);
 }

@@ -14,10 +14,10 @@ impl Pair {
         Pair { a: TestSet::with(1, &sets, options()), b: TestSet::with(2, &sets, options()) }
     }
 
-    async fn settle(&self) {
+    async fn run_until_idle(&self) {
         for _ in 0..10 {
-            self.a.settle().await;
-            self.b.settle().await;
+            self.a.run_until_idle().await;
+            self.b.run_until_idle().await;
         }
     }
 
@@ -25,13 +25,13 @@ impl Pair {
         for _ in 0..ms / 50 {
             self.a.advance(50);
             self.b.advance(50);
-            self.settle().await;
+            self.run_until_idle().await;
         }
     }
 }
 
 async fn prepare_at(set: &TestSet, key: &'static str) -> Timestamp {
-    match set.ask(prepare(1, 1, Timestamp::ZERO, &[], &[(key, Some("v"))])).await {
+    match set.call(prepare(1, 1, Timestamp::ZERO, &[], &[(key, Some("v"))])).await {
         Ok(Reply::Prepared(at)) => at,
         other => panic!("{other:?}"),
     }
@@ -60,19 +60,19 @@ async fn one_not_prepared_refuses_and_all_abort() {
     for set in [&pair.a, &pair.b] {
         assert_eq!(set.status(1, false).await, TxnStatus::Ended(Outcome::Aborted));
     }
-    let late = pair.b.ask(prepare(1, 1, Timestamp::ZERO, &[], &[("b", Some("v"))])).await;
+    let late = pair.b.call(prepare(1, 1, Timestamp::ZERO, &[], &[("b", Some("v"))])).await;
     assert_eq!(late, Err(Failure::Refused(Refusal::Aborted)), "the late prepare is rejected");
     assert_eq!(pair.a.get("a").await, None);
 }
 
 #[tokio::test]
-async fn a_short_patience_does_not_abort_a_transaction_whose_other_prepare_is_slow() {
+async fn short_in_doubt_timeout_does_not_abort_a_slow_prepare() {
     for delay in [400, 600] {
-        let (sets, options) = (Arc::default(), Options { doubt_patience: Duration::from_millis(20), ..options() });
+        let (sets, options) = (Arc::default(), Options { in_doubt_timeout: Duration::from_millis(20), ..options() });
         let pair = Pair { a: TestSet::with(1, &sets, options.clone()), b: TestSet::with(2, &sets, options) };
         prepare_at(&pair.a, "a").await;
         pair.wait(delay).await;
-        let late = pair.b.ask(prepare(1, 1, Timestamp::ZERO, &[], &[("b", Some("v"))])).await;
+        let late = pair.b.call(prepare(1, 1, Timestamp::ZERO, &[], &[("b", Some("v"))])).await;
         assert_eq!(late.is_ok(), delay < 500, "{late:?}");
         pair.wait(50).await;
         assert_eq!(pair.a.get("a").await, late.ok().map(|_| b("v")));
@@ -85,7 +85,7 @@ async fn one_committed_commits_all() {
     prepare_at(&pair.a, "a").await;
     let highest = prepare_at(&pair.b, "b").await;
     let outcome = Outcome::Committed(highest);
-    pair.b.ask(Operation::Resolve { txn: id(1), outcome }).await.unwrap();
+    pair.b.call(Operation::Resolve { txn: id(1), outcome }).await.unwrap();
     pair.wait(1000).await;
     assert_eq!(pair.a.status(1, false).await, TxnStatus::Ended(outcome));
 }
@@ -94,7 +94,7 @@ async fn one_committed_commits_all() {
 async fn one_aborted_aborts_all() {
     let pair = Pair::new();
     prepare_at(&pair.a, "a").await;
-    pair.b.ask(Operation::Resolve { txn: id(1), outcome: Outcome::Aborted }).await.unwrap();
+    pair.b.call(Operation::Resolve { txn: id(1), outcome: Outcome::Aborted }).await.unwrap();
     pair.wait(1000).await;
     assert_eq!(pair.a.status(1, false).await, TxnStatus::Ended(Outcome::Aborted));
 }
@@ -106,7 +106,7 @@ async fn an_unreachable_participant_is_named_and_asked_again() {
     let highest = at.max(prepare_at(&pair.b, "b").await);
     pair.a.sets.down.lock().insert(2);
     pair.a.advance(600);
-    pair.a.settle().await;
+    pair.a.run_until_idle().await;
     assert_eq!(pair.a.element.status().unreachable, [2]);
     assert!(matches!(pair.a.status(1, false).await, TxnStatus::Prepared(_)));
     pair.a.sets.down.lock().clear();
@@ -120,16 +120,16 @@ async fn prepare_records_outlive_leaders_and_crashes_with_the_spans_they_hold() 
     let mut pair = Pair::new();
     pair.a.put(9, "r", "old").await;
     let (snapshot, _) = pair.a.snapshot().await;
-    pair.a.ask(prepare(1, 1, snapshot, &["r"], &[("a", Some("v"))])).await.unwrap();
+    pair.a.call(prepare(1, 1, snapshot, &["r"], &[("a", Some("v"))])).await.unwrap();
     let highest = prepare_at(&pair.b, "b").await;
     pair.a.element.flush().unwrap();
     pair.a.crash(2);
-    assert!(is_conflict(&pair.a.ask(commit(2, 5, Timestamp::ZERO, &[], &[("r", Some("x"))])).await));
-    assert!(is_conflict(&pair.a.ask(commit(2, 6, Timestamp::ZERO, &[], &[("a", Some("x"))])).await));
+    assert!(is_conflict(&pair.a.call(commit(2, 5, Timestamp::ZERO, &[], &[("r", Some("x"))])).await));
+    assert!(is_conflict(&pair.a.call(commit(2, 6, Timestamp::ZERO, &[], &[("a", Some("x"))])).await));
     pair.wait(1000).await;
     assert!(matches!(pair.a.status(1, false).await, TxnStatus::Ended(Outcome::Committed(at)) if at >= highest));
     assert_eq!(pair.a.get("a").await, Some(b("v")));
-    assert!(pair.a.ask(commit(2, 7, Timestamp::ZERO, &[], &[("r", Some("x"))])).await.is_ok());
+    assert!(pair.a.call(commit(2, 7, Timestamp::ZERO, &[], &[("r", Some("x"))])).await.is_ok());
 }
 
 #[tokio::test]
@@ -138,16 +138,16 @@ async fn a_second_outcome_changes_nothing() {
     let at = prepare_at(&pair.a, "a").await;
     let outcome = Outcome::Committed(at);
     let told = Ok(Reply::Resolved(outcome));
-    assert_eq!(pair.a.ask(Operation::Resolve { txn: id(1), outcome }).await, told);
-    assert_eq!(pair.a.ask(Operation::Resolve { txn: id(1), outcome }).await, told);
-    assert_eq!(pair.a.ask(Operation::Resolve { txn: id(1), outcome: Outcome::Aborted }).await, told);
+    assert_eq!(pair.a.call(Operation::Resolve { txn: id(1), outcome }).await, told);
+    assert_eq!(pair.a.call(Operation::Resolve { txn: id(1), outcome }).await, told);
+    assert_eq!(pair.a.call(Operation::Resolve { txn: id(1), outcome: Outcome::Aborted }).await, told);
 }
 
 /// The gateway has given the transaction up; only then does a late copy of its prepare arrive here.
 #[tokio::test]
 async fn a_prepare_that_comes_after_the_end_of_its_transaction_is_aborted() {
     let pair = Pair::new();
-    pair.b.ask(Operation::Resolve { txn: id(1), outcome: Outcome::Aborted }).await.unwrap();
+    pair.b.call(Operation::Resolve { txn: id(1), outcome: Outcome::Aborted }).await.unwrap();
     pair.b.send_from(gateway(1, 1, 2), Operation::Heartbeat);
     pair.wait(1500).await;
     assert_eq!(pair.b.status(1, false).await, TxnStatus::Forgotten);
@@ -158,17 +158,17 @@ async fn a_prepare_that_comes_after_the_end_of_its_transaction_is_aborted() {
 }
 
 #[tokio::test]
-async fn nobody_waits_at_a_closed_element() {
+async fn closing_an_element_ends_all_waits() {
     let pair = Pair::new();
     prepare_at(&pair.a, "a").await;
     let (snapshot, index) = pair.a.snapshot().await;
     let reads = [ReadOp::Get { key: b("a") }];
-    let patience = Patience { txn: None, age: 0, holds_locks: false, limit_ms: 60_000 };
-    let behind_an_intent = pair.a.element.read_at(snapshot, index, &patience, &reads);
-    let ahead_of_the_log = pair.a.element.read_at(snapshot, index + 100, &patience, &reads);
+    let wait_policy = WaitPolicy { txn: None, age: 0, holds_locks: false, limit_ms: 60_000 };
+    let behind_an_intent = pair.a.element.read_at(snapshot, index, &wait_policy, &reads);
+    let ahead_of_the_log = pair.a.element.read_at(snapshot, index + 100, &wait_policy, &reads);
     let close = async { pair.a.element.close().unwrap() };
     let (one, other, ()) = tokio::join!(behind_an_intent, ahead_of_the_log, close);
     let gone = Err(Failure::NotLeader { hint: None });
     assert_eq!((one, other), (gone.clone(), gone.clone()));
-    assert_eq!(pair.a.element.read_at(snapshot, index + 100, &patience, &reads).await, gone, "nor begins to");
+    assert_eq!(pair.a.element.read_at(snapshot, index + 100, &wait_policy, &reads).await, gone, "nor begins to");
 }

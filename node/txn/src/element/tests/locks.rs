@@ -6,71 +6,71 @@ use crate::protocol::{LockMode, LockRequest, Outcome};
 const SYSTEM: &str = "\0\0\0table";
 
 fn lock(txn: u64, keys: &[&'static str]) -> Operation {
-    Operation::Lock { patience: patience(Some(txn)), keys: keys.iter().map(|key| b(key)).collect() }
+    Operation::Lock { wait_policy: wait_policy(Some(txn)), keys: keys.iter().map(|key| b(key)).collect() }
 }
 
 #[tokio::test]
 async fn a_lock_waits_for_its_holder_and_reads_the_newest_value() {
     let set = TestSet::new();
     let first = set.put(1, "k", "1").await;
-    let locked = set.ask(lock(2, &["k", "absent", "k"])).await;
+    let locked = set.call(lock(2, &["k", "absent", "k"])).await;
     let Ok(Reply::Locked { snapshot, rows, .. }) = locked else { panic!("{locked:?}") };
-    let values: Vec<_> = rows.iter().map(|row| (row.value.clone(), row.changed)).collect();
+    let values: Vec<_> = rows.iter().map(|row| (row.value.clone(), row.changed_at)).collect();
     assert_eq!(values, [(Some(b("1")), first), (None, Timestamp::ZERO), (Some(b("1")), first)]);
     assert!(snapshot >= first);
     let waiting = set.send(lock(3, &["k"]));
-    set.settle().await;
+    set.run_until_idle().await;
     assert!(!waiting.is_finished());
-    let committed = set.ask(commit(1, 2, snapshot, &["k"], &[("k", Some("2"))])).await;
+    let committed = set.call(commit(1, 2, snapshot, &["k"], &[("k", Some("2"))])).await;
     let Ok(Reply::Committed(second)) = committed else { panic!("{committed:?}") };
-    set.settle().await;
+    set.run_until_idle().await;
     let Ok(Reply::Locked { rows, .. }) = waiting.await.unwrap().result else { panic!() };
-    assert_eq!((rows[0].value.clone(), rows[0].changed), (Some(b("2")), second));
+    assert_eq!((rows[0].value.clone(), rows[0].changed_at), (Some(b("2")), second));
 }
 
 #[tokio::test]
-async fn who_waits_for_a_prepared_transaction_is_seen_at_the_next_leader_too() {
+async fn next_leader_reports_waiters_for_a_prepared_transaction() {
     let mut set = TestSet::new();
-    set.ask(prepare(1, 1, Timestamp::ZERO, &[], &[("k", Some("v"))])).await.unwrap();
+    set.call(prepare(1, 1, Timestamp::ZERO, &[], &[("k", Some("v"))])).await.unwrap();
     set.crash(2);
-    set.settle().await;
+    set.run_until_idle().await;
     set.advance(40);
     let waiting = set.send(lock(3, &["k"]));
-    set.settle().await;
+    set.run_until_idle().await;
     assert!(!waiting.is_finished());
-    let holdings = set.element.holdings().expect("it leads");
-    assert_eq!(holdings[&id(1)].prepared, Some(Duration::from_millis(40)));
-    assert_eq!(holdings[&id(3)].waits_for, [id(1)]);
+    let held_locks = set.element.held_locks().expect("it leads");
+    assert_eq!(held_locks[&id(1)].prepared_for, Some(Duration::from_millis(40)));
+    assert_eq!(held_locks[&id(3)].waits_for, [id(1)]);
     waiting.abort();
     drop(waiting.await);
-    assert!(holdings_waits(&set).is_empty(), "nobody waits any more");
+    assert!(awaited_txns(&set).is_empty(), "nobody waits any more");
 }
 
-fn holdings_waits(set: &TestSet) -> Vec<TxnId> {
-    let holdings = set.element.holdings().expect("it leads");
-    holdings.into_values().flat_map(|holding| holding.waits_for).collect()
+fn awaited_txns(set: &TestSet) -> Vec<TxnId> {
+    let held_locks = set.element.held_locks().expect("it leads");
+    held_locks.into_values().flat_map(|holding| holding.waits_for).collect()
 }
 
 #[tokio::test]
 async fn locks_of_a_silent_gateway_are_dropped_but_not_those_of_prepared_transactions() {
     let set = TestSet::new();
-    set.ask(lock(1, &["a"])).await.unwrap();
-    set.ask(lock(2, &["b"])).await.unwrap();
-    set.ask(prepare(1, 2, Timestamp::ZERO, &[], &[("b", Some("v"))])).await.unwrap();
+    set.call(lock(1, &["a"])).await.unwrap();
+    set.call(lock(2, &["b"])).await.unwrap();
+    set.call(prepare(1, 2, Timestamp::ZERO, &[], &[("b", Some("v"))])).await.unwrap();
     let alive = gateway(2, 1, 0);
     let other = TxnId::new(GatewayId::new(2, 1), 1);
-    let patience = Patience { txn: Some(other), limit_ms: 60_000, ..patience(None) };
-    let wait = |key| Operation::Lock { patience, keys: vec![b(key)] };
+    let wait_policy = WaitPolicy { txn: Some(other), limit_ms: 60_000, ..wait_policy(None) };
+    let wait = |key| Operation::Lock { wait_policy, keys: vec![b(key)] };
     let (a, c) = (set.send_from(alive, wait("a")), set.send_from(alive, wait("b")));
-    set.settle().await;
+    set.run_until_idle().await;
     (0..5).for_each(|_| set.advance(590));
     set.send(Operation::Heartbeat);
-    set.settle().await;
+    set.run_until_idle().await;
     (0..5).for_each(|_| set.advance(590));
-    set.settle().await;
+    set.run_until_idle().await;
     assert!(!a.is_finished(), "a sign of life keeps the locks");
     set.advance(100);
-    set.settle().await;
+    set.run_until_idle().await;
     assert!(a.is_finished());
     assert!(!c.is_finished());
 }
@@ -78,8 +78,8 @@ async fn locks_of_a_silent_gateway_are_dropped_but_not_those_of_prepared_transac
 #[tokio::test]
 async fn locks_of_a_gateway_whose_process_is_gone_are_dropped_after_half_a_second() {
     let set = TestSet::new();
-    set.ask(lock(1, &["a"])).await.unwrap();
-    set.sets.gone.lock().insert(1);
+    set.call(lock(1, &["a"])).await.unwrap();
+    set.sets.dead_instances.lock().insert(1);
     set.advance(450);
     assert_eq!(set.element.status().locking, 1);
     set.advance(100);
@@ -89,7 +89,7 @@ async fn locks_of_a_gateway_whose_process_is_gone_are_dropped_after_half_a_secon
 #[tokio::test]
 async fn a_leader_that_has_stalled_listens_before_it_drops_locks() {
     let set = TestSet::new();
-    set.ask(lock(1, &["a"])).await.unwrap();
+    set.call(lock(1, &["a"])).await.unwrap();
     set.advance(10_000);
     set.advance(450);
     assert_eq!(set.element.status().locking, 1);
@@ -100,23 +100,23 @@ async fn a_leader_that_has_stalled_listens_before_it_drops_locks() {
 #[tokio::test]
 async fn a_newer_incarnation_ends_the_locks_of_the_older_at_once() {
     let set = TestSet::new();
-    set.ask(lock(1, &["a"])).await.unwrap();
+    set.call(lock(1, &["a"])).await.unwrap();
     set.send_from(gateway(1, 2, 0), Operation::Heartbeat);
-    set.settle().await;
-    let other = Patience { txn: Some(TxnId::new(GatewayId::new(2, 1), 1)), ..patience(None) };
-    let waiting = set.send_from(gateway(2, 1, 0), Operation::Lock { patience: other, keys: vec![b("a")] });
-    set.settle().await;
+    set.run_until_idle().await;
+    let other = WaitPolicy { txn: Some(TxnId::new(GatewayId::new(2, 1), 1)), ..wait_policy(None) };
+    let waiting = set.send_from(gateway(2, 1, 0), Operation::Lock { wait_policy: other, keys: vec![b("a")] });
+    set.run_until_idle().await;
     assert!(waiting.is_finished());
 }
 
 #[tokio::test]
-async fn a_lock_that_its_transactions_end_has_overtaken_is_refused() {
+async fn lock_request_after_the_end_of_its_transaction_is_refused() {
     let set = TestSet::new();
-    set.ask(Operation::Unlock { txn: id(1) }).await.unwrap();
-    assert_eq!(set.ask(lock(1, &["k"])).await, Err(Failure::Refused(Refusal::Aborted)));
+    set.call(Operation::Unlock { txn: id(1) }).await.unwrap();
+    assert_eq!(set.call(lock(1, &["k"])).await, Err(Failure::Refused(Refusal::Aborted)));
     set.send_from(gateway(1, 1, 5), Operation::Heartbeat);
-    set.settle().await;
-    assert_eq!(set.ask(lock(4, &["k"])).await, Err(Failure::Refused(Refusal::Forgotten)));
+    set.run_until_idle().await;
+    assert_eq!(set.call(lock(4, &["k"])).await, Err(Failure::Refused(Refusal::Forgotten)));
     assert_eq!(set.element.status().locking, 0);
 }
 
@@ -124,11 +124,11 @@ async fn a_lock_that_its_transactions_end_has_overtaken_is_refused() {
 async fn a_waiter_frees_a_late_lock_of_a_transaction_that_has_committed_under_an_earlier_leader() {
     let set = TestSet::new();
     set.put(2, "k", "v").await;
-    set.lead(2);
-    set.ask(lock(2, &["k"])).await.unwrap();
-    let patience = Patience { limit_ms: 10, ..patience(Some(1)) };
-    let waiting = set.send(Operation::Lock { patience, keys: vec![b("k")] });
-    set.settle().await;
+    set.start_term(2);
+    set.call(lock(2, &["k"])).await.unwrap();
+    let wait_policy = WaitPolicy { limit_ms: 10, ..wait_policy(Some(1)) };
+    let waiting = set.send(Operation::Lock { wait_policy, keys: vec![b("k")] });
+    set.run_until_idle().await;
     set.advance(20);
     drop(waiting.await);
     assert_eq!(set.element.status().locking, 0);
@@ -137,10 +137,10 @@ async fn a_waiter_frees_a_late_lock_of_a_transaction_that_has_committed_under_an
 #[tokio::test]
 async fn a_watermark_drops_older_locks() {
     let set = TestSet::new();
-    set.ask(lock(1, &["a"])).await.unwrap();
-    set.ask(lock(7, &["b"])).await.unwrap();
+    set.call(lock(1, &["a"])).await.unwrap();
+    set.call(lock(7, &["b"])).await.unwrap();
     set.send_from(gateway(1, 1, 5), Operation::Heartbeat);
-    set.settle().await;
+    set.run_until_idle().await;
     assert_eq!(set.element.status().locking, 1);
 }
 
@@ -148,73 +148,78 @@ async fn a_watermark_drops_older_locks() {
 async fn shared_locks_refuse_writers_until_they_end() {
     let set = TestSet::new();
     let spans = vec![Span::range(b("a"), b("m"))];
-    set.ask(Operation::LockShared { patience: patience(Some(1)), spans }).await.unwrap();
-    assert!(is_conflict(&set.ask(commit(1, 2, Timestamp::ZERO, &[], &[("k", Some("v"))])).await));
-    assert!(set.ask(commit(1, 3, Timestamp::ZERO, &[], &[("z", Some("v"))])).await.is_ok());
-    set.ask(Operation::Unlock { txn: id(1) }).await.unwrap();
-    assert!(set.ask(commit(1, 4, Timestamp::ZERO, &[], &[("k", Some("v"))])).await.is_ok());
+    set.call(Operation::LockShared { wait_policy: wait_policy(Some(1)), spans }).await.unwrap();
+    assert!(is_conflict(&set.call(commit(1, 2, Timestamp::ZERO, &[], &[("k", Some("v"))])).await));
+    assert!(set.call(commit(1, 3, Timestamp::ZERO, &[], &[("z", Some("v"))])).await.is_ok());
+    set.call(Operation::Unlock { txn: id(1) }).await.unwrap();
+    assert!(set.call(commit(1, 4, Timestamp::ZERO, &[], &[("k", Some("v"))])).await.is_ok());
 }
 
 #[tokio::test]
-async fn who_waits_for_a_lock_is_told_when_leadership_is_lost() {
+async fn lock_waiter_gets_not_leader_when_leadership_is_lost() {
     let set = TestSet::new();
-    set.ask(lock(1, &["a"])).await.unwrap();
+    set.call(lock(1, &["a"])).await.unwrap();
     let waiting = set.send(lock(2, &["a"]));
-    set.settle().await;
-    set.lead(2);
+    set.run_until_idle().await;
+    set.start_term(2);
     set.advance(10);
-    set.settle().await;
+    set.run_until_idle().await;
     assert_eq!(waiting.await.unwrap().result, Err(Failure::NotLeader { hint: None }));
 }
 
 #[tokio::test]
-async fn the_lock_of_a_system_key_waits_for_its_readers_and_keeps_new_ones_back() {
+async fn system_key_lock_waits_for_readers_and_refuses_new_ones() {
     let set = TestSet::new();
     let (snapshot, _) = set.snapshot().await;
-    set.hold(true);
+    set.hold_proposals(true);
     let reader = set.send(commit(1, 1, snapshot, &[SYSTEM, "row"], &[("a", Some("1"))]));
-    set.settle().await;
+    set.run_until_idle().await;
     let waiting = set.send(lock(2, &[SYSTEM, "row"]));
-    set.settle().await;
+    set.run_until_idle().await;
     assert!(!waiting.is_finished());
-    assert!(is_conflict(&set.ask(prepare(1, 3, snapshot, &[SYSTEM], &[("b", Some("1"))])).await));
-    set.hold(false);
+    assert!(is_conflict(&set.call(prepare(1, 3, snapshot, &[SYSTEM], &[("b", Some("1"))])).await));
+    set.hold_proposals(false);
     set.apply_held().await;
     assert!(reader.await.unwrap().result.is_ok() && waiting.await.unwrap().result.is_ok());
-    set.ask(commit(1, 4, snapshot, &["row"], &[("c", Some("1"))])).await.expect("other locks keep no reader back");
-    set.ask(commit(1, 2, snapshot, &[SYSTEM], &[(SYSTEM, Some("new"))])).await.expect("nobody is in its way");
+    set.call(commit(1, 4, snapshot, &["row"], &[("c", Some("1"))])).await.expect("other locks keep no reader back");
+    set.call(commit(1, 2, snapshot, &[SYSTEM], &[(SYSTEM, Some("new"))])).await.expect("nobody is in its way");
 }
 
 /// Transaction 1 has locked the system key and read "row"; the prepare of 2, which writes "row", is in flight.
-async fn holder_and_straggler() -> (TestSet, Timestamp) {
+async fn holder_and_conflicting_prepare() -> (TestSet, Timestamp) {
     let set = TestSet::new();
-    set.ask(lock(1, &[SYSTEM])).await.unwrap();
+    set.call(lock(1, &[SYSTEM])).await.unwrap();
     let (snapshot, _) = set.snapshot().await;
-    set.hold(true);
+    set.hold_proposals(true);
     set.send(prepare(1, 2, snapshot, &[], &[("row", Some("2"))]));
-    set.settle().await;
-    set.hold(false);
+    set.run_until_idle().await;
+    set.hold_proposals(false);
     (set, snapshot)
 }
 
 #[tokio::test]
-async fn the_holder_of_a_system_key_loses_only_against_what_commits() {
+async fn system_key_holder_conflicts_only_with_prepares_that_commit() {
     for (validates, commits) in [(false, false), (false, true), (true, false), (true, true)] {
-        let (set, snapshot) = holder_and_straggler().await;
-        let validate =
-            Operation::Validate { txn: Some(id(1)), snapshot, spans: spans(&["row"]), raise_to: None, proof: false };
+        let (set, snapshot) = holder_and_conflicting_prepare().await;
+        let validate = Operation::Validate {
+            txn: Some(id(1)),
+            snapshot,
+            spans: spans(&["row"]),
+            advance_to: None,
+            quorum_check: false,
+        };
         if validates {
             // What is only in flight is not in the way of a validation.
-            set.settle().await;
+            set.run_until_idle().await;
         }
         let holder = set.send(if validates { validate } else { prepare(1, 1, snapshot, &["row"], &[(SYSTEM, None)]) });
-        set.settle().await;
+        set.run_until_idle().await;
         assert!(!holder.is_finished());
-        assert!(is_conflict(&set.ask(prepare(1, 3, snapshot, &["row"], &[("b", None)])).await), "others never wait");
+        assert!(is_conflict(&set.call(prepare(1, 3, snapshot, &["row"], &[("b", None)])).await), "others never wait");
         let TxnStatus::Prepared(at) = set.status(2, false).await else { panic!("it is prepared") };
         let outcome = if commits { Outcome::Committed(at) } else { Outcome::Aborted };
-        set.ask(Operation::Resolve { txn: id(2), outcome }).await.unwrap();
-        set.settle().await;
+        set.call(Operation::Resolve { txn: id(2), outcome }).await.unwrap();
+        set.run_until_idle().await;
         let result = holder.await.unwrap().result;
         assert!(if commits { is_conflict(&result) } else { result.is_ok() }, "{result:?} after {outcome:?}");
     }
@@ -222,79 +227,80 @@ async fn the_holder_of_a_system_key_loses_only_against_what_commits() {
 
 #[tokio::test]
 async fn the_holder_of_a_system_key_waits_a_second_at_most() {
-    let (set, snapshot) = holder_and_straggler().await;
+    let (set, snapshot) = holder_and_conflicting_prepare().await;
     let holder = set.send(prepare(1, 1, snapshot, &["row"], &[(SYSTEM, None)]));
     for _ in 0..4 {
-        set.ask(Operation::Heartbeat).await.unwrap();
+        set.call(Operation::Heartbeat).await.unwrap();
         assert!(!holder.is_finished());
         set.advance(250);
     }
-    set.settle().await;
+    set.run_until_idle().await;
     assert!(holder.is_finished() && is_conflict(&holder.await.unwrap().result));
 }
 
 #[tokio::test]
-async fn the_holder_of_a_system_key_waits_for_the_reader_of_another_but_not_for_its_like() {
+async fn system_key_holder_waits_for_a_reader_but_not_for_another_holder() {
     const VERSION: &str = "\0\0\0version";
-    for is_like in [false, true] {
+    for is_holder in [false, true] {
         let set = TestSet::new();
-        set.ask(lock(1, &[SYSTEM])).await.unwrap();
-        set.ask(lock(2, &[if is_like { "\0\0\0other" } else { "row" }])).await.unwrap();
+        set.call(lock(1, &[SYSTEM])).await.unwrap();
+        set.call(lock(2, &[if is_holder { "\0\0\0other" } else { "row" }])).await.unwrap();
         let (snapshot, _) = set.snapshot().await;
-        set.ask(prepare(1, 2, snapshot, &[VERSION], &[("row", None)])).await.unwrap();
+        set.call(prepare(1, 2, snapshot, &[VERSION], &[("row", None)])).await.unwrap();
         let holder = set.send(prepare(1, 1, snapshot, &[], &[(VERSION, None)]));
-        set.settle().await;
-        assert_eq!(holder.is_finished(), is_like);
-        set.ask(Operation::Resolve { txn: id(2), outcome: Outcome::Aborted }).await.unwrap();
-        set.settle().await;
-        assert_eq!(is_conflict(&holder.await.unwrap().result), is_like);
+        set.run_until_idle().await;
+        assert_eq!(holder.is_finished(), is_holder);
+        set.call(Operation::Resolve { txn: id(2), outcome: Outcome::Aborted }).await.unwrap();
+        set.run_until_idle().await;
+        assert_eq!(is_conflict(&holder.await.unwrap().result), is_holder);
     }
 }
 
 #[tokio::test]
-async fn a_key_that_is_staged_while_others_are_waited_for_is_not_taken_from_its_transaction() {
+async fn key_staged_during_a_lock_wait_stays_with_its_transaction() {
     let set = TestSet::new();
-    set.ask(lock(1, &["a"])).await.unwrap();
-    set.ask(lock(2, &["b"])).await.unwrap();
+    set.call(lock(1, &["a"])).await.unwrap();
+    set.call(lock(2, &["b"])).await.unwrap();
     let waiting = set.send(lock(3, &["a", "b"]));
-    set.settle().await;
+    set.run_until_idle().await;
     let stage =
         |batch| Operation::Stage { term: 1, txn: id(2), batch, writes: Arc::new(writes(&[("b", Some("large"))])) };
-    set.ask(stage(0)).await.unwrap();
-    set.ask(Operation::Unlock { txn: id(1) }).await.unwrap();
-    set.settle().await;
-    assert_eq!(set.ask(stage(1)).await, Ok(Reply::Done));
+    set.call(stage(0)).await.unwrap();
+    set.call(Operation::Unlock { txn: id(1) }).await.unwrap();
+    set.run_until_idle().await;
+    assert_eq!(set.call(stage(1)).await, Ok(Reply::Done));
     assert!(!waiting.is_finished());
-    set.ask(Operation::Unlock { txn: id(2) }).await.unwrap();
+    set.call(Operation::Unlock { txn: id(2) }).await.unwrap();
     assert!(matches!(waiting.await.unwrap().result, Ok(Reply::Locked { .. })));
 }
 
 #[tokio::test]
-async fn a_fence_keeps_writers_out_of_its_range_until_its_commit_and_not_for_long() {
+async fn fence_refuses_writers_until_its_commit_or_expiry() {
     let set = TestSet::new();
-    let fence = |txn| Operation::Fence { patience: patience(Some(txn)), spans: vec![Span::range(b("a"), b("m"))] };
+    let fence =
+        |txn| Operation::Fence { wait_policy: wait_policy(Some(txn)), spans: vec![Span::range(b("a"), b("m"))] };
     let write = |txn, key| commit(1, txn, Timestamp::ZERO, &[], &[(key, Some("v"))]);
     for txn in [1, 2] {
-        set.ask(fence(txn)).await.unwrap();
+        set.call(fence(txn)).await.unwrap();
     }
-    assert!(is_conflict(&set.ask(write(3, "b")).await));
-    set.ask(write(4, "x")).await.unwrap();
-    set.ask(write(1, "b")).await.expect("the older of two passes");
-    set.ask(write(2, "c")).await.unwrap();
-    set.ask(write(5, "b")).await.unwrap();
-    set.ask(fence(6)).await.unwrap();
+    assert!(is_conflict(&set.call(write(3, "b")).await));
+    set.call(write(4, "x")).await.unwrap();
+    set.call(write(1, "b")).await.expect("the older of two passes");
+    set.call(write(2, "c")).await.unwrap();
+    set.call(write(5, "b")).await.unwrap();
+    set.call(fence(6)).await.unwrap();
     set.advance(500);
     set.element.tick();
-    set.ask(write(7, "b")).await.expect("its gateway has gone");
+    set.call(write(7, "b")).await.expect("its gateway has gone");
 }
 
 #[tokio::test]
-async fn a_lock_tells_how_little_a_replica_needs_to_read_the_rows_of_the_system() {
+async fn lock_response_reports_the_system_index() {
     let mut set = TestSet::new();
     let indexes = async |set: &TestSet| {
-        let (patience, keys) = (patience(Some(99)), vec![b("own")]);
-        let request = LockRequest { patience, keys, mode: LockMode::Exclusive, skip: false, at: None };
-        match set.ask(Operation::LockRows(Box::new(request))).await {
+        let (wait_policy, keys) = (wait_policy(Some(99)), vec![b("own")]);
+        let request = LockRequest { wait_policy, keys, mode: LockMode::Exclusive, skip_locked: false, at: None };
+        match set.call(Operation::LockRows(Box::new(request))).await {
             Ok(Reply::LockedRows { index, system_index, .. }) => (index, system_index),
             other => panic!("{other:?}"),
         }
@@ -304,31 +310,31 @@ async fn a_lock_tells_how_little_a_replica_needs_to_read_the_rows_of_the_system(
     let (_, written) = indexes(&set).await;
     assert!(written > before);
     set.put(2, "k", "1").await;
-    set.ask(prepare(1, 3, Timestamp::ZERO, &[], &[("l", Some("1"))])).await.unwrap();
+    set.call(prepare(1, 3, Timestamp::ZERO, &[], &[("l", Some("1"))])).await.unwrap();
     let (index, unmoved) = indexes(&set).await;
     assert_eq!(unmoved, written, "other rows do not count");
-    set.ask(prepare(1, 4, Timestamp::ZERO, &[], &[(SYSTEM, Some("2"))])).await.unwrap();
+    set.call(prepare(1, 4, Timestamp::ZERO, &[], &[(SYSTEM, Some("2"))])).await.unwrap();
     let (_, prepared) = indexes(&set).await;
     assert!(prepared > index, "an intent does");
     set.crash(2);
-    set.settle().await;
+    set.run_until_idle().await;
     assert!(indexes(&set).await.1 >= prepared, "also for the next leader");
 }
 
 #[tokio::test]
-async fn before_a_handover_holders_finish_and_newcomers_are_sent_away_for_a_while() {
+async fn lock_drain_lets_holders_finish_and_redirects_new_requests() {
     let (set, time) = (TestSet::new(), Duration::from_millis(100));
-    let is_sent_away = async |txn| set.ask(lock(txn, &["free"])).await == Err(Failure::NotLeader { hint: None });
-    set.ask(lock(3, &["a"])).await.unwrap();
+    let is_redirected = async |txn| set.call(lock(txn, &["free"])).await == Err(Failure::NotLeader { hint: None });
+    set.call(lock(3, &["a"])).await.unwrap();
     assert!(!set.element.drain_locks(time));
-    assert!(is_sent_away(4).await);
+    assert!(is_redirected(4).await);
     for (txn, key) in [(2, "b"), (3, "c")] {
-        set.ask(lock(txn, &[key])).await.unwrap();
+        set.call(lock(txn, &[key])).await.unwrap();
         assert!(!set.element.drain_locks(time));
         set.put(txn, key, "v").await;
     }
     assert!(set.element.drain_locks(time));
-    assert!(is_sent_away(1).await);
+    assert!(is_redirected(1).await);
     set.advance(100);
-    set.ask(lock(4, &["free"])).await.expect("nobody has taken over");
+    set.call(lock(4, &["free"])).await.expect("nobody has taken over");
 }

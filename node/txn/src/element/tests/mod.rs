@@ -3,12 +3,12 @@
 mod apply;
 mod backlog;
 mod bulk;
-mod decided;
 mod discard;
 mod doubt;
+mod early_release;
 mod locks;
 mod predecessors;
-mod programs;
+mod pushdown;
 mod rules;
 mod staged;
 mod store;
@@ -22,16 +22,16 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_async_trait::async_trait;
 
-use super::{Breaks, Options, ReplicaSet};
+use super::{InjectedFaults, Options, ReplicaSet};
 use crate::apply::AppliedEntry;
 use crate::clock::{Clock, TimeSource, Timestamp};
 use crate::protocol::{
-    Failure, GatewayId, GatewayStatus, LogIndex, Operation, Patience, ReadOp, ReadResult, Refusal, Reply, Request,
-    Response, Sender, SetId, Span, Term, TxnId, TxnStatus, Voucher, Write,
+    Failure, GatewayId, GatewayStatus, LogIndex, Operation, ReadOp, ReadResult, Refusal, Reply, Request, Response,
+    Sender, SetId, Span, Term, TxnId, TxnStatus, Voucher, WaitPolicy, Write,
 };
 use crate::store::StoreLocation;
 use crate::store::kv::MemoryDisk;
-use crate::traits::{CallError, Proposal, ProposalSender, ReplicaLog, Sets};
+use crate::traits::{CallError, Proposal, ProposalSender, ReplicaLog, SetRouter};
 
 const START_MS: u64 = 1_800_000_000_000;
 
@@ -59,11 +59,11 @@ pub(super) struct TestLog {
 struct LogInner {
     term: Option<Term>,
     entries: Vec<AppliedEntry>,
-    flight: VecDeque<(Term, Bytes, ProposalSender)>,
+    in_flight: VecDeque<(Term, Bytes, ProposalSender)>,
     /// Proposals stay in flight until the test applies them.
-    hold: bool,
-    provable: bool,
-    proofs: u64,
+    hold_proposals: bool,
+    confirms_leadership: bool,
+    quorum_checks: u64,
     proposed: u64,
     element: Option<Arc<ReplicaSet>>,
 }
@@ -78,18 +78,18 @@ impl ReplicaLog for TestLog {
         let (sender, proposal) = Proposal::channel();
         let mut inner = self.inner.lock();
         let Some(term) = inner.term else { return Proposal::lost() };
-        inner.flight.push_back((term, command, sender));
+        inner.in_flight.push_back((term, command, sender));
         inner.proposed += 1;
         proposal
     }
 
-    async fn prove(&self, term: Term) -> bool {
+    async fn check_quorum(&self, term: Term) -> bool {
         let mut inner = self.inner.lock();
-        inner.proofs += 1;
-        inner.provable && inner.term == Some(term)
+        inner.quorum_checks += 1;
+        inner.confirms_leadership && inner.term == Some(term)
     }
 
-    fn is_proved_by(&self, term: Term, voucher: Voucher) -> bool {
+    fn is_confirmed_by(&self, term: Term, voucher: Voucher) -> bool {
         voucher.term == term && self.term() == Some(term)
     }
 }
@@ -104,7 +104,7 @@ impl TestLog {
     /// Applies one entry in flight; false if there is none.
     fn apply_one(&self) -> bool {
         let mut inner = self.inner.lock();
-        let Some((term, command, sender)) = inner.flight.pop_front() else { return false };
+        let Some((term, command, sender)) = inner.in_flight.pop_front() else { return false };
         let (element, entry) = Self::append(&mut inner, vec![command], term);
         drop(inner);
         let state = Bytes::copy_from_slice(&entry.index.to_be_bytes());
@@ -131,11 +131,11 @@ pub(super) struct TestSets {
     elements: Mutex<BTreeMap<SetId, Arc<ReplicaSet>>>,
     pub(super) down: Mutex<BTreeSet<SetId>>,
     /// Instances whose process has ended.
-    pub(super) gone: Mutex<BTreeSet<u32>>,
+    pub(super) dead_instances: Mutex<BTreeSet<u32>>,
 }
 
 #[async_trait]
-impl Sets for TestSets {
+impl SetRouter for TestSets {
     async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError> {
         let element = self.elements.lock().get(&set).cloned();
         match element.filter(|_| !self.down.lock().contains(&set)) {
@@ -145,12 +145,12 @@ impl Sets for TestSets {
     }
 
     fn is_process_gone(&self, instance: u32) -> bool {
-        self.gone.lock().contains(&instance)
+        self.dead_instances.lock().contains(&instance)
     }
 }
 
 pub(super) fn options() -> Options {
-    Options { on_fatal: Arc::new(|fatal| panic!("{fatal}")), install_rest: Duration::ZERO, ..Options::default() }
+    Options { on_fatal: Arc::new(|fatal| panic!("{fatal}")), install_delay: Duration::ZERO, ..Options::default() }
 }
 
 impl TestSet {
@@ -163,10 +163,10 @@ impl TestSet {
         let inner = LogInner {
             term: None,
             entries: Vec::new(),
-            flight: VecDeque::new(),
-            hold: false,
-            provable: true,
-            proofs: 0,
+            in_flight: VecDeque::new(),
+            hold_proposals: false,
+            confirms_leadership: true,
+            quorum_checks: 0,
             proposed: 0,
             element: None,
         };
@@ -175,7 +175,7 @@ impl TestSet {
         let element = open(set, &disk, &time, &options);
         let mut this = TestSet { set, log, time, disk, element, sets: sets.clone(), options };
         this.attach();
-        this.lead(1);
+        this.start_term(1);
         this
     }
 
@@ -186,9 +186,9 @@ impl TestSet {
     }
 
     /// A new term begins, with its first entry applied; of what is in flight nothing is kept.
-    pub(super) fn lead(&self, term: Term) {
+    pub(super) fn start_term(&self, term: Term) {
         let mut inner = self.log.inner.lock();
-        inner.flight.clear();
+        inner.in_flight.clear();
         let (element, entry) = TestLog::append(&mut inner, Vec::new(), term);
         drop(inner);
         let state = Bytes::copy_from_slice(&entry.index.to_be_bytes());
@@ -210,15 +210,15 @@ impl TestSet {
             let state = Bytes::copy_from_slice(&entry.index.to_be_bytes());
             self.element.apply(std::slice::from_ref(entry), state).unwrap();
         }
-        self.lead(term);
+        self.start_term(term);
     }
 
-    pub(super) fn hold(&self, hold: bool) {
-        self.log.inner.lock().hold = hold;
+    pub(super) fn hold_proposals(&self, hold: bool) {
+        self.log.inner.lock().hold_proposals = hold;
     }
 
-    pub(super) fn provable(&self, provable: bool) {
-        self.log.inner.lock().provable = provable;
+    pub(super) fn confirms_leadership(&self, confirms: bool) {
+        self.log.inner.lock().confirms_leadership = confirms;
     }
 
     pub(super) fn proposed(&self) -> u64 {
@@ -232,10 +232,10 @@ impl TestSet {
     }
 
     /// Lets everything run that can run; applies what is in flight unless it is held.
-    pub(super) async fn settle(&self) {
+    pub(super) async fn run_until_idle(&self) {
         for _ in 0..20 {
             tokio::task::yield_now().await;
-            if !self.log.inner.lock().hold {
+            if !self.log.inner.lock().hold_proposals {
                 while self.log.apply_one() {}
             }
         }
@@ -243,17 +243,17 @@ impl TestSet {
 
     /// What is in flight is lost, and the term goes on.
     pub(super) fn lose_held(&self) {
-        self.log.inner.lock().flight.clear();
+        self.log.inner.lock().in_flight.clear();
     }
 
     /// Raft refuses what is in flight: it has heard from no majority for too long.
-    pub(super) fn refuse_held(&self) {
-        self.log.inner.lock().flight.drain(..).for_each(|(_, _, sender)| sender.not_taken());
+    pub(super) fn reject_held(&self) {
+        self.log.inner.lock().in_flight.drain(..).for_each(|(_, _, sender)| sender.rejected());
     }
 
     pub(super) async fn apply_held(&self) {
         while self.log.apply_one() {}
-        self.settle().await;
+        self.run_until_idle().await;
     }
 
     /// Sends a message that is answered when it is answered.
@@ -268,22 +268,22 @@ impl TestSet {
     }
 
     /// Sends a message whose answer comes without anything else having to happen.
-    pub(super) async fn ask(&self, operation: Operation) -> Result<Reply, Failure> {
-        let answer = self.send(operation);
-        self.settle().await;
-        assert!(answer.is_finished(), "the message waits for something");
-        answer.await.unwrap().result
+    pub(super) async fn call(&self, operation: Operation) -> Result<Reply, Failure> {
+        let response = self.send(operation);
+        self.run_until_idle().await;
+        assert!(response.is_finished(), "the message waits for something");
+        response.await.unwrap().result
     }
 
     pub(super) async fn snapshot(&self) -> (Timestamp, LogIndex) {
-        match self.ask(Operation::Snapshot { at: None, proof: true }).await {
+        match self.call(Operation::Snapshot { at: None, quorum_check: true }).await {
             Ok(Reply::Snapshot { snapshot, index }) => (snapshot, index),
             other => panic!("{other:?}"),
         }
     }
 
     pub(super) async fn put(&self, txn: u64, key: &'static str, value: &'static str) -> Timestamp {
-        match self.ask(commit(1, txn, Timestamp::ZERO, &[], &[(key, Some(value))])).await {
+        match self.call(commit(1, txn, Timestamp::ZERO, &[], &[(key, Some(value))])).await {
             Ok(Reply::Committed(at)) => at,
             other => panic!("{other:?}"),
         }
@@ -294,7 +294,7 @@ impl TestSet {
         at: Timestamp,
         key: &'static str,
     ) -> Result<Option<Bytes>, Result<Timestamp, Failure>> {
-        match self.ask(read(Some(at), key)).await {
+        match self.call(read(Some(at), key)).await {
             Ok(Reply::Read { results, .. }) => match results.as_slice() {
                 [ReadResult::Value(value)] => Ok(value.clone()),
                 other => panic!("{other:?}"),
@@ -311,14 +311,14 @@ impl TestSet {
     }
 
     pub(super) async fn status(&self, txn: u64, refuse: bool) -> TxnStatus {
-        match self.ask(Operation::Inquire { txn: id(txn), refuse }).await {
+        match self.call(Operation::Inquire { txn: id(txn), refuse }).await {
             Ok(Reply::Status(status)) => status,
             other => panic!("{other:?}"),
         }
     }
 
     pub(super) async fn hash(&self, nonce: u64) -> super::RowsHash {
-        assert_eq!(self.ask(Operation::Checkpoint { nonce }).await, Ok(Reply::Checkpoint));
+        assert_eq!(self.call(Operation::Checkpoint { nonce }).await, Ok(Reply::Checkpoint));
         self.element.verify_hash(nonce).expect("stores in memory hash at once")
     }
 }
@@ -336,18 +336,18 @@ pub(super) fn b(text: &'static str) -> Bytes {
     Bytes::from_static(text.as_bytes())
 }
 
-pub(super) fn gateway(instance: u32, incarnation: u32, finished_below: u64) -> Sender {
+pub(super) fn gateway(instance: u32, incarnation: u32, watermark: u64) -> Sender {
     let gateway = GatewayId::new(instance, incarnation);
-    let finished_below = TxnId::new(gateway, finished_below);
-    Sender::Gateway(GatewayStatus { gateway, finished_below, oldest_snapshot: None })
+    let watermark = TxnId::new(gateway, watermark);
+    Sender::Gateway(GatewayStatus { gateway, watermark, oldest_snapshot: None })
 }
 
-pub(super) fn patience(txn: Option<u64>) -> Patience {
-    Patience { txn: txn.map(id), age: txn.unwrap_or(0), holds_locks: false, limit_ms: 5000 }
+pub(super) fn wait_policy(txn: Option<u64>) -> WaitPolicy {
+    WaitPolicy { txn: txn.map(id), age: txn.unwrap_or(0), holds_locks: false, limit_ms: 5000 }
 }
 
 pub(super) fn read(at: Option<Timestamp>, key: &'static str) -> Operation {
-    Operation::Read { at, proof: true, patience: patience(None), reads: vec![ReadOp::Get { key: b(key) }] }
+    Operation::Read { at, quorum_check: true, wait_policy: wait_policy(None), reads: vec![ReadOp::Get { key: b(key) }] }
 }
 
 pub(super) fn writes(writes: &[(&'static str, Option<&'static str>)]) -> Vec<Write> {
@@ -394,8 +394,8 @@ pub(super) fn is_conflict(result: &Result<Reply, Failure>) -> bool {
     matches!(result, Err(Failure::Refused(Refusal::Conflict { .. })))
 }
 
-pub(super) fn breaks(change: impl FnOnce(&mut Breaks)) -> Options {
+pub(super) fn with_faults(change: impl FnOnce(&mut InjectedFaults)) -> Options {
     let mut options = options();
-    change(&mut options.breaks);
+    change(&mut options.faults);
     options
 }

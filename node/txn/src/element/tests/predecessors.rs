@@ -8,12 +8,12 @@ use crate::protocol::Outcome;
 /// Transaction 1 is prepared at the timestamp given back, with a key of each kind.
 async fn prepared() -> (TestSet, Timestamp) {
     let set = TestSet::new();
-    set.ask(stage(1, "staged")).await.unwrap();
+    set.call(stage(1, "staged")).await.unwrap();
     let (reads, writes) = (spans(&["read"]), writes(&[("written", Some("1"))]));
     let snapshot = set.snapshot().await.0;
     let prepare =
         Operation::Prepare { term: 1, txn: id(1), snapshot, reads, writes, staged: 1, participants: vec![1, 2] };
-    let Ok(Reply::Prepared(at)) = set.ask(prepare).await else { panic!("nothing is in its way") };
+    let Ok(Reply::Prepared(at)) = set.call(prepare).await else { panic!("nothing is in its way") };
     (set, at)
 }
 
@@ -27,56 +27,56 @@ fn put(txn: u64, key: &'static str) -> Operation {
 
 async fn send_at(set: &TestSet, clock: Timestamp, operation: Operation) -> JoinHandle<Response> {
     let element = set.element.clone();
-    let answer = tokio::spawn(async move { element.serve(Request::new(gateway(1, 1, 0), clock, operation)).await });
-    set.settle().await;
-    answer
+    let response = tokio::spawn(async move { element.serve(Request::new(gateway(1, 1, 0), clock, operation)).await });
+    set.run_until_idle().await;
+    response
 }
 
-async fn answered(set: &TestSet, answer: JoinHandle<Response>) -> Result<Reply, Failure> {
-    set.settle().await;
-    assert!(answer.is_finished(), "it waits");
-    answer.await.unwrap().result
+async fn await_response(set: &TestSet, response: JoinHandle<Response>) -> Result<Reply, Failure> {
+    set.run_until_idle().await;
+    assert!(response.is_finished(), "it waits");
+    response.await.unwrap().result
 }
 
 #[tokio::test]
 async fn a_later_writer_waits_for_the_outcome() {
     for writer in [put(2, "read"), put(2, "written"), put(2, "staged"), stage(2, "written"), stage(2, "staged")] {
         let (set, at) = prepared().await;
-        let answer = send_at(&set, at.next(), writer.clone()).await;
-        assert!(!answer.is_finished(), "{writer:?}");
-        set.ask(Operation::Resolve { txn: id(1), outcome: Outcome::Committed(at) }).await.unwrap();
-        assert!(answered(&set, answer).await.is_ok(), "{writer:?}");
+        let response = send_at(&set, at.next(), writer.clone()).await;
+        assert!(!response.is_finished(), "{writer:?}");
+        set.call(Operation::Resolve { txn: id(1), outcome: Outcome::Committed(at) }).await.unwrap();
+        assert!(await_response(&set, response).await.is_ok(), "{writer:?}");
     }
 }
 
 #[tokio::test]
 async fn a_batch_waits_for_no_reader() {
     let (set, at) = prepared().await;
-    assert_eq!(answered(&set, send_at(&set, at.next(), stage(2, "read")).await).await, Ok(Reply::Done));
+    assert_eq!(await_response(&set, send_at(&set, at.next(), stage(2, "read")).await).await, Ok(Reply::Done));
 }
 
 #[tokio::test]
-async fn nobody_waits_who_may_be_waited_for_or_has_read_what_is_overwritten() {
+async fn earlier_writer_or_stale_reader_is_refused_without_waiting() {
     let (set, at) = prepared().await;
     let outdated = commit(1, 3, at.prev(), &["written"], &[("written", None)]);
     for (clock, writer) in [(at.prev(), put(2, "read")), (at.next(), outdated)] {
-        assert!(is_conflict(&answered(&set, send_at(&set, clock, writer).await).await));
+        assert!(is_conflict(&await_response(&set, send_at(&set, clock, writer).await).await));
     }
 }
 
 #[tokio::test]
-async fn only_an_outcome_that_is_on_its_way_is_waited_for_longer_and_whatever_the_clocks_say() {
+async fn proposed_outcome_is_awaited_longer_regardless_of_clocks() {
     let (set, at) = prepared().await;
-    let in_vain = send_at(&set, at.next(), put(2, "read")).await;
+    let timed_out = send_at(&set, at.next(), put(2, "read")).await;
     set.advance(250);
-    assert!(is_conflict(&answered(&set, in_vain).await));
+    assert!(is_conflict(&await_response(&set, timed_out).await));
 
     let early = send_at(&set, at.next(), put(3, "read")).await;
-    set.hold(true);
+    set.hold_proposals(true);
     send_at(&set, at, Operation::Resolve { txn: id(1), outcome: Outcome::Committed(at) }).await;
     let behind = send_at(&set, Timestamp::ZERO, put(4, "written")).await;
     set.advance(400);
-    set.settle().await;
-    set.hold(false);
-    assert!(answered(&set, early).await.is_ok() && answered(&set, behind).await.is_ok());
+    set.run_until_idle().await;
+    set.hold_proposals(false);
+    assert!(await_response(&set, early).await.is_ok() && await_response(&set, behind).await.is_ok());
 }

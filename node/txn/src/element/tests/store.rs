@@ -4,14 +4,14 @@ use std::fs;
 use std::path::Path;
 
 use super::*;
-use crate::command::{Command, Logged, Upkeep};
+use crate::command::{Command, LoggedCommand, Maintenance};
 use crate::protocol::Outcome;
 use crate::store::kv::{Family, KeyRange};
 use crate::store::record::{LoggedWrite, PrepareRecord};
 use crate::store::rocks::StoreMemory;
 use crate::store::versions::{ReadAt, RowAt};
 use crate::store::{Store, StoreError};
-use crate::traits::NoPrograms;
+use crate::traits::NoPushdown;
 
 fn location(path: &std::path::Path, create: bool) -> StoreLocation {
     let memory = StoreMemory::new(4 << 20, 4 << 20);
@@ -24,7 +24,7 @@ fn element(location: &StoreLocation) -> Result<Arc<ReplicaSet>, StoreError> {
 }
 
 fn entry(index: u64, at: u64, command: Command) -> AppliedEntry {
-    let command = Logged { term: 1, at: Timestamp(at), command };
+    let command = LoggedCommand { term: 1, at: Timestamp(at), command };
     AppliedEntry { index, term: 1, commands: vec![command.encode()] }
 }
 
@@ -39,7 +39,7 @@ fn apply(element: &ReplicaSet, entries: &[AppliedEntry]) {
 }
 
 fn at(store: &Store, snapshot: u64, key: &str) -> RowAt {
-    let at = ReadAt { snapshot: Timestamp(snapshot), own: None, cut: false };
+    let at = ReadAt { snapshot: Timestamp(snapshot), own_txn: None, is_global: false };
     store.row_at(at, key.as_bytes()).unwrap()
 }
 
@@ -65,7 +65,7 @@ fn each_kind(test: impl Fn(Arc<ReplicaSet>)) {
 }
 
 #[test]
-fn every_version_is_found_at_its_time() {
+fn each_snapshot_reads_its_version() {
     each_kind(|element| {
         apply(&element, &[put(1, 10, "k", Some("1")), put(2, 20, "k", None), put(3, 30, "k", Some("3"))]);
         apply(&element, &[put(4, 40, "k", Some("4")), put(5, 50, "kk", Some("other"))]);
@@ -84,10 +84,11 @@ fn scans_page_in_both_directions_at_any_snapshot() {
         entries.extend([put(4, 20, "b", None), put(5, 21, "d", Some("2"))]);
         apply(&element, &entries);
         let page = |snapshot, start, end, reverse, rows_max| {
-            let at = ReadAt { snapshot: Timestamp(snapshot), own: None, cut: false };
-            let read = ReadOp::Scan { start: b(start), end: b(end), reverse, rows_max, bytes_max: 1000, program: None };
-            match element.store.read(at, &[read], &NoPrograms).unwrap() {
-                crate::protocol::ReadAnswer::Rows(mut results) => match results.remove(0) {
+            let at = ReadAt { snapshot: Timestamp(snapshot), own_txn: None, is_global: false };
+            let read =
+                ReadOp::Scan { start: b(start), end: b(end), reverse, rows_max, bytes_max: 1000, pushdown: None };
+            match element.store.read(at, &[read], &NoPushdown).unwrap() {
+                crate::protocol::ReadResponse::Rows(mut results) => match results.remove(0) {
                     ReadResult::Page { rows, resume } => {
                         (rows.into_iter().map(|(key, _)| key).collect::<Vec<_>>(), resume)
                     }
@@ -108,18 +109,20 @@ fn scans_page_in_both_directions_at_any_snapshot() {
 }
 
 #[test]
-fn compaction_drops_what_a_durable_threshold_allows_and_nothing_else() {
+fn compaction_follows_only_the_durable_gc_threshold() {
     each_kind(|element| {
         let mut entries = vec![put(1, 10, "k", Some("1")), put(2, 20, "k", Some("2")), put(3, 30, "k", Some("3"))];
         entries.extend([put(4, 11, "gone", Some("1"))].map(|mut e| {
-            e.commands =
-                vec![Logged { term: 1, at: Timestamp(31), ..Logged::decode(e.commands[0].clone()).unwrap() }.encode()];
+            e.commands = vec![
+                LoggedCommand { term: 1, at: Timestamp(31), ..LoggedCommand::decode(e.commands[0].clone()).unwrap() }
+                    .encode(),
+            ];
             e
         }));
         entries.push(put(5, 32, "gone", None));
         entries.push(put(6, 50, "kept", None));
-        let upkeep = Upkeep { garbage: Timestamp(40), ..Upkeep::default() };
-        entries.push(entry(7, 60, Command::Upkeep(upkeep)));
+        let maintenance = Maintenance { gc_threshold: Timestamp(40), ..Maintenance::default() };
+        entries.push(entry(7, 60, Command::Maintenance(maintenance)));
         apply(&element, &entries);
         let store = &element.store;
         store.compact().unwrap();
@@ -132,7 +135,7 @@ fn compaction_drops_what_a_durable_threshold_allows_and_nothing_else() {
 }
 
 #[test]
-fn a_row_that_was_deleted_stays_so_when_compaction_is_at_different_places() {
+fn deleted_row_stays_deleted_after_partial_compaction() {
     each_kind(|element| {
         apply(&element, &[put(1, 10, "k", Some("1")), put(2, 20, "k", None)]);
         // The deletion is dropped while the version before it is still there.
@@ -146,7 +149,7 @@ fn a_row_that_was_deleted_stays_so_when_compaction_is_at_different_places() {
 }
 
 #[test]
-fn a_cut_sees_what_was_committed_at_or_below_it_and_garbage_collection_leaves_it_that() {
+fn global_snapshot_reads_by_commit_timestamp_and_survives_gc() {
     each_kind(|element| {
         let writes = vec![LoggedWrite { key: b("k"), value: Some(b("new")) }];
         let record =
@@ -158,14 +161,19 @@ fn a_cut_sees_what_was_committed_at_or_below_it_and_garbage_collection_leaves_it
                 put(1, 10, "k", Some("old")),
                 entry(2, 20, Command::Prepare { txn: id(2), record }),
                 entry(3, 40, Command::Resolve { txn: id(2), outcome }),
-                entry(4, 50, Command::Upkeep(Upkeep { garbage: Timestamp(25), ..Upkeep::default() })),
+                entry(
+                    4,
+                    50,
+                    Command::Maintenance(Maintenance { gc_threshold: Timestamp(25), ..Maintenance::default() }),
+                ),
             ],
         );
         element.flush().unwrap();
         let store = &element.store;
         store.compact().unwrap();
-        let cut =
-            |snapshot| store.row_at(ReadAt { snapshot: Timestamp(snapshot), own: None, cut: true }, b"k").unwrap();
+        let cut = |snapshot| {
+            store.row_at(ReadAt { snapshot: Timestamp(snapshot), own_txn: None, is_global: true }, b"k").unwrap()
+        };
         assert_eq!(
             [25, 29, 30, 39, 40].map(cut),
             [value("old"), value("old"), value("new"), value("new"), value("new")]
@@ -194,7 +202,7 @@ fn crash_image(from: &Path, to: &Path) -> std::io::Result<bool> {
 }
 
 #[test]
-fn a_store_comes_back_at_its_last_flush_and_the_log_brings_the_rest() {
+fn store_recovers_its_last_flush_and_replays_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let (path, crashed) = (dir.path().join("1"), dir.path().join("crashed"));
     let entries: Vec<_> = (1..=40).map(|n| put(n, n * 10, ["a", "b", "c"][n as usize % 3], Some("v"))).collect();
@@ -228,7 +236,7 @@ fn a_store_comes_back_at_its_last_flush_and_the_log_brings_the_rest() {
 }
 
 #[test]
-fn a_copy_is_a_store_of_its_own() {
+fn checkpoint_is_an_independent_store() {
     let dir = tempfile::tempdir().unwrap();
     let original = element(&location(&dir.path().join("1"), true)).unwrap();
     apply(&original, &[put(1, 10, "k", Some("1"))]);
@@ -245,20 +253,20 @@ fn the_log_raises_the_level_and_the_store_keeps_it() {
     let path = dir.path().join("1");
     let raised = element(&location(&path, true)).unwrap();
     assert_eq!(raised.status().level, 1, "what released programs write");
-    apply(&raised, &[put(1, 10, "k", Some("1")), entry(2, 20, Command::Raise { level: 2 })]);
-    apply(&raised, &[entry(3, 30, Command::Raise { level: 1 })]);
+    apply(&raised, &[put(1, 10, "k", Some("1")), entry(2, 20, Command::RaiseLevel { level: 2 })]);
+    apply(&raised, &[entry(3, 30, Command::RaiseLevel { level: 1 })]);
     assert_eq!(raised.status().level, 2, "it never falls");
     raised.close().unwrap();
     drop(raised);
     let again = element(&location(&path, false)).unwrap();
     assert_eq!((again.status().level, at(&again.store, 99, "k")), (2, value("1")));
     let state = Bytes::from_static(b"state");
-    let refused = again.apply(&[entry(4, 40, Command::Raise { level: 9 })], state).unwrap_err().to_string();
+    let refused = again.apply(&[entry(4, 40, Command::RaiseLevel { level: 9 })], state).unwrap_err().to_string();
     assert!(refused.contains("feature level 9 is for a newer program"), "{refused}");
 }
 
 #[test]
-fn missing_foreign_and_damaged_stores_are_named() {
+fn missing_foreign_and_damaged_stores_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let missing = dir.path().join("missing");
     assert!(matches!(element(&location(&missing, false)), Err(StoreError::Missing(path)) if path == missing));

@@ -12,12 +12,12 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::client::Known;
+use super::client::CatalogSnapshot;
 use super::{Grid, SLOTS, TABLE, VERSION};
 use crate::coordinator::{Options, ScanRange, Transaction, TxnError};
 use crate::distribution::Slot;
 use crate::protocol::{SetId, Write};
-use crate::sim::world::{Broken, Feature};
+use crate::sim::world::{Feature, SimFaults};
 use crate::sim::{TRACE, number, runtime, trace};
 
 const ROWS: u8 = 12;
@@ -29,7 +29,7 @@ const ENTRY: u8 = 1;
 
 /// A part of the protocol that is left out, to show that the verdict notices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Omission {
+enum BackfillFault {
     /// Writers delete only entries that exist.
     Tombstones,
     /// The guard does not change when slots move.
@@ -43,7 +43,7 @@ enum Omission {
 struct Counts {
     writes: AtomicUsize,
     loaded: AtomicUsize,
-    left_out: AtomicUsize,
+    skipped: AtomicUsize,
     failed_passes: AtomicUsize,
     /// Passes during which the map changed.
     overtaken: AtomicUsize,
@@ -54,14 +54,14 @@ struct Counts {
 struct Table {
     grid: Arc<Grid>,
     is_unique: bool,
-    omission: Option<Omission>,
+    fault: Option<BackfillFault>,
     counts: Arc<Counts>,
 }
 
 /// A transaction, and the cached catalog that routes it.
 struct Session {
     txn: Transaction,
-    known: Arc<Known>,
+    catalog: Arc<CatalogSnapshot>,
 }
 
 fn key(slot: u8, rest: &[u8]) -> Bytes {
@@ -82,13 +82,13 @@ fn byte(byte: u8) -> Bytes {
 
 impl Session {
     async fn get(&mut self, key: Bytes, locks: bool) -> Result<Option<u8>, TxnError> {
-        let (set, keys) = (self.known.map.owner(slot_of(&key)), [key]);
+        let (set, keys) = (self.catalog.map.owner(slot_of(&key)), [key]);
         let found = if locks { self.txn.lock_get(set, &keys).await? } else { self.txn.get(set, &keys).await? };
         Ok(found[0].as_ref().map(|value| value[0]))
     }
 
     async fn put(&mut self, key: Bytes, value: Option<u8>, insert: bool) -> Result<(), TxnError> {
-        let (map, slot) = (&self.known.map, slot_of(&key));
+        let (map, slot) = (&self.catalog.map, slot_of(&key));
         self.txn.put(map.owner(slot), key.clone(), value.map(byte), insert).await?;
         match map.target(slot) {
             Some(target) => self.txn.put(target, key, value.map(byte), false).await,
@@ -98,8 +98,8 @@ impl Session {
 
     /// Fails if the catalog is outdated at the set that owns `row`.
     async fn check_catalog(&mut self, row: u8) -> Result<(), TxnError> {
-        let set = self.known.map.owner(slot_of(&row_key(row)));
-        if self.txn.get(set, &[TABLE]).await?[0] == self.known.table { Ok(()) } else { Err(TxnError::conflict()) }
+        let set = self.catalog.map.owner(slot_of(&row_key(row)));
+        if self.txn.get(set, &[TABLE]).await?[0] == self.catalog.table { Ok(()) } else { Err(TxnError::conflict()) }
     }
 }
 
@@ -111,8 +111,11 @@ impl Table {
 
     fn begin(&self, gateway: usize) -> Session {
         let world = &self.grid.world;
-        let options = Options { queues: world.has(Feature::Levels), ..Options::default() };
-        Session { txn: world.coordinator_of(gateway).begin(options), known: self.grid.known[gateway].lock().clone() }
+        let options = Options { detects_deadlocks: world.has(Feature::IsolationLevels), ..Options::default() };
+        Session {
+            txn: world.coordinator_of(gateway).begin(options),
+            catalog: self.grid.catalogs[gateway].lock().clone(),
+        }
     }
 
     /// Reloads the catalog after a failed transaction.
@@ -120,17 +123,17 @@ impl Table {
         let world = &self.grid.world;
         trace(|| format!("gateway {gateway}: {error:?}"));
         if let TxnError::Fatal(why) | TxnError::Limit(why) = error {
-            world.complain(why);
+            world.report_failure(why);
         }
         sleep(world.rng.ms(1, 20)).await;
-        let set = *world.rng.pick(&self.grid.model.lock().living);
+        let set = *world.rng.pick(&self.grid.model.lock().live_sets);
         self.grid.refresh(gateway, set).await;
     }
 
     /// Writes the catalog, and the rows that predate the index.
     async fn create(&self) -> Result<(), TxnError> {
         let (mut session, version) = (self.begin(0), Bytes::copy_from_slice(&1_u64.to_be_bytes()));
-        for set in self.grid.first.participants() {
+        for set in self.grid.initial_map.participants() {
             for key in [VERSION, TABLE, UNRELATED] {
                 session.txn.put(set, key, Some(version.clone()), false).await?;
             }
@@ -139,8 +142,8 @@ impl Table {
             session.put(row_key(row), Some(if self.is_unique { row } else { row / 3 }), false).await?;
         }
         session.txn.commit().await?;
-        let known = Arc::new(Known { version: 1, table: Some(version), map: self.grid.first.clone() });
-        self.grid.known.iter().for_each(|cached| *cached.lock() = known.clone());
+        let known = Arc::new(CatalogSnapshot { version: 1, table: Some(version), map: self.grid.initial_map.clone() });
+        self.grid.catalogs.iter().for_each(|cached| *cached.lock() = known.clone());
         Ok(())
     }
 
@@ -167,7 +170,7 @@ impl Table {
             trace(|| format!("gateway {gateway}: row {row} from {old:?} to {new:?}"));
             session.put(row_key(row), new, false).await?;
             if let Some(key) = old.map(|old| self.entry_key(row, old)) {
-                let needs_entry = self.omission == Some(Omission::Tombstones);
+                let needs_entry = self.fault == Some(BackfillFault::Tombstones);
                 // A unique key may belong to another row while the index is incomplete.
                 let owner = if self.is_unique || needs_entry { session.get(key.clone(), true).await? } else { None };
                 if owner.map_or(!needs_entry, |owner| owner == row) {
@@ -199,12 +202,12 @@ impl Table {
     /// Reads all rows at one snapshot, and loads their entries in ascending chunks.
     async fn pass(&self, gateway: usize) -> Result<bool, TxnError> {
         let (rng, mut session, mut entries) = (&self.grid.world.rng, self.begin(gateway), Vec::new());
-        let known = session.known.clone();
+        let known = session.catalog.clone();
         if known.map.slots().any(|(slot, _)| known.map.target(slot).is_some()) {
             return Err(TxnError::conflict());
         }
         if rng.chance(70) {
-            session.txn.take_cut(&known.map.participants()).await?;
+            session.txn.take_global_snapshot(&known.map.participants()).await?;
         }
         session.check_catalog(0).await?;
         for row in 0..ROWS {
@@ -212,8 +215,8 @@ impl Table {
         }
         entries.sort();
         trace(|| format!("builder: {entries:?} at {:?} with {:?}", session.txn.snapshot(), known.map));
-        let guard = match self.omission {
-            Some(Omission::Guard) => (UNRELATED, Bytes::copy_from_slice(&1_u64.to_be_bytes())),
+        let guard = match self.fault {
+            Some(BackfillFault::Guard) => (UNRELATED, Bytes::copy_from_slice(&1_u64.to_be_bytes())),
             _ => (TABLE, known.table.clone().expect("the table was created")),
         };
         let pause = *rng.pick(&[0, 50, 500]);
@@ -228,16 +231,16 @@ impl Table {
                     writes.push(Write { key: key.clone(), value: Some(byte(*row)), insert: true });
                 }
             }
-            let left_out = session.txn.backfill(guard.clone(), by_set).await.inspect_err(|_| {
+            let skipped = session.txn.backfill(guard.clone(), by_set).await.inspect_err(|_| {
                 self.counts.failed_passes.fetch_add(1, Relaxed);
-                let is_overtaken = self.grid.known.iter().any(|newest| newest.lock().table != known.table);
+                let is_overtaken = self.grid.catalogs.iter().any(|newest| newest.lock().table != known.table);
                 self.counts.overtaken.fetch_add(is_overtaken.into(), Relaxed);
             })?;
-            trace(|| format!("builder: of {chunk:?}, {left_out:?} are left out"));
-            self.counts.loaded.fetch_add(chunk.len() - left_out.len(), Relaxed);
-            self.counts.left_out.fetch_add(left_out.len(), Relaxed);
-            doubtful.extend(left_out.iter().flat_map(|write| &write.value).map(|row| row[0]));
-            for row in doubtful.into_iter().filter(|_| self.omission != Some(Omission::Rereading)) {
+            trace(|| format!("builder: of {chunk:?}, {skipped:?} are left out"));
+            self.counts.loaded.fetch_add(chunk.len() - skipped.len(), Relaxed);
+            self.counts.skipped.fetch_add(skipped.len(), Relaxed);
+            doubtful.extend(skipped.iter().flat_map(|write| &write.value).map(|row| row[0]));
+            for row in doubtful.into_iter().filter(|_| self.fault != Some(BackfillFault::Rereading)) {
                 loop {
                     match self.add_locked(gateway, row).await {
                         Ok(true) => break,
@@ -273,8 +276,8 @@ impl Table {
             reverse: false,
             rows_max: 1000,
             bytes_max: 1 << 20,
-            program: None,
-            condition: None,
+            pushdown: None,
+            predicate: None,
         };
         let sets = BTreeSet::from_iter(self.grid.model.lock().slots.clone());
         for set in sets {
@@ -283,7 +286,7 @@ impl Table {
         txn.commit().await.map(|_| found)
     }
 
-    async fn verdict(&self) -> Result<(), String> {
+    async fn check_index(&self) -> Result<(), String> {
         let found = loop {
             sleep(Duration::from_millis(50)).await;
             if self.grid.model.lock().goal.is_none()
@@ -311,14 +314,14 @@ impl Table {
         world.heal();
         for set in &world.sets {
             grid.drive(set.set);
-            while world.coordinator_of(0).undecided(set.set).await.is_err() {}
+            while world.coordinator_of(0).oldest_prepared(set.set).await.is_err() {}
         }
         self.create().await.map_err(|error| format!("the table was not created: {error:?}"))?;
         world.network.healed.store(false, Relaxed);
 
         let mut others = JoinSet::new();
         others.spawn(grid.clone().manage(2));
-        others.spawn(grid.clone().tidy());
+        others.spawn(grid.clone().release_outcomes());
         let spawn = |gateway| (gateway, tokio::spawn(self.clone().keep_writing(gateway)));
         let (mut writers, mut builder): (Vec<_>, _) =
             ([0, 1, 0].map(spawn).into(), tokio::spawn(self.clone().build(1)));
@@ -338,26 +341,26 @@ impl Table {
         sleep(rng.ms(0, 1000)).await;
         world.heal();
         if builder.await.map_err(|_| "the builder panicked")? {
-            self.verdict().await?;
+            self.check_index().await?;
         } else if !self.is_unique {
             return Err("a duplicate in an index that is not unique".into());
         }
-        while let Some(ended) = grid.hands.lock().try_join_next().or_else(|| others.try_join_next()) {
+        while let Some(ended) = grid.drivers.lock().try_join_next().or_else(|| others.try_join_next()) {
             ended.map_err(|_| "an invariant is broken")?;
         }
-        world.complaints.lock().first().cloned().map_or(Ok(()), Err)
+        world.failures.lock().first().cloned().map_or(Ok(()), Err)
     }
 }
 
-fn run(seed: u64, omission: Option<Omission>, counts: &Arc<Counts>) -> Result<(), String> {
+fn run(seed: u64, fault: Option<BackfillFault>, counts: &Arc<Counts>) -> Result<(), String> {
     runtime().block_on(async {
-        let grid = Grid::new(seed, &Broken::default(), None);
+        let grid = Grid::new(seed, &SimFaults::default(), None);
         let is_unique = grid.world.rng.chance(40);
-        let table = Arc::new(Table { grid: grid.clone(), is_unique, omission, counts: counts.clone() });
+        let table = Arc::new(Table { grid: grid.clone(), is_unique, fault, counts: counts.clone() });
         let result = timeout(Duration::from_secs(600), table.run()).await;
-        grid.hands.lock().abort_all();
+        grid.drivers.lock().abort_all();
         result.unwrap_or_else(|_| Err("the build or the move does not end".into())).map_err(|why| {
-            format!("{why}\nunique: {is_unique}\n{}\n{:?}", grid.model.lock().story.join("\n"), grid.world.on)
+            format!("{why}\nunique: {is_unique}\n{}\n{:?}", grid.model.lock().event_log.join("\n"), grid.world.features)
         })
     })
 }
@@ -372,20 +375,20 @@ fn an_index_built_in_bulk_equals_its_rows() {
         run(seed, None, &counts).unwrap_or_else(|why| panic!("QUORATE_BACKFILL_SEED={seed}: {why}"));
     }
     println!("{counts:?}");
-    let Counts { writes, loaded, left_out, failed_passes, overtaken, verified } = &*counts;
-    let paths = [writes, loaded, left_out, failed_passes, overtaken, verified];
+    let Counts { writes, loaded, skipped, failed_passes, overtaken, verified } = &*counts;
+    let paths = [writes, loaded, skipped, failed_passes, overtaken, verified];
     let is_covered = paths.iter().all(|count| count.load(Relaxed) as u64 >= runs / 20);
     assert!(is_covered || only.is_some(), "a path was hardly taken: {counts:?}");
 }
 
 /// Each is noticed at the seed that once showed it, or within so many others.
 #[test]
-fn every_omission_in_a_bulk_build_is_noticed() {
-    for (omission, known) in [(Omission::Tombstones, 1), (Omission::Guard, 146), (Omission::Rereading, 6)] {
+fn every_injected_backfill_fault_is_detected() {
+    for (fault, known) in [(BackfillFault::Tombstones, 1), (BackfillFault::Guard, 146), (BackfillFault::Rereading, 6)] {
         let mut seeds = std::iter::once(known).chain(1..=2000);
-        let noticed = seeds.find_map(|seed| Some((seed, run(seed, Some(omission), &Arc::default()).err()?)));
-        let (seed, why) = noticed.unwrap_or_else(|| panic!("not noticed: {omission:?}"));
-        println!("{omission:?}: seed {seed}: {why}");
-        assert!(why.starts_with("missing entries"), "{omission:?} at seed {seed}: {why}");
+        let noticed = seeds.find_map(|seed| Some((seed, run(seed, Some(fault), &Arc::default()).err()?)));
+        let (seed, why) = noticed.unwrap_or_else(|| panic!("not noticed: {fault:?}"));
+        println!("{fault:?}: seed {seed}: {why}");
+        assert!(why.starts_with("missing entries"), "{fault:?} at seed {seed}: {why}");
     }
 }

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::feed::{RECORDS_END, record_key, slot_of_record};
-use super::{EVERYWHERE, Grid, MAP, SLOTS, TABLE, VERSION, key_of, number_in};
+use super::{DUPLICATED_KEY, Grid, MAP, SLOTS, TABLE, VERSION, key_of, number_in};
 use crate::coordinator::{Coordinator, Options, ScanRange, Transaction, TxnError};
 use crate::distribution::{Map, Slot};
 use crate::protocol::{SetId, any_ended};
-use crate::sim::history::{Key, Told, Value};
+use crate::sim::history::{ClientResult, Key, Value};
 use crate::sim::trace;
-use crate::sim::world::{Feature, begun, writer_of};
+use crate::sim::world::{Feature, new_record, writer_of};
 
 /// The catalog as a gateway has read it.
-pub(super) struct Known {
+pub(super) struct CatalogSnapshot {
     pub(super) version: u64,
     pub(super) table: Option<Bytes>,
     pub(super) map: Map,
@@ -23,7 +23,7 @@ pub(super) struct Known {
 
 /// Where a transaction has been.
 #[derive(Default)]
-pub(super) struct Trail {
+pub(super) struct AccessTrace {
     /// Of the catalog that it went by.
     pub(super) version: u64,
     pub(super) sets: BTreeSet<SetId>,
@@ -34,14 +34,14 @@ pub(super) struct Session {
     grid: Arc<Grid>,
     gateway: usize,
     number: u32,
-    known: Arc<Known>,
+    catalog: Arc<CatalogSnapshot>,
     txn: Transaction,
     /// It saw what no single state explains; so it must not commit.
-    torn: Option<String>,
+    inconsistency: Option<String>,
 }
 
 fn range(start: Bytes, end: Bytes) -> ScanRange {
-    ScanRange { start, end, reverse: false, rows_max: 100, bytes_max: 1 << 20, program: None, condition: None }
+    ScanRange { start, end, reverse: false, rows_max: 100, bytes_max: 1 << 20, pushdown: None, predicate: None }
 }
 
 pub(super) async fn work(grid: Arc<Grid>, gateway: usize) {
@@ -50,9 +50,9 @@ pub(super) async fn work(grid: Arc<Grid>, gateway: usize) {
     for _ in 0..12 {
         tokio::time::sleep(rng.ms(0, pause)).await;
         let mut session = Session::begin(&grid, gateway).await;
-        let done = session.anything().await;
+        let done = session.run_random_transaction().await;
         // A commit is most easily missed before its sets have heard of the outcome.
-        if session.end(done).await && grid.world.has(Feature::Cuts) && rng.chance(40) {
+        if session.end(done).await && grid.world.has(Feature::GlobalSnapshots) && rng.chance(40) {
             let mut session = Session::begin(&grid, gateway).await;
             let done = session.only_scan().await;
             session.end(done).await;
@@ -61,20 +61,24 @@ pub(super) async fn work(grid: Arc<Grid>, gateway: usize) {
 }
 
 impl Grid {
-    pub(super) async fn read_catalog(&self, coordinator: &Coordinator, set: SetId) -> Result<Known, TxnError> {
+    pub(super) async fn read_catalog(
+        &self,
+        coordinator: &Coordinator,
+        set: SetId,
+    ) -> Result<CatalogSnapshot, TxnError> {
         let mut txn = coordinator.begin(Options::default());
         let rows = txn.get(set, &[VERSION, TABLE, MAP]).await?;
         txn.commit().await?;
-        let map = rows[2].as_ref().map_or_else(|| Ok(self.first.clone()), |row| Map::decode(row))?;
-        Ok(Known { version: number_in(rows[0].as_ref()), table: rows[1].clone(), map })
+        let map = rows[2].as_ref().map_or_else(|| Ok(self.initial_map.clone()), |row| Map::decode(row))?;
+        Ok(CatalogSnapshot { version: number_in(rows[0].as_ref()), table: rows[1].clone(), map })
     }
 
     /// Whether the set has answered.
     pub(super) async fn refresh(&self, gateway: usize, set: SetId) -> bool {
         let Ok(read) = self.read_catalog(&self.world.coordinator_of(gateway), set).await else { return false };
-        let mut known = self.known[gateway].lock();
-        if read.version > known.version {
-            *known = Arc::new(read);
+        let mut catalog = self.catalogs[gateway].lock();
+        if read.version > catalog.version {
+            *catalog = Arc::new(read);
         }
         true
     }
@@ -82,22 +86,23 @@ impl Grid {
 
 impl Session {
     async fn begin(grid: &Arc<Grid>, gateway: usize) -> Session {
-        let (world, known) = (&grid.world, grid.known[gateway].lock().clone());
-        if any_ended(&world.coordinator_of(gateway).successions(), &known.map.participants())
-            || !known.map.closed.is_empty()
+        let (world, catalog) = (&grid.world, grid.catalogs[gateway].lock().clone());
+        if any_ended(&world.coordinator_of(gateway).set_replacements(), &catalog.map.participants())
+            || !catalog.map.closed.is_empty()
             || world.rng.chance(20)
         {
-            let set = *world.rng.pick(&grid.model.lock().living);
+            let set = *world.rng.pick(&grid.model.lock().live_sets);
             grid.refresh(gateway, set).await;
         }
-        let (known, mut history) = (grid.known[gateway].lock().clone(), world.history.lock());
+        let (catalog, mut history) = (grid.catalogs[gateway].lock().clone(), world.history.lock());
         let number = history.len() as u32 + 1;
-        history.push(begun(number, world.event()));
-        grid.trails.lock().insert(number, Trail { version: known.version, ..Trail::default() });
-        trace(|| format!("transaction {number} begins at gateway {gateway} with {:?}", known.map));
-        let txn =
-            world.coordinator_of(gateway).begin(Options { queues: world.has(Feature::Levels), ..Options::default() });
-        Session { grid: grid.clone(), gateway, number, known, txn, torn: None }
+        history.push(new_record(number, world.event()));
+        grid.traces.lock().insert(number, AccessTrace { version: catalog.version, ..AccessTrace::default() });
+        trace(|| format!("transaction {number} begins at gateway {gateway} with {:?}", catalog.map));
+        let txn = world
+            .coordinator_of(gateway)
+            .begin(Options { detects_deadlocks: world.has(Feature::IsolationLevels), ..Options::default() });
+        Session { grid: grid.clone(), gateway, number, catalog, txn, inconsistency: None }
     }
 
     /// Whether all could be read. It is where the map says, and nowhere else.
@@ -107,21 +112,22 @@ impl Session {
             return false;
         }
         let mut session = Session::begin(grid, 0).await;
-        let map = session.known.map.clone();
-        let is_plain = map.members.values().all(|member| !member.strays && !member.filling) && map.closed.is_empty();
+        let map = session.catalog.map.clone();
+        let is_plain =
+            map.members.values().all(|member| !member.has_moved_rows && !member.filling) && map.closed.is_empty();
         if !is_plain || !map.slots().map(|(_, set)| set).eq(slots) {
-            session.torn = Some(format!("the map ends as {map:?}"));
+            session.inconsistency = Some(format!("the map ends as {map:?}"));
         }
         let mut done = session.scan().await;
-        for set in map.complete() {
-            done = done.and(session.read_at(set, EVERYWHERE, false).await);
+        for set in map.complete_sets() {
+            done = done.and(session.read_at(set, DUPLICATED_KEY, false).await);
         }
         session.end(done).await
     }
 
-    async fn anything(&mut self) -> Result<(), TxnError> {
+    async fn run_random_transaction(&mut self) -> Result<(), TxnError> {
         let world = self.grid.world.clone();
-        let (rng, keys) = (&world.rng, (0..=EVERYWHERE).collect::<Vec<_>>());
+        let (rng, keys) = (&world.rng, (0..=DUPLICATED_KEY).collect::<Vec<_>>());
         if rng.chance(20) {
             return self.only_scan().await;
         }
@@ -149,15 +155,15 @@ impl Session {
         grid: &Arc<Grid>,
         gateway: usize,
         start: Bytes,
-        takes_cut: bool,
+        takes_global_snapshot: bool,
     ) -> Option<(u32, BTreeMap<Bytes, u32>)> {
         let mut session = Session::begin(grid, gateway).await;
-        let (number, known, mut records) = (session.number, session.known.clone(), BTreeMap::new());
+        let (number, catalog, mut records) = (session.number, session.catalog.clone(), BTreeMap::new());
         let done = async {
-            if takes_cut && !session.txn.take_cut(&known.map.participants()).await? {
+            if takes_global_snapshot && !session.txn.take_global_snapshot(&catalog.map.participants()).await? {
                 return Err(TxnError::conflict());
             }
-            for set in known.map.complete() {
+            for set in catalog.map.complete_sets() {
                 let mut next = Some(start.clone());
                 while let Some(start) = next {
                     let page = session.txn.scan(set, &range(start, RECORDS_END)).await?;
@@ -176,58 +182,63 @@ impl Session {
     }
 
     async fn only_scan(&mut self) -> Result<(), TxnError> {
-        let (world, map) = (&self.grid.world, &self.known.map);
-        if world.has(Feature::Cuts) {
-            let sets = if world.broken.narrow_cuts { map.complete().collect() } else { map.participants() };
-            self.txn.take_cut(&sets).await?;
+        let (world, map) = (&self.grid.world, &self.catalog.map);
+        if world.has(Feature::GlobalSnapshots) {
+            let sets = if world.faults.snapshots_skip_filling_sets {
+                map.complete_sets().collect()
+            } else {
+                map.participants()
+            };
+            self.txn.take_global_snapshot(&sets).await?;
         }
         self.scan().await
     }
 
     fn owner(&self, key: Key) -> Result<SetId, TxnError> {
-        let map = &self.known.map;
+        let map = &self.catalog.map;
         match key {
-            EVERYWHERE => Ok(*self.grid.world.rng.pick(&map.complete().collect::<Vec<_>>())),
+            DUPLICATED_KEY => Ok(*self.grid.world.rng.pick(&map.complete_sets().collect::<Vec<_>>())),
             _ if map.closed.contains(&(key as Slot)) => Err(TxnError::Cancelled),
             _ => Ok(map.owner(key as Slot)),
         }
     }
 
-    fn visits(&self, set: SetId) {
-        self.grid.trails.lock().entry(self.number).or_default().sets.insert(set);
+    fn record_visit(&self, set: SetId) {
+        self.grid.traces.lock().entry(self.number).or_default().sets.insert(set);
     }
 
-    fn saw(&mut self, key: Key, value: Value, set: SetId) {
-        self.grid.trails.lock().entry(self.number).or_default().read_at.insert(key, set);
+    fn record_read(&mut self, key: Key, value: Value, set: SetId) {
+        self.grid.traces.lock().entry(self.number).or_default().read_at.insert(key, set);
         let before = *self.grid.world.history.lock()[self.number as usize - 1].reads.entry(key).or_insert(value);
         if before != value {
-            self.torn = Some(format!("transaction {} reads {before:?}, then {value:?} at {key}", self.number));
+            self.inconsistency = Some(format!("transaction {} reads {before:?}, then {value:?} at {key}", self.number));
         }
     }
 
     async fn read_at(&mut self, set: SetId, key: Key, locks: bool) -> Result<(), TxnError> {
-        self.visits(set);
+        self.record_visit(set);
         let keys = [key_of(key)];
         let rows = if locks { self.txn.lock_get(set, &keys).await? } else { self.txn.get(set, &keys).await? };
-        self.saw(key, writer_of(rows[0].as_ref()), set);
+        self.record_read(key, writer_of(rows[0].as_ref()), set);
         Ok(())
     }
 
     async fn scan(&mut self) -> Result<(), TxnError> {
-        let (known, mut found) = (self.known.clone(), BTreeMap::new());
+        let (catalog, mut found) = (self.catalog.clone(), BTreeMap::new());
         let owners = (0..SLOTS).map(|key| self.owner(key)).collect::<Result<Vec<_>, _>>()?;
-        for set in known.map.complete() {
-            self.visits(set);
+        for set in catalog.map.complete_sets() {
+            self.record_visit(set);
             let range = range(Bytes::from_static(b"k"), Bytes::from_static(b"l"));
-            let sifts = known.map.has_strays(set) && !self.grid.world.broken.strays;
+            let sifts = catalog.map.has_moved_rows(set) && !self.grid.world.faults.return_moved_rows;
             for (key, value) in self.txn.scan(set, &range).await?.rows {
                 let key = usize::from(key[1]);
                 if (owners[key] == set || !sifts) && (found.insert(key, value).is_some() || owners[key] != set) {
-                    self.torn = Some(format!("transaction {} is given a stray of {key} by set {set}", self.number));
+                    self.inconsistency =
+                        Some(format!("transaction {} is given a stray of {key} by set {set}", self.number));
                 }
             }
         }
-        (0..SLOTS).for_each(|key| self.saw(key, writer_of(found.get(&key)), owners[key]));
+        (0..SLOTS).for_each(|key| self.record_read(key, writer_of(found.get(&key)), owners[key]));
         Ok(())
     }
 
@@ -239,16 +250,16 @@ impl Session {
 
     /// Writes `bytes` in the sets that hold `key`.
     async fn put(&mut self, key: Key, bytes: Bytes, value: Value) -> Result<(), TxnError> {
-        let map = &self.known.map;
+        let map = &self.catalog.map;
         let sets: Vec<SetId> = match key {
-            EVERYWHERE => map.participants(),
+            DUPLICATED_KEY => map.participants(),
             _ => [self.owner(key)?]
                 .into_iter()
-                .chain(map.target(key as Slot).filter(|_| !self.grid.world.broken.single_writes))
+                .chain(map.target(key as Slot).filter(|_| !self.grid.world.faults.single_writes))
                 .collect(),
         };
         for set in sets {
-            self.visits(set);
+            self.record_visit(set);
             self.txn
                 .put(set, bytes.clone(), value.map(|value| Bytes::copy_from_slice(&value.to_be_bytes())), false)
                 .await?;
@@ -256,14 +267,14 @@ impl Session {
         Ok(())
     }
 
-    async fn compare(&mut self) -> Result<(), TxnError> {
-        let visited = self.grid.trails.lock()[&self.number].sets.clone();
-        let sets: Vec<SetId> = self.known.map.complete().filter(|set| visited.contains(set)).collect();
+    async fn check_catalog(&mut self) -> Result<(), TxnError> {
+        let visited = self.grid.traces.lock()[&self.number].sets.clone();
+        let sets: Vec<SetId> = self.catalog.map.complete_sets().filter(|set| visited.contains(set)).collect();
         if sets.is_empty() {
             return Ok(());
         }
         let set = *self.grid.world.rng.pick(&sets);
-        if self.txn.get(set, &[TABLE]).await?[0] == self.known.table {
+        if self.txn.get(set, &[TABLE]).await?[0] == self.catalog.table {
             return Ok(());
         }
         self.grid.refresh(self.gateway, set).await;
@@ -274,7 +285,7 @@ impl Session {
     async fn end(mut self, mut ended: Result<(), TxnError>) -> bool {
         let world = self.grid.world.clone();
         if ended.is_ok() {
-            ended = self.compare().await;
+            ended = self.check_catalog().await;
         }
         if ended.is_ok() {
             world.ids.lock().insert(self.txn.id(), self.number);
@@ -283,16 +294,16 @@ impl Session {
         trace(|| format!("transaction {} ends: {ended:?}", self.number));
         let record = &mut world.history.lock()[self.number as usize - 1];
         record.respond = world.event();
-        record.told = match &ended {
-            Ok(()) => Told::Committed,
-            Err(TxnError::Unknown { .. }) => Told::Unknown,
-            Err(_) => Told::Refused,
+        record.result = match &ended {
+            Ok(()) => ClientResult::Committed,
+            Err(TxnError::Unknown { .. }) => ClientResult::Unknown,
+            Err(_) => ClientResult::Refused,
         };
-        let met_the_dead =
-            self.grid.trails.lock()[&self.number].sets.iter().any(|set| self.grid.model.lock().lost.contains_key(set));
-        match (&ended, self.torn) {
-            (Ok(()), Some(torn)) if !met_the_dead => world.complain(torn),
-            (Err(TxnError::Fatal(why)), _) => world.complain(why.clone()),
+        let used_lost_set =
+            self.grid.traces.lock()[&self.number].sets.iter().any(|set| self.grid.model.lock().lost.contains_key(set));
+        match (&ended, self.inconsistency) {
+            (Ok(()), Some(inconsistency)) if !used_lost_set => world.report_failure(inconsistency),
+            (Err(TxnError::Fatal(why)), _) => world.report_failure(why.clone()),
             _ => {}
         }
         ended.is_ok()

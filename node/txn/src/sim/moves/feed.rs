@@ -13,7 +13,7 @@ use super::client::Session;
 use super::{Grid, SLOTS};
 use crate::distribution::{Extent, Slot};
 use crate::protocol::stamped::{STAMPED_PREFIX, unstamped_key};
-use crate::sim::history::{Key, Told, Value};
+use crate::sim::history::{ClientResult, Key, Value};
 use crate::sim::world::Feature;
 
 /// A record's key is the prefix, the commit timestamp, a slot, and the number of its writer.
@@ -57,7 +57,7 @@ impl Grid {
 
     /// Reads the records behind the last one. Returns false if it must be tried again. The last step, after all
     /// writers, takes no cut: in some worlds a freeze ends before a message can arrive.
-    pub(super) async fn advance_feed(self: &Arc<Self>, gateway: usize, takes_cut: bool) -> bool {
+    pub(super) async fn advance_feed(self: &Arc<Self>, gateway: usize, takes_global_snapshot: bool) -> bool {
         if !self.has_feed() {
             return true;
         }
@@ -65,7 +65,8 @@ impl Grid {
             Some(key) => [&key[..], &[0]].concat(),
             None => [&STAMPED_PREFIX[..], &1u64.to_be_bytes()].concat(),
         };
-        let Some((reader, records)) = Session::read_records(self, gateway, start.into(), takes_cut).await else {
+        let Some((reader, records)) = Session::read_records(self, gateway, start.into(), takes_global_snapshot).await
+        else {
             return false;
         };
         if !self.has_feed() {
@@ -79,7 +80,7 @@ impl Grid {
         }
         let seen = &history[reader as usize - 1].reads;
         if (0..SLOTS).any(|key| seen[&key] != feed.rows.get(&key).copied().flatten()) {
-            self.world.complain(format!("the records of {:?} do not give the rows {seen:?}", feed.writers));
+            self.world.report_failure(format!("the records of {:?} do not give the rows {seen:?}", feed.writers));
         }
         true
     }
@@ -91,10 +92,10 @@ impl Grid {
         let feed = self.feed.lock();
         for record in self.world.history.lock().iter().filter(|record| !record.writes.is_empty()) {
             let times = feed.writers.iter().filter(|writer| **writer == record.txn).count();
-            let allowed = match record.told {
-                Told::Committed => 1..=1,
-                Told::Refused => 0..=0,
-                Told::Unknown => 0..=1,
+            let allowed = match record.result {
+                ClientResult::Committed => 1..=1,
+                ClientResult::Refused => 0..=0,
+                ClientResult::Unknown => 0..=1,
             };
             if !allowed.contains(&times) {
                 return Err(format!("the consumer has received {record:?} {times} times"));

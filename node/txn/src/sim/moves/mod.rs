@@ -1,13 +1,13 @@
 //! A world whose replica sets come and go: an operator adds and removes sets, takes that back, evicts sets and founds them anew, at any moment, while
 //! real movers are killed and clients work. Sets that are declared dead may go on running, and everybody hears of it at another time.
 //!
-//! `client` is what sessions do with the map, `verdict` what must hold of all that was not declared lost. `QUORATE_MOVES_SEED` runs one seed;
+//! `client` is what sessions do with the map, `check_history` what must hold of all that was not declared lost. `QUORATE_MOVES_SEED` runs one seed;
 //! `QUORATE_RUNS` and `QUORATE_FIRST` count here too. `backfill` builds an index in such a world.
 
 mod backfill;
+mod checks;
 mod client;
 mod feed;
-mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,16 +22,16 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::history::Value;
 use super::log::SimSet;
-use super::world::{Broken, Feature, World};
+use super::world::{Feature, SimFaults, World};
 use super::{number, runtime, trace};
 use crate::coordinator::{Coordinator, TxnError};
-use crate::distribution::{CatalogRows, Extent, Goal, Map, Mover, Overseer, Phase, Renewal, Schema, Slot};
-use crate::protocol::{SetId, Succession};
-use client::{Known, Session, Trail};
+use crate::distribution::{CatalogRows, Extent, Goal, Map, MoveObserver, Mover, Phase, Schema, Slot, VersionBump};
+use crate::protocol::{SetId, SetReplacement};
+use client::{AccessTrace, CatalogSnapshot, Session};
 
 /// Key 0 to 3 have a slot each; every set has the next one.
 const SLOTS: usize = 4;
-const EVERYWHERE: usize = SLOTS;
+const DUPLICATED_KEY: usize = SLOTS;
 
 /// The catalog: its version, the row of the only table, the map.
 const VERSION: Bytes = Bytes::from_static(&[0, 0, 0, 1]);
@@ -40,7 +40,7 @@ const MAP: Bytes = Bytes::from_static(&[0, 0, 0, 3]);
 const CATALOG_END: Bytes = Bytes::from_static(&[0, 0, 0, 4]);
 
 fn key_of(key: usize) -> Bytes {
-    vec![if key == EVERYWHERE { b'd' } else { b'k' }, key as u8].into()
+    vec![if key == DUPLICATED_KEY { b'd' } else { b'k' }, key as u8].into()
 }
 
 fn number_in(row: Option<&Bytes>) -> u64 {
@@ -49,7 +49,7 @@ fn number_in(row: Option<&Bytes>) -> u64 {
 
 /// What an operator may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Deed {
+enum OperatorAction {
     Resize,
     Evict,
     Revive,
@@ -61,8 +61,8 @@ struct Model {
     slots: Vec<SetId>,
     version: u64,
     goal: Option<Goal>,
-    living: Vec<SetId>,
-    founded: usize,
+    live_sets: Vec<SetId>,
+    spares_used: usize,
     /// Sets that were given up, with the event at which.
     lost: BTreeMap<SetId, u64>,
     /// Successors, with the number of commands that they began with.
@@ -70,21 +70,21 @@ struct Model {
     /// Every set that a slot was ever meant for.
     assigned: BTreeSet<(Slot, SetId)>,
     /// First sets that no goal has left out, and that are not lost.
-    steady: BTreeSet<SetId>,
+    stable_sets: BTreeSet<SetId>,
     /// Slots that were mended: in which era of the catalog last, and what they had then.
-    mended: BTreeMap<Slot, (u64, Value)>,
-    story: Vec<String>,
+    repaired: BTreeMap<Slot, (u64, Value)>,
+    event_log: Vec<String>,
 }
 
 struct Grid {
     world: Arc<World>,
-    first: Map,
+    initial_map: Map,
     model: Mutex<Model>,
-    known: [Mutex<Arc<Known>>; 2],
-    trails: Mutex<BTreeMap<u32, Trail>>,
+    catalogs: [Mutex<Arc<CatalogSnapshot>>; 2],
+    traces: Mutex<BTreeMap<u32, AccessTrace>>,
     /// Copies may lag this far.
     retention: Duration,
-    hands: Mutex<JoinSet<()>>,
+    drivers: Mutex<JoinSet<()>>,
     feed: Mutex<feed::Feed>,
 }
 
@@ -107,18 +107,18 @@ impl Schema for Manager {
         MAP
     }
 
-    fn first_map(&self) -> Map {
-        self.0.first.clone()
+    fn initial_map(&self) -> Map {
+        self.0.initial_map.clone()
     }
 
     fn version(&self, catalog: &CatalogRows) -> Result<u64, TxnError> {
         Ok(number_in(catalog.get(&VERSION)))
     }
 
-    fn renew(&self, catalog: &mut CatalogRows, renewal: Renewal) -> Result<(), TxnError> {
-        let least = if let Renewal::AfterLoss(losses) = renewal { (losses as u64) << 32 } else { 0 };
+    fn bump_version(&self, catalog: &mut CatalogRows, bump: VersionBump) -> Result<(), TxnError> {
+        let least = if let VersionBump::AfterLoss(losses) = bump { (losses as u64) << 32 } else { 0 };
         let version = Bytes::copy_from_slice(&least.max(self.version(catalog)? + 1).to_be_bytes());
-        catalog.extend((renewal != Renewal::Quiet).then(|| (TABLE, version.clone())));
+        catalog.extend((bump != VersionBump::Quiet).then(|| (TABLE, version.clone())));
         catalog.insert(VERSION, version);
         Ok(())
     }
@@ -129,38 +129,45 @@ impl Schema for Manager {
         Ok(rows.into_iter().chain(self.0.world.has(Feature::Epochs).then(feed::extent)).collect())
     }
 
-    async fn mend(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError> {
-        self.0.look_at_lost(&self.1, lost).await.map(|()| Vec::new())
+    async fn repair(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError> {
+        self.0.record_lost_slots(&self.1, lost).await.map(|()| Vec::new())
     }
 }
 
 #[async_trait]
-impl Overseer for Manager {
-    fn phase(&self, phase: Phase) {
+impl MoveObserver for Manager {
+    fn enter_phase(&self, phase: Phase) {
         trace(|| format!("mover: {phase:?}"));
     }
 
-    async fn pace(&self, _: u64, _: u64) {
+    async fn throttle(&self, _: u64, _: u64) {
         sleep(self.0.world.rng.ms(0, 20)).await;
     }
 }
 
 impl Grid {
-    fn new(seed: u64, broken: &Broken, features: Option<&[Feature]>) -> Arc<Grid> {
-        let world = World::with_spares(seed, broken.clone(), features, 6);
+    fn new(seed: u64, faults: &SimFaults, features: Option<&[Feature]>) -> Arc<Grid> {
+        let world = World::with_spares(seed, faults.clone(), features, 6);
         let living: Vec<SetId> = world.sets.iter().map(|set| set.set).collect();
         let slots: Vec<SetId> = living.iter().copied().cycle().take(SLOTS).collect();
-        let first = Map::first(slots.clone());
+        let first = Map::initial(slots.clone());
         let (assigned, steady) = (first.slots().collect(), living.iter().copied().collect());
-        let known = Arc::new(Known { version: 0, table: None, map: first.clone() });
+        let catalog = Arc::new(CatalogSnapshot { version: 0, table: None, map: first.clone() });
         Arc::new(Grid {
             retention: Duration::from_secs(*world.rng.pick(&[0, 3600, 3600])),
-            model: Mutex::new(Model { slots, version: 1, living, assigned, steady, ..Model::default() }),
-            known: [Mutex::new(known.clone()), Mutex::new(known)],
-            trails: Mutex::default(),
-            hands: Mutex::default(),
+            model: Mutex::new(Model {
+                slots,
+                version: 1,
+                live_sets: living,
+                assigned,
+                stable_sets: steady,
+                ..Model::default()
+            }),
+            catalogs: [Mutex::new(catalog.clone()), Mutex::new(catalog)],
+            traces: Mutex::default(),
+            drivers: Mutex::default(),
             feed: Mutex::default(),
-            first,
+            initial_map: first,
             world,
         })
     }
@@ -170,30 +177,30 @@ impl Grid {
     }
 
     fn drive(&self, set: SetId) {
-        self.hands.lock().spawn(self.world.clone().drive(self.set(set).clone(), self.world.rates()));
+        self.drivers.lock().spawn(self.world.clone().drive(self.set(set).clone(), self.world.rates()));
     }
 
-    fn found(&self, model: &mut Model, log: Vec<crate::AppliedEntry>) -> SetId {
-        let set = &self.world.spares[model.founded];
-        model.founded += 1;
-        model.living.push(set.set);
-        self.world.found(set, log);
+    fn bootstrap_set(&self, model: &mut Model, log: Vec<crate::AppliedEntry>) -> SetId {
+        let set = &self.world.spares[model.spares_used];
+        model.spares_used += 1;
+        model.live_sets.push(set.set);
+        self.world.bootstrap_set(set, log);
         self.drive(set.set);
         set.set
     }
 
-    fn end(&self, model: &mut Model, set: SetId, successor: Option<SetId>) {
-        model.living.retain(|other| *other != set);
-        model.steady.remove(&set);
-        self.world.network.successions.lock().push((Instant::now(), Succession { set, successor }));
+    fn end(&self, model: &mut Model, set: SetId, replacement: Option<SetId>) {
+        model.live_sets.retain(|other| *other != set);
+        model.stable_sets.remove(&set);
+        self.world.network.set_replacements.lock().push((Instant::now(), SetReplacement { set, replacement }));
     }
 
-    fn aim(&self, model: &mut Model, slots: Vec<SetId>, why: String) {
+    fn set_goal(&self, model: &mut Model, slots: Vec<SetId>, why: String) {
         model.version += 1;
         model.assigned.extend((0..).zip(slots.iter().copied()));
-        model.steady.retain(|set| slots.contains(set));
-        let from = if why.starts_with("lose") { model.living.clone() } else { model.slots.clone() };
-        model.story.push(format!("event {}: {why}: {slots:?}", self.world.event()));
+        model.stable_sets.retain(|set| slots.contains(set));
+        let from = if why.starts_with("lose") { model.live_sets.clone() } else { model.slots.clone() };
+        model.event_log.push(format!("event {}: {why}: {slots:?}", self.world.event()));
         trace(|| format!("operator: {why}: {slots:?}"));
         model.goal = Some(Goal { version: model.version, slots, from });
     }
@@ -203,71 +210,71 @@ impl Grid {
         if model.goal.is_some() {
             // A recovery cannot be taken back.
             if model.lost.is_empty() && rng.chance(50) {
-                self.aim(model, model.slots.clone(), "cancel".into());
+                self.set_goal(model, model.slots.clone(), "cancel".into());
             }
             return;
         }
-        let mut sets = rng.sample(&model.living, rng.within(0, model.living.len()));
+        let mut sets = rng.sample(&model.live_sets, rng.within(0, model.live_sets.len()));
         if sets.is_empty() || rng.chance(50) {
-            sets.push(self.found(model, Vec::new()));
+            sets.push(self.bootstrap_set(model, Vec::new()));
         }
         let slots = (0..SLOTS).map(|_| *rng.pick(&sets)).collect();
-        self.aim(model, slots, "resize".into());
+        self.set_goal(model, slots, "resize".into());
     }
 
-    async fn lose(&self, revives: bool) {
+    async fn lose_set(&self, revives: bool) {
         let rng = &self.world.rng;
-        let set = *rng.pick(&self.model.lock().living);
+        let set = *rng.pick(&self.model.lock().live_sets);
         self.set(set).stall(true);
         let failed_at = self.world.event();
         sleep(*rng.pick(&[rng.ms(0, 10), rng.ms(0, 1500)])).await;
         let model = &mut *self.model.lock();
         let others: Vec<SetId> = model.slots.iter().copied().filter(|other| *other != set).collect();
-        if !model.living.contains(&set) || (others.is_empty() && !revives) {
+        if !model.live_sets.contains(&set) || (others.is_empty() && !revives) {
             return self.set(set).stall(false);
         }
         model.lost.insert(set, failed_at);
-        let successor = revives.then(|| self.world.spares[model.founded].set);
-        self.end(model, set, successor);
-        let heir = if revives {
+        let replacement = revives.then(|| self.world.spares[model.spares_used].set);
+        self.end(model, set, replacement);
+        let new_owner = if revives {
             let behind = if self.retention.is_zero() { 0 } else { *rng.pick(&[0, 1, 2, 3, rng.below(30)]) };
             let log = self.set(set).copy(behind, rng.below(3));
-            model.inherited.extend(successor.map(|set| (set, log.iter().map(|entry| entry.commands.len()).sum())));
-            Some(self.found(model, log))
+            model.inherited.extend(replacement.map(|set| (set, log.iter().map(|entry| entry.commands.len()).sum())));
+            Some(self.bootstrap_set(model, log))
         } else {
-            rng.chance(40).then(|| self.found(model, Vec::new()))
+            rng.chance(40).then(|| self.bootstrap_set(model, Vec::new()))
         };
         for owner in model.slots.iter_mut().filter(|owner| **owner == set) {
-            *owner = heir.unwrap_or_else(|| *rng.pick(&others));
+            *owner = new_owner.unwrap_or_else(|| *rng.pick(&others));
         }
-        self.aim(model, model.slots.clone(), format!("lose {set} to {heir:?}, revived: {revives}"));
+        self.set_goal(model, model.slots.clone(), format!("lose {set} to {new_owner:?}, revived: {revives}"));
         // The dead come back. What they tell a manager that has not heard of the loss is harmless only for as long as outcomes are retained.
         self.set(set).stall(rng.chance(50) || self.retention.is_zero());
     }
 
     /// One process after the other works on the newest goal, until it is killed.
-    async fn manage(self: Arc<Self>, seat: usize) {
+    async fn manage(self: Arc<Self>, replica: usize) {
         let world = &self.world;
         loop {
             sleep(world.rng.ms(1, 30)).await;
             let healed = world.network.healed.load(Ordering::Relaxed);
-            if healed && seat > 2 {
+            if healed && replica > 2 {
                 return;
             }
             let Some(goal) = self.model.lock().goal.clone() else { continue };
-            let manager = Manager(self.clone(), world.coordinator(seat));
+            let manager = Manager(self.clone(), world.coordinator(replica));
             let mover = Mover {
                 coordinator: &manager.1,
                 schema: &manager,
-                overseer: &manager,
-                breaks: world.broken.mover.clone(),
+                observer: &manager,
+                faults: world.faults.mover.clone(),
             };
             let life = if healed || world.rng.chance(60) { Duration::from_secs(20) } else { world.rng.ms(1, 800) };
-            let reached = timeout(life, mover.reach(&goal)).await;
+            let reached = timeout(life, mover.run_to_goal(&goal)).await;
             trace(|| format!("mover for {goal:?}: {reached:?}"));
             match reached {
                 Ok(Ok(Some(_))) => self.reached(&goal),
-                Ok(Err(TxnError::Fatal(why))) => world.complain(why),
+                Ok(Err(TxnError::Fatal(why))) => world.report_failure(why),
                 _ => {}
             }
         }
@@ -276,9 +283,9 @@ impl Grid {
     fn reached(&self, goal: &Goal) {
         let model = &mut *self.model.lock();
         if model.goal.take_if(|newest| newest == goal).is_some() {
-            model.story.push(format!("event {}: reached", self.world.event()));
+            model.event_log.push(format!("event {}: reached", self.world.event()));
             model.slots.clone_from(&goal.slots);
-            for set in model.living.clone().into_iter().filter(|set| !goal.slots.contains(set)) {
+            for set in model.live_sets.clone().into_iter().filter(|set| !goal.slots.contains(set)) {
                 self.end(model, set, None);
                 self.set(set).stall(true);
             }
@@ -286,25 +293,25 @@ impl Grid {
     }
 
     /// Has outcomes released, and compacted away.
-    async fn tidy(self: Arc<Self>) {
+    async fn release_outcomes(self: Arc<Self>) {
         loop {
             sleep(self.world.rng.ms(10, 100)).await;
-            let (sets, coordinator) = (self.model.lock().living.clone(), self.world.coordinator_of(0));
+            let (sets, coordinator) = (self.model.lock().live_sets.clone(), self.world.coordinator_of(0));
             sets.iter().for_each(|set| self.set(*set).flush(self.set(*set).leader()));
             drop(timeout(Duration::from_millis(200), coordinator.release_outcomes(&sets, self.retention)).await);
         }
     }
 
-    async fn run(self: &Arc<Self>, deeds: &[Deed]) -> Result<(), String> {
+    async fn run(self: &Arc<Self>, actions: &[OperatorAction]) -> Result<(), String> {
         let (world, rng) = (&self.world, &self.world.rng);
         for set in &world.sets {
             self.drive(set.set);
             // Sets end only in grids whose upgrade is finalised.
-            while world.coordinator_of(0).undecided(set.set).await.is_err() {}
+            while world.coordinator_of(0).oldest_prepared(set.set).await.is_err() {}
         }
         let mut others = JoinSet::new();
-        (2..rng.within(3, 4)).for_each(|seat| drop(others.spawn(self.clone().manage(seat))));
-        others.spawn(self.clone().tidy());
+        (2..rng.within(3, 4)).for_each(|replica| drop(others.spawn(self.clone().manage(replica))));
+        others.spawn(self.clone().release_outcomes());
         let consumer = tokio::spawn(self.clone().consume());
         let spawn = |gateway| (gateway, tokio::spawn(client::work(self.clone(), gateway)));
         let mut clients: Vec<_> = [0, 1, rng.below(2)].map(spawn).into();
@@ -314,9 +321,9 @@ impl Grid {
                 world.crash(1, &mut clients);
                 clients.push(spawn(1));
             }
-            match rng.pick(deeds) {
-                Deed::Resize => self.resize(),
-                deed => self.lose(*deed == Deed::Revive).await,
+            match rng.pick(actions) {
+                OperatorAction::Resize => self.resize(),
+                action => self.lose_set(*action == OperatorAction::Revive).await,
             }
         }
         for (_, client) in clients {
@@ -341,34 +348,41 @@ impl Grid {
         timeout(Duration::from_secs(200), end)
             .await
             .map_err(|_| "the goal is not reached, or transactions do not end")?;
-        while let Some(ended) = self.hands.lock().try_join_next().or_else(|| others.try_join_next()) {
+        while let Some(ended) = self.drivers.lock().try_join_next().or_else(|| others.try_join_next()) {
             ended.map_err(|_| "an invariant is broken")?;
         }
-        self.verdict().and_then(|()| self.check_feed())
+        self.check_history().and_then(|()| self.check_feed())
     }
 }
 
 /// How many transactions were committed and judged, or what is wrong.
-fn run(seed: u64, broken: &Broken, features: Option<&[Feature]>, deeds: &[Deed]) -> Result<usize, String> {
+fn run(
+    seed: u64,
+    faults: &SimFaults,
+    features: Option<&[Feature]>,
+    actions: &[OperatorAction],
+) -> Result<usize, String> {
     runtime().block_on(async {
-        let grid = Grid::new(seed, broken, features);
-        let result = grid.run(deeds).await.map(|()| grid.world.tally()[0]);
-        grid.hands.lock().abort_all();
-        result.map_err(|why| format!("{why}\n{}\n{}", grid.model.lock().story.join("\n"), grid.world.story()))
+        let grid = Grid::new(seed, faults, features);
+        let result = grid.run(actions).await.map(|()| grid.world.tally()[0]);
+        grid.drivers.lock().abort_all();
+        result.map_err(|why| {
+            format!("{why}\n{}\n{}", grid.model.lock().event_log.join("\n"), grid.world.failure_report())
+        })
     })
 }
 
 #[test]
 fn nothing_that_was_not_declared_lost_shows_an_anomaly_while_sets_come_and_go() {
-    use Deed::*;
-    let deeds = |seed: u64| [&[Resize][..], &[Resize, Resize, Evict, Revive], &[Evict, Revive]][seed as usize % 3];
+    use OperatorAction::*;
+    let actions = |seed: u64| [&[Resize][..], &[Resize, Resize, Evict, Revive], &[Evict, Revive]][seed as usize % 3];
     let only = number("QUORATE_MOVES_SEED");
     super::TRACE.store(only.is_some(), Ordering::Relaxed);
     let (first, runs) =
         (number("QUORATE_FIRST").unwrap_or(1), number("QUORATE_RUNS").map_or(150, |runs| runs.div_ceil(4)));
     let (first, runs) = only.map_or((first, runs), |seed| (seed, 1));
     let judge = |seed| {
-        run(seed, &Broken::default(), None, deeds(seed))
+        run(seed, &SimFaults::default(), None, actions(seed))
             .unwrap_or_else(|why| panic!("QUORATE_MOVES_SEED={seed}: {why}"))
     };
     let committed: usize = (first..first + runs).map(judge).sum();
@@ -379,16 +393,16 @@ fn nothing_that_was_not_declared_lost_shows_an_anomaly_while_sets_come_and_go() 
 /// In this run both owners are lost while a third set is being filled, and other sets replace them.
 #[test]
 fn a_set_that_outlives_all_owners_and_gets_no_slot_leaves_the_map() {
-    use Deed::*;
+    use OperatorAction::*;
     runtime().block_on(async {
         // The seed leads there only without these waits, which matter to explicit locks alone.
-        let mut broken = Broken::default();
-        broken.element.lockless_prepares = true;
-        let grid = Grid::new(7369, &broken, None);
+        let mut faults = SimFaults::default();
+        faults.element.ignore_lost_locks = true;
+        let grid = Grid::new(7369, &faults, None);
         let result = grid.run(&[Resize, Resize, Evict, Revive]).await;
-        grid.hands.lock().abort_all();
-        let story = grid.model.lock().story.clone();
-        assert_eq!(result, Ok(()), "{story:#?}\n{}", grid.world.story());
+        grid.drivers.lock().abort_all();
+        let story = grid.model.lock().event_log.clone();
+        assert_eq!(result, Ok(()), "{story:#?}\n{}", grid.world.failure_report());
 
         let steps: Vec<_> = story.iter().filter_map(|line| line.split(": ").nth(1)).collect();
         let expected = ["resize", "lose 1 to Some(4), revived", "lose 2 to Some(5), revived", "reached"];
@@ -398,29 +412,35 @@ fn a_set_that_outlives_all_owners_and_gets_no_slot_leaves_the_map() {
 
 /// Each is noticed at the seed that once showed it, or within so many others.
 #[test]
-fn every_rule_of_moves_and_losses_left_out_is_noticed() {
-    use {Deed::*, Feature::*};
-    type Canary = (&'static str, u64, &'static [Feature], &'static [Deed], fn(&mut Broken));
+fn every_disabled_resharding_and_loss_rule_is_detected() {
+    use {Feature::*, OperatorAction::*};
+    type Canary = (&'static str, u64, &'static [Feature], &'static [OperatorAction], fn(&mut SimFaults));
     let canaries: [Canary; 12] = [
         ("16: what moves is written twice", 5, &[], &[Resize], |b| b.single_writes = true),
-        ("16: scans pass over strays", 1, &[], &[Resize], |b| b.strays = true),
-        ("16: every transaction notices a change", 1, &[], &[Resize], |b| b.mover.announce = true),
-        ("16: what is copied is read again", 20, &[], &[Resize], |b| b.mover.copy = true),
-        ("16: strays go before slots come", 4, &[], &[Resize, Evict], |b| b.mover.purge = true),
-        ("16: a mover reads the map too", 91, &[Slow], &[Resize], |b| b.mover.fence = true),
-        ("16: a set stays until its outcomes are known", 432, &[Lossy], &[Resize], |b| b.mover.linger = true),
-        ("17: a cut goes through sets that are being filled", 337, &[Cuts, Slow], &[Resize], |b| b.narrow_cuts = true),
-        ("18: an orphan is sealed", 342, &[Lossy], &[Evict, Revive], |b| b.element.seal = true),
-        ("18: all who are left are heard", 366, &[Lossy], &[Evict], |b| b.element.all_heirs = true),
-        ("19: commits are kept for copies that lag", 35, &[], &[Revive], |b| b.element.keep = true),
-        ("32: a consumer waits for prepared records", 1, &[Epochs, Slow], &[Resize], |b| b.element.stamps = true),
+        ("16: scans pass over strays", 1, &[], &[Resize], |b| b.return_moved_rows = true),
+        ("16: every transaction notices a change", 1, &[], &[Resize], |b| b.mover.skip_version_bump = true),
+        ("16: what is copied is read again", 20, &[], &[Resize], |b| b.mover.copy_without_rereading = true),
+        ("16: strays go before slots come", 4, &[], &[Resize, Evict], |b| b.mover.skip_purge = true),
+        ("16: a mover reads the map too", 91, &[Slow], &[Resize], |b| b.mover.skip_map_check = true),
+        ("16: a set stays until its outcomes are known", 432, &[Lossy], &[Resize], |b| {
+            b.mover.skip_outcome_wait = true
+        }),
+        ("17: a cut goes through sets that are being filled", 337, &[GlobalSnapshots, Slow], &[Resize], |b| {
+            b.snapshots_skip_filling_sets = true
+        }),
+        ("18: an orphan is sealed", 342, &[Lossy], &[Evict, Revive], |b| b.element.ignore_orphans = true),
+        ("18: all who are left are heard", 366, &[Lossy], &[Evict], |b| b.element.resolve_orphans_early = true),
+        ("19: commits are kept for copies that lag", 35, &[], &[Revive], |b| b.element.forget_outcomes_early = true),
+        ("32: a consumer waits for prepared records", 1, &[Epochs, Slow], &[Resize], |b| {
+            b.element.skip_stamped_wait = true
+        }),
     ];
     let mut missed = Vec::new();
-    for (rule, seed, features, deeds, leave_out) in canaries {
-        let mut broken = Broken::default();
-        leave_out(&mut broken);
+    for (rule, seed, features, actions, leave_out) in canaries {
+        let mut faults = SimFaults::default();
+        leave_out(&mut faults);
         let notices = |seed| {
-            std::panic::catch_unwind(|| run(seed, &broken, Some(features), deeds).err())
+            std::panic::catch_unwind(|| run(seed, &faults, Some(features), actions).err())
                 .unwrap_or(Some("a panic".into()))
         };
         match std::iter::once(seed).chain(1..=3000).find_map(|seed| Some((seed, notices(seed)?))) {

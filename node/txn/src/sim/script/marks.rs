@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{Broken, Script};
+use super::{Script, SimFaults};
 use crate::coordinator::{Options, ScanRange, Transaction, TxnError};
 use crate::sim::rng::Rng;
 
@@ -21,7 +21,7 @@ fn key(table: u8, row: usize) -> Bytes {
 
 async fn scan(txn: &mut Transaction, reverse: bool) -> Result<Vec<(Bytes, Bytes)>, TxnError> {
     let (start, end) = (key(0, 0), key(0, 255));
-    let mut range = ScanRange { start, end, reverse, rows_max: 3, bytes_max: 1 << 20, program: None, condition: None };
+    let mut range = ScanRange { start, end, reverse, rows_max: 3, bytes_max: 1 << 20, pushdown: None, predicate: None };
     let mut rows = Vec::new();
     loop {
         let page = txn.scan(1, &range).await?;
@@ -52,8 +52,8 @@ async fn compare(txn: &mut Transaction, (number, then): &(u64, State), now: &Sta
 
 #[test]
 fn reads_as_of_marks_agree_with_copies() {
-    let script = Script::new(&Broken::default());
-    script.pass(1000);
+    let script = Script::new(&SimFaults::default());
+    script.advance_time(1000);
     let (mut committed, mut outcomes) = (BTreeMap::new(), BTreeSet::new());
     script.runtime.block_on(async {
         for seed in 0..100 {

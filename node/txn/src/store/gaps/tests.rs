@@ -29,7 +29,7 @@ impl Table {
         let version = VersionHead::single(self.ago(0), TxnId(1), deleted).encode((!deleted).then_some(b"row"));
         let mut batch = Batch::default();
         rows.for_each(|row| batch.put(Family::Rows, row.to_be_bytes(), &version));
-        self.gaps.around(batch, |batch| self.kv.write(batch)).unwrap();
+        self.gaps.wrap_write(batch, |batch| self.kv.write(batch)).unwrap();
     }
 
     /// The first keys that matter at the snapshot, and how many entries were met.
@@ -39,54 +39,54 @@ impl Table {
         rows: Range<usize>,
         reverse: bool,
         at: Timestamp,
-        most: usize,
+        limit: usize,
     ) -> (Vec<Vec<u8>>, usize) {
-        let (start, end, mut keys, mut met) = (rows.start.to_be_bytes(), rows.end.to_be_bytes(), Vec::new(), 0);
+        let (start, end, mut keys, mut visited) = (rows.start.to_be_bytes(), rows.end.to_be_bytes(), Vec::new(), 0);
         let range = KeyRange { start: Some(&start), end: Some(&end), reverse };
         let mut visit = |key: &[u8], version: &[u8]| {
-            met += 1;
+            visited += 1;
             keys.extend(deleted_at(version).is_none_or(|since| since > at).then(|| key.to_vec()));
-            Ok(if keys.len() < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+            Ok(if keys.len() < limit { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
         };
         gaps.scan(&self.kv, range, at, &mut visit).unwrap();
-        (keys, met)
+        (keys, visited)
     }
 }
 
 #[test]
-fn the_head_of_a_queue_is_found_without_walking_its_past() {
+fn scan_of_a_queue_head_skips_its_tombstones() {
     const JOBS: usize = 20_000;
     for reverse in [false, true] {
         let table = Table::new();
         table.write(0..JOBS, false);
         for done in 0..JOBS {
-            let (head, met) = table.scan(&table.gaps, 0..JOBS, reverse, table.ago(0), 1);
+            let (head, visited) = table.scan(&table.gaps, 0..JOBS, reverse, table.ago(0), 1);
             let job = if reverse { JOBS - 1 - done } else { done };
-            assert!(head == [job.to_be_bytes()] && met <= DELETIONS_LEAST + 1, "{met} entries for job {done}");
-            let (_, met) = table.scan(&table.gaps, 0..JOBS, reverse, table.ago(100), 1);
-            assert!(met <= 2 * DELETIONS_LEAST, "{met} entries at a snapshot that is a little older");
+            assert!(head == [job.to_be_bytes()] && visited <= DELETIONS_MIN + 1, "{visited} entries for job {done}");
+            let (_, visited) = table.scan(&table.gaps, 0..JOBS, reverse, table.ago(100), 1);
+            assert!(visited <= 2 * DELETIONS_MIN, "{visited} entries at a snapshot that is a little older");
             table.write(job..job + 1, true);
         }
-        assert!(table.gaps.known.lock().gaps.len() < 5);
+        assert!(table.gaps.index.lock().gaps.len() < 5);
     }
 }
 
 #[test]
-fn jobs_that_arrive_among_the_finished_ones_do_not_make_scans_longer() {
+fn inserts_among_tombstones_do_not_lengthen_scans() {
     const PLACES: usize = 10_000_000;
     for reverse in [false, true] {
         let (random, table, mut costs) = (Rng::new(7), Table::new(), Vec::new());
         for _ in 0..200 {
             (0..50).map(|_| random.below(PLACES)).for_each(|job| table.write(job..job + 1, false));
-            let (jobs, met) = table.scan(&table.gaps, 0..PLACES, reverse, table.ago(0), usize::MAX);
+            let (jobs, visited) = table.scan(&table.gaps, 0..PLACES, reverse, table.ago(0), usize::MAX);
             assert!(jobs.len() >= 49 && jobs.len() <= 50, "{}", jobs.len());
-            costs.push(met);
+            costs.push(visited);
             for job in jobs.into_iter().map(|key| usize::from_be_bytes(key.try_into().unwrap())) {
                 table.write(job..job + 1, true);
             }
         }
-        assert!(costs[100..].iter().all(|met| *met < 300), "{costs:?}");
-        assert!(table.gaps.known.lock().gaps.len() < 10);
+        assert!(costs[100..].iter().all(|visited| *visited < 300), "{costs:?}");
+        assert!(table.gaps.index.lock().gaps.len() < 10);
     }
 }
 
@@ -95,18 +95,18 @@ fn a_gap_that_fills_with_rows_is_forgotten() {
     let table = Table::new();
     table.write(0..500, true);
     table.scan(&table.gaps, 0..500, false, table.ago(0), 1);
-    assert_eq!(table.gaps.known.lock().gaps.len(), 1);
+    assert_eq!(table.gaps.index.lock().gaps.len(), 1);
     table.write(0..100, false);
-    let known = table.gaps.known.lock();
-    assert_eq!((known.gaps.len(), known.exception_bytes), (0, 0));
+    let index = table.gaps.index.lock();
+    assert_eq!((index.gaps.len(), index.exception_bytes), (0, 0));
 }
 
 #[test]
-fn only_deletions_that_the_snapshot_sees_are_left_out() {
+fn scan_skips_only_tombstones_visible_at_its_snapshot() {
     let (random, table, mut spared) = (Rng::new(3), Table::new(), 0);
-    let rows = |most| {
+    let rows = |limit| {
         let start = random.below(2000);
-        start..start + random.within(1, most)
+        start..start + random.within(1, limit)
     };
     for _ in 0..3000 {
         match random.below(10) {
@@ -115,31 +115,31 @@ fn only_deletions_that_the_snapshot_sees_are_left_out() {
             _ => {}
         }
         let (rows, reverse, at) = (rows(1000), random.chance(50), table.ago(*random.pick(&[0, 0, 30, 2000])));
-        let most = *random.pick(&[1, 3, usize::MAX]);
-        let (plain, all) = table.scan(&Gaps::default(), rows.clone(), reverse, at, most);
-        let (found, met) = table.scan(&table.gaps, rows, reverse, at, most);
+        let limit = *random.pick(&[1, 3, usize::MAX]);
+        let (plain, all) = table.scan(&Gaps::default(), rows.clone(), reverse, at, limit);
+        let (found, visited) = table.scan(&table.gaps, rows, reverse, at, limit);
         assert_eq!(found, plain);
-        spared += all - met;
-        let known = table.gaps.known.lock();
-        assert_eq!(known.exception_bytes, known.gaps.values().map(|gap| gap.exceptions.bytes).sum::<usize>());
+        spared += all - visited;
+        let index = table.gaps.index.lock();
+        assert_eq!(index.exception_bytes, index.gaps.values().map(|gap| gap.exceptions.bytes).sum::<usize>());
     }
     assert!(spared > 100_000, "{spared}");
 }
 
 #[test]
-fn a_row_that_comes_while_its_neighbours_are_looked_at_is_not_lost() {
+fn row_written_during_gap_verification_is_found() {
     let table = Table::new();
     table.write(0..500, true);
     let mut batch = Batch::default();
     batch.put(Family::Rows, 7usize.to_be_bytes(), VersionHead::single(table.ago(0), TxnId(2), false).encode(Some(b"")));
-    table.gaps.around(batch, |batch| {
+    table.gaps.wrap_write(batch, |batch| {
         assert_eq!(table.scan(&table.gaps, 0..500, false, table.ago(0), 1).0.len(), 0);
         table.kv.write(batch).unwrap();
     });
     assert_eq!(table.scan(&table.gaps, 0..500, false, table.ago(0), 1).0, [7usize.to_be_bytes()]);
 
     let keys = Bytes::copy_from_slice(&8usize.to_be_bytes())..Bytes::copy_from_slice(&500usize.to_be_bytes());
-    table.gaps.known.lock().claim(&keys).unwrap();
+    table.gaps.index.lock().reserve(&keys).unwrap();
     table.write(100..101, false);
-    assert!(table.gaps.known.lock().gaps.is_empty(), "the claim is void");
+    assert!(table.gaps.index.lock().gaps.is_empty(), "the claim is void");
 }

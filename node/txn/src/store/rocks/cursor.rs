@@ -10,7 +10,7 @@ use rocksdb::{DBRawIterator, ReadOptions};
 use super::RocksKv;
 use crate::store::StoreError;
 use crate::store::kv::{Cursor, Family, KeyRange, Kv, Visitor};
-use crate::store::page::after;
+use crate::store::page::resume_after;
 
 /// The most tombstones and overwritten entries that one seek or step passes.
 const SKIPPED_MAX: u64 = 128;
@@ -97,7 +97,7 @@ impl Cursor for RocksCursor<'_> {
             return Ok(());
         }
         // The bounded scan reports the error, unless it was only that of too many tombstones.
-        let resume = has_visited.then(|| after(&self.last, range.reverse));
+        let resume = has_visited.then(|| resume_after(&self.last, range.reverse));
         let rest = resume.as_deref().map_or(range, |resume| range.split(resume).1);
         if rest.is_empty() { Ok(()) } else { self.kv.scan(self.family, rest, visit) }
     }
@@ -118,7 +118,7 @@ mod tests {
         let (folder, rng) = (tempfile::tempdir().unwrap(), Rng::new(7));
         let path = folder.path().join("store");
         let kv = RocksKv::open(&path, &StoreMemory::default(), &Arc::default(), Some(&|_| Ok(()))).unwrap();
-        let run = |most: usize| (rng.below(3000)..).take(rng.below(most)).map(usize::to_be_bytes);
+        let run = |limit: usize| (rng.below(3000)..).take(rng.below(limit)).map(usize::to_be_bytes);
         for round in 0..40 {
             let mut batch = Batch::default();
             run(900).for_each(|key| batch.put(Family::Staged, key, key));
@@ -135,12 +135,12 @@ mod tests {
                 previous_end = first + length;
                 let (start, end) = (first.to_be_bytes(), (first + length).to_be_bytes());
                 let range = KeyRange { start: Some(&start), end: Some(&end), reverse: rng.chance(30) };
-                let most = *rng.pick(&[1, 5, usize::MAX]);
+                let limit = *rng.pick(&[1, 5, usize::MAX]);
                 let [shared, separate] = [true, false].map(|is_shared| {
                     let mut keys = Vec::new();
                     let mut visit = |key: &[u8], _: &[u8]| {
                         keys.push(key.to_vec());
-                        Ok(if keys.len() == most { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+                        Ok(if keys.len() == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
                     };
                     match is_shared {
                         true => cursor.scan(range, &mut visit).unwrap(),

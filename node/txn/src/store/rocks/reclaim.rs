@@ -8,10 +8,10 @@ use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, Range};
 use super::RocksKv;
 use crate::apply::next_key;
 use crate::store::StoreError;
-use crate::store::kv::{Family, Reclaim};
+use crate::store::kv::{Family, ReclaimRequest};
 
 /// For fewer dead bytes no file is written anew: they go with the next compaction that comes by.
-pub(super) const DEAD_LEAST: u64 = 256 << 10;
+pub(super) const DEAD_BYTES_MIN: u64 = 256 << 10;
 
 pub(super) struct File {
     pub(super) level: i32,
@@ -27,7 +27,7 @@ impl File {
 }
 
 /// The most that a compaction of `first..=last` writes at once: the files that it draws in from level to level, but for those that are all `dead`.
-pub(super) fn room_needed<'a>(
+pub(super) fn disk_space_needed<'a>(
     files: &'a [File],
     (first, last): (&'a [u8], &'a [u8]),
     dead: Option<(&[u8], &[u8])>,
@@ -52,10 +52,13 @@ impl RocksKv {
     }
 
     /// See [`Kv::reclaim`](crate::store::kv::Kv::reclaim).
-    pub(super) fn compact_in_steps(&self, Reclaim { family, dead, may_write }: Reclaim<'_>) -> Result<(), StoreError> {
+    pub(super) fn compact_in_steps(
+        &self,
+        ReclaimRequest { family, dead, may_write }: ReclaimRequest<'_>,
+    ) -> Result<(), StoreError> {
         let bytes_in =
             |(start, end)| self.db.get_approximate_sizes_cf(self.family(family), &[Range::new(start, end)])[0];
-        if dead.is_some_and(|dead| bytes_in(dead) < DEAD_LEAST) {
+        if dead.is_some_and(|dead| bytes_in(dead) < DEAD_BYTES_MIN) {
             return Ok(());
         }
         let mut options = CompactOptions::default();
@@ -67,7 +70,7 @@ impl RocksKv {
                 files.iter().filter(|file| file.last >= first && dead.is_none_or(|(_, end)| &*file.first < end));
             let Some(lowest) = ahead.min_by_key(|file| (-file.level, &file.last)) else { break };
             let last = dead.map_or(&*lowest.last, |(_, end)| end.min(&lowest.last));
-            if may_write(room_needed(&files, (&first, last), dead)) {
+            if may_write(disk_space_needed(&files, (&first, last), dead)) {
                 self.db.compact_range_cf_opt(self.family(family), Some(&first), Some(last), &options);
             }
             first = next_key(last).into();
@@ -85,7 +88,7 @@ mod tests {
     use crate::store::kv::{Batch, Kv};
 
     #[test]
-    fn dead_rows_give_their_room_back_unless_there_is_none_to_do_it_in() {
+    fn dead_rows_are_reclaimed_only_with_enough_disk_space() {
         let folder = tempfile::tempdir().unwrap();
         let (path, family) = (folder.path().join("store"), Family::Rows);
         let kv = RocksKv::open(&path, &StoreMemory::default(), &Arc::default(), Some(&|_| Ok(()))).unwrap();
@@ -105,9 +108,9 @@ mod tests {
         let bytes = || kv.files(family).unwrap().iter().map(|file| file.bytes).sum::<u64>();
         let (before, dead) = (bytes(), Some((&[2][..], &[3][..])));
 
-        kv.reclaim(Reclaim { family, dead, may_write: &|_| false }).unwrap();
+        kv.reclaim(ReclaimRequest { family, dead, may_write: &|_| false }).unwrap();
         assert_eq!(bytes(), before);
-        kv.reclaim(Reclaim { family, dead, may_write: &|bytes| bytes <= before }).unwrap();
+        kv.reclaim(ReclaimRequest { family, dead, may_write: &|bytes| bytes <= before }).unwrap();
         assert!(bytes() < before / 10, "{} of {before} bytes are left", bytes());
         for table in [1, 3] {
             let key = [&[table][..], &xxhash_rust::xxh3::xxh3_128(&[0; 4]).to_be_bytes()].concat();

@@ -41,19 +41,19 @@ struct Entry {
 }
 
 /// What an entry is found by.
-struct Name<'a> {
+struct CacheKey<'a> {
     generation: u64,
     family: Family,
     key: &'a [u8],
     hash: u64,
 }
 
-impl Name<'_> {
+impl CacheKey<'_> {
     fn tag(&self) -> u32 {
         (self.hash >> 32) as u32
     }
 
-    fn place_in(&self, bucket: &Bucket) -> Option<usize> {
+    fn position_in(&self, bucket: &Bucket) -> Option<usize> {
         let is_named = |entry: &Entry| {
             (entry.tag, entry.generation, entry.family) == (self.tag(), self.generation, self.family)
                 && entry.bytes[..entry.key_length.into()] == *self.key
@@ -63,7 +63,7 @@ impl Name<'_> {
 
     /// Whether it was there.
     fn remove_from(&self, bucket: &mut Bucket) -> bool {
-        let Some(at) = self.place_in(bucket) else { return false };
+        let Some(at) = self.position_in(bucket) else { return false };
         bucket[at] = None;
         bucket[at..].rotate_left(1);
         true
@@ -72,7 +72,7 @@ impl Name<'_> {
     /// Afterwards it has this value there, or none.
     fn put_into(&self, bucket: &mut Bucket, value: &[u8]) {
         self.remove_from(bucket);
-        let &Name { generation, family, key, .. } = self;
+        let &CacheKey { generation, family, key, .. } = self;
         let is_deleted = family == Family::Rows && VersionHead::decode(value).is_none_or(|head| head.deleted);
         if is_deleted || key.len() + value.len() > BUCKET_BYTES {
             return;
@@ -103,11 +103,11 @@ impl RowCache {
     }
 
     /// Loads a bucket into the CPU's cache. Unlike those of locking, the misses of several plain loads overlap.
-    fn prefetch(&self, name: &Name<'_>) {
+    fn prefetch(&self, name: &CacheKey<'_>) {
         std::hint::black_box(self.bucket(name).is_locked());
     }
 
-    fn bucket(&self, name: &Name<'_>) -> &Mutex<Bucket> {
+    fn bucket(&self, name: &CacheKey<'_>) -> &Mutex<Bucket> {
         &self.buckets[name.hash as usize % self.buckets.len()]
     }
 }
@@ -118,7 +118,7 @@ pub(super) struct CachedRows {
     /// No other store has it. With a new one all entries are forgotten, and give way in time.
     generation: AtomicU64,
     /// Counts beginnings and ends of writes, so it is odd during one.
-    turn: AtomicU64,
+    write_seq: AtomicU64,
 }
 
 fn is_cached(family: Family) -> bool {
@@ -127,12 +127,12 @@ fn is_cached(family: Family) -> bool {
 
 impl CachedRows {
     pub(super) fn new(cache: &Arc<RowCache>) -> Self {
-        CachedRows { cache: cache.clone(), generation: cache.new_generation().into(), turn: AtomicU64::new(0) }
+        CachedRows { cache: cache.clone(), generation: cache.new_generation().into(), write_seq: AtomicU64::new(0) }
     }
 
-    fn name<'a>(&self, family: Family, key: &'a [u8]) -> Name<'a> {
+    fn cache_key<'a>(&self, family: Family, key: &'a [u8]) -> CacheKey<'a> {
         let generation = self.generation.load(Ordering::SeqCst);
-        Name { generation, family, key, hash: self.cache.hasher.hash_one((generation, key)) }
+        CacheKey { generation, family, key, hash: self.cache.hasher.hash_one((generation, key)) }
     }
 
     /// Hands the value of a key to `found`, which must not use any store, and says whether there is one. `read` asks the store.
@@ -143,11 +143,11 @@ impl CachedRows {
         found: &mut dyn FnMut(&[u8]),
         read: impl FnOnce() -> Result<Option<V>, StoreError>,
     ) -> Result<bool, StoreError> {
-        let turn = self.turn.load(Ordering::SeqCst);
-        let name = is_cached(family).then(|| self.name(family, key));
+        let write_seq = self.write_seq.load(Ordering::SeqCst);
+        let name = is_cached(family).then(|| self.cache_key(family, key));
         if let Some(name) = &name {
             let mut bucket = self.cache.bucket(name).lock();
-            if let Some(at) = name.place_in(&bucket) {
+            if let Some(at) = name.position_in(&bucket) {
                 bucket[..=at].rotate_right(1);
                 bucket[0].iter().for_each(|entry| found(&entry.bytes[key.len()..]));
                 return Ok(true);
@@ -157,7 +157,7 @@ impl CachedRows {
         if let Some(name) = &name {
             let mut bucket = self.cache.bucket(name).lock();
             // Under the lock: a write that begins after this look finds the entry.
-            if turn.is_multiple_of(2) && turn == self.turn.load(Ordering::SeqCst) {
+            if write_seq.is_multiple_of(2) && write_seq == self.write_seq.load(Ordering::SeqCst) {
                 quorate_budget::uncharged(|| name.put_into(&mut bucket, value.as_ref()));
             }
         }
@@ -166,14 +166,14 @@ impl CachedRows {
     }
 
     /// Has `write` write the batch. If that fails, none of its keys is kept.
-    pub(super) fn around(
+    pub(super) fn wrap_write(
         &self,
         batch: &Batch,
         write: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let changes = || batch.changes().filter(|(_, family, ..)| is_cached(*family));
-        let named = || changes().map(|(change, family, key, value)| (change, self.name(family, key), value));
-        assert!(self.turn.fetch_add(1, Ordering::SeqCst).is_multiple_of(2), "a store has one writer");
+        let named = || changes().map(|(change, family, key, value)| (change, self.cache_key(family, key), value));
+        assert!(self.write_seq.fetch_add(1, Ordering::SeqCst).is_multiple_of(2), "a store has one writer");
         let mut wanted = HashSet::with_hasher(self.cache.hasher.clone());
         if changes().any(|(change, ..)| matches!(change, Change::DeleteRange)) {
             self.generation.store(self.cache.new_generation(), Ordering::SeqCst);
@@ -198,7 +198,7 @@ impl CachedRows {
                 }
             }
         }
-        self.turn.fetch_add(1, Ordering::SeqCst);
+        self.write_seq.fetch_add(1, Ordering::SeqCst);
         written
     }
 }
@@ -232,11 +232,11 @@ mod tests {
             meanwhile();
             Ok(())
         };
-        rows.around(&batch, write).unwrap();
+        rows.wrap_write(&batch, write).unwrap();
     }
 
     #[test]
-    fn a_row_that_was_read_follows_its_writes_until_it_is_deleted() {
+    fn cached_row_is_updated_by_writes_and_evicted_by_deletion() {
         let (rows, row) = (CachedRows::new(&Arc::new(RowCache::new(4096))), (Family::Rows, 1));
         let [one, two] = [1, 2].map(|number| version(number, Some(5)));
         put(&rows, row, &one, || ());
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_read_beside_a_write_is_not_kept() {
+    fn read_concurrent_with_a_write_is_not_cached() {
         let (rows, row) = (CachedRows::new(&Arc::new(RowCache::new(4096))), (Family::Rows, 1));
         let [one, two, three] = [1, 2, 3].map(|number| version(number, Some(5)));
         put(&rows, row, &two, || drop(get(&rows, row, || Some(one))));
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn stores_that_share_a_small_cache_read_what_they_have_written() {
+    fn stores_that_share_a_small_cache_read_their_own_writes() {
         let bytes = |bucket: &Bucket| bucket.iter().flatten().map(|entry| entry.bytes.len()).sum::<usize>();
         let (rng, cache, mut misses) = (Rng::new(1), Arc::new(RowCache::new(4096)), 0);
         let mut stores = [(); 2].map(|()| (CachedRows::new(&cache), BTreeMap::new()));
@@ -282,7 +282,7 @@ mod tests {
                     stored.insert((family, key), value);
                 }
             }
-            rows.around(&batch, || Ok(())).unwrap();
+            rows.wrap_write(&batch, || Ok(())).unwrap();
             let key = any_key();
             let read = || {
                 misses += 1;

@@ -8,7 +8,7 @@ use rocksdb::ReadOptions;
 use super::RocksKv;
 use crate::store::StoreError;
 use crate::store::kv::{Family, KeyRange, Visitor};
-use crate::store::page::after;
+use crate::store::page::resume_after;
 
 /// So many entries of any scan are cached. A table that is scanned often therefore enters a full cache bit by bit.
 const CACHED_ENTRIES: usize = 1024;
@@ -55,7 +55,7 @@ impl RocksKv {
                 && !range.reverse
                 && self.is_cache_full()
             {
-                let resume = after(key, false);
+                let resume = resume_after(key, false);
                 let rest = range.split(&resume).1;
                 drop(iterator);
                 return if rest.is_empty() { Ok(()) } else { self.scan_range(family, rest, false, visit) };

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rocksdb::{BottommostLevelCompaction, CompactOptions, ReadOptions};
 
 use super::RocksKv;
-use super::reclaim::{DEAD_LEAST, File, room_needed};
+use super::reclaim::{DEAD_BYTES_MIN, File, disk_space_needed};
 use crate::apply::next_key;
 use crate::store::StoreError;
 use crate::store::kv::Family;
@@ -20,13 +20,13 @@ use crate::store::kv::Family;
 /// The others use universal compaction, which merges all files in turn.
 const FAMILIES: [Family; 4] = [Family::Rows, Family::History, Family::Staged, Family::Meta];
 /// So many neighbours are merged, if none of them is larger than the others together.
-const MERGED_LEAST: usize = 4;
+const MERGED_FILES_MIN: usize = 4;
 /// Smaller files count as this large.
-const FILE_BYTES_LEAST: u64 = 64 << 10;
+const FILE_BYTES_MIN: u64 = 64 << 10;
 /// A range is compacted when one of this many bytes is garbage.
 const DEAD_SHARE: u64 = 3;
 /// One call examines this many ranges of a family, each about as wide as a file of the lowest level.
-const RANGES_AT_ONCE: usize = 8;
+const RANGES_PER_CALL: usize = 8;
 /// A range is split into about this many pieces of equal size on disk, and the first entries of each are read.
 const PIECES: u64 = 16;
 const ENTRIES_SAMPLED: u64 = 32;
@@ -62,7 +62,7 @@ fn midpoint(low: &[u8], high: &[u8]) -> Vec<u8> {
 /// The first neighbours in one level that are worth merging. Each merge at least doubles the size of its files, so a
 /// byte is rewritten only a few times.
 fn small_neighbours(files: &[File], bytes_max: u64) -> Option<&[File]> {
-    let weight = |file: &File| file.bytes.max(FILE_BYTES_LEAST);
+    let weight = |file: &File| file.bytes.max(FILE_BYTES_MIN);
     (0..files.len()).filter(|start| files[*start].level > 0).find_map(|start| {
         let (mut sum, mut largest, mut found) = (0, 0, None);
         for (at, file) in files.iter().enumerate().skip(start).take_while(|(_, it)| it.level == files[start].level) {
@@ -70,7 +70,7 @@ fn small_neighbours(files: &[File], bytes_max: u64) -> Option<&[File]> {
             if sum > bytes_max {
                 break;
             }
-            if at + 1 - start >= MERGED_LEAST && 2 * largest <= sum {
+            if at + 1 - start >= MERGED_FILES_MIN && 2 * largest <= sum {
                 found = Some(&files[start..=at]);
             }
         }
@@ -86,7 +86,7 @@ impl RocksKv {
             next.fill(Some(Vec::new()));
         }
         for (family, next) in FAMILIES.into_iter().zip(next.iter_mut()) {
-            for _ in 0..RANGES_AT_ONCE {
+            for _ in 0..RANGES_PER_CALL {
                 let Some(start) = next.take() else { break };
                 *next = self.remove_garbage(family, start, may_write)?;
             }
@@ -107,13 +107,13 @@ impl RocksKv {
     }
 
     fn merge_small_files(&self, family: Family, may_write: &dyn Fn(u64) -> bool) -> Result<(), StoreError> {
-        for _ in 0..RANGES_AT_ONCE {
+        for _ in 0..RANGES_PER_CALL {
             let mut files = self.files(family)?;
             files.sort_unstable_by(|a, b| (a.level, &a.first).cmp(&(b.level, &b.first)));
             // Those of higher levels would draw in all that lies below them, and RocksDB merges them in time.
             let lowest = files.partition_point(|file| Some(file.level) < files.last().map(|last| last.level));
             let Some([first, .., last]) = small_neighbours(&files[lowest..], self.memory.file_bytes) else { break };
-            if !may_write(room_needed(&files, (&first.first, &last.last), None)) {
+            if !may_write(disk_space_needed(&files, (&first.first, &last.last), None)) {
                 break;
             }
             self.rewrite(family, &first.first, &last.last);
@@ -134,9 +134,9 @@ impl RocksKv {
         let first = ahead().map(|file| &file.first).min().map_or(&start, |first| first.max(&start));
         let range = first.clone()..next_key(&lowest.last).into();
         let bytes = self.bytes_in(family, &range);
-        let dead = if bytes < DEAD_LEAST { 0 } else { self.estimate_dead(family, range.clone(), bytes)? };
-        let is_due = dead >= DEAD_LEAST && dead * DEAD_SHARE >= bytes;
-        if is_due && may_write(room_needed(&files, (first, &lowest.last), None)) {
+        let dead = if bytes < DEAD_BYTES_MIN { 0 } else { self.estimate_dead(family, range.clone(), bytes)? };
+        let is_due = dead >= DEAD_BYTES_MIN && dead * DEAD_SHARE >= bytes;
+        if is_due && may_write(disk_space_needed(&files, (first, &lowest.last), None)) {
             self.rewrite(family, first, &lowest.last);
         } else {
             self.sweep.dead_in_round.fetch_add(dead, Ordering::Relaxed);
@@ -165,26 +165,26 @@ impl RocksKv {
                 pieces.extend(sized.filter(|(size, _)| *size > 0).map(|(size, half)| (half, size)));
                 continue;
             }
-            let (mut met, mut garbage, mut read) = (0, 0, 0);
+            let (mut visited, mut garbage, mut read) = (0, 0, 0);
             entries.seek(&piece.start);
-            while met < ENTRIES_SAMPLED
+            while visited < ENTRIES_SAMPLED
                 && read < size
                 && let Some((key, value)) = entries.item().filter(|(key, _)| **key < *piece.end)
             {
-                (met, garbage) = (met + 1, garbage + u64::from(thresholds.is_garbage(family, key, value)));
+                (visited, garbage) = (visited + 1, garbage + u64::from(thresholds.is_garbage(family, key, value)));
                 read += value.len() as u64;
                 entries.next();
             }
             entries.status().map_err(|error| self.damaged(&error))?;
-            if met == 0 {
+            if visited == 0 {
                 // The size of a block counts at its end, which can lie behind its only row.
                 entries.seek_for_prev(&piece.start);
                 if let Some((key, value)) = entries.item().filter(|(_, value)| 2 * value.len() as u64 >= size) {
-                    (met, garbage) = (1, thresholds.is_garbage(family, key, value).into());
+                    (visited, garbage) = (1, thresholds.is_garbage(family, key, value).into());
                 }
             }
             // A piece that takes space and shows no entry is covered by tombstones.
-            dead += (size * garbage).checked_div(met).unwrap_or(size);
+            dead += (size * garbage).checked_div(visited).unwrap_or(size);
         }
         Ok(dead)
     }
@@ -248,7 +248,7 @@ mod tests {
                 kv.flush().unwrap();
                 sweep(&kv);
             }
-            assert!(kv.files(family).unwrap().len() < 2 * MERGED_LEAST, "{family:?}");
+            assert!(kv.files(family).unwrap().len() < 2 * MERGED_FILES_MIN, "{family:?}");
         }
     }
 
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn deleted_rows_and_their_history_give_their_space_back_once_they_have_expired() {
+    fn sweep_reclaims_expired_tombstones_and_history() {
         const ROWS: u32 = 10_000;
         let folder = tempfile::tempdir().unwrap();
         let kv = open(folder.path());
@@ -289,7 +289,7 @@ mod tests {
         let before = names();
         sweep(&kv);
         assert_eq!(names(), before, "nothing has expired, so nothing is rewritten");
-        kv.thresholds.set(Thresholds { garbage: Timestamp(6), ..Thresholds::default() });
+        kv.thresholds.set(Thresholds { gc_threshold: Timestamp(6), ..Thresholds::default() });
         while !kv.sweep(&|_| false).unwrap() {}
         assert!(names() == before && kv.dead_bytes() > full, "{} of {} bytes", kv.dead_bytes(), bytes());
         sweep(&kv);

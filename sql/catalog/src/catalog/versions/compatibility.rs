@@ -23,7 +23,7 @@ fn erase_labels(ty: &mut Type) {
 }
 
 /// A table without its partition list, and without the properties on which no written row depends.
-fn essence(table: &Table) -> Table {
+fn write_relevant_definition(table: &Table) -> Table {
     let mut table = table.clone();
     (table.version, table.is_unlogged, table.acl) = Default::default();
     table.comments.clear();
@@ -52,7 +52,7 @@ fn essence(table: &Table) -> Table {
 
 /// Whether a table has at most changed its triggers, and gained indexes and foreign keys from or to it.
 fn changes_only_writes(old: &Table, new: &Table) -> bool {
-    let (old, mut new) = (essence(old), essence(new));
+    let (old, mut new) = (write_relevant_definition(old), write_relevant_definition(new));
     new.triggers.clone_from(&old.triggers);
     new.disabled_foreign_keys.clone_from(&old.disabled_foreign_keys);
     new.indexes.retain(|index| old.indexes.iter().any(|kept| kept.id == index.id));
@@ -82,13 +82,13 @@ impl Catalog {
     pub fn affects_writers(&self, older: &Catalog, id: u32) -> bool {
         match (older.object(id), self.object(id)) {
             (Some(object @ Object::Table(old)), Some(Object::Table(new))) => {
-                essence(old) != essence(new)
+                write_relevant_definition(old) != write_relevant_definition(new)
                     || !keeps_routing(old, new)
                     || older.bounds_above(old) != self.bounds_above(new)
                     || self.changes_types_of(older, object)
             }
             (Some(Object::Sequence(old)), Some(Object::Sequence(new))) => {
-                (old.counter, old.steps) != (new.counter, new.steps)
+                (old.counter, old.params) != (new.counter, new.params)
             }
             (Some(Object::Table(_) | Object::Sequence(_)), _) => true,
             // The others matter only while a statement runs, or through the tables that depend on them.
@@ -126,7 +126,8 @@ impl Catalog {
             for id in older.references_of(object).into_iter().map(|edge| edge.referenced.object) {
                 let Some(used @ Object::Type(old)) = older.object(id).filter(|_| seen.insert(id)) else { continue };
                 let is_same = self.type_definition(id).is_some_and(|new| {
-                    matches!(old.kind, TypeKind::Enum(_)) || essence(&old.shape) == essence(&new.shape)
+                    matches!(old.kind, TypeKind::Enum(_))
+                        || write_relevant_definition(&old.shape) == write_relevant_definition(&new.shape)
                 });
                 if !is_same {
                     return true;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::Edit;
-use crate::catalog::{Catalog, DatabaseAcl, Description, Object, Schema, Table, oids};
+use crate::catalog::{Catalog, DatabaseAcl, Object, ObjectDescriptor, Schema, Table, oids};
 
 /// The catalog rows that some edits change or rely on, by their ids. A table's id covers its statistics.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ pub struct Footprint {
 impl Footprint {
     /// Whether the rows are the same in both catalogs, and the changed objects have the same dependents.
     pub fn is_intact(&self, base: &Catalog, newer: &Catalog) -> bool {
-        let same_row = |id: &u32| base.description(*id) == newer.description(*id);
+        let same_row = |id: &u32| base.descriptor(*id) == newer.descriptor(*id);
         let same_dependents = |id: &u32| {
             // That row holds the privileges of the initial schema.
             let id = if *id == DatabaseAcl::ID && base.has_implicit_schema { Schema::INITIAL } else { *id };
@@ -36,15 +36,16 @@ impl Footprint {
 /// TRUNCATE do.
 fn is_local_change(old: &Table, new: &Table) -> bool {
     (&old.name, &old.schema, &old.primary_key) == (&new.name, &new.schema, &new.primary_key)
-        && (&old.foreign_keys, &old.successor, &old.acl.owner) == (&new.foreign_keys, &new.successor, &new.acl.owner)
+        && (&old.foreign_keys, &old.shadow_table, &old.acl.owner)
+            == (&new.foreign_keys, &new.shadow_table, &new.acl.owner)
         && new.layout.starts_with(&old.layout)
         && old.columns.iter().map(|column| column.id).eq(new.columns.iter().take(old.columns.len()).map(|new| new.id))
         && old.indexes.iter().all(|index| new.index(index.id).is_some())
 }
 
 fn storage_ids(table: &Table) -> impl Iterator<Item = u32> + '_ {
-    let indexes = table.indexes.iter().chain(table.successor.iter().flat_map(|successor| &successor.indexes));
-    let rows = table.successor.iter().map(|successor| successor.storage_id).chain([table.storage_id]);
+    let indexes = table.indexes.iter().chain(table.shadow_table.iter().flat_map(|shadow_table| &shadow_table.indexes));
+    let rows = table.shadow_table.iter().map(|shadow_table| shadow_table.storage_id).chain([table.storage_id]);
     rows.chain(indexes.map(|index| index.storage_id))
 }
 
@@ -88,9 +89,9 @@ impl Catalog {
 
     /// As [`Catalog::rebased`], without the check for conflicts.
     pub fn rebased_unchecked(&self, base: &Catalog, newer: &Catalog) -> Catalog {
-        let with_companion = |id| Description::companion(id).into_iter().chain([id]);
+        let with_companion = |id| ObjectDescriptor::companion(id).into_iter().chain([id]);
         let rows = Vec::from_iter(BTreeSet::from_iter(self.changed_since(base).flat_map(with_companion)));
-        let mut merged = newer.refreshed(newer.version + 1, &rows, rows.iter().filter_map(|id| self.description(*id)));
+        let mut merged = newer.refreshed(newer.version + 1, &rows, rows.iter().filter_map(|id| self.descriptor(*id)));
         merged.edits.push_front_mut(Edit { base: newer.stamp, rows });
         merged
     }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::catalog::{Catalog, Description, Object, Schema, Table};
+use crate::catalog::{Catalog, Object, ObjectDescriptor, Schema, Table};
 
 impl Catalog {
     /// Whether this is a table of the initial schema, and no other schema has a relation of its name. The table's row
@@ -37,7 +37,7 @@ impl Catalog {
     pub fn with_shadowed_renewed(&self, base: &Catalog) -> Catalog {
         let tables = self.newly_shadowed(base).into_iter().filter_map(|id| self.table_by_id(id));
         tables.fold(self.clone(), |catalog, table| {
-            catalog.with(Description::Table(Table { version: table.version + 1, ..Table::clone(table) }))
+            catalog.with(ObjectDescriptor::Table(Table { version: table.version + 1, ..Table::clone(table) }))
         })
     }
 }

@@ -6,7 +6,7 @@
 use bytes::{BufMut as _, Bytes, BytesMut};
 use quorate_levels::Feature;
 
-use super::{CHUNK_BYTES, Entry, FORMAT, RecordId, RecordKey, chunk_key, history_key, place_of};
+use super::{CHUNK_BYTES, Entry, FORMAT, RecordId, RecordKey, chunk_key, history_key, placement_of};
 use crate::catalog::{Catalog, oids};
 use crate::error::{Error, SqlState};
 use crate::storage::{Placement, Transaction};
@@ -57,7 +57,7 @@ impl ChangeLog {
         }
         let id = *self.id.get_or_insert(id);
         self.chunks += 1;
-        Some((place_of(id), chunk_key(id, self.chunks - 1), chunk))
+        Some((placement_of(id), chunk_key(id, self.chunks - 1), chunk))
     }
 
     /// The rows that remain to be written at the commit, whose time is `now`. `id` is an unused hidden row id.
@@ -65,7 +65,7 @@ impl ChangeLog {
         let mut rows = Vec::from_iter(std::iter::from_fn(|| self.take_chunk(id)));
         let value = [&[FORMAT][..], &now.to_be_bytes(), &self.chunks.to_be_bytes(), &self.tail].concat();
         let key = RecordKey { commit: 0, id: self.id.unwrap_or(id) };
-        rows.push((place_of(key.id), key.encode(), value.into()));
+        rows.push((placement_of(key.id), key.encode(), value.into()));
         rows
     }
 
@@ -122,9 +122,9 @@ fn changed_objects<'a>(old: &'a Catalog, new: &'a Catalog) -> impl Iterator<Item
 
 /// The initial schema gets a descriptor even if it has no row.
 fn descriptor(catalog: &Catalog, id: u32) -> Option<Bytes> {
-    let description = catalog.description(id).or_else(|| Some(catalog.object(id)?.description()))?;
+    let descriptor = catalog.descriptor(id).or_else(|| Some(catalog.object(id)?.to_descriptor()))?;
     // Every version that has logical replication may have to read it.
-    Some(description.encode(Feature::LogicalReplication.level()).into())
+    Some(descriptor.encode(Feature::LogicalReplication.level()).into())
 }
 
 fn catalog_entry(old: &Catalog, new: &Catalog, version: Option<u64>) -> Option<Entry> {

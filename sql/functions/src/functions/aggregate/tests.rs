@@ -27,7 +27,7 @@ fn numerics(values: &[&str]) -> Vec<Value> {
 }
 
 #[test]
-fn result_types_are_those_of_postgres() {
+fn result_types_match_postgres() {
     for (name, ty, result) in [
         ("sum", Type::Int32, "bigint"),
         ("sum", Type::Int64, "numeric"),
@@ -92,7 +92,7 @@ fn variances() {
 }
 
 #[test]
-fn the_others() {
+fn other_aggregates() {
     assert_eq!(run("count", &Type::Int32, [Value::Null, Value::Int32(1)]).as_deref(), Ok("1"));
     assert_eq!(run("min", &Type::Int32, ints(&[3, -1, 2])).as_deref(), Ok("-1"));
     assert_eq!(run("max", &Type::Text, ["a", "Z"].map(Value::text)).as_deref(), Ok("a"));

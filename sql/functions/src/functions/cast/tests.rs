@@ -50,7 +50,7 @@ fn numbers_round_and_are_checked() {
 }
 
 #[test]
-fn strings_are_cut_when_asked_and_refused_when_stored() {
+fn explicit_casts_truncate_strings_and_assignments_fail() {
     let short = Type::Varchar(Some(3));
     assert_eq!(explicit("abcd", &Type::Text, &short).as_deref(), Ok("abc"));
     assert_eq!(text_of_cast("abcd", &Type::Text, &short, CastContext::Assignment), Err("22001".to_owned()));

@@ -45,7 +45,7 @@ fn sleep(seconds: f64) -> Result<Value, Error> {
     if seconds > 0.0 {
         let (began, duration) = (Instant::now(), Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX));
         let _permit = Permit::acquire()?;
-        quorate_budget::aside(|| {
+        quorate_budget::run_blocking(|| {
             while let Some(left) = duration.checked_sub(began.elapsed()) {
                 check_interrupt()?;
                 std::thread::park_timeout(left.min(CHECK_INTERVAL));

@@ -163,7 +163,7 @@ pub(super) fn crypt(_: Context<'_>, a: &[Value]) -> Result<Value> {
     let (cost, salt) = parse_salt(setting).ok_or_else(bad_salt)?;
     require_affordable(cost)?;
     check_interrupt()?;
-    let hash = quorate_budget::aside(|| bcrypt::hash_with_salt(password, cost, salt))
+    let hash = quorate_budget::run_blocking(|| bcrypt::hash_with_salt(password, cost, salt))
         .map_err(|error| Error::internal(format!("bcrypt failed: {error}")))?;
     Ok(Value::text(hash.format_for_version(bcrypt::Version::TwoA)))
 }

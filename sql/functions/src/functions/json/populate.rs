@@ -107,7 +107,7 @@ fn to_field(context: Context<'_>, item: Item<'_>, ty: &Type, key: &str, default:
         (_, Type::Array(element)) => return to_array(context, item, element, key),
         (Kind::Object, _) if ty.fields().is_some() => return to_record(context, item, ty, default),
         (kind, _) if ty.is_record() => {
-            return Err(invalid(format!("cannot convert a JSON {} to type {ty}", kind.name())).with_hint(see_key(key)));
+            return Err(invalid(format!("cannot convert a JSON {} to type {ty}", kind.name())).with_hint(key_hint(key)));
         }
         _ => item.unquoted()?,
     };
@@ -126,18 +126,18 @@ pub(in crate::functions) fn convert_document(context: Context<'_>, node: Node<'_
     }
 }
 
-fn see_key(key: &str) -> String {
+fn key_hint(key: &str) -> String {
     format!("See the value of key \"{key}\".")
 }
 
 /// The first elements determine the dimensions, and all other sub-arrays must match them.
 fn to_array(context: Context<'_>, item: Item<'_>, element: &Type, key: &str) -> Result<Value> {
-    let malformed = |message: &str| Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message).with_hint(see_key(key));
+    let malformed = |message: &str| Error::new(SqlState::INVALID_TEXT_REPRESENTATION, message).with_hint(key_hint(key));
     let (mut level, mut dimensions) = (vec![item], Vec::new());
     while dimensions.is_empty() || level.first().is_some_and(|first| first.kind() == Kind::Array) {
         if dimensions.len() == MAX_DIMENSIONS {
             let message = format!("number of array dimensions exceeds the maximum allowed ({MAX_DIMENSIONS})");
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint(see_key(key)));
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint(key_hint(key)));
         }
         let (mut next, mut length) = (Vec::new(), None);
         for array in level {

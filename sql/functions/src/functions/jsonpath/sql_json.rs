@@ -51,10 +51,10 @@ fn signature(name: &str, arguments: Vec<Type>, result: Type, body: Body) -> Func
 }
 
 /// Whether every session reads the text of a value of this type alike.
-fn is_read_alike(ty: &Type) -> bool {
+fn is_session_independent(ty: &Type) -> bool {
     match (ty.element(), ty.fields()) {
-        (Some(element), _) => is_read_alike(element),
-        (_, Some(fields)) => fields.iter().all(|field| is_read_alike(&field.ty)),
+        (Some(element), _) => is_session_independent(element),
+        (_, Some(fields)) => fields.iter().all(|field| is_session_independent(&field.ty)),
         _ => resolve_cast(&Type::Unknown, ty, CastContext::Assignment).is_ok_and(|cast| cast.is_immutable()),
     }
 }
@@ -63,7 +63,7 @@ fn is_read_alike(ty: &Type) -> bool {
 /// for an error, to a value of `ty`.
 pub fn json_query_function(ty: &Type) -> FunctionSig {
     let arguments = vec![Type::JSONB, Extended::JsonPath.ty(), Type::JSONB, Type::Int32, ty.base(), ty.base()];
-    let volatility = if is_read_alike(ty) { Volatility::Immutable } else { Volatility::Stable };
+    let volatility = if is_session_independent(ty) { Volatility::Immutable } else { Volatility::Stable };
     FunctionSig { volatility, ..signature("quorate_json_query", arguments, ty.clone(), Body::Typed(query)) }
 }
 

@@ -138,8 +138,11 @@ impl<'a> Scanner<'a> {
     pub fn new(nfa: &'a Nfa, dfa: &'a mut Dfa, text: &'a str) -> Result<Scanner<'a>> {
         let mut scanner = Scanner { nfa, text, dfa, lookarounds: Vec::new(), steps: 0, next_check: STEPS_PER_CHECK };
         for &(fragment, is_behind) in &nfa.lookarounds {
-            let positions =
-                scanner.everywhere(if is_behind { Run::forward(fragment) } else { Run::backward(fragment) })?;
+            let positions = scanner.all_match_positions(if is_behind {
+                Run::forward(fragment)
+            } else {
+                Run::backward(fragment)
+            })?;
             scanner.lookarounds.push(positions);
         }
         Ok(scanner)
@@ -147,7 +150,7 @@ impl<'a> Scanner<'a> {
 
     /// Accounts for work, and looks for an interrupt from time to time.
     #[inline]
-    pub fn spend(&mut self, steps: usize) -> Result<()> {
+    pub fn count_steps(&mut self, steps: usize) -> Result<()> {
         self.steps += steps;
         if self.steps < self.next_check { Ok(()) } else { self.check_limits() }
     }
@@ -165,7 +168,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// In one pass, all positions where a match ends, or for a backward run where one begins.
-    pub fn everywhere(&mut self, run: Run) -> Result<Positions> {
+    pub fn all_match_positions(&mut self, run: Run) -> Result<Positions> {
         let length = self.text.len();
         quorate_budget::admit(length / 8)?;
         let mut bits = vec![0; length / 64 + 1];
@@ -184,7 +187,7 @@ impl<'a> Scanner<'a> {
         let mut at = from;
         let mut id = self.transition(run, None, self.conditions_at(at))?;
         loop {
-            self.spend(1)?;
+            self.count_steps(1)?;
             let state = &self.dfa.states[usize::from(id)];
             if state.is_dead || (state.is_match && !found(at)) {
                 return Ok(());
@@ -290,7 +293,7 @@ impl<'a> Scanner<'a> {
             }
         }
         members.sort_unstable();
-        self.spend(4 * work)?;
+        self.count_steps(4 * work)?;
         Ok(members)
     }
 }

@@ -41,7 +41,7 @@ impl Syntaxes {
     fn active() -> Syntaxes {
         if Correction::RustPatterns.is_active() {
             Syntaxes::Both
-        } else if is_released() {
+        } else if uses_old_semantics() {
             Syntaxes::Rust
         } else {
             Syntaxes::Postgres
@@ -98,7 +98,7 @@ pub(super) fn compile(ctype: Ctype, pattern: &str, flags: &str) -> Result<Nfa> {
 }
 
 /// Whether an index or constraint from before the correction is being evaluated.
-pub(super) fn is_released() -> bool {
+pub(super) fn uses_old_semantics() -> bool {
     !Correction::RegularExpressions.is_active()
 }
 
@@ -169,7 +169,7 @@ pub(super) fn with_matcher<T>(
                 let run = || search(&mut Matcher { text, engine: Engine::Rust(regex), position: Some(0) });
                 let least = if pattern.contains('{') { COUNTED_LENGTH } else { LONG_SEARCH.1 };
                 let steps = text.len().saturating_mul(pattern.len().max(least));
-                if steps < LONG_SEARCH.0 { run() } else { quorate_budget::aside(run) }
+                if steps < LONG_SEARCH.0 { run() } else { quorate_budget::run_blocking(run) }
             }
         };
         check_interrupt().and(result)

@@ -29,7 +29,7 @@ pub(super) fn without_prefix<'a>(pattern: &'a str, flags: &str) -> Option<&'a st
 pub(super) fn compile(ctype: Ctype, pattern: &str, flags: &str) -> Result<Regex, Error> {
     quorate_budget::admit(pattern.len() * PARSED_BYTES.0 + pattern.matches('\\').count() * PARSED_BYTES.1)?;
     let run = || with_stack_for(pattern, || build(ctype, pattern, flags));
-    if pattern.len() < LONG_PATTERN { run() } else { quorate_budget::aside(run) }
+    if pattern.len() < LONG_PATTERN { run() } else { quorate_budget::run_blocking(run) }
 }
 
 fn build(ctype: Ctype, pattern: &str, flags: &str) -> Result<Regex, Error> {

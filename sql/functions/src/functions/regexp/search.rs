@@ -21,7 +21,7 @@ pub(super) struct Match {
 }
 
 /// The cost of one attempt to divide a text, in scanned characters.
-const DIVISION_STEPS: usize = 32;
+const DISSECT_STEPS: usize = 32;
 /// Dividing recurses into nested groups. With less stack left than the first number, it gets the second.
 const STACK_LEFT: usize = 64 << 10;
 const STACK_MORE: usize = 1 << 20;
@@ -57,7 +57,7 @@ impl<'a> Search<'a> {
         let (nfa, length) = (self.scanner.nfa, self.scanner.text.len());
         let root = &nfa.root;
         if wants_groups || root.traits.has_backrefs {
-            self.scanner.spend(nfa.group_count)?;
+            self.scanner.count_steps(nfa.group_count)?;
             self.groups = vec![None; nfa.group_count];
         }
         let origin = from;
@@ -70,8 +70,8 @@ impl<'a> Search<'a> {
             } else {
                 Vec::from_iter(self.best_end(root, start, start..length + 1)?)
             };
-            for end in in_order_of_trial(ends, root).into_iter().rev() {
-                if !(wants_groups || root.traits.has_backrefs) || self.divide_anew(root, start..end)? {
+            for end in order_by_preference(ends, root).into_iter().rev() {
+                if !(wants_groups || root.traits.has_backrefs) || self.redissect(root, start..end)? {
                     return Ok(Some(Match { whole: start..end, groups: std::mem::take(&mut self.groups) }));
                 }
             }
@@ -103,7 +103,7 @@ impl<'a> Search<'a> {
             return Ok((from == 0).then_some(0));
         }
         if self.starts.is_none() {
-            self.starts = Some(self.scanner.everywhere(Run::backward(nfa.root.fragment))?);
+            self.starts = Some(self.scanner.all_match_positions(Run::backward(nfa.root.fragment))?);
         }
         Ok(self.starts.as_ref().and_then(|starts| starts.first_from(from)))
     }
@@ -131,42 +131,42 @@ impl<'a> Search<'a> {
         Ok(best)
     }
 
-    /// Like [`Search::divide`], after forgetting the groups of an earlier attempt.
-    fn divide_anew(&mut self, part: &Part, range: Range<usize>) -> Result<bool> {
-        self.forget_groups(part)?;
-        let fits = self.divide(part, range)?;
+    /// Like [`Search::dissect`], after forgetting the groups of an earlier attempt.
+    fn redissect(&mut self, part: &Part, range: Range<usize>) -> Result<bool> {
+        self.clear_groups(part)?;
+        let fits = self.dissect(part, range)?;
         if !fits {
-            self.forget_groups(part)?;
+            self.clear_groups(part)?;
         }
         Ok(fits)
     }
 
-    fn forget_groups(&mut self, part: &Part) -> Result<()> {
+    fn clear_groups(&mut self, part: &Part) -> Result<()> {
         part.groups.clone().for_each(|number| self.groups[number - 1] = None);
-        self.scanner.spend(part.groups.len())
+        self.scanner.count_steps(part.groups.len())
     }
 
     /// Sets the groups of a part whose fragment accepts `range`. False if its back references cannot be satisfied.
-    fn divide(&mut self, part: &Part, range: Range<usize>) -> Result<bool> {
-        self.scanner.spend(DIVISION_STEPS)?;
-        stacker::maybe_grow(STACK_LEFT, STACK_MORE, || self.divide_by_shape(part, range))
+    fn dissect(&mut self, part: &Part, range: Range<usize>) -> Result<bool> {
+        self.scanner.count_steps(DISSECT_STEPS)?;
+        stacker::maybe_grow(STACK_LEFT, STACK_MORE, || self.dissect_by_shape(part, range))
     }
 
-    fn divide_by_shape(&mut self, part: &Part, range: Range<usize>) -> Result<bool> {
+    fn dissect_by_shape(&mut self, part: &Part, range: Range<usize>) -> Result<bool> {
         match &part.shape {
             Shape::Plain => Ok(true),
             Shape::Group(number, content) => {
-                let fits = self.divide(content, range.clone())?;
+                let fits = self.dissect(content, range.clone())?;
                 self.groups[number - 1] = fits.then_some(range);
                 Ok(fits)
             }
             Shape::Backref(number, bounds) => self.repeats_group(*number, *bounds, range),
-            Shape::Sequence(parts) => self.divide_sequence(parts, part, range),
-            Shape::Repeat(content, bounds) => self.divide_repeat(content, *bounds, range),
+            Shape::Sequence(parts) => self.dissect_sequence(parts, part, range),
+            Shape::Repeat(content, bounds) => self.dissect_repeat(content, *bounds, range),
             Shape::Alternation(branches) => {
                 for branch in branches {
                     let is_accepted = self.best_end(branch, range.start, range.end..range.end + 1)?.is_some();
-                    if is_accepted && self.divide_anew(branch, range.clone())? {
+                    if is_accepted && self.redissect(branch, range.clone())? {
                         return Ok(true);
                     }
                 }
@@ -177,7 +177,7 @@ impl<'a> Search<'a> {
 
     fn repeats_group(&mut self, number: usize, bounds: Bounds, range: Range<usize>) -> Result<bool> {
         let Some(group) = self.groups[number - 1].clone() else { return Ok(false) };
-        self.scanner.spend(group.len() + range.len())?;
+        self.scanner.count_steps(group.len() + range.len())?;
         let (nfa, group, text) = (self.scanner.nfa, &self.scanner.text[group], &self.scanner.text[range]);
         if group.is_empty() {
             return Ok(text.is_empty());
@@ -203,25 +203,25 @@ impl<'a> Search<'a> {
             true
         })?;
         splits.reverse();
-        let mut splits = in_order_of_trial(splits, part);
+        let mut splits = order_by_preference(splits, part);
         if !sequence.traits.has_backrefs {
             splits = Vec::from_iter(splits.pop());
         }
         Ok(splits)
     }
 
-    fn divide_sequence(&mut self, parts: &[Part], sequence: &Part, range: Range<usize>) -> Result<bool> {
+    fn dissect_sequence(&mut self, parts: &[Part], sequence: &Part, range: Range<usize>) -> Result<bool> {
         // For each part so far: its start, and the ends that have not been tried.
         let mut choices = vec![(range.start, self.splits(&parts[0], sequence, range.clone())?)];
         while let Some((start, ends)) = choices.last_mut() {
             let (start, end) = (*start, ends.pop());
             let part = &parts[choices.len() - 1];
             let Some(end) = end else {
-                self.forget_groups(part)?;
+                self.clear_groups(part)?;
                 choices.pop();
                 continue;
             };
-            if self.divide_anew(part, start..end)? {
+            if self.redissect(part, start..end)? {
                 let Some(next) = parts.get(choices.len()) else { return Ok(true) };
                 choices.push((end, self.splits(next, sequence, end..range.end)?));
             }
@@ -230,7 +230,7 @@ impl<'a> Search<'a> {
     }
 
     /// Each repetition takes what its content prefers. One is empty only if that is needed to reach the minimum.
-    fn divide_repeat(&mut self, content: &Part, bounds: Bounds, range: Range<usize>) -> Result<bool> {
+    fn dissect_repeat(&mut self, content: &Part, bounds: Bounds, range: Range<usize>) -> Result<bool> {
         let allows_none = bounds.min == 0 && range.is_empty();
         if allows_none && content.prefers_shortest() {
             return Ok(true);
@@ -242,7 +242,7 @@ impl<'a> Search<'a> {
         // The end that was last tried for the current repetition.
         let mut tried = None;
         while let Some(&start) = starts.last() {
-            self.scanner.spend(DIVISION_STEPS)?;
+            self.scanner.count_steps(DISSECT_STEPS)?;
             let number = starts.len();
             let missing = needed.saturating_sub(number);
             let may_be_empty = self.scanner.text[start..range.end].chars().nth(missing).is_none();
@@ -259,11 +259,11 @@ impl<'a> Search<'a> {
             };
             tried = Some(end);
             if end == range.end {
-                if missing == 0 && self.divide_anew(content, start..end)? {
+                if missing == 0 && self.redissect(content, start..end)? {
                     return Ok(true);
                 }
             } else if !failed.contains(&attempt(end, number + 1))
-                && (!content.traits.has_backrefs || self.divide_anew(content, start..end)?)
+                && (!content.traits.has_backrefs || self.redissect(content, start..end)?)
             {
                 starts.push(end);
                 tried = None;
@@ -274,7 +274,7 @@ impl<'a> Search<'a> {
 }
 
 /// Orders ascending ends so that the one that a part prefers is last.
-fn in_order_of_trial(mut ends: Vec<usize>, part: &Part) -> Vec<usize> {
+fn order_by_preference(mut ends: Vec<usize>, part: &Part) -> Vec<usize> {
     if part.prefers_shortest() {
         ends.reverse();
     }

@@ -30,7 +30,7 @@ pub struct OverloadParameter<'a> {
 }
 
 /// The overload that a call means.
-pub enum Chosen {
+pub enum ChosenOverload {
     /// None fits.
     Nothing,
     /// A built-in function or aggregate.
@@ -102,11 +102,11 @@ pub fn choose_routine(
     domains: &[Option<u32>],
     routines: &[Overload<'_>],
     built_in_rank: &dyn Fn(&Procedure) -> Option<usize>,
-) -> Result<Chosen, Error> {
+) -> Result<ChosenOverload, Error> {
     let own = routines.iter().enumerate().filter_map(|(index, routine)| routine.candidate(index, call, domains));
     let mut all: Vec<_> = own.filter(|own| own.bindings(call.types).is_some()).collect();
     if all.is_empty() {
-        return Ok(Chosen::Nothing);
+        return Ok(ChosenOverload::Nothing);
     }
     all.extend(overloads(name).iter().filter_map(|procedure| {
         let precedence = (domains.iter().flatten().count(), built_in_rank(procedure)?, procedure.is_variadic);
@@ -120,12 +120,12 @@ pub fn choose_routine(
     let is_visible = |at: &usize| !all[..*at].iter().any(|earlier| is_alike(earlier, &all[*at]));
     let visible = (0..all.len()).filter(is_visible).map(|at| all[at].clone()).collect();
     let chosen = choose(visible, call.types).map_err(|reason| no_match(reason, name, call))?;
-    let Origin { index: Some(index), precedence } = chosen.procedure else { return Ok(Chosen::BuiltIn) };
+    let Origin { index: Some(index), precedence } = chosen.procedure else { return Ok(ChosenOverload::BuiltIn) };
     if all.iter().filter(|other| other.procedure.precedence == precedence && is_alike(other, &chosen)).count() > 1 {
         return Err(no_match(NoMatch::Ambiguous, name, call));
     }
     let arguments = chosen.positions.into_iter().zip(chosen.parameters).collect();
-    Ok(Chosen::Routine { index, arguments, is_spread: precedence.2 })
+    Ok(ChosenOverload::Routine { index, arguments, is_spread: precedence.2 })
 }
 
 /// 42883 for a call that no overload fits.

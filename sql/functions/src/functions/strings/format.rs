@@ -1,6 +1,6 @@
 //! The function `format`, whose specifiers are `%[position$][-][width]type`.
 
-use super::{Context, Result, bounded, shown, text};
+use super::{Context, Result, bounded, output_text, text};
 use crate::error::{Error, SqlState};
 use crate::format::decode_text;
 use crate::functions::quote_literal;
@@ -66,7 +66,7 @@ impl<'a> Reader<'a> {
         }
         match self.argument(position)? {
             Value::Null => Ok(0),
-            given => match decode_text(&shown(context, given), &Type::Int32, context.format())? {
+            given => match decode_text(&output_text(context, given), &Type::Int32, context.format())? {
                 Value::Int32(width) if width != i32::MIN => Ok(width),
                 _ => Err(out_of_range()),
             },
@@ -89,10 +89,10 @@ impl<'a> Reader<'a> {
                 let message = "null values cannot be formatted as an SQL identifier";
                 Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message))
             }
-            ('I', _) => Ok(quote_ident(&shown(context, argument))),
+            ('I', _) => Ok(quote_ident(&output_text(context, argument))),
             ('L', Value::Null) => Ok("NULL".to_owned()),
-            ('L', _) => Ok(quote_literal(&shown(context, argument))),
-            _ => Ok(shown(context, argument)),
+            ('L', _) => Ok(quote_literal(&output_text(context, argument))),
+            _ => Ok(output_text(context, argument)),
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::error::{Error, SqlState};
 use crate::functions::date_parts::{day_of_week, iso_week};
 use crate::functions::numeric_format::ordinal;
 use crate::value::{
-    Civil, Timed, USECS_PER_SEC, Value, civil_from_days, days_from_civil, is_infinite, mismatch, split_timestamp,
+    Civil, TimeOfDay, USECS_PER_SEC, Value, civil_from_days, days_from_civil, is_infinite, mismatch, split_timestamp,
 };
 
 /// The parts of a timestamp or an interval. Those of an interval may be zero or negative.
@@ -87,7 +87,7 @@ impl Parts {
     /// A field that is a number and may take an ordinal suffix; `None` for other fields.
     fn number(&self, field: &Field<'_>) -> Result<Option<String>, Error> {
         let [year, month, day] = [self.civil.year, self.civil.month, self.civil.day].map(i64::from);
-        let Timed { hour, minute, second, micro } = Timed::new(self.micros);
+        let TimeOfDay { hour, minute, second, micro } = TimeOfDay::new(self.micros);
         let padded =
             |value: i64, width: usize| format!("{value:0width$}", width = if field.fill_mode { 0 } else { width });
         // The minus sign takes no digit's place if `whole`, of which the value is a part, is negative.
@@ -152,7 +152,7 @@ impl Parts {
         let name = |name: &str, width: usize| {
             format!("{:width$}", field.case.apply(name), width = if field.fill_mode { 0 } else { width })
         };
-        let is_afternoon = Timed::new(self.micros).hour % 24 >= 12;
+        let is_afternoon = TimeOfDay::new(self.micros).hour % 24 >= 12;
         match field.keyword {
             "AM" | "PM" => return Ok(name(if is_afternoon { "PM" } else { "AM" }, 0)),
             "A.M." | "P.M." => return Ok(name(if is_afternoon { "P.M." } else { "A.M." }, 0)),

@@ -5,11 +5,11 @@ use sqlparser::tokenizer::Token;
 use super::{Change, CommentTarget};
 use crate::error::Error;
 use crate::parse::strings::text_of;
-use crate::parse::{Reader, Stop, TableName, fold, is_word};
+use crate::parse::{ParseError, Reader, TableName, fold, is_word};
 
 impl Reader<'_> {
     /// The rest of a statement that begins with COMMENT.
-    pub(in crate::parse) fn comment(&mut self) -> Result<Change, Stop> {
+    pub(in crate::parse) fn comment(&mut self) -> Result<Change, ParseError> {
         self.expect_word("ON")?;
         let target = self.comment_target()?;
         self.expect_word("IS")?;
@@ -23,14 +23,14 @@ impl Reader<'_> {
         Ok(Change::Comment(target, Some(text).filter(|text| !text.is_empty())))
     }
 
-    fn comment_target(&mut self) -> Result<CommentTarget, Stop> {
+    fn comment_target(&mut self) -> Result<CommentTarget, ParseError> {
         if let Some(kind) = self.relation_kind() {
             Ok(CommentTarget::Relation(kind, self.table_name()?))
-        } else if self.sees_routine() {
+        } else if self.peek_routine() {
             let kind = self.routine_kind();
             Ok(CommentTarget::Routine(self.routine_name(kind)?))
-        } else if self.sees("TRIGGER") || self.sees("POLICY") {
-            let target = if self.sees("TRIGGER") { CommentTarget::Trigger } else { CommentTarget::Policy };
+        } else if self.peek_word("TRIGGER") || self.peek_word("POLICY") {
+            let target = if self.peek_word("TRIGGER") { CommentTarget::Trigger } else { CommentTarget::Policy };
             self.parser.next_token();
             let name = self.identifier()?;
             self.expect_word("ON")?;
@@ -39,7 +39,7 @@ impl Reader<'_> {
             Ok(CommentTarget::Database(self.identifier()?))
         } else if self.word("SCHEMA") {
             Ok(CommentTarget::Schema(self.identifier()?))
-        } else if self.sees("TYPE") || self.sees("DOMAIN") {
+        } else if self.peek_word("TYPE") || self.peek_word("DOMAIN") {
             let is_domain = !self.word("TYPE") && self.word("DOMAIN");
             Ok(CommentTarget::Type(self.type_name(is_domain)?))
         } else if self.word("EXTENSION") {
@@ -56,7 +56,7 @@ impl Reader<'_> {
         } else if self.word("CONSTRAINT") {
             let name = self.identifier()?;
             self.expect_word("ON")?;
-            if self.sees("DOMAIN") && !is_word(self.parser.peek_nth_token_ref(1), "IS") {
+            if self.peek_word("DOMAIN") && !is_word(self.parser.peek_nth_token_ref(1), "IS") {
                 return Err(Error::unsupported("a comment on the constraint of a domain", "").into());
             }
             Ok(CommentTarget::Constraint(self.table_name()?, name))

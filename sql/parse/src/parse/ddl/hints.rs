@@ -3,7 +3,7 @@
 //! Schema dumps contain them, so they pass with a notice. Nothing of them is kept.
 
 use super::{Change, Ddl};
-use crate::parse::{Reader, Statement, Stop, TableName};
+use crate::parse::{ParseError, Reader, Statement, TableName};
 
 const STATISTICS: &str = "an extended statistics object";
 
@@ -13,8 +13,8 @@ fn hint(tag: &'static str, feature: &'static str, table: Option<TableName>) -> S
 
 impl Reader<'_> {
     /// The rest of a statement that begins with CLUSTER.
-    pub(in crate::parse) fn cluster(&mut self) -> Result<Statement, Stop> {
-        if self.sees_parenthesis() {
+    pub(in crate::parse) fn cluster(&mut self) -> Result<Statement, ParseError> {
+        if self.peek_parenthesis() {
             self.in_parentheses(|reader| reader.expect_word("VERBOSE").and_then(|()| reader.boolean()))?;
         }
         self.word("VERBOSE");
@@ -26,11 +26,11 @@ impl Reader<'_> {
     }
 
     /// The rest of CREATE STATISTICS.
-    pub(in crate::parse) fn create_statistics(&mut self) -> Result<Statement, Stop> {
-        if self.words(&["IF", "NOT", "EXISTS"]) || !(self.sees("ON") || self.sees_parenthesis()) {
+    pub(in crate::parse) fn create_statistics(&mut self) -> Result<Statement, ParseError> {
+        if self.words(&["IF", "NOT", "EXISTS"]) || !(self.peek_word("ON") || self.peek_parenthesis()) {
             self.table_name()?;
         }
-        if self.sees_parenthesis() {
+        if self.peek_parenthesis() {
             self.names_in_parentheses()?;
         }
         self.expect_word("ON")?;
@@ -40,7 +40,7 @@ impl Reader<'_> {
     }
 
     /// The rest of ALTER STATISTICS.
-    pub(in crate::parse) fn alter_statistics(&mut self) -> Result<Statement, Stop> {
+    pub(in crate::parse) fn alter_statistics(&mut self) -> Result<Statement, ParseError> {
         self.words(&["IF", "EXISTS"]);
         self.table_name()?;
         if self.words(&["SET", "STATISTICS"]) {
@@ -54,7 +54,7 @@ impl Reader<'_> {
     }
 
     /// The rest of DROP STATISTICS.
-    pub(in crate::parse) fn drop_statistics(&mut self) -> Result<Statement, Stop> {
+    pub(in crate::parse) fn drop_statistics(&mut self) -> Result<Statement, ParseError> {
         self.words(&["IF", "EXISTS"]);
         self.list(Self::table_name)?;
         self.cascade();
@@ -62,7 +62,7 @@ impl Reader<'_> {
     }
 
     /// The rest of COMMENT ON STATISTICS.
-    pub(in crate::parse) fn comment_on_statistics(&mut self) -> Result<Statement, Stop> {
+    pub(in crate::parse) fn comment_on_statistics(&mut self) -> Result<Statement, ParseError> {
         self.table_name()?;
         self.expect_word("IS")?;
         self.text()?;

@@ -4,7 +4,7 @@ use sqlparser::tokenizer::Token;
 
 use super::{ColumnDefinition, ConstraintDefinition, IndexElement};
 use crate::error::{Error, SqlState};
-use crate::parse::{Reader, Stop, TableName};
+use crate::parse::{ParseError, Reader, TableName};
 use crate::types::Type;
 
 /// How rows are assigned to partitions.
@@ -88,7 +88,7 @@ impl super::Change {
 
 impl Reader<'_> {
     /// Reads PARTITION BY if it comes next.
-    pub(in crate::parse) fn partition_by(&mut self) -> Result<Option<PartitionBy>, Stop> {
+    pub(in crate::parse) fn partition_by(&mut self) -> Result<Option<PartitionBy>, ParseError> {
         if !self.words(&["PARTITION", "BY"]) {
             return Ok(None);
         }
@@ -108,7 +108,7 @@ impl Reader<'_> {
     pub(in crate::parse) fn partition_of(
         &mut self,
         constraints: &mut Vec<ConstraintDefinition>,
-    ) -> Result<Option<PartitionOf>, Stop> {
+    ) -> Result<Option<PartitionOf>, ParseError> {
         if !self.words(&["PARTITION", "OF"]) {
             return Ok(None);
         }
@@ -124,14 +124,14 @@ impl Reader<'_> {
             }
             Ok(())
         };
-        if self.sees_parenthesis() {
+        if self.peek_parenthesis() {
             self.in_parentheses(|reader| reader.list(element))?;
         }
         Ok(Some(PartitionOf { parent, columns, bound: self.partition_bound()? }))
     }
 
     /// Reads ATTACH PARTITION or DETACH PARTITION of a table if it comes next.
-    pub(in crate::parse) fn partition_action(&mut self) -> Result<Option<PartitionAction>, Stop> {
+    pub(in crate::parse) fn partition_action(&mut self) -> Result<Option<PartitionAction>, ParseError> {
         if self.words(&["ATTACH", "PARTITION"]) {
             return Ok(Some(PartitionAction::Attach(self.table_name()?, self.partition_bound()?)));
         }
@@ -139,14 +139,14 @@ impl Reader<'_> {
             return Ok(None);
         }
         let partition = self.table_name()?;
-        if self.sees("FINALIZE") {
+        if self.peek_word("FINALIZE") {
             let hint = "DETACH PARTITION is atomic, so none is ever left pending.";
             return Err(Error::unsupported("DETACH PARTITION ... FINALIZE", hint).into());
         }
         Ok(Some(PartitionAction::Detach(partition, self.word("CONCURRENTLY"))))
     }
 
-    fn partition_bound(&mut self) -> Result<PartitionBound<String>, Stop> {
+    fn partition_bound(&mut self) -> Result<PartitionBound<String>, ParseError> {
         if self.word("DEFAULT") {
             return Ok(PartitionBound::Default);
         }
@@ -165,7 +165,7 @@ impl Reader<'_> {
         Ok(PartitionBound::Range { from: limits("FROM")?, to: limits("TO")? })
     }
 
-    fn range_limit(&mut self) -> Result<RangeLimit<String>, Stop> {
+    fn range_limit(&mut self) -> Result<RangeLimit<String>, ParseError> {
         Ok(if self.word("MINVALUE") {
             RangeLimit::MinValue
         } else if self.word("MAXVALUE") {
@@ -175,7 +175,7 @@ impl Reader<'_> {
         })
     }
 
-    fn hash_bound(&mut self) -> Result<PartitionBound<String>, Stop> {
+    fn hash_bound(&mut self) -> Result<PartitionBound<String>, ParseError> {
         let option = |reader: &mut Self| {
             let name = reader.identifier()?;
             let Token::Number(digits, _) = &reader.parser.peek_token_ref().token else { return reader.unexpected() };

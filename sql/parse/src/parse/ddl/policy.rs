@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{AlterOperation, Change};
 use crate::error::Error;
 use crate::parse::roles::RoleName;
-use crate::parse::{Reader, Stop};
+use crate::parse::{ParseError, Reader};
 
 /// The action of a statement on the policy that it names.
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ impl PolicyCommand {
 
 impl Reader<'_> {
     /// The rest of a statement that begins with `first` and POLICY, with its command tag.
-    pub(in crate::parse) fn policy_statement(&mut self, first: &str) -> Result<(&'static str, Change), Stop> {
+    pub(in crate::parse) fn policy_statement(&mut self, first: &str) -> Result<(&'static str, Change), ParseError> {
         let (if_exists, name) = (first == "DROP" && self.words(&["IF", "EXISTS"]), self.identifier()?);
         self.expect_word("ON")?;
         let table = self.table_name()?;
@@ -60,7 +60,7 @@ impl Reader<'_> {
         Ok((tag, Change::Policy { table, name, action }))
     }
 
-    fn create_policy(&mut self) -> Result<PolicyAction, Stop> {
+    fn create_policy(&mut self) -> Result<PolicyAction, ParseError> {
         let is_permissive = match self.word("AS").then(|| self.identifier()).transpose()?.as_deref() {
             None | Some("permissive") => true,
             Some("restrictive") => false,
@@ -82,7 +82,7 @@ impl Reader<'_> {
         Ok(PolicyAction::Create { is_permissive, command, clauses: self.policy_clauses()? })
     }
 
-    fn policy_clauses(&mut self) -> Result<PolicyClauses, Stop> {
+    fn policy_clauses(&mut self) -> Result<PolicyClauses, ParseError> {
         Ok(PolicyClauses {
             roles: self.word("TO").then(|| self.list(Self::role_name)).transpose()?,
             using: self.word("USING").then(|| self.in_parentheses(Self::stored_expression)).transpose()?,

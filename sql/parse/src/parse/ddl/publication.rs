@@ -6,7 +6,7 @@ use sqlparser::tokenizer::Token;
 use super::{Change, Names};
 use crate::error::Error;
 use crate::parse::roles::RoleName;
-use crate::parse::{Reader, Stop, TableName};
+use crate::parse::{ParseError, Reader, TableName};
 
 #[derive(Clone, Debug)]
 pub enum PublicationStatement {
@@ -74,7 +74,10 @@ impl<I> ReplicaIdentity<I> {
 
 impl Reader<'_> {
     /// The rest of a statement that begins with `first` and PUBLICATION, with its command tag.
-    pub(in crate::parse) fn publication_statement(&mut self, first: &str) -> Result<(&'static str, Change), Stop> {
+    pub(in crate::parse) fn publication_statement(
+        &mut self,
+        first: &str,
+    ) -> Result<(&'static str, Change), ParseError> {
         let (tag, statement) = match first {
             "CREATE" => {
                 let name = self.identifier()?;
@@ -99,7 +102,7 @@ impl Reader<'_> {
         Ok((tag, Change::Publication(statement)))
     }
 
-    fn publication_action(&mut self) -> Result<PublicationAction, Stop> {
+    fn publication_action(&mut self) -> Result<PublicationAction, ParseError> {
         Ok(if self.word("ADD") {
             PublicationAction::Add(self.published_objects()?)
         } else if self.word("DROP") {
@@ -110,14 +113,14 @@ impl Reader<'_> {
             PublicationAction::Rename(self.identifier()?)
         } else {
             self.expect_word("SET")?;
-            match self.sees_parenthesis() {
+            match self.peek_parenthesis() {
                 true => PublicationAction::SetOptions(self.publication_options()?),
                 false => PublicationAction::Set(self.published_objects()?),
             }
         })
     }
 
-    fn publication_options(&mut self) -> Result<Vec<(String, Option<String>)>, Stop> {
+    fn publication_options(&mut self) -> Result<Vec<(String, Option<String>)>, ParseError> {
         let option = |reader: &mut Self| {
             let name = reader.identifier()?;
             Ok((name, reader.parser.consume_token(&Token::Eq).then(|| reader.setting_value()).transpose()?))
@@ -126,7 +129,7 @@ impl Reader<'_> {
     }
 
     /// An item without a keyword is of the same kind as the one before it.
-    fn published_objects(&mut self) -> Result<PublishedObjects, Stop> {
+    fn published_objects(&mut self) -> Result<PublishedObjects, ParseError> {
         let (mut objects, mut is_table) = (PublishedObjects::default(), None);
         self.list(|reader| {
             if reader.words(&["TABLES", "IN", "SCHEMA"]) {
@@ -149,16 +152,16 @@ impl Reader<'_> {
         Ok(objects)
     }
 
-    fn published_table(&mut self) -> Result<PublishedTable, Stop> {
+    fn published_table(&mut self) -> Result<PublishedTable, ParseError> {
         let (only, name) = (self.word("ONLY"), self.table_name()?);
         let _ = !only && self.parser.consume_token(&Token::Mul);
-        let columns = self.sees_parenthesis().then(|| self.names_in_parentheses()).transpose()?.unwrap_or_default();
+        let columns = self.peek_parenthesis().then(|| self.names_in_parentheses()).transpose()?.unwrap_or_default();
         let filter = self.word("WHERE").then(|| self.in_parentheses(Self::stored_expression)).transpose()?;
         Ok(PublishedTable { name, only, columns, filter })
     }
 
     /// The rest of REPLICA IDENTITY.
-    pub(in crate::parse) fn replica_identity(&mut self) -> Result<ReplicaIdentity<String>, Stop> {
+    pub(in crate::parse) fn replica_identity(&mut self) -> Result<ReplicaIdentity<String>, ParseError> {
         Ok(if self.word("DEFAULT") {
             ReplicaIdentity::Default
         } else if self.word("FULL") {

@@ -4,8 +4,8 @@ use sqlparser::tokenizer::Token;
 
 use super::{Change, Ddl, TriggerAction};
 use crate::error::{Error, SqlState};
-use crate::parse::privileges::Owned;
-use crate::parse::{Reader, Statement, Stop, is_word, parse, unexpected};
+use crate::parse::privileges::OwnerTarget;
+use crate::parse::{ParseError, Reader, Statement, is_word, parse, unexpected};
 
 /// A statement inside CREATE SCHEMA.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ fn rank(change: &Change) -> Option<u8> {
 
 impl Reader<'_> {
     /// The rest of a statement that begins with `first` and SCHEMA, with its command tag.
-    pub(in crate::parse) fn schema_statement(&mut self, first: &str) -> Result<(&'static str, Change), Stop> {
+    pub(in crate::parse) fn schema_statement(&mut self, first: &str) -> Result<(&'static str, Change), ParseError> {
         Ok(match first {
             "CREATE" => ("CREATE SCHEMA", self.create_schema()?),
             "ALTER" => ("ALTER SCHEMA", self.alter_schema()?),
@@ -49,9 +49,9 @@ impl Reader<'_> {
         })
     }
 
-    fn create_schema(&mut self) -> Result<Change, Stop> {
+    fn create_schema(&mut self) -> Result<Change, ParseError> {
         let if_not_exists = self.words(&["IF", "NOT", "EXISTS"]);
-        let name = (!self.sees("AUTHORIZATION")).then(|| self.identifier()).transpose()?;
+        let name = (!self.peek_word("AUTHORIZATION")).then(|| self.identifier()).transpose()?;
         let owner = self.word("AUTHORIZATION").then(|| self.role_name()).transpose()?;
         let elements = self.schema_elements()?;
         if if_not_exists && !elements.is_empty() {
@@ -62,11 +62,11 @@ impl Reader<'_> {
     }
 
     /// The statements inside CREATE SCHEMA, in the order in which they run.
-    fn schema_elements(&mut self) -> Result<Vec<SchemaElement>, Stop> {
+    fn schema_elements(&mut self) -> Result<Vec<SchemaElement>, ParseError> {
         let mut elements = Vec::new();
-        while self.sees("CREATE") || self.sees("GRANT") {
+        while self.peek_word("CREATE") || self.peek_word("GRANT") {
             let (start, first) = (self.position(), self.parser.next_token());
-            if is_word(&first, "CREATE") && self.sees("SCHEMA") {
+            if is_word(&first, "CREATE") && self.peek_word("SCHEMA") {
                 return Err(unexpected(&first, self.positions).into());
             }
             // Both words are reserved. Within an element they only occur in GRANT, or as a label after AS or a period.
@@ -74,7 +74,7 @@ impl Reader<'_> {
             while !self.at_end() {
                 let is_inside = matches!(last.token, Token::Comma | Token::Period)
                     || ["GRANT", "WITH", "AS"].iter().any(|word| is_word(&last, word));
-                if !is_inside && (self.sees("CREATE") || self.sees("GRANT")) {
+                if !is_inside && (self.peek_word("CREATE") || self.peek_word("GRANT")) {
                     break;
                 }
                 last = self.parser.next_token();
@@ -92,12 +92,12 @@ impl Reader<'_> {
         Ok(elements.into_iter().map(|(_, element)| element).collect())
     }
 
-    fn alter_schema(&mut self) -> Result<Change, Stop> {
+    fn alter_schema(&mut self) -> Result<Change, ParseError> {
         let name = self.identifier()?;
         if self.words(&["RENAME", "TO"]) {
             Ok(Change::RenameSchema { name, to: self.identifier()? })
         } else if self.words(&["OWNER", "TO"]) {
-            Ok(Change::Owner(Owned::Schema(name), self.role_name()?))
+            Ok(Change::Owner(OwnerTarget::Schema(name), self.role_name()?))
         } else {
             self.unexpected()
         }

@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Token;
 
 use super::{AlterOperation, Change, Timing};
 use crate::error::{Error, SqlState};
-use crate::parse::{Reader, Stop, TableName};
+use crate::parse::{ParseError, Reader, TableName};
 
 /// The action of a statement on the trigger that it names.
 #[derive(Clone, Debug)]
@@ -91,7 +91,7 @@ impl Reader<'_> {
         &mut self,
         first: &str,
         or_replace: bool,
-    ) -> Result<(&'static str, Change), Stop> {
+    ) -> Result<(&'static str, Change), ParseError> {
         let is_constraint = first == "CREATE" && self.word("CONSTRAINT");
         self.expect_word("TRIGGER")?;
         let (if_exists, name) = (first == "DROP" && self.words(&["IF", "EXISTS"]), self.identifier()?);
@@ -116,7 +116,11 @@ impl Reader<'_> {
         Ok((tag, Change::Trigger { table, name, action }))
     }
 
-    fn create_trigger(&mut self, is_constraint: bool, or_replace: bool) -> Result<(TableName, CreateTrigger), Stop> {
+    fn create_trigger(
+        &mut self,
+        is_constraint: bool,
+        or_replace: bool,
+    ) -> Result<(TableName, CreateTrigger), ParseError> {
         if is_constraint && or_replace {
             return Err(Error::unsupported("CREATE OR REPLACE CONSTRAINT TRIGGER", "").into());
         }
@@ -180,7 +184,7 @@ impl Reader<'_> {
         ))
     }
 
-    fn trigger_argument(&mut self) -> Result<String, Stop> {
+    fn trigger_argument(&mut self) -> Result<String, ParseError> {
         match self.parser.peek_token_ref().token {
             Token::Minus | Token::Plus => self.unexpected(),
             _ => self.setting_value(),
@@ -188,10 +192,10 @@ impl Reader<'_> {
     }
 
     /// The names of the old and the new table, after REFERENCING.
-    fn transition_tables(&mut self) -> Result<[Option<String>; 2], Stop> {
+    fn transition_tables(&mut self) -> Result<[Option<String>; 2], ParseError> {
         let mut names = [None, None];
         while let Some((at, word)) = ["OLD", "NEW"].into_iter().enumerate().find(|(_, word)| self.word(word)) {
-            if self.sees("ROW") {
+            if self.peek_word("ROW") {
                 return Err(Error::unsupported(
                     "ROW variable naming in the REFERENCING clause",
                     "Use OLD TABLE or NEW TABLE for naming transition tables.",
@@ -212,7 +216,7 @@ impl Reader<'_> {
     }
 
     /// The action of ALTER TABLE that enables or disables triggers, if it comes next.
-    pub(in crate::parse) fn trigger_operation(&mut self) -> Result<Option<AlterOperation>, Stop> {
+    pub(in crate::parse) fn trigger_operation(&mut self) -> Result<Option<AlterOperation>, ParseError> {
         let forms: [(&[&str], _); 4] = [
             (&["ENABLE", "TRIGGER"], TriggerState::Origin),
             (&["ENABLE", "REPLICA", "TRIGGER"], TriggerState::Replica),

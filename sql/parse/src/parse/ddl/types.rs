@@ -2,12 +2,12 @@
 
 use sqlparser::tokenizer::Token;
 
-use super::{Change, ColumnDefinition, ConstraintDefinition, Filling, Rule, Timing};
+use super::{Change, ColumnDefinition, ConstraintDefinition, Rule, Timing, ValueSource};
 use crate::error::{Error, SqlState};
 use crate::parse::roles::RoleName;
 use crate::parse::strings::text_of;
 use crate::parse::type_references::type_or_reference;
-use crate::parse::{Reader, Stop, TableName};
+use crate::parse::{ParseError, Reader, TableName};
 
 /// The name by which the constraints of a domain refer to its value.
 pub const DOMAIN_VALUE: &str = "value";
@@ -102,7 +102,7 @@ fn require_check(constraint: &ConstraintDefinition) -> Result<(), Error> {
 
 impl Reader<'_> {
     /// The rest of a statement that begins with `first` and TYPE or DOMAIN, with its command tag.
-    pub(in crate::parse) fn type_statement(&mut self, first: &str) -> Result<(&'static str, Change), Stop> {
+    pub(in crate::parse) fn type_statement(&mut self, first: &str) -> Result<(&'static str, Change), ParseError> {
         let is_domain = !self.word("TYPE") && self.word("DOMAIN");
         let (tags, statement) = match first {
             "CREATE" => {
@@ -122,17 +122,17 @@ impl Reader<'_> {
         Ok((tags[usize::from(is_domain)], Change::Type(statement)))
     }
 
-    pub(in crate::parse) fn type_name(&mut self, is_domain: bool) -> Result<TypeName, Stop> {
+    pub(in crate::parse) fn type_name(&mut self, is_domain: bool) -> Result<TypeName, ParseError> {
         Ok(TypeName { name: self.table_name()?, is_domain })
     }
 
-    fn new_type(&mut self) -> Result<NewType, Stop> {
+    fn new_type(&mut self) -> Result<NewType, ParseError> {
         let hint = "Enums, composite types and domains can be created.";
-        if self.at_end() || self.sees_parenthesis() {
+        if self.at_end() || self.peek_parenthesis() {
             return Err(Error::unsupported("CREATE TYPE for a base or shell type", hint).into());
         }
         self.expect_word("AS")?;
-        if self.sees("RANGE") {
+        if self.peek_word("RANGE") {
             return Err(Error::unsupported("CREATE TYPE AS RANGE", hint).into());
         }
         if self.word("ENUM") {
@@ -149,15 +149,15 @@ impl Reader<'_> {
     /// A list in parentheses that may be empty.
     pub(in crate::parse) fn optional_list<T>(
         &mut self,
-        item: impl FnMut(&mut Self) -> Result<T, Stop>,
-    ) -> Result<Vec<T>, Stop> {
+        item: impl FnMut(&mut Self) -> Result<T, ParseError>,
+    ) -> Result<Vec<T>, ParseError> {
         if self.parser.consume_tokens(&[Token::LParen, Token::RParen]) {
             return Ok(Vec::new());
         }
         self.in_parentheses(|reader| reader.list(item))
     }
 
-    fn label(&mut self) -> Result<String, Stop> {
+    fn label(&mut self) -> Result<String, ParseError> {
         let Some(label) = text_of(&self.parser.peek_token_ref().token).map(str::to_owned) else {
             return self.unexpected();
         };
@@ -166,13 +166,13 @@ impl Reader<'_> {
     }
 
     /// A column with the type that comes next.
-    fn plain_column(&mut self, name: String, position: Option<u32>) -> Result<ColumnDefinition, Stop> {
+    fn plain_column(&mut self, name: String, position: Option<u32>) -> Result<ColumnDefinition, ParseError> {
         let ty = type_or_reference(&self.parser.parse_data_type()?)?;
-        Ok(ColumnDefinition { name, position, ty, collation: None, not_null: false, filling: None })
+        Ok(ColumnDefinition { name, position, ty, collation: None, not_null: false, value_source: None })
     }
 
     /// The name in a COLLATE clause, which must be that of the byte order or the default.
-    fn byte_order(&mut self) -> Result<Option<String>, Stop> {
+    fn byte_order(&mut self) -> Result<Option<String>, ParseError> {
         let name = self.word("COLLATE").then(|| self.table_name()).transpose()?.map(|name| name.name);
         if name.as_deref().is_some_and(|name| !matches!(name, "C" | "POSIX" | "default")) {
             let hint = "Set the collation on the column or the expression.";
@@ -181,22 +181,22 @@ impl Reader<'_> {
         Ok(name)
     }
 
-    fn new_domain(&mut self) -> Result<NewType, Stop> {
+    fn new_domain(&mut self) -> Result<NewType, ParseError> {
         self.word("AS");
         let (mut value, mut checks) = (self.plain_column(DOMAIN_VALUE.to_owned(), None)?, Vec::new());
         let mut not_null = None;
         loop {
             value.collation = self.byte_order()?.or(value.collation);
             let name = self.constraint_name()?;
-            if self.sees("NOT") || self.sees("NULL") {
+            if self.peek_word("NOT") || self.peek_word("NULL") {
                 let written = self.word("NOT");
                 self.expect_word("NULL")?;
                 if *not_null.get_or_insert(written) != written {
                     return Err(Error::syntax("conflicting NULL/NOT NULL constraints").into());
                 }
-            } else if self.sees("DEFAULT") {
-                let default: Option<Filling> = self.filling()?;
-                if std::mem::replace(&mut value.filling, default).is_some() {
+            } else if self.peek_word("DEFAULT") {
+                let default: Option<ValueSource> = self.value_source()?;
+                if std::mem::replace(&mut value.value_source, default).is_some() {
                     return Err(Error::syntax("multiple default expressions").into());
                 }
             } else if let Some(rule) = self.rule(Some(Vec::new()))? {
@@ -212,7 +212,7 @@ impl Reader<'_> {
         }
     }
 
-    fn type_action(&mut self, is_domain: bool) -> Result<TypeAction, Stop> {
+    fn type_action(&mut self, is_domain: bool) -> Result<TypeAction, ParseError> {
         Ok(if self.words(&["RENAME", "TO"]) {
             TypeAction::Rename(self.identifier()?)
         } else if self.words(&["SET", "SCHEMA"]) {
@@ -234,7 +234,7 @@ impl Reader<'_> {
         })
     }
 
-    fn attribute_change(&mut self) -> Result<AttributeChange, Stop> {
+    fn attribute_change(&mut self) -> Result<AttributeChange, ParseError> {
         let mut change = if self.words(&["ADD", "ATTRIBUTE"]) {
             let name = self.identifier()?;
             AttributeChange::Add(self.plain_column(name, None)?)
@@ -256,7 +256,7 @@ impl Reader<'_> {
         Ok(change)
     }
 
-    fn label_change(&mut self) -> Result<Option<LabelChange>, Stop> {
+    fn label_change(&mut self) -> Result<Option<LabelChange>, ParseError> {
         if self.words(&["ADD", "VALUE"]) {
             let (if_not_exists, label) = (self.words(&["IF", "NOT", "EXISTS"]), self.label()?);
             let is_before = self.word("BEFORE");
@@ -271,7 +271,7 @@ impl Reader<'_> {
         }
     }
 
-    fn domain_change(&mut self) -> Result<DomainChange, Stop> {
+    fn domain_change(&mut self) -> Result<DomainChange, ParseError> {
         Ok(if self.words(&["SET", "DEFAULT"]) {
             DomainChange::Default(Some(self.stored_expression()?))
         } else if self.words(&["DROP", "DEFAULT"]) {
@@ -300,7 +300,7 @@ impl Reader<'_> {
     }
 
     /// The rest of a statement that begins with `first` and EXTENSION, with its command tag.
-    pub(in crate::parse) fn extension_statement(&mut self, first: &str) -> Result<(&'static str, Change), Stop> {
+    pub(in crate::parse) fn extension_statement(&mut self, first: &str) -> Result<(&'static str, Change), ParseError> {
         match first {
             "CREATE" => Ok(("CREATE EXTENSION", Change::Type(self.new_extension()?))),
             "ALTER" => Err(Error::unsupported("ALTER EXTENSION", "Each extension has one built-in version.").into()),
@@ -312,7 +312,7 @@ impl Reader<'_> {
         }
     }
 
-    fn new_extension(&mut self) -> Result<TypeStatement, Stop> {
+    fn new_extension(&mut self) -> Result<TypeStatement, ParseError> {
         let (if_not_exists, name) = (self.words(&["IF", "NOT", "EXISTS"]), self.identifier()?);
         let (mut schema, mut version) = (None, None);
         self.word("WITH");

@@ -10,7 +10,7 @@ use super::{AlterOperation, Change, DistributeBy, Names};
 use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
 use crate::parse::syntax::DeepCopy;
-use crate::parse::{Reader, Statement, Stop, TableName, is_word, parse};
+use crate::parse::{ParseError, Reader, Statement, TableName, is_word, parse};
 
 /// CREATE VIEW or CREATE MATERIALIZED VIEW.
 #[derive(Clone, Debug)]
@@ -47,13 +47,13 @@ pub enum ViewOption {
     SecurityInvoker(Option<bool>),
 }
 
-fn invalid(message: String) -> Stop {
+fn invalid(message: String) -> ParseError {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, message).into()
 }
 
 impl Reader<'_> {
     /// Whether the words after `CREATE [OR REPLACE]` lead to VIEW.
-    pub(in crate::parse) fn sees_view(&self) -> bool {
+    pub(in crate::parse) fn peek_view(&self) -> bool {
         const PREFIXES: [&str; 7] = ["LOCAL", "GLOBAL", "TEMP", "TEMPORARY", "UNLOGGED", "RECURSIVE", "MATERIALIZED"];
         let mut ahead = (0..4).map(|n| self.parser.peek_nth_token_ref(n));
         ahead
@@ -61,9 +61,9 @@ impl Reader<'_> {
             .is_some_and(|token| is_word(token, "VIEW"))
     }
 
-    /// The rest of a statement for which [`Reader::sees_view`] holds, with its command tag.
-    pub(in crate::parse) fn create_view(&mut self, or_replace: bool) -> Result<(&'static str, Change), Stop> {
-        if self.sees("UNLOGGED") {
+    /// The rest of a statement for which [`Reader::peek_view`] holds, with its command tag.
+    pub(in crate::parse) fn create_view(&mut self, or_replace: bool) -> Result<(&'static str, Change), ParseError> {
+        if self.peek_word("UNLOGGED") {
             return Err(match is_word(self.parser.peek_nth_token_ref(1), "MATERIALIZED") {
                 true => Error::new(SqlState::FEATURE_NOT_SUPPORTED, "materialized views cannot be unlogged"),
                 false => Error::syntax("views cannot be unlogged because they do not have storage"),
@@ -79,7 +79,7 @@ impl Reader<'_> {
             name = persistence.qualify(name)?;
         }
         let column_names =
-            if is_recursive || self.sees_parenthesis() { self.names_in_parentheses()? } else { Vec::new() };
+            if is_recursive || self.peek_parenthesis() { self.names_in_parentheses()? } else { Vec::new() };
         let (mut options, mut distribute_by) = (Vec::new(), None);
         if is_materialized {
             self.access_method(&["USING"])?;
@@ -155,7 +155,7 @@ impl Reader<'_> {
     }
 
     /// `(name [= value], …)`, or the list of names after RESET.
-    fn view_options(&mut self, sets: bool) -> Result<Vec<ViewOption>, Stop> {
+    fn view_options(&mut self, sets: bool) -> Result<Vec<ViewOption>, ParseError> {
         let option = |reader: &mut Self| {
             let name = reader.identifier()?;
             let value = if sets && reader.parser.consume_token(&Token::Eq) {
@@ -184,12 +184,12 @@ impl Reader<'_> {
     }
 
     /// `SET (…)` or `RESET (…)` with the options of a view, if it comes next.
-    pub(in crate::parse) fn view_operation(&mut self) -> Result<Option<AlterOperation>, Stop> {
+    pub(in crate::parse) fn view_operation(&mut self) -> Result<Option<AlterOperation>, ParseError> {
         let names_option = self.parser.peek_nth_token_ref(1).token == Token::LParen
             && ["check_option", "security_barrier", "security_invoker"]
                 .iter()
                 .any(|word| is_word(self.parser.peek_nth_token_ref(2), word));
-        let sets = self.sees("SET");
+        let sets = self.peek_word("SET");
         if !names_option || !(self.word("SET") || self.word("RESET")) {
             return Ok(None);
         }
@@ -197,7 +197,7 @@ impl Reader<'_> {
     }
 
     /// The rest of a statement that begins with REFRESH.
-    pub(in crate::parse) fn refresh(&mut self) -> Result<Change, Stop> {
+    pub(in crate::parse) fn refresh(&mut self) -> Result<Change, ParseError> {
         ["MATERIALIZED", "VIEW"].iter().try_for_each(|word| self.expect_word(word))?;
         let (concurrently, name) = (self.word("CONCURRENTLY"), self.table_name()?);
         let with_data = self.words(&["WITH", "DATA"]) || !self.words(&["WITH", "NO", "DATA"]);

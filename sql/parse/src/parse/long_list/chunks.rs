@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_inner_items_of_lists_are_cut_out() {
+    fn only_inner_list_items_are_chunked() {
         for (pattern, item, expected) in [
             (
                 "INSERT INTO t VALUES (0),…(9) RETURNING (a), (b), c",

@@ -20,7 +20,7 @@ impl BodyParser<'_> {
         }
         self.depth += 1;
         let mut body = Vec::new();
-        while !self.sees_any(&["end", "else", "elsif", "elseif", "when", "exception"]) || self.sees_assignment() {
+        while !self.peek_is_any(&["end", "else", "elsif", "elseif", "when", "exception"]) || self.peek_assignment() {
             quorate_budget::check()?;
             body.extend(stacker::maybe_grow(STACK_PER_LEVEL, 4 * STACK_PER_LEVEL, || self.statement())?);
         }
@@ -40,7 +40,7 @@ impl BodyParser<'_> {
     /// Closes the innermost block or loop, behind its END or END LOOP.
     fn end_label(&mut self) -> Result<(), Error> {
         let label = self.enclosing.pop().and_then(|enclosing| enclosing.label);
-        if !self.sees_name() {
+        if !self.peek_name() {
             return Ok(());
         }
         let (position, end) = (self.position(), self.name()?);
@@ -73,7 +73,7 @@ impl BodyParser<'_> {
             self.declare(Variable { constant: true, ..variable })
         });
         let mut handlers = Vec::new();
-        while handlers.is_empty() || self.sees("when") {
+        while handlers.is_empty() || self.peek_is("when") {
             self.expect("when")?;
             let mut conditions = Vec::new();
             while conditions.is_empty() || self.eat("or") {
@@ -112,7 +112,7 @@ impl BodyParser<'_> {
     }
 
     pub(super) fn case_statement(&mut self) -> Result<StatementKind, Error> {
-        let value = (!self.sees("when")).then(|| self.expression(&["when"])).transpose()?;
+        let value = (!self.peek_is("when")).then(|| self.expression(&["when"])).transpose()?;
         self.scoped(None, |parser| {
             let name = format!("__Case__Variable_{}__", parser.variables.len());
             let variable = Variable::new(&name, VariableType::OfValue, TypeClass::Unknown, parser.peek().line);
@@ -159,9 +159,9 @@ impl BodyParser<'_> {
             Ok(parser.declare(Variable::new(name, ty, class, line)))
         };
         let is_cursor = |(slot, _): &(Slot, usize)| self.variables[*slot].class == TypeClass::Cursor;
-        let query = if self.sees("execute") {
+        let query = if self.peek_is("execute") {
             self.query("loop")?
-        } else if let Some((cursor, length)) = self.sees_variable().filter(is_cursor) {
+        } else if let Some((cursor, length)) = self.peek_variable().filter(is_cursor) {
             if self.variables[cursor].cursor.is_none() {
                 return Err(Error::syntax("cursor FOR loop must use a bound cursor variable").at(self.position()));
             }
@@ -173,7 +173,7 @@ impl BodyParser<'_> {
             let after_in = self.position();
             let reverse = self.eat("reverse");
             let first = self.skip_to(&["loop", ".."], "statement")?;
-            if self.sees("..") {
+            if self.peek_is("..") {
                 let from = self.expression_from(first)?;
                 self.expect("..")?;
                 let to = self.expression(&["loop", "by"])?;
@@ -199,7 +199,7 @@ impl BodyParser<'_> {
     }
 
     fn foreach_head(&mut self) -> Result<LoopKind, Error> {
-        if self.dotted_name().len() == 1 && self.sees_variable().is_none() && !self.ahead(1).is(",") {
+        if self.dotted_name().len() == 1 && self.peek_variable().is_none() && !self.ahead(1).is(",") {
             let message = "loop variable of FOREACH must be a known variable or list of variables";
             return Err(Error::syntax(message).at(self.position()));
         }
@@ -222,7 +222,7 @@ impl BodyParser<'_> {
         let start = self.position();
         let is_continue = self.one_of(&[("exit", false), ("continue", true)])?;
         let position = self.position();
-        let label = self.sees_name().then(|| self.name()).transpose()?;
+        let label = self.peek_name().then(|| self.name()).transpose()?;
         let is_target =
             |enclosing: &Enclosing| if label.is_some() { enclosing.label == label } else { enclosing.is_loop };
         let target = self.enclosing.iter().rev().enumerate().find(|(_, enclosing)| is_target(enclosing));

@@ -16,7 +16,7 @@ impl BodyParser<'_> {
     pub(super) fn cursor_variable(&mut self) -> Result<Slot, Error> {
         let position = self.position();
         let resolved = self.resolve(&self.dotted_name()).ok_or_else(|| self.unknown_variable())?;
-        let simple = self.sees_variable().filter(|(_, length)| !self.ahead(*length).is("["));
+        let simple = self.peek_variable().filter(|(_, length)| !self.ahead(*length).is("["));
         let (slot, length) =
             simple.ok_or_else(|| error("42804", "cursor variable must be a simple variable", position))?;
         let variable = &self.variables[resolved.0];
@@ -34,7 +34,7 @@ impl BodyParser<'_> {
         let declared = self.variables[cursor].cursor.iter().flat_map(|bound| &bound.arguments);
         let names: Vec<String> = declared.map(|slot| self.variables[*slot].name.clone()).collect();
         let refuse = |message: String, position| Err(Error::syntax(message).at(position));
-        match (names.is_empty(), self.sees("(")) {
+        match (names.is_empty(), self.peek_is("(")) {
             (true, false) => return Ok(Vec::new()),
             (true, true) => return refuse(format!("cursor \"{name}\" has no arguments"), self.position()),
             (false, false) => return refuse(format!("cursor \"{name}\" has arguments"), self.position()),
@@ -59,7 +59,7 @@ impl BodyParser<'_> {
                 return refuse(message, position);
             }
             values[ordinal] = Some(self.expression(&[")", ","])?);
-            match (count == names.len(), self.sees(")")) {
+            match (count == names.len(), self.peek_is(")")) {
                 (false, true) => return refuse(format!("not enough arguments for cursor \"{name}\""), self.position()),
                 (true, false) => return refuse(format!("too many arguments for cursor \"{name}\""), self.position()),
                 _ => self.next += 1,
@@ -91,7 +91,7 @@ impl BodyParser<'_> {
         } else if let Some(count) = self.expression_after("relative", ENDS)? {
             Relative(count)
         } else if let Some(forward) = self.choice(&[("forward", true), ("backward", false)]) {
-            match (forward, self.eat("all"), self.sees_any(ENDS)) {
+            match (forward, self.eat("all"), self.peek_is_any(ENDS)) {
                 (true, true, _) => ForwardAll,
                 (false, true, _) => BackwardAll,
                 (true, _, true) => Next,
@@ -99,9 +99,9 @@ impl BodyParser<'_> {
                 (true, ..) => Forward(self.expression(ENDS)?),
                 (false, ..) => Backward(self.expression(ENDS)?),
             }
-        } else if self.sees_variable().is_some() {
+        } else if self.peek_variable().is_some() {
             return Ok(Next);
-        } else if self.sees_any(ENDS) {
+        } else if self.peek_is_any(ENDS) {
             Next
         } else {
             Forward(self.expression(ENDS)?)

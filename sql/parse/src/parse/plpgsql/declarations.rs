@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::parse::dialect::QuorateDialect;
 use crate::parse::type_references::type_or_reference;
 use crate::parse::{
-    MAX_NESTING, Positions, START, check, data_type, grammar_error, qualified, strings, tokenize, unexpected,
+    MAX_NESTING, Positions, START, data_type, grammar_error, qualified, strings, token_checks, tokenize, unexpected,
 };
 
 /// More lexemes than any type name has. The library nests a type once for each pair of brackets.
@@ -21,8 +21,8 @@ impl BodyParser<'_> {
         if !self.eat("declare") {
             return Ok(slots);
         }
-        while !self.sees("begin") {
-            if self.sees("<<") {
+        while !self.peek_is("begin") {
+            if self.peek_is("<<") {
                 return Err(Error::syntax("block label must be placed before DECLARE, not after").at(self.position()));
             }
             if !self.eat("declare") {
@@ -49,7 +49,7 @@ impl BodyParser<'_> {
         let name = self.new_name()?;
         if self.eat("alias") {
             self.expect("for")?;
-            let (slot, length) = self.sees_variable().ok_or_else(|| match self.dotted_name().join(".") {
+            let (slot, length) = self.peek_variable().ok_or_else(|| match self.dotted_name().join(".") {
                 name if name.is_empty() => self.near("syntax error"),
                 name => error("42704", format!("variable \"{name}\" does not exist"), self.position()),
             })?;
@@ -57,7 +57,7 @@ impl BodyParser<'_> {
             self.namespace.add(&mut self.scope, &name, slot);
             return Ok(None);
         }
-        if self.sees_any(&["no", "scroll", "cursor"]) {
+        if self.peek_is_any(&["no", "scroll", "cursor"]) {
             let cursor = Some(self.scoped(Some(&name), Self::bound_cursor)?);
             let variable = Variable::new(&name, VariableType::Refcursor, TypeClass::Cursor, line);
             return Ok(Some(self.declare(Variable { cursor, ..variable })));
@@ -139,7 +139,7 @@ impl BodyParser<'_> {
             return Ok(pseudo);
         }
         let ends = [";", "collate", "not", "=", ":=", "default", ",", ")"];
-        if self.sees_any(&ends) {
+        if self.peek_is_any(&ends) {
             return Err(self.near("missing data type declaration"));
         }
         let position = self.position();
@@ -161,7 +161,7 @@ fn named_type(text: &str, database: Option<&str>) -> Result<(VariableType, TypeC
     if let Some(database) = database {
         qualified::remove_database(&mut tokens, database);
     }
-    check::refuse_repeated_reading(&tokens)?;
+    token_checks::refuse_excessive_reparsing(&tokens)?;
     let dialect = QuorateDialect::new(tokens.len());
     let mut parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
     let written = match parser.parse_data_type() {

@@ -13,12 +13,12 @@ impl<'a> BodyParser<'a> {
     /// Advances to the first of `ends` outside parentheses, and returns the index of the first lexeme passed.
     pub(super) fn skip_to(&mut self, ends: &[&str], what: &str) -> Result<usize, Error> {
         let (first, mut depth) = (self.next, 0usize);
-        while depth > 0 || !self.sees_any(ends) {
-            if self.sees_any(&["(", "["]) {
+        while depth > 0 || !self.peek_is_any(ends) {
+            if self.peek_is_any(&["(", "["]) {
                 depth += 1;
-            } else if self.sees_any(&[")", "]"]) {
+            } else if self.peek_is_any(&[")", "]"]) {
                 depth = depth.checked_sub(1).ok_or_else(|| self.near("mismatched parentheses"))?;
-            } else if self.sees(";") || self.peek().kind == Kind::End {
+            } else if self.peek_is(";") || self.peek().kind == Kind::End {
                 if depth > 0 {
                     return Err(self.near("mismatched parentheses"));
                 }
@@ -66,7 +66,7 @@ impl<'a> BodyParser<'a> {
         let end = std::mem::replace(&mut self.next, first);
         // A word such as `user` or `true` is SQL's, even if a variable has that name.
         let is_keyword = !crate::keywords::can_name_a_table(&self.peek().text.to_lowercase());
-        let variable = self.sees_variable().filter(|(_, length)| first + length == end && !is_keyword);
+        let variable = self.peek_variable().filter(|(_, length)| first + length == end && !is_keyword);
         self.sql[id].variable = variable.map(|(slot, _)| slot);
         self.next = end;
         Ok(id)
@@ -124,16 +124,17 @@ impl<'a> BodyParser<'a> {
     pub(super) fn sql_statement(&mut self) -> Result<StatementKind, Error> {
         let first = self.next;
         let kind = if self.ahead(1).is("or") { self.ahead(3) } else { self.ahead(1) };
-        let defines_routine = self.sees("create") && (kind.is("function") || kind.is("procedure"));
-        let is_import = self.sees("import");
+        let defines_routine = self.peek_is("create") && (kind.is("function") || kind.is("procedure"));
+        let is_import = self.peek_is("import");
         let (mut parentheses, mut blocks) = (0usize, 0usize);
         let (mut into, mut blank) = (None, 0..0);
-        while !self.sees(";") || parentheses + blocks > 0 {
+        while !self.peek_is(";") || parentheses + blocks > 0 {
             if self.peek().kind == Kind::End {
                 return Err(self.near("unexpected end of function definition"));
             }
             let before = &self.lexemes[self.next - 1];
-            if self.sees("into") && !(is_import || ["insert", "merge", ".", "as"].iter().any(|word| before.is(word))) {
+            if self.peek_is("into") && !(is_import || ["insert", "merge", ".", "as"].iter().any(|word| before.is(word)))
+            {
                 if into.is_some() {
                     return Err(self.near("INTO specified more than once"));
                 }
@@ -142,13 +143,13 @@ impl<'a> BodyParser<'a> {
                 blank = start..self.lexemes[self.next - 1].end();
                 continue;
             }
-            if self.sees("(") {
+            if self.peek_is("(") {
                 parentheses += 1;
-            } else if self.sees(")") {
+            } else if self.peek_is(")") {
                 parentheses = parentheses.saturating_sub(1);
             } else if defines_routine && parentheses == 0 {
-                blocks += usize::from(self.sees_any(&["begin", "case"]));
-                blocks = blocks.saturating_sub(usize::from(self.sees("end")));
+                blocks += usize::from(self.peek_is_any(&["begin", "case"]));
+                blocks = blocks.saturating_sub(usize::from(self.peek_is("end")));
             }
             self.next += 1;
         }
@@ -162,7 +163,7 @@ impl<'a> BodyParser<'a> {
         let text = self.expression(&[";", "into", "using"])?;
         let (mut into, mut using) = (None, Vec::new());
         loop {
-            if into.is_none() && self.sees("into") {
+            if into.is_none() && self.peek_is("into") {
                 into = Some(self.read_into()?);
             } else if using.is_empty() && self.eat("using") {
                 using = self.list(|parser| parser.expression(&[";", ",", "into"]))?;
@@ -196,7 +197,7 @@ impl<'a> BodyParser<'a> {
         let mut is_first = true;
         self.list(|parser| {
             let target = parser.target()?;
-            if std::mem::take(&mut is_first) && parser.is_row(&target) && parser.sees(",") {
+            if std::mem::take(&mut is_first) && parser.is_row(&target) && parser.peek_is(",") {
                 let message = "record variable cannot be part of multiple-item INTO list";
                 return Err(Error::syntax(message).at(parser.position()));
             }

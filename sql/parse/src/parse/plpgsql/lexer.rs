@@ -53,7 +53,7 @@ impl Lexeme<'_> {
             return Ok(None);
         }
         let token = first_token(self.text, self.position)?;
-        Ok(token.as_ref().and_then(strings::text_of).map(|text| text.replace(strings::BLOT, "")))
+        Ok(token.as_ref().and_then(strings::text_of).map(|text| text.replace(strings::GAP_FILLER, "")))
     }
 }
 
@@ -89,7 +89,7 @@ fn classify(text: &str, position: u32) -> Result<Kind, Error> {
 }
 
 pub(super) fn lex(body: &str) -> Result<Vec<Lexeme<'_>>, Error> {
-    let most = strings::tokens_at_most(body);
+    let most = strings::token_count_bound(body);
     quorate_budget::admit(most * (size_of::<Lexeme>() + size_of::<Range<usize>>()))?;
     let mut ranges: Vec<Range<usize>> = Vec::new();
     for piece in strings::lexemes(body) {

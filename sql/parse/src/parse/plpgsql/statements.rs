@@ -44,21 +44,21 @@ const DIAGNOSTICS: &[(&str, Diagnostic)] = &[
 
 impl BodyParser<'_> {
     /// Whether the next word begins an assignment, which it may do even if it is an unreserved keyword.
-    pub(super) fn sees_assignment(&self) -> bool {
+    pub(super) fn peek_assignment(&self) -> bool {
         let is_followed = [":=", "=", "[", "."].iter().any(|mark| self.ahead(1).is(mark));
         // `RETURN .5` is no assignment.
-        self.sees_name() && is_followed && (!self.ahead(1).is(".") || self.ahead(2).name().is_some())
+        self.peek_name() && is_followed && (!self.ahead(1).is(".") || self.ahead(2).name().is_some())
     }
 
     /// One statement with its semicolon; `None` for NULL.
     pub(super) fn statement(&mut self) -> Result<Option<Statement>, Error> {
         let label = self.label()?;
         let mut line = self.peek().line;
-        let kind = if self.sees_any(&["declare", "begin"]) {
+        let kind = if self.peek_is_any(&["declare", "begin"]) {
             let block = self.block(label)?;
             line = block.line;
             StatementKind::Block(Box::new(block))
-        } else if label.is_some() || self.sees_any(&["loop", "while", "for", "foreach"]) {
+        } else if label.is_some() || self.peek_is_any(&["loop", "while", "for", "foreach"]) {
             self.loop_statement(label)?
         } else if self.eat("null") {
             return self.expect(";").map(|()| None);
@@ -70,38 +70,38 @@ impl BodyParser<'_> {
     }
 
     fn unlabelled_statement(&mut self) -> Result<StatementKind, Error> {
-        if self.sees_assignment() {
+        if self.peek_assignment() {
             self.assignment()
         } else if self.eat("if") {
             self.if_statement()
         } else if self.eat("case") {
             self.case_statement()
-        } else if self.sees_any(&["exit", "continue"]) {
+        } else if self.peek_is_any(&["exit", "continue"]) {
             self.exit_statement()
-        } else if self.sees("return") {
+        } else if self.peek_is("return") {
             self.return_statement()
         } else if self.eat("raise") {
             self.raise()
         } else if self.eat("assert") {
             let condition = self.expression(&[";", ","])?;
             Ok(StatementKind::Assert { condition, message: self.expression_after(",", &[";"])? })
-        } else if self.sees("perform") {
+        } else if self.peek_is("perform") {
             self.perform()
-        } else if self.sees_any(&["call", "do"]) {
-            Ok(StatementKind::Call { is_do: self.sees("do"), sql: self.static_query(";")? })
+        } else if self.peek_is_any(&["call", "do"]) {
+            Ok(StatementKind::Call { is_do: self.peek_is("do"), sql: self.static_query(";")? })
         } else if self.eat("execute") {
             self.execute()
-        } else if self.sees("get") {
+        } else if self.peek_is("get") {
             self.get_diagnostics()
         } else if self.eat("open") {
             self.open()
-        } else if self.sees_any(&["fetch", "move"]) {
+        } else if self.peek_is_any(&["fetch", "move"]) {
             self.fetch_or_move()
         } else if self.eat("close") {
             self.cursor_variable().map(StatementKind::Close)
-        } else if self.sees_any(&["commit", "rollback"]) {
+        } else if self.peek_is_any(&["commit", "rollback"]) {
             self.end_transaction()
-        } else if self.sees_name() {
+        } else if self.peek_name() {
             self.sql_statement()
         } else {
             Err(self.near("syntax error"))
@@ -121,10 +121,10 @@ impl BodyParser<'_> {
                 continue;
             }
             self.expect("[")?;
-            let lower = (!self.sees(":")).then(|| self.expression(&["]", ":"])).transpose()?;
+            let lower = (!self.peek_is(":")).then(|| self.expression(&["]", ":"])).transpose()?;
             path.push(match (lower, self.eat(":")) {
                 (Some(index), false) => Accessor::Index(index),
-                _ => Accessor::Slice(lower, (!self.sees("]")).then(|| self.expression(&["]"])).transpose()?),
+                _ => Accessor::Slice(lower, (!self.peek_is("]")).then(|| self.expression(&["]"])).transpose()?),
             });
             self.expect("]")?;
         }
@@ -168,7 +168,7 @@ impl BodyParser<'_> {
             None
         };
         let value = match refusal {
-            Some(_) if self.sees(";") => None,
+            Some(_) if self.peek_is(";") => None,
             Some(refusal) => return Err(refusal),
             None => Some(self.expression(&[";"])?),
         };
@@ -193,7 +193,7 @@ impl BodyParser<'_> {
     }
 
     fn raise(&mut self) -> Result<StatementKind, Error> {
-        if self.sees(";") {
+        if self.peek_is(";") {
             return Ok(StatementKind::Reraise);
         }
         let level = self.choice(RAISE_LEVELS).unwrap_or(RaiseLevel::Exception);
@@ -203,7 +203,7 @@ impl BodyParser<'_> {
             while let Some(argument) = self.expression_after(",", &[";", ",", "using"])? {
                 raise.arguments.push(argument);
             }
-            if !self.sees_any(&[";", "using"]) {
+            if !self.peek_is_any(&[";", "using"]) {
                 return Err(self.near("syntax error"));
             }
             let pieces = split_format(&format);
@@ -212,7 +212,7 @@ impl BodyParser<'_> {
                 return Err(Error::syntax(format!("too {amount} parameters specified for RAISE")));
             }
             raise.format = Some(pieces);
-        } else if !self.sees("using") {
+        } else if !self.peek_is("using") {
             let (name, codes) = self.condition()?;
             raise.condition = Some((name, codes[0]));
         }
@@ -236,7 +236,7 @@ impl BodyParser<'_> {
         self.expect("diagnostics")?;
         let items = self.list(|parser| {
             let (position, target) = (parser.position(), parser.target()?);
-            if parser.is_row(&target) || parser.sees("[") {
+            if parser.is_row(&target) || parser.peek_is("[") {
                 let name = &parser.variables[target.slot].name;
                 return Err(Error::syntax(format!("\"{name}\" is not a scalar variable")).at(position));
             }

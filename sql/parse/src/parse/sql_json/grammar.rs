@@ -147,7 +147,7 @@ impl Chain {
     }
 
     /// Appends ON EMPTY or ON ERROR to a behavior.
-    fn occasion(self, parser: &mut Parser, behavior: &str) -> Parsed<Chain> {
+    fn on_empty_or_error(self, parser: &mut Parser, behavior: &str) -> Parsed<Chain> {
         match ["ON EMPTY", "ON ERROR"].into_iter().find(|it| words(parser, it)) {
             Some(occasion) if behavior.is_empty() => self.link("ON", verbatim(&occasion[3..])),
             Some(occasion) => self.link(behavior, verbatim(occasion)),
@@ -161,9 +161,9 @@ impl Chain {
             self = if let Some((_, keyword, rest)) = FIXED_CLAUSES.iter().find(|(it, ..)| words(parser, it)) {
                 self.link(keyword, verbatim(rest))?
             } else if let Some(behavior) = BEHAVIORS.into_iter().find(|it| words(parser, it)) {
-                self.occasion(parser, behavior)?
+                self.on_empty_or_error(parser, behavior)?
             } else if words(parser, "DEFAULT") {
-                self.link("DEFAULT", parser.parse_expr()?)?.occasion(parser, "")?
+                self.link("DEFAULT", parser.parse_expr()?)?.on_empty_or_error(parser, "")?
             } else if let Some(keyword) = ["PASSING", "PATH"].into_iter().find(|it| words(parser, it)) {
                 self.link(keyword, parser.parse_expr()?)?
             } else if words(parser, "AS") {

@@ -7,7 +7,7 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use super::collation::Collation;
 use super::routine_lookup::FunctionName;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::OUTER_AGGREGATES;
 use crate::bind::name_scope::Clause;
 use crate::cast::CastContext;
@@ -31,14 +31,14 @@ pub(crate) struct Finalizer {
 }
 
 impl Finalizer {
-    pub(crate) fn apply(self, mut value: Typed) -> Typed {
+    pub(crate) fn apply(self, mut value: TypedExpr) -> TypedExpr {
         if let Some((function, mut arguments)) = self.function {
             arguments.push(value.expr);
             let ty = function.result.clone();
-            value = Typed::new(Expr::Function(Box::new(function), arguments), ty);
+            value = TypedExpr::new(Expr::Function(Box::new(function), arguments), ty);
         }
         match self.fold {
-            Some((fold, ty)) => Typed::new(Callee::Aggregate(Box::new(fold)).over(vec![value.expr]), ty),
+            Some((fold, ty)) => TypedExpr::new(Callee::Aggregate(Box::new(fold)).call_with(vec![value.expr]), ty),
             None => value,
         }
     }
@@ -55,37 +55,38 @@ impl Binder<'_> {
         name: &str,
         function: &ast::Function,
         defined: Option<&FunctionName>,
-    ) -> Result<Typed, Error> {
-        let admitted = self.level.scope.clause.admit_aggregate();
-        let bound = self.within(Clause::Aggregate, |binder| binder.aggregate_call(name, function, defined));
+    ) -> Result<TypedExpr, Error> {
+        let admitted = self.level.scope.clause.check_aggregate_allowed();
+        let bound = self.in_scope(Clause::Aggregate, |binder| binder.aggregate_call(name, function, defined));
         // An aggregate belongs to the innermost query whose columns its arguments, ORDER BY or FILTER use.
-        let levels = bound.as_ref().ok().and_then(|(call, _)| call.parts().filter_map(Expr::nearest_row).min());
+        let levels =
+            bound.as_ref().ok().and_then(|(call, _)| call.parts().filter_map(Expr::min_referenced_level).min());
         let Some(levels) = levels.filter(|levels| *levels > 0) else {
             admitted?;
             let (call, finalizer) = bound?;
             let ty = call.function.result.clone();
             self.level.aggregates.push(call);
-            return Ok(finalizer.apply(Typed::new(Expr::Aggregate(self.level.aggregates.len() - 1), ty)));
+            return Ok(finalizer.apply(TypedExpr::new(Expr::Aggregate(self.level.aggregates.len() - 1), ty)));
         };
         let (call, finalizer) = bound?;
         Ok(finalizer.apply(self.outer_aggregate(call, levels)?))
     }
 
     /// Adds a call to the query that is `levels` further out, and refers to its result.
-    fn outer_aggregate(&mut self, mut call: AggregateCall, levels: usize) -> Result<Typed, Error> {
+    fn outer_aggregate(&mut self, mut call: AggregateCall, levels: usize) -> Result<TypedExpr, Error> {
         if call.parts().any(Expr::has_subquery) {
             let feature = "a correlated subquery in an aggregate over columns of an outer query only";
             return Err(Error::unsupported(feature, "Compute the aggregate in a subquery in FROM."));
         }
-        call.expressions(&mut |expr| expr.pull_out(levels));
-        if call.parts().flat_map(Expr::columns).any(|place| place >= OUTER_AGGREGATES) {
-            Clause::Aggregate.admit_aggregate()?;
+        call.expressions(&mut |expr| expr.outer_to_columns(levels));
+        if call.parts().flat_map(Expr::columns).any(|ordinal| ordinal >= OUTER_AGGREGATES) {
+            Clause::Aggregate.check_aggregate_allowed()?;
         }
         let (at, ty) = (self.outer.len() - levels, call.function.result.clone());
         let owner = &mut self.outer[at];
-        owner.scope.clause.admit_aggregate()?;
+        owner.scope.clause.check_aggregate_allowed()?;
         owner.aggregates.push(call);
-        Ok(Typed::new(Expr::Outer { levels, place: OUTER_AGGREGATES + owner.aggregates.len() - 1 }, ty))
+        Ok(TypedExpr::new(Expr::Outer { levels, ordinal: OUTER_AGGREGATES + owner.aggregates.len() - 1 }, ty))
     }
 
     pub(crate) fn aggregate_call(
@@ -114,7 +115,7 @@ impl Binder<'_> {
         let name = if fold.is_some() { "array_agg" } else { name };
         // PostgreSQL finds an untyped argument ambiguous, but the releases took it as text.
         if name == "array_agg" {
-            bound = bound.into_iter().map(|argument| self.settle(argument)).collect::<Result<_, _>>()?;
+            bound = bound.into_iter().map(|argument| self.resolve_unknown(argument)).collect::<Result<_, _>>()?;
         }
         let written = bound.len();
         for key in &call.within_group {
@@ -126,7 +127,10 @@ impl Binder<'_> {
             _ => false,
         };
         if compares_keys {
-            bound = bound.into_iter().map(|value| self.sortable(value, &result_collation)).collect::<Result<_, _>>()?;
+            bound = bound
+                .into_iter()
+                .map(|value| self.bind_sort_key(value, &result_collation))
+                .collect::<Result<_, _>>()?;
         }
         let collations: Vec<Collation> = bound.iter().map(|argument| argument.collation.clone()).collect();
         let types: Vec<Type> = bound.iter().map(|argument| argument.ty.clone()).collect();
@@ -157,9 +161,9 @@ impl Binder<'_> {
 
         let aggregated = || {
             let typed = arguments.iter().zip(&function.arguments).zip(&collations[direct..]);
-            typed.map(|((expr, ty), collation)| Typed {
+            typed.map(|((expr, ty), collation)| TypedExpr {
                 collation: collation.clone(),
-                ..Typed::new(expr.clone(), ty.clone())
+                ..TypedExpr::new(expr.clone(), ty.clone())
             })
         };
         let mut order_by = Vec::new();
@@ -184,7 +188,8 @@ impl Binder<'_> {
                 // DISTINCT promises no order, so a record that cannot be collated need not be refused.
                 let collation = argument.collation.clone();
                 let is_refused = argument.ty.is_record() && self.order_of(&collation, &argument.ty).is_err();
-                let Typed { expr, ty, .. } = if is_refused { argument } else { self.sortable(argument, &collation)? };
+                let TypedExpr { expr, ty, .. } =
+                    if is_refused { argument } else { self.bind_sort_key(argument, &collation)? };
                 order_by.push((expr, ty, false, false));
             }
         }
@@ -202,10 +207,14 @@ impl Binder<'_> {
     }
 
     /// A key of the ORDER BY in an aggregate or window: expression, type, descending, NULLs first.
-    pub(crate) fn sort_key(&mut self, value: Typed, key: &ast::OrderByExpr) -> Result<(Expr, Type, bool, bool), Error> {
+    pub(crate) fn sort_key(
+        &mut self,
+        value: TypedExpr,
+        key: &ast::OrderByExpr,
+    ) -> Result<(Expr, Type, bool, bool), Error> {
         let SortOrder { descending, nulls_first, is_bytewise } = sort_order(&key.options)?;
-        let (collation, value) = (value.collation.clone().unless(is_bytewise), self.settle(value)?);
-        let Typed { expr, ty, .. } = self.sortable(value, &collation)?;
+        let (collation, value) = (value.collation.clone().byte_order_if(is_bytewise), self.resolve_unknown(value)?);
+        let TypedExpr { expr, ty, .. } = self.bind_sort_key(value, &collation)?;
         require_comparable(&ty, "an ordering operator")?;
         Ok((expr, ty, descending, nulls_first))
     }

@@ -4,7 +4,7 @@
 
 use sqlparser::ast;
 
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::writes::values::constant_array;
 use crate::cast::{CastContext, resolve_cast};
 use crate::context::EvalContext;
@@ -21,7 +21,7 @@ const OMITTED: Value = Value::Bool(false);
 /// The bound subscripts of an array.
 pub(crate) struct Subscripts {
     /// One for each dimension, or for a slice two.
-    pub values: Vec<Typed>,
+    pub values: Vec<TypedExpr>,
     pub is_slice: bool,
 }
 
@@ -45,9 +45,9 @@ pub(crate) fn not_subscriptable(ty: &Type) -> Error {
     Error::new(SqlState::DATATYPE_MISMATCH, message)
 }
 
-fn call(name: &str, arguments: Vec<Typed>, result: Type, body: Body) -> Typed {
+fn call(name: &str, arguments: Vec<TypedExpr>, result: Type, body: Body) -> TypedExpr {
     let (arguments, types) = arguments.into_iter().map(|argument| (argument.expr, argument.ty)).unzip();
-    Typed::new(Expr::Function(Box::new(FunctionSig::new(name, types, result.clone(), body)), arguments), result)
+    TypedExpr::new(Expr::Function(Box::new(FunctionSig::new(name, types, result.clone(), body)), arguments), result)
 }
 
 fn result_element(function: &FunctionSig) -> Type {
@@ -85,12 +85,12 @@ fn name_byte(_: &dyn EvalContext, a: &[Value]) -> Result<Value, Error> {
 
 impl Binder<'_> {
     /// `ARRAY[…]`. `cast_to` is the type of a cast directly around it, which the caller applies.
-    pub(crate) fn array(&mut self, array: &ast::Array, cast_to: Option<&Type>) -> Result<Typed, Error> {
+    pub(crate) fn array(&mut self, array: &ast::Array, cast_to: Option<&Type>) -> Result<TypedExpr, Error> {
         let target = cast_to.and_then(Type::element);
         let items = match array.elem.first() {
             Some(ast::Expr::Array(_)) if target.is_some() => {
                 let bind = |item: Result<std::borrow::Cow<'_, ast::Expr>, Error>| match &*item? {
-                    ast::Expr::Array(inner) => self.deeper(|binder| binder.array(inner, cast_to)),
+                    ast::Expr::Array(inner) => self.recurse(|binder| binder.array(inner, cast_to)),
                     other => self.expression(other),
                 };
                 long_list::items(&array.elem).map(bind).collect::<Result<_, _>>()?
@@ -100,18 +100,18 @@ impl Binder<'_> {
         let (items, item_type) = match target {
             Some(element) if items.is_empty() => {
                 let empty = Array::new(element.base(), Vec::new());
-                return Ok(Typed::new(Expr::Constant(empty.into()), element.base().array()));
+                return Ok(TypedExpr::new(Expr::Constant(empty.into()), element.base().array()));
             }
             None if items.is_empty() => {
                 return Err(Error::new(SqlState::INDETERMINATE_DATATYPE, "cannot determine type of empty array")
                     .with_hint("Explicitly cast to the desired type, for example ARRAY[]::integer[]."));
             }
             Some(element) => self.cast_items(items, element)?,
-            None => self.alike("ARRAY", items)?,
+            None => self.coerce_to_common_type("ARRAY", items)?,
         };
         let folded = if long_list::is_long(&array.elem) { constant_array(&item_type, items) } else { Err(items) };
         let list = folded.unwrap_or_else(|items| Expr::Array(item_type.clone(), items));
-        let list = Typed::new(list, item_type.clone().array());
+        let list = TypedExpr::new(list, item_type.clone().array());
         Ok(match item_type {
             Type::Array(_) => call("array_stack", vec![list], item_type, Body::Typed(stack)),
             _ => list,
@@ -119,7 +119,7 @@ impl Binder<'_> {
     }
 
     /// The items of `ARRAY[…]::element[]`, and their type. As in PostgreSQL, they need no common type of their own.
-    fn cast_items(&mut self, items: Vec<Typed>, element: &Type) -> Result<(Vec<Expr>, Type), Error> {
+    fn cast_items(&mut self, items: Vec<TypedExpr>, element: &Type) -> Result<(Vec<Expr>, Type), Error> {
         items.iter().try_for_each(|item| self.read_row_literals(item, element))?;
         // Casting the whole array has the same result here, and is the form that feature level 2 stores and prints.
         let is_uniform = items.iter().all(|item| {
@@ -127,12 +127,12 @@ impl Binder<'_> {
                 && (item.ty != Type::Unknown || (matches!(item.expr, Expr::Constant(_)) && element.feature_level() < 3))
         });
         if is_uniform {
-            return self.alike("ARRAY", items);
+            return self.coerce_to_common_type("ARRAY", items);
         }
         // Feature level 2 converts the items to their common type first, and its index entries must stay valid.
         if (self.binds_stored_text || self.binds_new_expression())
             && element.feature_level() < 3
-            && let Ok(converted) = self.alike("ARRAY", items.clone())
+            && let Ok(converted) = self.coerce_to_common_type("ARRAY", items.clone())
         {
             return Ok(converted);
         }
@@ -144,9 +144,9 @@ impl Binder<'_> {
     }
 
     /// `ARRAY(SELECT …)`
-    pub(crate) fn array_subquery(&mut self, query: &ast::Query) -> Result<Typed, Error> {
+    pub(crate) fn array_subquery(&mut self, query: &ast::Query) -> Result<TypedExpr, Error> {
         let (list, item_type) = self.list_subquery(query)?;
-        let list = Typed::new(list, item_type.clone().array());
+        let list = TypedExpr::new(list, item_type.clone().array());
         Ok(match item_type {
             Type::Array(_) => call("array_accumulate", vec![list], item_type, Body::Typed(accumulate)),
             _ => list,
@@ -154,7 +154,7 @@ impl Binder<'_> {
     }
 
     /// `container[…][…]`: a run of subscripts without a field name between them.
-    pub(crate) fn subscripts(&mut self, container: Typed, written: &[&ast::Subscript]) -> Result<Typed, Error> {
+    pub(crate) fn subscripts(&mut self, container: TypedExpr, written: &[&ast::Subscript]) -> Result<TypedExpr, Error> {
         if container.ty == Type::JSONB {
             let (path, _) = self.jsonb_path(written)?;
             let op = BinaryOp::from_symbol("#>").expect("the symbol is short enough");
@@ -168,14 +168,14 @@ impl Binder<'_> {
             let key = self.expression(index)?;
             let key = self.coerce(key, &Type::Text, CastContext::Assignment)?;
             let op = BinaryOp::from_symbol("->").expect("the symbol is short enough");
-            return self.binary(op, container, Typed::new(key, Type::Text));
+            return self.binary(op, container, TypedExpr::new(key, Type::Text));
         }
         let array = self.vector_as_array(container)?;
         let element_type = array.ty.element().ok_or_else(|| not_subscriptable(&array.ty))?.clone();
         let Subscripts { mut values, is_slice } = self.array_subscripts(written)?;
         if values.len() == 1 {
             let function = Box::new(subscript_function(array.ty, element_type.clone()));
-            return Ok(Typed::new(Expr::Function(function, vec![array.expr, values.remove(0).expr]), element_type));
+            return Ok(TypedExpr::new(Expr::Function(function, vec![array.expr, values.remove(0).expr]), element_type));
         }
         let array_type = array.ty.clone();
         values.insert(0, array);
@@ -193,14 +193,14 @@ impl Binder<'_> {
         for subscript in written {
             match subscript {
                 ast::Subscript::Index { index } => {
-                    values.extend(is_slice.then(|| Typed::new(Expr::Constant(Value::Int32(1)), Type::Int32)));
+                    values.extend(is_slice.then(|| TypedExpr::new(Expr::Constant(Value::Int32(1)), Type::Int32)));
                     values.push(self.array_subscript(index)?);
                 }
                 ast::Subscript::Slice { lower_bound, upper_bound, stride: None } => {
                     for bound in [lower_bound, upper_bound] {
                         values.push(match bound {
                             Some(bound) => self.array_subscript(bound)?,
-                            None => Typed::new(Expr::Constant(OMITTED), Type::Bool),
+                            None => TypedExpr::new(Expr::Constant(OMITTED), Type::Bool),
                         });
                     }
                 }
@@ -210,19 +210,19 @@ impl Binder<'_> {
         Ok(Subscripts { values, is_slice })
     }
 
-    fn array_subscript(&mut self, written: &ast::Expr) -> Result<Typed, Error> {
+    fn array_subscript(&mut self, written: &ast::Expr) -> Result<TypedExpr, Error> {
         let subscript = self.expression(written)?;
         match self.coerce(subscript, &Type::Int32, CastContext::Assignment) {
             Err(error) if error.code == SqlState::CANNOT_COERCE => {
                 let error = Error::new(SqlState::DATATYPE_MISMATCH, "array subscript must have type integer");
                 Err(self.locate(error, written))
             }
-            coerced => Ok(Typed::new(coerced?, Type::Int32)),
+            coerced => Ok(TypedExpr::new(coerced?, Type::Int32)),
         }
     }
 
     /// The subscripts of a `jsonb` value as a `text[]`, and whether the first of them is an integer.
-    pub(crate) fn jsonb_path(&mut self, written: &[&ast::Subscript]) -> Result<(Typed, bool), Error> {
+    pub(crate) fn jsonb_path(&mut self, written: &[&ast::Subscript]) -> Result<(TypedExpr, bool), Error> {
         let (mut keys, mut starts_with_index) = (Vec::new(), false);
         for subscript in written {
             let ast::Subscript::Index { index } = subscript else {
@@ -242,13 +242,13 @@ impl Binder<'_> {
             keys.push(self.coerce(key, &Type::Text, CastContext::Explicit)?);
         }
         let path = constant_array(&Type::Text, keys).unwrap_or_else(|keys| Expr::Array(Type::Text, keys));
-        Ok((Typed::new(path, Type::Text.array()), starts_with_index))
+        Ok((TypedExpr::new(path, Type::Text.array()), starts_with_index))
     }
 
     /// Casts an `int2vector` or `oidvector` to its array type, and returns any other value unchanged.
-    pub(crate) fn vector_as_array(&mut self, value: Typed) -> Result<Typed, Error> {
+    pub(crate) fn vector_as_array(&mut self, value: TypedExpr) -> Result<TypedExpr, Error> {
         let Some(element) = value.ty.extended().and_then(|kind| kind.vector_element()) else { return Ok(value) };
         let ty = element.array();
-        Ok(Typed::new(self.coerce(value, &ty, CastContext::Implicit)?, ty))
+        Ok(TypedExpr::new(self.coerce(value, &ty, CastContext::Implicit)?, ty))
     }
 }

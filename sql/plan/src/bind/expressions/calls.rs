@@ -4,11 +4,10 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use super::collation::{Collation, key_of, value_of_key, with_collation};
 use super::domains::Declaration;
-use super::literals::or_empty;
+use super::literals::coalesce_to_empty;
 use super::records::row_items;
 use super::sql_json::has_json_syntax;
-use crate::answer::Column;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::name_scope::Clause;
 use crate::bind::queries::table_functions::is_set_returning;
 use crate::cast::{CastContext, resolve_cast};
@@ -20,17 +19,18 @@ use crate::functions::{
 };
 use crate::logical::corrections::regex::regex_flags;
 use crate::logical::expression::{Comparison, Expr};
-use crate::logical::init_plan::BoundPrerequisite;
+use crate::logical::init_plan::BoundInitPlan;
 use crate::logical::query::BoundQuery;
 use crate::logical::relational::{Member, Subquery, SubqueryKind};
 use crate::logical::volatile::has_side_effects;
 use crate::parse::{fold, is_variadic_marker};
+use crate::response::Column;
 use crate::types::{Extended, Type};
 use crate::value::Value;
 
 /// The bound arguments of a call, in the order in which they are written.
 pub(crate) struct Arguments {
-    pub values: Vec<Typed>,
+    pub values: Vec<TypedExpr>,
     /// The names of the last values, if those are written `name => value`.
     pub names: Vec<String>,
     /// Whether the last value is marked VARIADIC.
@@ -43,18 +43,18 @@ impl Arguments {
     }
 }
 
-impl From<Vec<Typed>> for Arguments {
-    fn from(values: Vec<Typed>) -> Arguments {
+impl From<Vec<TypedExpr>> for Arguments {
+    fn from(values: Vec<TypedExpr>) -> Arguments {
         Arguments { values, names: Vec::new(), is_variadic: false }
     }
 }
 
 /// Whether it is a call of `json_build_object`, which returned text before feature level 3.
-pub(crate) fn is_built_json(value: &Typed) -> bool {
+pub(crate) fn is_built_json(value: &TypedExpr) -> bool {
     matches!(&value.expr, Expr::Function(function, _) if function.name == "json_build_object")
 }
 
-fn renamed(mut call: Typed, name: &str) -> Typed {
+fn renamed(mut call: TypedExpr, name: &str) -> TypedExpr {
     if let Expr::Function(function, _) = &mut call.expr {
         name.clone_into(&mut function.name);
     }
@@ -63,22 +63,22 @@ fn renamed(mut call: Typed, name: &str) -> Typed {
 
 impl Binder<'_> {
     /// Keeps queries and stored expressions valid that use `json_build_object` as text, as earlier releases allowed.
-    pub(crate) fn built_json_as_text(&mut self, value: Typed) -> Result<Typed, Error> {
+    pub(crate) fn built_json_as_text(&mut self, value: TypedExpr) -> Result<TypedExpr, Error> {
         if !is_built_json(&value) {
             return Ok(value);
         }
-        Ok(Typed::new(self.coerce(value, &Type::Text, CastContext::Explicit)?, Type::Text))
+        Ok(TypedExpr::new(self.coerce(value, &Type::Text, CastContext::Explicit)?, Type::Text))
     }
 
     /// The rest of [`Binder::expression`]: whatever calls something.
-    pub(crate) fn call_form(&mut self, expr: &ast::Expr) -> Result<Typed, Error> {
+    pub(crate) fn call_form(&mut self, expr: &ast::Expr) -> Result<TypedExpr, Error> {
         match expr {
             ast::Expr::Function(function) => match row_items(expr) {
                 Some(items) => self.row(&items),
                 None => self.function(function).and_then(|call| self.with_attempted_result(call, function)),
             },
             ast::Expr::Extract { field, expr, .. } => {
-                let field = Typed::new(
+                let field = TypedExpr::new(
                     Expr::Constant(Value::text(field.to_string().trim_matches(['\'', '"']).to_lowercase())),
                     Type::Text,
                 );
@@ -86,12 +86,12 @@ impl Binder<'_> {
                 self.call("extract", vec![field, operand])
             }
             ast::Expr::Ceil { expr, field: ast::CeilFloorKind::DateTimeField(ast::DateTimeField::NoDateTime) } => {
-                self.call_over("ceil", &[expr])
+                self.call_unbound("ceil", &[expr])
             }
             ast::Expr::Floor { expr, field: ast::CeilFloorKind::DateTimeField(ast::DateTimeField::NoDateTime) } => {
-                self.call_over("floor", &[expr])
+                self.call_unbound("floor", &[expr])
             }
-            ast::Expr::Position { expr, r#in } => self.call_over("position", &[r#in, expr]),
+            ast::Expr::Position { expr, r#in } => self.call_unbound("position", &[r#in, expr]),
             ast::Expr::Substring { expr, substring_from, substring_for, shorthand, .. } => {
                 let one = ast::Expr::value(ast::Value::Number("1".to_owned(), false));
                 let mut arguments: Vec<&ast::Expr> = vec![expr];
@@ -101,7 +101,7 @@ impl Binder<'_> {
                     (None, Some(length)) => arguments.extend([&one, &**length]),
                     (None, None) => {}
                 }
-                if *shorthand { self.substr(&arguments) } else { self.call_over("substring", &arguments) }
+                if *shorthand { self.substr(&arguments) } else { self.call_unbound("substring", &arguments) }
             }
             ast::Expr::Trim { trim_where, trim_what, expr, trim_characters } => {
                 let name = match trim_where {
@@ -112,12 +112,12 @@ impl Binder<'_> {
                 let mut arguments: Vec<&ast::Expr> = vec![expr];
                 arguments.extend(trim_what.as_deref());
                 arguments.extend(trim_characters.iter().flatten());
-                self.call_over(name, &arguments)
+                self.call_unbound(name, &arguments)
             }
             ast::Expr::Overlay { expr, overlay_what, overlay_from, overlay_for } => {
                 let mut arguments: Vec<&ast::Expr> = vec![expr, overlay_what, overlay_from];
                 arguments.extend(overlay_for.as_deref());
-                self.call_over("overlay", &arguments)
+                self.call_unbound("overlay", &arguments)
             }
             ast::Expr::Subquery(query) => self.scalar_subquery(query),
             ast::Expr::Exists { subquery, negated } => self.exists(subquery, *negated),
@@ -130,19 +130,19 @@ impl Binder<'_> {
             ast::Expr::SimilarTo { negated, expr, pattern, escape_char } => {
                 let text = self.expression(expr)?;
                 let parts: Vec<&ast::Expr> = [Some(&**pattern), escape_char.as_deref()].into_iter().flatten().collect();
-                let regex = self.call_over("similar_to_escape", &parts)?;
+                let regex = self.call_unbound("similar_to_escape", &parts)?;
                 self.binary(if *negated { BinaryOp::NotMatch } else { BinaryOp::Match }, text, regex)
             }
             ast::Expr::IsNormalized { expr, form, negated } => {
                 let form = form.as_ref().map_or_else(|| "NFC".to_owned(), ToString::to_string);
                 let form = ast::Expr::value(ast::Value::SingleQuotedString(form));
-                let test = self.call_over("is_normalized", &[expr, &form])?;
-                Ok(if *negated { Typed::new(Expr::Not(Box::new(test.expr)), Type::Bool) } else { test })
+                let test = self.call_unbound("is_normalized", &[expr, &form])?;
+                Ok(if *negated { TypedExpr::new(Expr::Not(Box::new(test.expr)), Type::Bool) } else { test })
             }
             ast::Expr::IsJson { expr, kind, unique_keys, negated } => {
                 let has_unique_keys = *unique_keys == Some(ast::JsonKeyUniqueness::WithUniqueKeys);
                 let test = self.is_json(expr, kind.as_ref(), has_unique_keys)?;
-                Ok(if *negated { Typed::new(Expr::Not(Box::new(test.expr)), Type::Bool) } else { test })
+                Ok(if *negated { TypedExpr::new(Expr::Not(Box::new(test.expr)), Type::Bool) } else { test })
             }
             ast::Expr::GroupingSets(_) | ast::Expr::Cube(_) | ast::Expr::Rollup(_) => {
                 Err(Error::unsupported("GROUPING SETS", "Use one GROUP BY a statement."))
@@ -156,23 +156,27 @@ impl Binder<'_> {
         operand: &ast::Expr,
         kind: Option<&ast::JsonPredicateType>,
         unique: bool,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedExpr, Error> {
         let operand = self.expression(operand)?;
         if !operand.ty.is_string() && !matches!(operand.ty, Type::Unknown | Type::JSON | Type::JSONB) {
             let message = format!("cannot use type {} in IS JSON predicate", operand.ty.plain_name());
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
         }
         let kind = Value::text(kind.map(|kind| kind.to_string().to_lowercase()).unwrap_or_default());
-        let text = Typed::new(self.coerce(operand, &Type::Text, CastContext::Explicit)?, Type::Text);
+        let text = TypedExpr::new(self.coerce(operand, &Type::Text, CastContext::Explicit)?, Type::Text);
         self.call(
             IS_JSON,
-            vec![text, Typed::new(Expr::Constant(kind), Type::Text), Typed::new(Expr::boolean(unique), Type::Bool)],
+            vec![
+                text,
+                TypedExpr::new(Expr::Constant(kind), Type::Text),
+                TypedExpr::new(Expr::boolean(unique), Type::Bool),
+            ],
         )
     }
 
     /// `substr` is `substring` without the overloads for patterns. Definitions may rely on those, because releases up
     /// to 0.3 had them.
-    fn substr(&mut self, written: &[&ast::Expr]) -> Result<Typed, Error> {
+    fn substr(&mut self, written: &[&ast::Expr]) -> Result<TypedExpr, Error> {
         let given = written.iter().map(|argument| self.expression(argument)).collect::<Result<Vec<_>, _>>()?;
         if !given.get(1).is_some_and(|start| start.ty == Type::Unknown || start.ty.is_string()) {
             return self.call("substring", given);
@@ -191,7 +195,7 @@ impl Binder<'_> {
         }
     }
 
-    pub(crate) fn call_over(&mut self, name: &str, arguments: &[&ast::Expr]) -> Result<Typed, Error> {
+    pub(crate) fn call_unbound(&mut self, name: &str, arguments: &[&ast::Expr]) -> Result<TypedExpr, Error> {
         let arguments = arguments.iter().map(|argument| self.expression(argument)).collect::<Result<_, _>>()?;
         self.call(name, arguments)
     }
@@ -200,22 +204,22 @@ impl Binder<'_> {
     ///
     /// # Errors
     /// 42883, 42725.
-    pub fn call(&mut self, name: &str, arguments: Vec<Typed>) -> Result<Typed, Error> {
+    pub fn call(&mut self, name: &str, arguments: Vec<TypedExpr>) -> Result<TypedExpr, Error> {
         self.call_with(name, arguments.into())
     }
 
     /// Casts `regclass` and its kind to text, for functions that print any value. The values alone are only OIDs.
-    fn object_names_as_text(&mut self, value: Typed) -> Result<Typed, Error> {
+    fn object_names_as_text(&mut self, value: TypedExpr) -> Result<TypedExpr, Error> {
         let element = value.ty.element().unwrap_or(&value.ty);
         if !element.is_named_by_catalog() && !element.is_named_oid() {
             return Ok(value);
         }
         let ty = if value.ty.element().is_some() { Type::Text.array() } else { Type::Text };
-        Ok(Typed::new(self.coerce(value, &ty, CastContext::Explicit)?, ty))
+        Ok(TypedExpr::new(self.coerce(value, &ty, CastContext::Explicit)?, ty))
     }
 
     /// Calls a function of the registry.
-    pub(crate) fn call_with(&mut self, name: &str, mut given: Arguments) -> Result<Typed, Error> {
+    pub(crate) fn call_with(&mut self, name: &str, mut given: Arguments) -> Result<TypedExpr, Error> {
         if matches!(name, "format" | "concat" | "concat_ws" | "quote_literal" | "quote_nullable" | "array_to_string") {
             let values = given.values.into_iter().map(|value| self.object_names_as_text(value));
             given.values = values.collect::<Result<_, _>>()?;
@@ -238,19 +242,19 @@ impl Binder<'_> {
             given.same_base(wanted) || matches!((given, wanted), (Type::Unknown, Type::Text))
         };
         let is_exact = types.iter().zip(&function.arguments).all(is_best);
-        self.rely_on_overloads(name, is_exact && procedure.is_some())?;
+        self.depend_on_overloads(name, is_exact && procedure.is_some())?;
         self.shows_catalog |= procedure.is_some_and(Procedure::reads_catalog);
         let collation = Collation::of_all(&given.values);
         let first = match sources.first() {
             Some(Argument::Given(index)) => Some((types[*index].clone(), given.values[*index].declaration)),
             _ => None,
         };
-        let mut values: Vec<Option<Typed>> = given.values.into_iter().map(Some).collect();
+        let mut values: Vec<Option<TypedExpr>> = given.values.into_iter().map(Some).collect();
         let mut arguments = Vec::with_capacity(sources.len());
         for (source, target) in sources.into_iter().zip(&function.arguments) {
             let value = match source {
                 Argument::Given(index) => values[index].take().expect("each argument has one parameter"),
-                Argument::Default(literal) => Typed::new(Expr::Constant(Value::text(literal)), Type::Unknown),
+                Argument::Default(literal) => TypedExpr::new(Expr::Constant(Value::text(literal)), Type::Unknown),
             };
             arguments.push(self.coerce(value, target, CastContext::Implicit)?);
         }
@@ -267,7 +271,7 @@ impl Binder<'_> {
         {
             let ty = function.result.clone();
             arguments[0] = key_of(std::mem::replace(&mut arguments[0], Expr::Constant(Value::Null)), &ty, &order);
-            return Ok(Typed::new(value_of_key(Expr::Function(Box::new(function), arguments), &ty), ty));
+            return Ok(TypedExpr::new(value_of_key(Expr::Function(Box::new(function), arguments), &ty), ty));
         }
         if name == "width_bucket"
             && let Some(order) = self.order_of(&collation, &function.arguments[0])?
@@ -277,20 +281,20 @@ impl Binder<'_> {
         if matches!(name, "array_append" | "array_prepend") {
             for (argument, ty) in arguments.iter_mut().zip(&function.arguments) {
                 if let Type::Array(element) = ty {
-                    *argument = or_empty(std::mem::replace(argument, Expr::Constant(Value::Null)), element);
+                    *argument = coalesce_to_empty(std::mem::replace(argument, Expr::Constant(Value::Null)), element);
                 }
             }
         }
         let ty = function.result.clone();
         self.has_side_effect_call |= has_side_effects(&function.name);
-        let call = Typed::new(Expr::Function(Box::new(function), arguments), ty);
+        let call = TypedExpr::new(Expr::Function(Box::new(function), arguments), ty);
         match first {
             Some(first) => self.with_domain_of_argument(name, call, first),
             None => Ok(call),
         }
     }
 
-    pub(super) fn function(&mut self, function: &ast::Function) -> Result<Typed, Error> {
+    pub(super) fn function(&mut self, function: &ast::Function) -> Result<TypedExpr, Error> {
         // A database's own function keeps its name, unless the syntax is not that of a call.
         let called = match self.called_name(&function.name) {
             Ok(called) if !called.routines.is_empty() && !has_json_syntax(function) => called,
@@ -399,7 +403,7 @@ impl Binder<'_> {
     }
 
     /// Binds the arguments of an aggregate or window function, which have no names.
-    pub(crate) fn positional_arguments(&mut self, written: &[FunctionArg]) -> Result<Vec<Typed>, Error> {
+    pub(crate) fn positional_arguments(&mut self, written: &[FunctionArg]) -> Result<Vec<TypedExpr>, Error> {
         let arguments = self.arguments(written)?;
         if !arguments.is_positional() {
             return Err(Error::unsupported(
@@ -411,7 +415,7 @@ impl Binder<'_> {
     }
 
     /// A call by name: a function of the registry, or a form that the binder implements.
-    pub(crate) fn named_call(&mut self, name: &str, arguments: Arguments) -> Result<Typed, Error> {
+    pub(crate) fn named_call(&mut self, name: &str, arguments: Arguments) -> Result<TypedExpr, Error> {
         if is_set_returning(name) {
             return self.set_returning(name, arguments);
         }
@@ -422,25 +426,28 @@ impl Binder<'_> {
         match (name, arguments.len()) {
             ("coalesce", 1..) => {
                 let declaration = Declaration::of_all(&arguments);
-                let (operands, ty) = self.alike("COALESCE", arguments)?;
-                Ok(Typed { declaration, ..Typed::new(Expr::Coalesce(operands), ty) })
+                let (operands, ty) = self.coerce_to_common_type("COALESCE", arguments)?;
+                Ok(TypedExpr { declaration, ..TypedExpr::new(Expr::Coalesce(operands), ty) })
             }
             ("greatest" | "least", 1..) => {
                 let greatest = name == "greatest";
                 let (collation, declaration) = (Collation::of_all(&arguments), Declaration::of_all(&arguments));
-                let (operands, ty) = self.alike(if greatest { "GREATEST" } else { "LEAST" }, arguments)?;
+                let (operands, ty) =
+                    self.coerce_to_common_type(if greatest { "GREATEST" } else { "LEAST" }, arguments)?;
                 crate::functions::require_comparable(&ty, "a comparison function")?;
                 let extreme = match self.order_of(&collation, &ty)? {
                     Some(order) => {
                         let operands = operands.into_iter().map(|operand| key_of(operand, &ty, &order)).collect();
-                        value_of_key(Expr::Extreme { operands, greatest }, &ty)
+                        value_of_key(Expr::MinMax { operands, greatest }, &ty)
                     }
-                    None => Expr::Extreme { operands, greatest },
+                    None => Expr::MinMax { operands, greatest },
                 };
-                Ok(Typed { declaration, ..Typed::new(extreme, ty) })
+                Ok(TypedExpr { declaration, ..TypedExpr::new(extreme, ty) })
             }
-            ("pg_typeof", 1) if matches!(arguments[0], Typed { expr: Expr::Constant(_), ty: Type::Unknown, .. }) => {
-                Ok(Typed::new(Expr::Constant(Value::Oid(Type::Unknown.oid())), Type::Regtype))
+            ("pg_typeof", 1)
+                if matches!(arguments[0], TypedExpr { expr: Expr::Constant(_), ty: Type::Unknown, .. }) =>
+            {
+                Ok(TypedExpr::new(Expr::Constant(Value::Oid(Type::Unknown.oid())), Type::Regtype))
             }
             ("nullif", 2) => self.null_if(arguments),
             ("merge_action", 0) => self.merge_action(),
@@ -459,7 +466,7 @@ impl Binder<'_> {
                 self.now_as(&Type::from_name(&ty.internal_name(), &[digits.into()])?)
             }
             ("txid_current" | "pg_current_xact_id", 0) => {
-                Ok(Typed::new(self.slot(BoundPrerequisite::TxidCurrent), Type::Int64))
+                Ok(TypedExpr::new(self.add_init_plan(BoundInitPlan::TxidCurrent), Type::Int64))
             }
             ("txid_status", 1) => {
                 let id = arguments.into_iter().next().expect("counted above");
@@ -470,7 +477,7 @@ impl Binder<'_> {
                         "Pass the transaction ID as a constant or parameter.",
                     ));
                 }
-                Ok(Typed::new(self.slot(BoundPrerequisite::TxidStatus(id)), Type::Text))
+                Ok(TypedExpr::new(self.add_init_plan(BoundInitPlan::TxidStatus(id)), Type::Text))
             }
             (
                 "row_number" | "rank" | "dense_rank" | "percent_rank" | "cume_dist" | "ntile" | "lag" | "lead"
@@ -481,7 +488,7 @@ impl Binder<'_> {
             }
             ("grouping", 1..) => {
                 self.level.grouping = true;
-                Ok(Typed::new(Expr::Grouping(arguments.into_iter().map(|key| key.expr).collect()), Type::Int32))
+                Ok(TypedExpr::new(Expr::Grouping(arguments.into_iter().map(|key| key.expr).collect()), Type::Int32))
             }
             _ if name.starts_with("pg_advisory_") => {
                 self.may_wait = true;
@@ -495,12 +502,12 @@ impl Binder<'_> {
         }
     }
 
-    fn now_as(&mut self, target: &Type) -> Result<Typed, Error> {
+    fn now_as(&mut self, target: &Type) -> Result<TypedExpr, Error> {
         let now = self.call("now", Vec::new())?;
-        Ok(Typed::new(self.coerce(now, target, CastContext::Explicit)?, target.clone()))
+        Ok(TypedExpr::new(self.coerce(now, target, CastContext::Explicit)?, target.clone()))
     }
 
-    fn null_if(&mut self, arguments: Vec<Typed>) -> Result<Typed, Error> {
+    fn null_if(&mut self, arguments: Vec<TypedExpr>) -> Result<TypedExpr, Error> {
         let mut arguments = arguments.into_iter();
         let (Some(operand), Some(value)) = (arguments.next(), arguments.next()) else {
             return Err(Error::internal("NULLIF was counted wrong"));
@@ -511,22 +518,22 @@ impl Binder<'_> {
         let operand = if operand.ty.same_base(&op.left) {
             operand
         } else {
-            Typed::new(self.coerce(operand, &op.left, CastContext::Implicit)?, op.left.clone())
+            TypedExpr::new(self.coerce(operand, &op.left, CastContext::Implicit)?, op.left.clone())
         };
         let cast = resolve_cast(&operand.ty, &op.left, CastContext::Implicit)?;
         let comparison = Comparison { op, cast: (!cast.is_identity()).then_some(cast), value };
-        Ok(Typed::new(Expr::NullIf(Box::new((operand.expr, comparison))), operand.ty))
+        Ok(TypedExpr::new(Expr::NullIf(Box::new((operand.expr, comparison))), operand.ty))
     }
 
     /// A new slot for an InitPlan.
-    fn slot(&mut self, prerequisite: BoundPrerequisite) -> Expr {
-        self.prerequisites.push(prerequisite);
-        Expr::Slot(self.prerequisites.len() - 1)
+    fn add_init_plan(&mut self, init_plan: BoundInitPlan) -> Expr {
+        self.init_plans.push(init_plan);
+        Expr::InitPlan(self.init_plans.len() - 1)
     }
 
     /// Binds a subquery at a level of its own, from which names of the present level can be seen.
     fn subquery(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
-        self.deeper(|binder| binder.nested(|binder| binder.query(query)))
+        self.recurse(|binder| binder.nested(|binder| binder.query(query)))
     }
 
     fn one_column(&mut self, query: &ast::Query) -> Result<(BoundQuery, Type), Error> {
@@ -541,17 +548,17 @@ impl Binder<'_> {
         }
     }
 
-    fn scalar_subquery(&mut self, query: &ast::Query) -> Result<Typed, Error> {
+    fn scalar_subquery(&mut self, query: &ast::Query) -> Result<TypedExpr, Error> {
         let start = self.subquery_start();
         let (plan, ty) = self.one_column(query)?;
         let expr = match plan.correlated() {
             Ok(mut plan) => {
-                let guards = plan.take_guards();
-                let subquery = if plan.refers_outside() {
+                let guards = plan.take_outer_conditions();
+                let subquery = if plan.has_outer_references() {
                     Expr::Subquery(Box::new(Subquery { kind: SubqueryKind::Scalar, plan, ty: ty.clone() }))
                 } else {
                     let columns = [Column::plain("?column?", ty.clone())].into();
-                    self.subquery_slot(BoundPrerequisite::Scalar(Box::new(BoundQuery::of_node(plan, columns))), start)
+                    self.subquery_result(BoundInitPlan::Scalar(Box::new(BoundQuery::of_node(plan, columns))), start)
                 };
                 if guards.is_empty() {
                     subquery
@@ -560,9 +567,9 @@ impl Binder<'_> {
                     Expr::Case { branches: vec![(Expr::And(guards), subquery)], otherwise }
                 }
             }
-            Err(plan) => self.subquery_slot(BoundPrerequisite::Scalar(plan), start),
+            Err(plan) => self.subquery_result(BoundInitPlan::Scalar(plan), start),
         };
-        Ok(Typed::new(expr, ty))
+        Ok(TypedExpr::new(expr, ty))
     }
 
     /// A subquery whose column becomes an array, and the type of its elements.
@@ -574,23 +581,23 @@ impl Binder<'_> {
                 let ty = Type::Array(Box::new(element.clone()));
                 Expr::Subquery(Box::new(Subquery { kind: SubqueryKind::Array(element.clone()), plan, ty }))
             }
-            Err(plan) => self.subquery_slot(BoundPrerequisite::List(plan, element.clone()), start),
+            Err(plan) => self.subquery_result(BoundInitPlan::List(plan, element.clone()), start),
         };
         Ok((expr, element))
     }
 
-    fn exists(&mut self, query: &ast::Query, negated: bool) -> Result<Typed, Error> {
+    fn exists(&mut self, query: &ast::Query, negated: bool) -> Result<TypedExpr, Error> {
         let start = self.subquery_start();
         let plan = self.subquery(query)?;
         let exists = match plan.correlated() {
             Ok(plan) => Expr::Subquery(Box::new(Subquery { kind: SubqueryKind::Exists, plan, ty: Type::Bool })),
-            Err(plan) => self.subquery_slot(BoundPrerequisite::Exists(Box::new(plan.for_existence())), start),
+            Err(plan) => self.subquery_result(BoundInitPlan::Exists(Box::new(plan.for_existence())), start),
         };
-        Ok(Typed::new(if negated { Expr::Not(Box::new(exists)) } else { exists }, Type::Bool))
+        Ok(TypedExpr::new(if negated { Expr::Not(Box::new(exists)) } else { exists }, Type::Bool))
     }
 
     /// Turns a condition `operand = ANY (query)` into an IN subquery, which the optimizer can plan as a semi join.
-    pub(crate) fn as_join(&mut self, condition: &mut Expr) {
+    pub(crate) fn any_to_semi_join(&mut self, condition: &mut Expr) {
         let Expr::Quantified(any) = condition else { return };
         if any.op.op != BinaryOp::Equal || any.all || any.negated || any.operand.is_volatile() {
             return;
@@ -600,10 +607,10 @@ impl Binder<'_> {
             Expr::Cast(cast) if cast.0.to.element() == Some(&any.op.right) => &cast.1,
             array => array,
         };
-        let (plan, element, slot) = match array {
-            Expr::Slot(slot) => match &self.prerequisites[*slot] {
-                BoundPrerequisite::List(plan, element) if !plan.is_volatile() => {
-                    (plan.clone().into_node(), element, Some(*slot))
+        let (plan, element, init_plan_id) = match array {
+            Expr::InitPlan(init_plan_id) => match &self.init_plans[*init_plan_id] {
+                BoundInitPlan::List(plan, element) if !plan.is_volatile() => {
+                    (plan.clone().into_node(), element, Some(*init_plan_id))
                 }
                 _ => return,
             },
@@ -617,8 +624,8 @@ impl Binder<'_> {
         let cast = (!cast.is_identity()).then_some(cast);
         let member = Member { operand: any.operand.clone(), equal: any.op.clone(), cast };
         *condition = Expr::Subquery(Box::new(Subquery { kind: SubqueryKind::In(vec![member]), plan, ty: Type::Bool }));
-        if let Some(slot) = slot {
-            self.prerequisites[slot] = BoundPrerequisite::Unused;
+        if let Some(init_plan_id) = init_plan_id {
+            self.init_plans[init_plan_id] = BoundInitPlan::Unused;
         }
     }
 
@@ -628,7 +635,7 @@ impl Binder<'_> {
         operand: &ast::Expr,
         query: &ast::Query,
         negated: bool,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedExpr, Error> {
         let operands = match row_items(operand) {
             Some(items) => self.row_values(&items)?,
             None => vec![self.expression(operand)?],
@@ -643,9 +650,9 @@ impl Binder<'_> {
         let plan = match (plan.correlated(), &operands[..], &types[..]) {
             (Ok(plan), ..) => plan,
             (Err(plan), [operand], [element]) => {
-                let slot = self.subquery_slot(BoundPrerequisite::List(plan, element.clone()), start);
-                let list = Typed::new(slot, Type::Array(Box::new(element.clone())));
-                return self.quantified_over(BinaryOp::Equal, operand.clone(), list, false, negated);
+                let init_plan_id = self.subquery_result(BoundInitPlan::List(plan, element.clone()), start);
+                let list = TypedExpr::new(init_plan_id, Type::Array(Box::new(element.clone())));
+                return self.quantified_array(BinaryOp::Equal, operand.clone(), list, false, negated);
             }
             (Err(plan), ..) => plan.into_node(),
         };
@@ -658,6 +665,6 @@ impl Binder<'_> {
         }
         let kind = SubqueryKind::In(members);
         let found = Expr::Subquery(Box::new(Subquery { kind, plan, ty: Type::Bool }));
-        Ok(Typed::new(if negated { Expr::Not(Box::new(found)) } else { found }, Type::Bool))
+        Ok(TypedExpr::new(if negated { Expr::Not(Box::new(found)) } else { found }, Type::Bool))
     }
 }

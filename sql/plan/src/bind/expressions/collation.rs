@@ -9,8 +9,7 @@ use std::sync::Arc;
 use sqlparser::ast;
 
 use super::records::field;
-use crate::answer::Column;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::RelationColumn;
 use crate::collation::require_icu_collation;
 use crate::context::EvalContext;
@@ -18,6 +17,7 @@ use crate::error::{Error, SqlState};
 use crate::functions::{FunctionSig, collation_key, has_collated_strings, value_of_collation_key};
 use crate::logical::expression::Expr;
 use crate::parse::{collation_name, is_byte_order};
+use crate::response::Column;
 use crate::types::{Category, Type};
 use crate::value::Value;
 
@@ -29,10 +29,10 @@ const DEFAULT: &str = "default";
 
 /// The collation of an expression. It is one pointer wide, since a statement may have millions of literals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Collation(Option<Arc<Derived>>);
+pub struct Collation(Option<Arc<DerivedCollation>>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Derived {
+struct DerivedCollation {
     name: Arc<str>,
     is_icu: bool,
     is_explicit: bool,
@@ -45,7 +45,7 @@ struct Derived {
 impl Collation {
     /// That of a column with this collation, or with none.
     pub(crate) fn of_column(name: Option<&Arc<str>>) -> Collation {
-        let derived = |name: &Arc<str>| Derived {
+        let derived = |name: &Arc<str>| DerivedCollation {
             name: name.clone(),
             is_icu: !is_byte_order(name),
             is_explicit: false,
@@ -70,16 +70,16 @@ impl Collation {
     }
 
     /// The collation that a result of type `ty` takes from operands with this one.
-    pub(crate) fn passed_to(self, ty: &Type) -> Collation {
+    pub(crate) fn for_result_type(self, ty: &Type) -> Collation {
         Collation(self.0.filter(|derived| ty.is_record() || (is_collatable(ty) && !derived.is_of_record)))
     }
 
     fn of_record_operand(&self) -> Collation {
-        Collation(self.0.as_deref().map(|derived| Arc::new(Derived { is_of_record: true, ..derived.clone() })))
+        Collation(self.0.as_deref().map(|derived| Arc::new(DerivedCollation { is_of_record: true, ..derived.clone() })))
     }
 
     /// Byte order if `is_bytewise`, or else this collation.
-    pub(crate) fn unless(self, is_bytewise: bool) -> Collation {
+    pub(crate) fn byte_order_if(self, is_bytewise: bool) -> Collation {
         if is_bytewise { Collation::of_column(Some(&BYTE_ORDER.into())) } else { self }
     }
 
@@ -100,11 +100,11 @@ impl Collation {
         }
         let mut names = left.conflict.iter().chain([&right.name]).chain(&right.conflict);
         let conflict = names.find(|name| **name != left.name).cloned();
-        Collation(Some(Arc::new(Derived { name: left.name.clone(), conflict, ..**left })))
+        Collation(Some(Arc::new(DerivedCollation { name: left.name.clone(), conflict, ..**left })))
     }
 
     /// The collation of an expression with these operands.
-    pub(crate) fn of_all<'a>(operands: impl IntoIterator<Item = &'a Typed>) -> Collation {
+    pub(crate) fn of_all<'a>(operands: impl IntoIterator<Item = &'a TypedExpr>) -> Collation {
         operands.into_iter().fold(Collation::default(), |merged, operand| merged.merge(&operand.collation))
     }
 
@@ -182,37 +182,37 @@ pub fn stored_collation(column: &Column, context: &dyn EvalContext) -> Result<Op
     }
 }
 
-impl From<&(String, Typed)> for RelationColumn {
-    fn from((name, value): &(String, Typed)) -> RelationColumn {
+impl From<&(String, TypedExpr)> for RelationColumn {
+    fn from((name, value): &(String, TypedExpr)) -> RelationColumn {
         RelationColumn { collation: value.collation.for_column(), ..(name.clone(), value.ty.clone()).into() }
     }
 }
 
 /// Calls a function that takes a text and the name of a collation.
-pub(crate) fn with_collation(function: FunctionSig, text: Expr, collation: &str) -> Typed {
+pub(crate) fn with_collation(function: FunctionSig, text: Expr, collation: &str) -> TypedExpr {
     let arguments = vec![text, Expr::Constant(Value::text(collation))];
-    Typed::new(Expr::Function(Box::new(function), arguments), Type::Text)
+    TypedExpr::new(Expr::Function(Box::new(function), arguments), Type::Text)
 }
 
 impl Binder<'_> {
     /// Binds one node of an expression, and gives it the collation of its operands unless it has its own.
     pub(crate) fn deriving_collation(
         &mut self,
-        bind: impl FnOnce(&mut Self) -> Result<Typed, Error>,
-    ) -> Result<Typed, Error> {
+        bind: impl FnOnce(&mut Self) -> Result<TypedExpr, Error>,
+    ) -> Result<TypedExpr, Error> {
         let siblings = std::mem::take(&mut self.operand_collation);
         let bound = bind(self);
         let operands = std::mem::replace(&mut self.operand_collation, siblings);
         let mut typed = bound?;
         if typed.collation.0.is_none() && operands.0.is_some() {
-            typed.collation = operands.passed_to(&typed.ty);
+            typed.collation = operands.for_result_type(&typed.ty);
         }
         // As in PostgreSQL, VALUE has the collation of the base type.
         if self.binds_domain_check {
             typed.collation.0.take_if(|derived| !derived.is_explicit);
         }
         if typed.collation.0.is_none() && self.is_bytewise_type(&typed) {
-            typed.collation = Collation::default().unless(true);
+            typed.collation = Collation::default().byte_order_if(true);
         }
         if typed.collation.0.is_some() {
             let own = if typed.ty.is_record() { typed.collation.of_record_operand() } else { typed.collation.clone() };
@@ -222,7 +222,7 @@ impl Binder<'_> {
     }
 
     /// Whether the type of a value overrides the default collation: `name`, or a domain in byte order.
-    fn is_bytewise_type(&self, value: &Typed) -> bool {
+    fn is_bytewise_type(&self, value: &TypedExpr) -> bool {
         let has_collation =
             |id| self.catalog.domain_chain(id).any(|it| it.domain_value().is_some_and(|it| it.collation.is_some()));
         (matches!(value.ty, Type::Name) || value.declaration.domain().is_some_and(has_collation))
@@ -245,17 +245,17 @@ impl Binder<'_> {
     }
 
     /// A field of a record, with its collation. An anonymous record does not tell which of its fields have one.
-    pub(crate) fn collated_field(&self, record: &Typed, index: usize) -> Typed {
+    pub(crate) fn collated_field(&self, record: &TypedExpr, index: usize) -> TypedExpr {
         let name = match &record.ty {
             Type::User(_) => self.attribute_collation(&record.ty, index),
             _ => record.collation.unless_byte_order().map(|_| INDETERMINATE.into()),
         };
         let value = field(record, index);
-        Typed { collation: Collation::of_column(name.as_ref()).passed_to(&value.ty), ..value }
+        TypedExpr { collation: Collation::of_column(name.as_ref()).for_result_type(&value.ty), ..value }
     }
 
     /// `operand COLLATE name`
-    pub(crate) fn collate(&mut self, operand: &ast::Expr, name: &ast::ObjectName) -> Result<Typed, Error> {
+    pub(crate) fn collate(&mut self, operand: &ast::Expr, name: &ast::ObjectName) -> Result<TypedExpr, Error> {
         let (written, name) = (name, collation_name(name)?);
         if written.0.last().and_then(|part| part.as_ident()).is_some_and(|part| crate::parse::fold(part) != name) {
             self.require_level_to_store(4, format_args!("the collation {written}"))?;
@@ -265,8 +265,9 @@ impl Binder<'_> {
         if is_icu {
             self.require_level_to_store(3, "an ICU collation")?;
         }
-        let derived = Derived { name: name.into(), is_icu, is_explicit: true, is_of_record: false, conflict: None };
-        Ok(Typed { collation: Collation(is_collatable(&operand.ty).then(|| Arc::new(derived))), ..operand })
+        let derived =
+            DerivedCollation { name: name.into(), is_icu, is_explicit: true, is_of_record: false, conflict: None };
+        Ok(TypedExpr { collation: Collation(is_collatable(&operand.ty).then(|| Arc::new(derived))), ..operand })
     }
 
     /// The ICU collation that orders values of type `ty` with this collation; `None` for byte order.
@@ -294,7 +295,7 @@ impl Binder<'_> {
     ///
     /// # Errors
     /// 42804 for COLLATE on a type without collations; 42P22 if the operands of the key disagree.
-    pub fn order_of_key(&self, key: &Typed, written: Option<&str>) -> Result<Option<Arc<str>>, Error> {
+    pub fn order_of_key(&self, key: &TypedExpr, written: Option<&str>) -> Result<Option<Arc<str>>, Error> {
         match written {
             Some(_) if !is_collatable(&key.ty) => Err(not_collatable(&key.ty)),
             Some(DEFAULT) => self.order_of(&Collation::default(), &key.ty),
@@ -305,11 +306,11 @@ impl Binder<'_> {
     }
 
     /// A value whose ordinary order is the order of `value` in a collation.
-    pub(crate) fn sortable(&mut self, value: Typed, collation: &Collation) -> Result<Typed, Error> {
+    pub(crate) fn bind_sort_key(&mut self, value: TypedExpr, collation: &Collation) -> Result<TypedExpr, Error> {
         let Some(name) = self.order_of(collation, &value.ty)? else { return Ok(value) };
-        let Typed { expr, ty, .. } = self.settle(value)?;
+        let TypedExpr { expr, ty, .. } = self.resolve_unknown(value)?;
         let ty = key_type(&ty);
-        Ok(Typed::new(key_of(expr, &ty, &name), ty))
+        Ok(TypedExpr::new(key_of(expr, &ty, &name), ty))
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::name_scope::Clause;
 use crate::catalog::{Object, Table};
 use crate::error::{Error, SqlState};
@@ -34,7 +34,7 @@ impl Declaration {
     }
 
     /// That of a value which is one of these: their domain if all have the same.
-    pub(crate) fn of_all(values: &[Typed]) -> Declaration {
+    pub(crate) fn of_all(values: &[TypedExpr]) -> Declaration {
         let first = values.first().and_then(|value| value.declaration.domain()).map(Declaration::Domain);
         first.filter(|first| values.iter().all(|value| value.declaration == *first)).unwrap_or(Declaration::Unknown)
     }
@@ -122,20 +122,20 @@ impl Binder<'_> {
     }
 
     /// Binds constraints, and makes the plan rely on their domains, including those that have no constraint yet.
-    fn relied_constraints(
+    fn tracked_constraints(
         &mut self,
         bind: impl FnOnce(&Self, &mut Bound) -> Result<Constraints, Error>,
     ) -> Result<Constraints, Error> {
         let (catalog, mut bound) = (self.catalog, Bound::new());
         let constraints = bind(self, &mut bound)?;
-        self.rely_on_rows(bound.keys().flat_map(|id| catalog.domain_chain(*id)).map(|domain| domain.shape.id));
+        self.depend_on_rows(bound.keys().flat_map(|id| catalog.domain_chain(*id)).map(|domain| domain.shape.id));
         self.routines.extend(bound.values().flat_map(|domain| &domain.routines).cloned());
         Ok(constraints)
     }
 
     /// An expression that gives `value`, which has the domain's base type, or fails if that violates a constraint.
     pub(crate) fn checked_by_domain(&mut self, value: Expr, ty: &Type, id: u32) -> Result<Expr, Error> {
-        let constraints = self.relied_constraints(|binder, bound| {
+        let constraints = self.tracked_constraints(|binder, bound| {
             Ok(Constraints { domain: Some(binder.bind_domain(id, bound)?), ..Constraints::default() })
         })?;
         Ok(constraints.enforced(value, ty))
@@ -159,12 +159,13 @@ impl Binder<'_> {
         outputs: &[Option<u32>],
         is_set: bool,
     ) -> Result<Expr, Error> {
-        let constraints = self.relied_constraints(|binder, bound| match ty.fields().filter(|_| outputs.len() > 1) {
-            Some(fields) => {
-                binder.constraints_of_fields(fields.iter().map(|it| &it.ty).zip(outputs.iter().copied()), bound)
-            }
-            None => binder.constraints(ty, domain, bound),
-        })?;
+        let constraints =
+            self.tracked_constraints(|binder, bound| match ty.fields().filter(|_| outputs.len() > 1) {
+                Some(fields) => {
+                    binder.constraints_of_fields(fields.iter().map(|it| &it.ty).zip(outputs.iter().copied()), bound)
+                }
+                None => binder.constraints(ty, domain, bound),
+            })?;
         Ok(constraints.enforced_on(value, &if is_set { ty.clone().array() } else { ty.clone() }, is_set))
     }
 
@@ -173,7 +174,7 @@ impl Binder<'_> {
         if ty.element().unwrap_or(ty).fields().is_none() || matches!(value, Expr::Constant(Value::Null)) {
             return Ok(value);
         }
-        Ok(self.relied_constraints(|binder, bound| binder.constraints(ty, None, bound))?.enforced(value, ty))
+        Ok(self.tracked_constraints(|binder, bound| binder.constraints(ty, None, bound))?.enforced(value, ty))
     }
 
     /// Checks the rows of a function against the types and domains of its column definition list.
@@ -183,7 +184,7 @@ impl Binder<'_> {
         row: &Type,
         columns: impl Iterator<Item = (&'t Type, Option<u32>)>,
     ) -> Result<Expr, Error> {
-        let constraints = self.relied_constraints(|binder, bound| binder.constraints_of_fields(columns, bound))?;
+        let constraints = self.tracked_constraints(|binder, bound| binder.constraints_of_fields(columns, bound))?;
         Ok(constraints.enforced(set, &row.clone().array()))
     }
 
@@ -191,15 +192,15 @@ impl Binder<'_> {
     pub(crate) fn with_domain_of_argument(
         &mut self,
         name: &str,
-        call: Typed,
+        call: TypedExpr,
         (ty, declaration): (Type, Declaration),
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedExpr, Error> {
         let returns_set = match (name, declaration) {
             ("pg_typeof", Declaration::Domain(id)) => {
                 let Expr::Function(_, mut arguments) = call.expr else { return Ok(call) };
                 arguments.push(Expr::Constant(Value::Oid(id)));
                 self.shows_catalog = true;
-                return Ok(Typed::new(Expr::Function(Box::new(domain_type_of(ty)), arguments), call.ty));
+                return Ok(TypedExpr::new(Expr::Function(Box::new(domain_type_of(ty)), arguments), call.ty));
             }
             ("json_populate_record" | "jsonb_populate_record", _) => false,
             ("json_populate_recordset" | "jsonb_populate_recordset", _) => true,
@@ -213,11 +214,11 @@ impl Binder<'_> {
             ));
         }
         let constraints =
-            self.relied_constraints(|binder, bound| binder.constraints(&ty, declaration.domain(), bound))?;
+            self.tracked_constraints(|binder, bound| binder.constraints(&ty, declaration.domain(), bound))?;
         if !returns_set {
-            return Ok(Typed { declaration, ..Typed::new(constraints.enforced(call.expr, &call.ty), call.ty) });
+            return Ok(TypedExpr { declaration, ..TypedExpr::new(constraints.enforced(call.expr, &call.ty), call.ty) });
         }
-        Ok(Typed::new(constraints.enforced_on(call.expr, &call.ty, true), call.ty))
+        Ok(TypedExpr::new(constraints.enforced_on(call.expr, &call.ty, true), call.ty))
     }
 
     fn is_base_of_domain(&self, ty: &Type) -> bool {
@@ -232,7 +233,7 @@ impl Binder<'_> {
     /// # Errors
     /// Any error from binding the check expression.
     pub fn domain_condition(&self, domain: &Table, text: &str) -> Result<Expr, Error> {
-        let mut binder = self.over(domain, Clause::Check);
+        let mut binder = self.for_table(domain, Clause::Check);
         binder.binds_domain_check = true;
         binder.stored_condition(text)
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sqlparser::ast;
 
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::cast::CastContext;
 use crate::corrections::Semantics;
 use crate::error::Error;
@@ -32,11 +32,11 @@ impl Binder<'_> {
     }
 
     /// A literal, or a parameter.
-    pub(crate) fn literal(&mut self, value: &ast::Value) -> Result<Typed, Error> {
+    pub(crate) fn literal(&mut self, value: &ast::Value) -> Result<TypedExpr, Error> {
         Ok(match value {
             ast::Value::Number(text, _) => number(text)?,
-            ast::Value::Boolean(value) => Typed::new(Expr::boolean(*value), Type::Bool),
-            ast::Value::Null => Typed::new(Expr::Constant(Value::Null), Type::Unknown),
+            ast::Value::Boolean(value) => TypedExpr::new(Expr::boolean(*value), Type::Bool),
+            ast::Value::Null => TypedExpr::new(Expr::Constant(Value::Null), Type::Unknown),
             ast::Value::SingleQuotedByteStringLiteral(digits) => bit_string('b', digits)?,
             ast::Value::HexStringLiteral(digits) => bit_string('x', digits)?,
             ast::Value::Placeholder(text) => self.parameter(text)?,
@@ -48,7 +48,7 @@ impl Binder<'_> {
     }
 
     /// `INTERVAL '...'`, with or without fields.
-    pub(crate) fn interval(&mut self, interval: &ast::Interval) -> Result<Typed, Error> {
+    pub(crate) fn interval(&mut self, interval: &ast::Interval) -> Result<TypedExpr, Error> {
         let ast::Expr::Value(value) = &*interval.value else {
             return Err(Error::syntax("INTERVAL takes a string literal"));
         };
@@ -62,7 +62,10 @@ impl Binder<'_> {
             _ => return Err(Error::syntax("only SECOND takes a precision in an interval")),
         };
         let Some(first) = &interval.leading_field else {
-            return Ok(Typed::new(self.coerce(unknown(text), &Type::INTERVAL, CastContext::Explicit)?, Type::INTERVAL));
+            return Ok(TypedExpr::new(
+                self.coerce(unknown(text), &Type::INTERVAL, CastContext::Explicit)?,
+                Type::INTERVAL,
+            ));
         };
         let fields = interval_fields(first, interval.last_field.as_ref()).ok_or_else(|| {
             let last = interval.last_field.iter().map(|last| format!(" TO {last}"));
@@ -82,7 +85,7 @@ impl Binder<'_> {
             self.require_level_to_store(3, "an interval precision")?;
             value = value.round_seconds(digits.min(6) as u32)?;
         }
-        Ok(Typed::new(Expr::Constant(Value::Interval(value)), Type::INTERVAL))
+        Ok(TypedExpr::new(Expr::Constant(Value::Interval(value)), Type::INTERVAL))
     }
 }
 
@@ -99,33 +102,33 @@ pub(crate) fn text_of(value: &ast::Value) -> Option<&str> {
 }
 
 /// `B'1010'` or `X'A'`.
-fn bit_string(base: char, digits: &str) -> Result<Typed, Error> {
+fn bit_string(base: char, digits: &str) -> Result<TypedExpr, Error> {
     let ty = Extended::Bit.ty();
-    Ok(Typed::new(Expr::Constant(decode_text(&format!("{base}{digits}"), &ty, &FormatSettings::default())?), ty))
+    Ok(TypedExpr::new(Expr::Constant(decode_text(&format!("{base}{digits}"), &ty, &FormatSettings::default())?), ty))
 }
 
 /// A literal whose type the context gives.
-fn unknown(text: &str) -> Typed {
-    Typed::new(Expr::Constant(Value::text(text)), Type::Unknown)
+fn unknown(text: &str) -> TypedExpr {
+    TypedExpr::new(Expr::Constant(Value::text(text)), Type::Unknown)
 }
 
 /// A numeric literal: the smallest of integer, bigint and numeric that holds it. Under the semantics of feature level
 /// 2, a literal with an exponent that needs more than 38 digits is a double.
-pub(crate) fn number(text: &str) -> Result<Typed, Error> {
+pub(crate) fn number(text: &str) -> Result<TypedExpr, Error> {
     let digits = text.replace('_', "");
     if let Ok(value) = digits.parse::<i32>() {
-        return Ok(Typed::new(Expr::Constant(Value::Int32(value)), Type::Int32));
+        return Ok(TypedExpr::new(Expr::Constant(Value::Int32(value)), Type::Int32));
     }
     if let Ok(value) = digits.parse::<i64>() {
-        return Ok(Typed::new(Expr::Constant(Value::Int64(value)), Type::Int64));
+        return Ok(TypedExpr::new(Expr::Constant(Value::Int64(value)), Type::Int64));
     }
     let error = match Numeric::parse(&digits) {
-        Ok(value) => return Ok(Typed::new(Expr::Constant(Value::Numeric(value)), Type::Numeric(None))),
+        Ok(value) => return Ok(TypedExpr::new(Expr::Constant(Value::Numeric(value)), Type::Numeric(None))),
         Err(error) => error,
     };
     match digits.parse::<f64>() {
         Ok(value) if digits.contains(['e', 'E']) && value.is_finite() && value != 0.0 => {
-            Ok(Typed::new(Expr::Constant(Value::Float8(value)), Type::Float8))
+            Ok(TypedExpr::new(Expr::Constant(Value::Float8(value)), Type::Float8))
         }
         _ => Err(error),
     }
@@ -153,7 +156,7 @@ fn interval_fields(first: &ast::DateTimeField, last: Option<&ast::DateTimeField>
 }
 
 /// An array to which an element is added: NULL is as good as one without elements.
-pub(crate) fn or_empty(array: Expr, element: &Type) -> Expr {
+pub(crate) fn coalesce_to_empty(array: Expr, element: &Type) -> Expr {
     let empty = Value::Array(Arc::new(Array::new(element.clone(), Vec::new())));
     Expr::Coalesce(vec![array, Expr::Constant(empty)])
 }

@@ -5,15 +5,15 @@ use sqlparser::ast::{self, BinaryOperator, UnaryOperator};
 use super::calls::is_built_json;
 use super::collation::{Collation, key_of};
 use super::domains::Declaration;
-use super::literals::{number, or_empty, text_of};
+use super::literals::{coalesce_to_empty, number, text_of};
 use super::records::row_items;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::writes::assignment::has_several_columns;
 use crate::bind::writes::values::{constant_array, distinct_runs};
 use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
 use crate::functions::{BinaryOp, UnaryOp, record_null_test, resolve_binary, resolve_unary};
-use crate::logical::expression::{Comparison, Expr, Quantified, Special};
+use crate::logical::expression::{Comparison, Expr, Quantified, SpecialForm};
 use crate::parse::long_list;
 use crate::types::Type;
 use crate::value::Value;
@@ -23,14 +23,14 @@ impl Binder<'_> {
     ///
     /// # Errors
     /// Unknown names, types that do not fit, forms that are refused: each with its SQLSTATE and, where known, position.
-    pub fn expression(&mut self, expr: &ast::Expr) -> Result<Typed, Error> {
-        self.deeper(|binder| binder.deriving_collation(|binder| binder.form(expr)))
+    pub fn expression(&mut self, expr: &ast::Expr) -> Result<TypedExpr, Error> {
+        self.recurse(|binder| binder.deriving_collation(|binder| binder.expression_node(expr)))
             .map_err(|error| if error.position.is_some() { error } else { self.locate(error, expr) })
     }
 
-    fn form(&mut self, expr: &ast::Expr) -> Result<Typed, Error> {
+    fn expression_node(&mut self, expr: &ast::Expr) -> Result<TypedExpr, Error> {
         match expr {
-            ast::Expr::Nested(inner) => self.form(inner),
+            ast::Expr::Nested(inner) => self.expression_node(inner),
             // The word is not reserved here, so a column or a variable keeps this name.
             ast::Expr::Identifier(ident)
                 if ident.quote_style.is_none() && ident.value.eq_ignore_ascii_case("system_user") =>
@@ -40,7 +40,7 @@ impl Binder<'_> {
                     column => column,
                 }
             }
-            ast::Expr::Identifier(ident) => match without_parentheses(ident) {
+            ast::Expr::Identifier(ident) => match niladic_function(ident) {
                 Some(name) if self.level.relations.is_empty() || self.column(std::slice::from_ref(ident)).is_err() => {
                     self.named_call(name, Vec::new().into())
                 }
@@ -51,15 +51,15 @@ impl Binder<'_> {
             }
             ast::Expr::Value(value) => {
                 let literal = self.literal(&value.value)?;
-                Ok(Typed { at: self.place_of_expr(expr), ..literal })
+                Ok(TypedExpr { at: self.position_of_expr(expr), ..literal })
             }
-            ast::Expr::BinaryOp { left, op: BinaryOperator::And, right } => self.junction(left, right, true),
-            ast::Expr::BinaryOp { left, op: BinaryOperator::Or, right } => self.junction(left, right, false),
+            ast::Expr::BinaryOp { left, op: BinaryOperator::And, right } => self.and_or(left, right, true),
+            ast::Expr::BinaryOp { left, op: BinaryOperator::Or, right } => self.and_or(left, right, false),
             ast::Expr::BinaryOp { left, op: BinaryOperator::Overlaps, right } => self.overlaps(left, right),
             ast::Expr::BinaryOp { left, op, right } => {
                 let comparison = binary_operator(op).ok().filter(|op| op.is_comparison());
                 if let Some(op) = comparison
-                    && let ast::Expr::Subquery(query) = unnested(right)
+                    && let ast::Expr::Subquery(query) = strip_parentheses(right)
                     && let Some(items) = row_items(left).filter(|_| has_several_columns(query))
                 {
                     let left = self.row_values(&items)?;
@@ -83,11 +83,11 @@ impl Binder<'_> {
             ast::Expr::IsNotFalse(operand) => self.is_truth(operand, false, true),
             ast::Expr::IsUnknown(operand) => {
                 let operand = self.bind_truth(operand, "IS UNKNOWN")?;
-                Ok(Typed::new(Expr::IsNull { operand: Box::new(operand), negated: false }, Type::Bool))
+                Ok(TypedExpr::new(Expr::IsNull { operand: Box::new(operand), negated: false }, Type::Bool))
             }
             ast::Expr::IsNotUnknown(operand) => {
                 let operand = self.bind_truth(operand, "IS NOT UNKNOWN")?;
-                Ok(Typed::new(Expr::IsNull { operand: Box::new(operand), negated: true }, Type::Bool))
+                Ok(TypedExpr::new(Expr::IsNull { operand: Box::new(operand), negated: true }, Type::Bool))
             }
             ast::Expr::IsDistinctFrom(left, right) => self.distinct(left, right, false),
             ast::Expr::IsNotDistinctFrom(left, right) => self.distinct(left, right, true),
@@ -113,7 +113,7 @@ impl Binder<'_> {
             ast::Expr::Cast {
                 kind: ast::CastKind::Cast | ast::CastKind::DoubleColon, expr, data_type: target, ..
             } => {
-                let operand = match unnested(expr) {
+                let operand = match strip_parentheses(expr) {
                     ast::Expr::Array(array) => {
                         let ty = self.type_named(target)?;
                         self.array(array, Some(&ty))?
@@ -123,14 +123,14 @@ impl Binder<'_> {
                 self.cast_to(operand, target)
             }
             ast::Expr::TypedString(typed) => {
-                let literal = Typed { at: self.place_of_expr(expr), ..self.literal(&typed.value.value)? };
+                let literal = TypedExpr { at: self.position_of_expr(expr), ..self.literal(&typed.value.value)? };
                 // Unlike in a cast, `bit` and `char` without a length do not mean a length of 1 here.
                 if matches!(
                     typed.data_type,
                     ast::DataType::Bit(None) | ast::DataType::Char(None) | ast::DataType::Character(None)
                 ) {
                     let ty = self.type_named(&typed.data_type)?.base();
-                    return Ok(Typed::new(self.coerce(literal, &ty, CastContext::Explicit)?, ty));
+                    return Ok(TypedExpr::new(self.coerce(literal, &ty, CastContext::Explicit)?, ty));
                 }
                 self.cast_to(literal, &typed.data_type)
             }
@@ -141,9 +141,11 @@ impl Binder<'_> {
             }
             ast::Expr::AnyOp { left, compare_op: op @ BinaryOperator::Eq, right, .. }
             | ast::Expr::AllOp { left, compare_op: op @ BinaryOperator::NotEq, right }
-                if matches!(unnested(right), ast::Expr::Subquery(query) if compares_fields(left, query)) =>
+                if matches!(strip_parentheses(right), ast::Expr::Subquery(query) if compares_fields(left, query)) =>
             {
-                let ast::Expr::Subquery(query) = unnested(right) else { unreachable!("the guard has checked it") };
+                let ast::Expr::Subquery(query) = strip_parentheses(right) else {
+                    unreachable!("the guard has checked it")
+                };
                 self.in_subquery(left, query, *op == BinaryOperator::NotEq)
             }
             ast::Expr::AnyOp { left, compare_op, right, .. } => self.quantified(left, compare_op, right, false),
@@ -158,7 +160,7 @@ impl Binder<'_> {
     ///
     /// # Errors
     /// 42883, 42725, and what reading a literal reports.
-    pub fn binary(&mut self, op: BinaryOp, left: Typed, right: Typed) -> Result<Typed, Error> {
+    pub fn binary(&mut self, op: BinaryOp, left: TypedExpr, right: TypedExpr) -> Result<TypedExpr, Error> {
         let function = match self.installed_operator(op, &left.ty, &right.ty) {
             Err(_) if is_built_json(&left) || is_built_json(&right) => {
                 let (left, right) = (self.built_json_as_text(left)?, self.built_json_as_text(right)?);
@@ -167,7 +169,7 @@ impl Binder<'_> {
             // PostgreSQL finds this ambiguous, but the releases accepted it.
             Err(_) if op == BinaryOp::Concat && [&left.ty, &right.ty].contains(&&Type::InternalChar) => {
                 let mut as_text = |side| {
-                    Ok::<_, Error>(Typed::new(self.coerce(side, &Type::Text, CastContext::Assignment)?, Type::Text))
+                    Ok::<_, Error>(TypedExpr::new(self.coerce(side, &Type::Text, CastContext::Assignment)?, Type::Text))
                 };
                 let (left, right) = (as_text(left)?, as_text(right)?);
                 return self.binary(op, left, right);
@@ -185,26 +187,26 @@ impl Binder<'_> {
         }
         match (op, &function.left, &function.right) {
             (BinaryOp::Concat, Type::Array(_), Type::Array(_)) => {}
-            (BinaryOp::Concat, Type::Array(element), _) => left = or_empty(left, element),
-            (BinaryOp::Concat, _, Type::Array(element)) => right = or_empty(right, element),
+            (BinaryOp::Concat, Type::Array(element), _) => left = coalesce_to_empty(left, element),
+            (BinaryOp::Concat, _, Type::Array(element)) => right = coalesce_to_empty(right, element),
             _ => {}
         }
         let ty = function.result.clone();
-        Ok(Typed::new(Expr::Binary(Box::new((function, left, right))), ty))
+        Ok(TypedExpr::new(Expr::Binary(Box::new((function, left, right))), ty))
     }
 
     /// `(start, end) OVERLAPS (start, end)`
-    fn overlaps(&mut self, left: &ast::Expr, right: &ast::Expr) -> Result<Typed, Error> {
+    fn overlaps(&mut self, left: &ast::Expr, right: &ast::Expr) -> Result<TypedExpr, Error> {
         let [left, right] = [("left", left), ("right", right)].map(|(side, period)| {
             let wrong = || Error::syntax(format!("wrong number of parameters on {side} side of OVERLAPS expression"));
             row_items(period).filter(|items| items.len() == 2).ok_or_else(wrong)
         });
         let (left, right) = (left?, right?);
-        self.call_over("overlaps", &[&left[0], &left[1], &right[0], &right[1]])
+        self.call_unbound("overlaps", &[&left[0], &left[1], &right[0], &right[1]])
     }
 
     /// AND and OR of any length without recursion along their left side.
-    fn junction(&mut self, left: &ast::Expr, right: &ast::Expr, and: bool) -> Result<Typed, Error> {
+    fn and_or(&mut self, left: &ast::Expr, right: &ast::Expr, and: bool) -> Result<TypedExpr, Error> {
         let wanted = if and { BinaryOperator::And } else { BinaryOperator::Or };
         let mut operands = vec![right];
         let mut rest = left;
@@ -222,7 +224,7 @@ impl Binder<'_> {
             .rev()
             .map(|operand| self.bind_truth(operand, clause))
             .collect::<Result<Vec<_>, _>>()?;
-        Ok(Typed::new(if and { Expr::And(bound) } else { Expr::Or(bound) }, Type::Bool))
+        Ok(TypedExpr::new(if and { Expr::And(bound) } else { Expr::Or(bound) }, Type::Bool))
     }
 
     fn bind_truth(&mut self, operand: &ast::Expr, clause: &str) -> Result<Expr, Error> {
@@ -230,10 +232,10 @@ impl Binder<'_> {
         self.condition(typed, clause).map_err(|error| self.locate(error, operand))
     }
 
-    fn unary(&mut self, op: UnaryOperator, operand: &ast::Expr) -> Result<Typed, Error> {
+    fn unary(&mut self, op: UnaryOperator, operand: &ast::Expr) -> Result<TypedExpr, Error> {
         if op == UnaryOperator::Not {
             let operand = self.bind_truth(operand, "NOT")?;
-            return Ok(Typed::new(Expr::Not(Box::new(operand)), Type::Bool));
+            return Ok(TypedExpr::new(Expr::Not(Box::new(operand)), Type::Bool));
         }
         // The sign belongs to the number: -9223372036854775808 is a bigint.
         if let (UnaryOperator::Minus, ast::Expr::Value(value)) = (op, operand)
@@ -247,28 +249,28 @@ impl Binder<'_> {
             UnaryOperator::BitwiseNot => UnaryOp::BitNot,
             UnaryOperator::PGAbs => UnaryOp::Abs,
             UnaryOperator::PGSquareRoot => UnaryOp::SquareRoot,
-            UnaryOperator::PGPrefixFactorial => return self.call_over("tsquery_not", &[operand]),
-            UnaryOperator::PGCubeRoot => return self.call_over("cbrt", &[operand]),
+            UnaryOperator::PGPrefixFactorial => return self.call_unbound("tsquery_not", &[operand]),
+            UnaryOperator::PGCubeRoot => return self.call_unbound("cbrt", &[operand]),
             other => return Err(Error::unsupported(format_args!("the operator {other}"), "")),
         };
         let operand = self.expression(operand)?;
         let function = resolve_unary(op, &operand.ty)?;
         let operand = self.coerce(operand, &function.argument, CastContext::Implicit)?;
         let ty = function.result.clone();
-        Ok(Typed::new(Expr::Unary(Box::new((function, operand))), ty))
+        Ok(TypedExpr::new(Expr::Unary(Box::new((function, operand))), ty))
     }
 
-    fn is_null(&mut self, operand: &ast::Expr, negated: bool) -> Result<Typed, Error> {
+    fn is_null(&mut self, operand: &ast::Expr, negated: bool) -> Result<TypedExpr, Error> {
         let operand = self.expression(operand)?;
-        let operand = self.settle(operand)?;
+        let operand = self.resolve_unknown(operand)?;
         if operand.ty.is_record() {
             let test = record_null_test(operand.ty, negated);
-            return Ok(Typed::new(Expr::Function(Box::new(test), vec![operand.expr]), Type::Bool));
+            return Ok(TypedExpr::new(Expr::Function(Box::new(test), vec![operand.expr]), Type::Bool));
         }
-        Ok(Typed::new(Expr::IsNull { operand: Box::new(operand.expr), negated }, Type::Bool))
+        Ok(TypedExpr::new(Expr::IsNull { operand: Box::new(operand.expr), negated }, Type::Bool))
     }
 
-    fn is_truth(&mut self, operand: &ast::Expr, truth: bool, negated: bool) -> Result<Typed, Error> {
+    fn is_truth(&mut self, operand: &ast::Expr, truth: bool, negated: bool) -> Result<TypedExpr, Error> {
         let clause = match (truth, negated) {
             (true, false) => "IS TRUE",
             (true, true) => "IS NOT TRUE",
@@ -276,27 +278,27 @@ impl Binder<'_> {
             (false, true) => "IS NOT FALSE",
         };
         let operand = self.bind_truth(operand, clause)?;
-        Ok(Typed::new(Expr::IsTruth { operand: Box::new(operand), truth, negated }, Type::Bool))
+        Ok(TypedExpr::new(Expr::IsTruth { operand: Box::new(operand), truth, negated }, Type::Bool))
     }
 
-    fn distinct(&mut self, left: &ast::Expr, right: &ast::Expr, negated: bool) -> Result<Typed, Error> {
+    fn distinct(&mut self, left: &ast::Expr, right: &ast::Expr, negated: bool) -> Result<TypedExpr, Error> {
         if let Some(pairs) = self.row_pairs(left, right)? {
             let tests = pairs.into_iter().map(|(left, right)| Ok(self.distinct_values(left, right, negated)?.expr));
             let tests = tests.collect::<Result<_, Error>>()?;
-            return Ok(Typed::new(if negated { Expr::And(tests) } else { Expr::Or(tests) }, Type::Bool));
+            return Ok(TypedExpr::new(if negated { Expr::And(tests) } else { Expr::Or(tests) }, Type::Bool));
         }
         let (left, right) = (self.expression(left)?, self.expression(right)?);
         self.distinct_values(left, right, negated)
     }
 
-    fn distinct_values(&mut self, left: Typed, right: Typed, negated: bool) -> Result<Typed, Error> {
+    fn distinct_values(&mut self, left: TypedExpr, right: TypedExpr, negated: bool) -> Result<TypedExpr, Error> {
         // A bare NULL needs no equality operator, which `json` lacks.
         for (null, other) in [(&left, &right), (&right, &left)] {
-            if matches!(null, Typed { expr: Expr::Constant(Value::Null), ty: Type::Unknown, .. })
+            if matches!(null, TypedExpr { expr: Expr::Constant(Value::Null), ty: Type::Unknown, .. })
                 && !other.ty.is_comparable()
             {
                 let operand = Box::new(other.expr.clone());
-                return Ok(Typed::new(Expr::IsNull { operand, negated: !negated }, Type::Bool));
+                return Ok(TypedExpr::new(Expr::IsNull { operand, negated: !negated }, Type::Bool));
             }
         }
         // The equality operator says whether the two can be compared, and how each is converted; then one type must remain.
@@ -304,7 +306,7 @@ impl Binder<'_> {
         let ty = common_type("IS DISTINCT FROM", &[equal.left, equal.right])?;
         let left = self.coerce(left, &ty, CastContext::Implicit)?;
         let right = self.coerce(right, &ty, CastContext::Implicit)?;
-        Ok(Typed::new(Expr::Distinct { operands: Box::new((left, right)), negated }, Type::Bool))
+        Ok(TypedExpr::new(Expr::Distinct { operands: Box::new((left, right)), negated }, Type::Bool))
     }
 
     fn between(
@@ -313,37 +315,37 @@ impl Binder<'_> {
         negated: bool,
         low: &ast::Expr,
         high: &ast::Expr,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedExpr, Error> {
         let operand = self.expression(operand)?;
         let (low, high) = (self.expression(low)?, self.expression(high)?);
         let (first, second) =
             if negated { (BinaryOp::Less, BinaryOp::Greater) } else { (BinaryOp::GreaterEqual, BinaryOp::LessEqual) };
         let first = self.binary(first, operand.clone(), low)?;
         // A parameter whose type the first comparison has settled must not be taken as unknown again.
-        let operand = self.refreshed(operand);
+        let operand = self.refresh_parameter_type(operand);
         let second = self.binary(second, operand, high)?;
         let both = vec![first.expr, second.expr];
-        Ok(Typed::new(if negated { Expr::Or(both) } else { Expr::And(both) }, Type::Bool))
+        Ok(TypedExpr::new(if negated { Expr::Or(both) } else { Expr::And(both) }, Type::Bool))
     }
 
-    fn refreshed(&self, typed: Typed) -> Typed {
+    fn refresh_parameter_type(&self, typed: TypedExpr) -> TypedExpr {
         match typed.expr {
             Expr::Parameter(n) if matches!(typed.ty, Type::Unknown) => {
-                Typed { ty: self.parameters[n].clone().unwrap_or(Type::Unknown), ..typed }
+                TypedExpr { ty: self.parameters[n].clone().unwrap_or(Type::Unknown), ..typed }
             }
             _ => typed,
         }
     }
 
     /// The comparison `operand op value`, the operand to be given at evaluation.
-    fn comparison(&mut self, op: BinaryOp, operand: &Typed, value: Typed) -> Result<Comparison, Error> {
+    fn comparison(&mut self, op: BinaryOp, operand: &TypedExpr, value: TypedExpr) -> Result<Comparison, Error> {
         let function = self.installed_operator(op, &operand.ty, &value.ty)?;
         let value = self.coerce(value, &function.right, CastContext::Implicit)?;
         let cast = resolve_cast(&operand.ty, &function.left, CastContext::Implicit)?;
         Ok(Comparison { op: function, cast: (!cast.is_identity()).then_some(cast), value })
     }
 
-    fn in_list(&mut self, operand: &ast::Expr, list: &[ast::Expr], negated: bool) -> Result<Typed, Error> {
+    fn in_list(&mut self, operand: &ast::Expr, list: &[ast::Expr], negated: bool) -> Result<TypedExpr, Error> {
         if row_items(operand).is_some() {
             return self.row_in_list(operand, list, negated);
         }
@@ -358,39 +360,41 @@ impl Binder<'_> {
             let converted = values.into_iter().map(|value| self.coerce(value, &ty, CastContext::Implicit));
             match constant_array(&ty, converted.collect::<Result<_, _>>()?) {
                 Ok(array) => {
-                    let array = Typed::new(array, Type::Array(Box::new(ty)));
-                    return self.quantified_over(BinaryOp::Equal, operand, array, false, negated);
+                    let array = TypedExpr::new(array, Type::Array(Box::new(ty)));
+                    return self.quantified_array(BinaryOp::Equal, operand, array, false, negated);
                 }
-                Err(converted) => values = converted.into_iter().map(|value| Typed::new(value, ty.clone())).collect(),
+                Err(converted) => {
+                    values = converted.into_iter().map(|value| TypedExpr::new(value, ty.clone())).collect()
+                }
             }
         }
         if matches!(operand.ty, Type::Unknown) {
             let types: Vec<Type> = values.iter().map(|value| value.ty.clone()).collect();
             let ty = common_type("IN", &types)?;
-            operand = Typed::new(self.coerce(operand, &ty, CastContext::Implicit)?, ty);
+            operand = TypedExpr::new(self.coerce(operand, &ty, CastContext::Implicit)?, ty);
         }
         let list = self
             .with_common_list_type(&operand.ty, values)?
             .into_iter()
             .map(|value| self.comparison(BinaryOp::Equal, &operand, value))
             .collect::<Result<_, _>>()?;
-        Ok(Typed::new(Expr::In { operand: Box::new(operand.expr), list, negated }, Type::Bool))
+        Ok(TypedExpr::new(Expr::In { operand: Box::new(operand.expr), list, negated }, Type::Bool))
     }
 
     /// Gives the untyped items of an IN list the common type of the operand and of the items that use no column.
-    fn with_common_list_type(&mut self, operand: &Type, values: Vec<Typed>) -> Result<Vec<Typed>, Error> {
+    fn with_common_list_type(&mut self, operand: &Type, values: Vec<TypedExpr>) -> Result<Vec<TypedExpr>, Error> {
         let fixed = values.iter().filter(|value| !value.expr.uses_columns()).map(|value| &value.ty);
         let common = common_type("IN", &distinct_runs([operand].into_iter().chain(fixed)));
         let Some(ty) = common.ok().filter(|ty| !ty.same_base(operand)).map(|ty| ty.base()) else { return Ok(values) };
-        let typed = |value: Typed| match value.ty {
-            Type::Unknown => Ok(Typed::new(self.coerce(value, &ty, CastContext::Implicit)?, ty.clone())),
+        let typed = |value: TypedExpr| match value.ty {
+            Type::Unknown => Ok(TypedExpr::new(self.coerce(value, &ty, CastContext::Implicit)?, ty.clone())),
             _ => Ok(value),
         };
         values.into_iter().map(typed).collect()
     }
 
     /// The corresponding items of two row constructors; `None` unless both operands are row constructors.
-    fn row_pairs(&mut self, left: &ast::Expr, right: &ast::Expr) -> Result<Option<Vec<(Typed, Typed)>>, Error> {
+    fn row_pairs(&mut self, left: &ast::Expr, right: &ast::Expr) -> Result<Option<Vec<(TypedExpr, TypedExpr)>>, Error> {
         let Some(left) = row_items(left) else { return Ok(None) };
         let Some(right) = row_items(right) else { return Ok(None) };
         let (left, right) = (self.row_values(&left)?, self.row_values(&right)?);
@@ -401,7 +405,7 @@ impl Binder<'_> {
     }
 
     /// `(a, b) op (c, d)`: equality column by column, order as in a dictionary.
-    fn row_comparison(&mut self, op: BinaryOp, pairs: Vec<(Typed, Typed)>) -> Result<Typed, Error> {
+    fn row_comparison(&mut self, op: BinaryOp, pairs: Vec<(TypedExpr, TypedExpr)>) -> Result<TypedExpr, Error> {
         if pairs.is_empty() {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot compare rows of zero length"));
         }
@@ -411,7 +415,7 @@ impl Binder<'_> {
                     .into_iter()
                     .map(|(left, right)| Ok(self.binary(op, left, right)?.expr))
                     .collect::<Result<Vec<_>, Error>>()?;
-                Ok(Typed::new(if op == BinaryOp::Equal { Expr::And(parts) } else { Expr::Or(parts) }, Type::Bool))
+                Ok(TypedExpr::new(if op == BinaryOp::Equal { Expr::And(parts) } else { Expr::Or(parts) }, Type::Bool))
             }
             BinaryOp::Less | BinaryOp::LessEqual | BinaryOp::Greater | BinaryOp::GreaterEqual => {
                 let strict =
@@ -424,19 +428,19 @@ impl Binder<'_> {
                     result = Some(match result {
                         None => here,
                         Some(rest) => {
-                            let (left, right) = (self.refreshed(left), self.refreshed(right));
+                            let (left, right) = (self.refresh_parameter_type(left), self.refresh_parameter_type(right));
                             let equal = self.binary(BinaryOp::Equal, left, right)?.expr;
                             Expr::Or(vec![here, Expr::And(vec![equal, rest])])
                         }
                     });
                 }
-                Ok(Typed::new(result.unwrap_or(Expr::boolean(false)), Type::Bool))
+                Ok(TypedExpr::new(result.unwrap_or(Expr::boolean(false)), Type::Bool))
             }
             _ => Err(Error::unsupported("this operator between rows", "Compare the columns one by one.")),
         }
     }
 
-    fn row_in_list(&mut self, left: &ast::Expr, list: &[ast::Expr], negated: bool) -> Result<Typed, Error> {
+    fn row_in_list(&mut self, left: &ast::Expr, list: &[ast::Expr], negated: bool) -> Result<TypedExpr, Error> {
         let mut parts = Vec::with_capacity(list.len());
         for row in long_list::items(list) {
             let row = row?;
@@ -450,7 +454,7 @@ impl Binder<'_> {
             parts.push(equal.expr);
         }
         let any = Expr::Or(parts);
-        Ok(Typed::new(if negated { Expr::Not(Box::new(any)) } else { any }, Type::Bool))
+        Ok(TypedExpr::new(if negated { Expr::Not(Box::new(any)) } else { any }, Type::Bool))
     }
 
     fn like(
@@ -460,7 +464,7 @@ impl Binder<'_> {
         escape: Option<&ast::Expr>,
         negated: bool,
         insensitive: bool,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedExpr, Error> {
         if escape.is_none()
             && let Some(patterns) = all_of(pattern)
         {
@@ -473,7 +477,7 @@ impl Binder<'_> {
         let function = resolve_binary(op, &text.ty, &pattern.ty)?;
         let Some(escape) = literal.filter(|_| function.left.is_string()) else {
             let pattern = if function.right == Type::Bytea {
-                Typed::new(self.coerce(pattern, &Type::Bytea, CastContext::Implicit)?, Type::Bytea)
+                TypedExpr::new(self.coerce(pattern, &Type::Bytea, CastContext::Implicit)?, Type::Bytea)
             } else {
                 pattern
             };
@@ -491,8 +495,8 @@ impl Binder<'_> {
         };
         let text = self.coerce(text, &function.left, CastContext::Implicit)?;
         let pattern = self.coerce(pattern, &function.right, CastContext::Implicit)?;
-        Ok(Typed::new(
-            Expr::Special(Special::Like { operands: Box::new((text, pattern)), escape, insensitive, negated }),
+        Ok(TypedExpr::new(
+            Expr::Special(SpecialForm::Like { operands: Box::new((text, pattern)), escape, insensitive, negated }),
             Type::Bool,
         ))
     }
@@ -502,12 +506,12 @@ impl Binder<'_> {
         operand: Option<&ast::Expr>,
         conditions: &[ast::CaseWhen],
         otherwise: Option<&ast::Expr>,
-    ) -> Result<Typed, Error> {
-        let sets = self.level.sets.len();
+    ) -> Result<TypedExpr, Error> {
+        let sets = self.level.srf_calls.len();
         let operand = match operand {
             Some(operand) => {
                 let operand = self.expression(operand)?;
-                Some(self.settle(operand)?)
+                Some(self.resolve_unknown(operand)?)
             }
             None => None,
         };
@@ -526,15 +530,15 @@ impl Binder<'_> {
         }
         results.push(match otherwise {
             Some(otherwise) => self.expression(otherwise)?,
-            None => Typed::new(Expr::Constant(Value::Null), Type::Unknown),
+            None => TypedExpr::new(Expr::Constant(Value::Null), Type::Unknown),
         });
         self.operand_collation = Collation::of_all(&results);
         // The type of ELSE counts first.
         let declaration = Declaration::of_all(&results);
         results.rotate_right(1);
-        let (mut results, ty) = self.alike("CASE", results)?;
+        let (mut results, ty) = self.coerce_to_common_type("CASE", results)?;
         results.rotate_left(1);
-        if self.level.sets.len() > sets {
+        if self.level.srf_calls.len() > sets {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "set-returning functions are not allowed in CASE"));
         }
         let otherwise = Box::new(results.pop().expect("the ELSE was pushed above"));
@@ -546,14 +550,14 @@ impl Binder<'_> {
             },
             None => Expr::Case { branches: plain.into_iter().zip(results).collect(), otherwise },
         };
-        Ok(Typed { declaration, ..Typed::new(expr, ty) })
+        Ok(TypedExpr { declaration, ..TypedExpr::new(expr, ty) })
     }
 
     /// Converts all to their common type.
     ///
     /// # Errors
     /// 42804 if there is none.
-    pub fn alike(&mut self, context: &str, values: Vec<Typed>) -> Result<(Vec<Expr>, Type), Error> {
+    pub fn coerce_to_common_type(&mut self, context: &str, values: Vec<TypedExpr>) -> Result<(Vec<Expr>, Type), Error> {
         let types: Vec<Type> = values.iter().map(|value| value.ty.clone()).collect();
         let ty = common_type(context, &types)?;
         let values =
@@ -567,23 +571,24 @@ impl Binder<'_> {
         op: &BinaryOperator,
         right: &ast::Expr,
         all: bool,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedExpr, Error> {
         let op = binary_operator(op)?;
         let operand = self.expression(left)?;
-        if let ast::Expr::Subquery(query) = unnested(right) {
-            let (slot, element) = self.list_subquery(query)?;
-            let list = Typed { collation: self.operand_collation.clone(), ..Typed::new(slot, element.array()) };
-            return self.quantified_over(op, operand, list, all, false);
+        if let ast::Expr::Subquery(query) = strip_parentheses(right) {
+            let (init_plan, element) = self.list_subquery(query)?;
+            let list =
+                TypedExpr { collation: self.operand_collation.clone(), ..TypedExpr::new(init_plan, element.array()) };
+            return self.quantified_array(op, operand, list, all, false);
         }
         let array = self.expression(right)?;
-        self.quantified_over(op, operand, array, all, false)
+        self.quantified_array(op, operand, array, all, false)
     }
 
     /// The ICU collation in which `op` compares operands as type `ty`.
     fn order_of_comparison(
         &self,
         op: BinaryOp,
-        operands: [&Typed; 2],
+        operands: [&TypedExpr; 2],
         ty: &Type,
     ) -> Result<Option<std::sync::Arc<str>>, Error> {
         if is_ordering(op) { self.order_of(&Collation::of_all(operands), ty) } else { Ok(None) }
@@ -593,14 +598,14 @@ impl Binder<'_> {
     ///
     /// # Errors
     /// 42809 if the right side is no array, 42883 if the operator does not exist.
-    pub fn quantified_over(
+    pub fn quantified_array(
         &mut self,
         op: BinaryOp,
-        operand: Typed,
-        array: Typed,
+        operand: TypedExpr,
+        array: TypedExpr,
         all: bool,
         negated: bool,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedExpr, Error> {
         let array = self.vector_as_array(array)?;
         let element = match &array.ty {
             Type::Array(element) => (**element).clone(),
@@ -624,7 +629,7 @@ impl Binder<'_> {
         if let Some(order) = order {
             (operand, array) = (key_of(operand, &function.left, &order), key_of(array, &ty, &order));
         }
-        Ok(Typed::new(
+        Ok(TypedExpr::new(
             Expr::Quantified(Box::new(Quantified { op: function, operand, array, all, negated })),
             Type::Bool,
         ))
@@ -641,7 +646,7 @@ fn is_ordering(op: BinaryOp) -> bool {
 }
 
 /// The expression inside any parentheses.
-pub fn unnested(mut expr: &ast::Expr) -> &ast::Expr {
+pub fn strip_parentheses(mut expr: &ast::Expr) -> &ast::Expr {
     while let ast::Expr::Nested(inner) = expr {
         expr = inner;
     }
@@ -649,7 +654,7 @@ pub fn unnested(mut expr: &ast::Expr) -> &ast::Expr {
 }
 
 /// Functions that SQL writes without parentheses and the library reads as names.
-fn without_parentheses(ident: &ast::Ident) -> Option<&'static str> {
+fn niladic_function(ident: &ast::Ident) -> Option<&'static str> {
     const NAMES: &[&str] =
         &["current_schema", "current_role", "current_catalog", "current_user", "session_user", "user"];
     if ident.quote_style.is_some() {

@@ -6,9 +6,9 @@ use sqlparser::ast::{self, AccessExpr, FunctionArg, FunctionArgExpr, FunctionArg
 
 use super::collation::Collation;
 use super::domains::Declaration;
-use super::operators::unnested;
+use super::operators::strip_parentheses;
 use super::user_types::row_type;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::{Level, Relation, RelationColumn};
 use crate::bind::stored::references::Reference;
 use crate::cast::CastContext;
@@ -32,12 +32,12 @@ pub(crate) struct RowLiterals {
     at: u32,
     ty: Type,
     /// Each with the ordinal of its field. A nested row counts as one.
-    literals: Vec<(usize, Typed)>,
+    literals: Vec<(usize, TypedExpr)>,
 }
 
 /// The items of `(a, b)` or `ROW(a, b)`; `None` for any other expression.
 pub(crate) fn row_items(expr: &ast::Expr) -> Option<Cow<'_, [ast::Expr]>> {
-    let function = match unnested(expr) {
+    let function = match strip_parentheses(expr) {
         ast::Expr::Tuple(items) => return Some(Cow::Borrowed(items)),
         ast::Expr::Function(function) => function,
         _ => return None,
@@ -67,7 +67,7 @@ pub(crate) fn is_all_fields(expr: &ast::Expr) -> bool {
 }
 
 /// The field with this index of a record whose fields are known.
-pub(crate) fn field(record: &Typed, index: usize) -> Typed {
+pub(crate) fn field(record: &TypedExpr, index: usize) -> TypedExpr {
     let ty = record.ty.fields().expect("the caller found the field")[index].ty.clone();
     let expr = match &record.expr {
         Expr::Function(function, items) if function.name == ROW_CONSTRUCTOR => items[index].clone(),
@@ -76,17 +76,17 @@ pub(crate) fn field(record: &Typed, index: usize) -> Typed {
             Expr::Function(Box::new(field_selector(record.ty.clone(), ty.clone())), arguments)
         }
     };
-    Typed::new(expr, ty)
+    TypedExpr::new(expr, ty)
 }
 
-pub(super) fn construct(ty: Type, items: Vec<Expr>) -> Typed {
-    Typed::new(Expr::Function(Box::new(row_constructor(ty.clone())), items), ty)
+pub(super) fn construct(ty: Type, items: Vec<Expr>) -> TypedExpr {
+    TypedExpr::new(Expr::Function(Box::new(row_constructor(ty.clone())), items), ty)
 }
 
 impl Level {
     /// The relation's row as one value, which is NULL where an outer join found no row.
     /// Its fields have the names of the column aliases only if it is `for_fields`, or not the row of a table.
-    fn whole_row(&mut self, relation: usize, catalog: &Catalog, for_fields: bool, position: Option<u32>) -> Typed {
+    fn whole_row(&mut self, relation: usize, catalog: &Catalog, for_fields: bool, position: Option<u32>) -> TypedExpr {
         let found = &self.relations[relation];
         // As in PostgreSQL, a whole row in stored text has the columns that its table has now.
         let (indexes, columns): (Vec<usize>, Vec<RelationColumn>) = match catalog.table_by_id(found.table) {
@@ -97,7 +97,7 @@ impl Level {
         let collations = columns.iter().filter_map(|column| column.collation.as_ref());
         let collation = Collation::of_column(collations.min_by_key(|name| crate::parse::is_byte_order(name)));
         if self.scalar_functions.contains(&relation) {
-            return Typed { collation, ..Typed::new(items.swap_remove(0), columns[0].ty.clone()) };
+            return TypedExpr { collation, ..TypedExpr::new(items.swap_remove(0), columns[0].ty.clone()) };
         }
         let table = catalog.table_by_id(self.relations[relation].table);
         let fields: Vec<Field> = columns.into_iter().map(|column| Field::new(column.name, column.ty)).collect();
@@ -111,24 +111,24 @@ impl Level {
         let renamed = table.is_some_and(|table| is_renamed(table));
         let ty = table.map(|table| row_type(table)).filter(|ty| renamed || ty.fields() == Some(&fields));
         let never_null = table.filter(|_| ty.is_some()).and_then(|table| table.columns.iter().position(|c| c.not_null));
-        let row = Typed { collation, ..construct(ty.unwrap_or_else(|| Type::record(fields)), items) };
+        let row = TypedExpr { collation, ..construct(ty.unwrap_or_else(|| Type::record(fields)), items) };
         if !self.nullable.contains(&relation) {
             return row;
         }
-        let witness = match never_null {
-            Some(column) => self.place(relation, column, position),
-            None => self.presence_place(relation),
+        let not_null_column = match never_null {
+            Some(column) => self.column_ordinal(relation, column, position),
+            None => self.presence_ordinal(relation),
         };
-        let is_present = Expr::IsNull { operand: Box::new(Expr::Column(witness)), negated: true };
+        let is_present = Expr::IsNull { operand: Box::new(Expr::Column(not_null_column)), negated: true };
         let otherwise = Box::new(Expr::Constant(Value::Null));
-        Typed { expr: Expr::Case { branches: vec![(is_present, row.expr)], otherwise }, ..row }
+        TypedExpr { expr: Expr::Case { branches: vec![(is_present, row.expr)], otherwise }, ..row }
     }
 
     /// The columns of a join with an alias as one value. As in PostgreSQL 15, an outer join leaves its fields NULL.
-    fn joined_row(&mut self, join: usize, position: Option<u32>) -> Typed {
+    fn joined_row(&mut self, join: usize, position: Option<u32>) -> TypedExpr {
         let (mut fields, mut items) = (Vec::new(), Vec::new());
         for star in self.joined_columns(join) {
-            let Typed { expr, ty, .. } = self.typed(star, position);
+            let TypedExpr { expr, ty, .. } = self.typed(star, position);
             fields.push(Field::new(self.star_name(star).to_owned(), ty));
             items.push(expr);
         }
@@ -138,7 +138,12 @@ impl Level {
 
 impl Binder<'_> {
     /// The whole row of the innermost relation with this name; `None` if there is no such relation.
-    pub(crate) fn whole_row(&mut self, schema: Option<&String>, alias: &str, position: Option<u32>) -> Option<Typed> {
+    pub(crate) fn whole_row(
+        &mut self,
+        schema: Option<&String>,
+        alias: &str,
+        position: Option<u32>,
+    ) -> Option<TypedExpr> {
         let levels = std::iter::once(&mut self.level).chain(self.outer.iter_mut().rev());
         for (distance, level) in levels.enumerate() {
             let is_named = |n: &usize| {
@@ -151,8 +156,8 @@ impl Binder<'_> {
                 _ => continue,
             };
             if distance > 0 {
-                row.expr.push_away(0, distance);
-                row.expr.push_out(distance);
+                row.expr.increment_levels(0, distance);
+                row.expr.columns_to_outer(distance);
             }
             return Some(row);
         }
@@ -160,7 +165,7 @@ impl Binder<'_> {
     }
 
     /// `relation.*` as one value.
-    pub(crate) fn wildcard_row(&mut self, name: &ast::ObjectName) -> Result<Typed, Error> {
+    pub(crate) fn wildcard_row(&mut self, name: &ast::ObjectName) -> Result<TypedExpr, Error> {
         let wanted = self.table_name(name)?;
         let found = self.whole_row(wanted.schema.as_ref(), &wanted.name, wanted.position);
         let found = found.or_else(|| self.record_variable(name));
@@ -168,7 +173,7 @@ impl Binder<'_> {
     }
 
     /// The values of a row constructor, with `relation.*` and `(record).*` expanded.
-    pub(crate) fn row_values(&mut self, items: &[ast::Expr]) -> Result<Vec<Typed>, Error> {
+    pub(crate) fn row_values(&mut self, items: &[ast::Expr]) -> Result<Vec<TypedExpr>, Error> {
         let mut values = Vec::with_capacity(items.len());
         for item in items {
             if matches!(item, ast::Expr::QualifiedWildcard(..)) || is_all_fields(item) {
@@ -189,13 +194,16 @@ impl Binder<'_> {
     }
 
     /// A row constructor as a value.
-    pub(crate) fn row(&mut self, items: &[ast::Expr]) -> Result<Typed, Error> {
+    pub(crate) fn row(&mut self, items: &[ast::Expr]) -> Result<TypedExpr, Error> {
         let (mut fields, mut values, mut literals) = (Vec::new(), Vec::new(), Vec::new());
         for (n, value) in (1..).zip(self.row_values(items)?) {
-            if self.readings.is_some() && value.at.is_some() && (value.ty == Type::Unknown || value.ty.is_record()) {
+            if self.resolved_literals.is_some()
+                && value.at.is_some()
+                && (value.ty == Type::Unknown || value.ty.is_record())
+            {
                 literals.push((values.len(), value.clone()));
             }
-            let value = self.settle(value)?;
+            let value = self.resolve_unknown(value)?;
             fields.push(Field::new(format!("f{n}"), value.ty));
             values.push(value.expr);
         }
@@ -204,13 +212,13 @@ impl Binder<'_> {
             return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
         }
         let at = literals.first().and_then(|(_, first)| first.at);
-        let row = Typed { at, ..construct(Type::record(fields), values) };
+        let row = TypedExpr { at, ..construct(Type::record(fields), values) };
         self.row_literals.extend(at.map(|at| RowLiterals { at, ty: row.ty.clone(), literals }));
         Ok(row)
     }
 
     /// Records the values that the literals of a row constructor get when it is converted to `target`.
-    pub(crate) fn read_row_literals(&mut self, row: &Typed, target: &Type) -> Result<(), Error> {
+    pub(crate) fn read_row_literals(&mut self, row: &TypedExpr, target: &Type) -> Result<(), Error> {
         let found = self.row_literals.iter().rposition(|it| Some(it.at) == row.at && it.ty == row.ty);
         let (Some(index), Some(fields)) = (found, target.fields()) else { return Ok(()) };
         for (ordinal, literal) in self.row_literals.remove(index).literals {
@@ -236,7 +244,7 @@ impl Binder<'_> {
     }
 
     /// The names and values that `(record).*` or `relation.*` expands to.
-    pub(crate) fn all_fields(&mut self, expr: &ast::Expr) -> Result<Vec<(String, Typed)>, Error> {
+    pub(crate) fn all_fields(&mut self, expr: &ast::Expr) -> Result<Vec<(String, TypedExpr)>, Error> {
         let record = self.record_for_fields(expr)?;
         record.ty.fields().ok_or_else(|| match record.ty.is_record() {
             true => Error::new(SqlState::WRONG_OBJECT_TYPE, "record type has not been registered"),
@@ -253,9 +261,9 @@ impl Binder<'_> {
     }
 
     /// Binds an expression whose fields are selected.
-    fn record_for_fields(&mut self, expr: &ast::Expr) -> Result<Typed, Error> {
+    fn record_for_fields(&mut self, expr: &ast::Expr) -> Result<TypedExpr, Error> {
         self.selects_fields = matches!(
-            unnested(expr),
+            strip_parentheses(expr),
             ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) | ast::Expr::QualifiedWildcard(..)
         );
         let record = self.expression(expr);
@@ -264,7 +272,7 @@ impl Binder<'_> {
     }
 
     /// An expression followed by field names and subscripts. A final `.*` leaves the record as it is.
-    pub(crate) fn access_chain(&mut self, root: &ast::Expr, mut chain: &[AccessExpr]) -> Result<Typed, Error> {
+    pub(crate) fn access_chain(&mut self, root: &ast::Expr, mut chain: &[AccessExpr]) -> Result<TypedExpr, Error> {
         // The parser leaves the qualifiers of a subscripted column in the chain.
         let mut value = match root {
             ast::Expr::Identifier(first) => {
@@ -282,7 +290,7 @@ impl Binder<'_> {
             value = match run {
                 [AccessExpr::Dot(ast::Expr::Identifier(name))] if name.value == ALL_FIELDS => value,
                 [AccessExpr::Dot(ast::Expr::Identifier(name))] => {
-                    self.note_reference(self.place_of(name), || Reference::Field(value.ty.oid(), fold(name)));
+                    self.record_reference(self.position_of(name), || Reference::Field(value.ty.oid(), fold(name)));
                     self.field_named(value, &fold(name))?
                 }
                 [AccessExpr::Dot(other)] => return Err(Error::syntax(format!("syntax error at or near \"{other}\""))),
@@ -293,7 +301,7 @@ impl Binder<'_> {
                     });
                     let collation = value.collation.clone();
                     let part = self.subscripts(value, &subscripts.collect::<Vec<_>>())?;
-                    Typed { collation: collation.passed_to(&part.ty), ..part }
+                    TypedExpr { collation: collation.for_result_type(&part.ty), ..part }
                 }
             };
         }
@@ -301,13 +309,13 @@ impl Binder<'_> {
     }
 
     /// `(value).name`: a field, or else the function `name(value)`.
-    fn field_named(&mut self, value: Typed, name: &str) -> Result<Typed, Error> {
+    fn field_named(&mut self, value: TypedExpr, name: &str) -> Result<TypedExpr, Error> {
         self.record_fields_of(&value.ty)?;
         if let Some((_, index)) = self.nameable_fields(&value.ty).into_iter().find(|(field, _)| field == name) {
             let declared =
                 self.catalog.field_domains(&value.ty).nth(index).filter(|_| matches!(value.ty, Type::User(_)));
             let declaration = declared.map_or(Declaration::Unknown, |(_, domain)| Declaration::of(domain));
-            return Ok(Typed { declaration, ..self.collated_field(&value, index) });
+            return Ok(TypedExpr { declaration, ..self.collated_field(&value, index) });
         }
         if self.catalog.has_routines()
             && let Some(call) = self.attribute_call(name, value.clone())?

@@ -22,7 +22,7 @@ impl Binder<'_> {
     /// Whether the text is stored in the catalog, or is about to be.
     pub(crate) fn binds_definition(&self) -> bool {
         self.binds_stored_text
-            || self.readings.is_some()
+            || self.resolved_literals.is_some()
             || self.views.pinned.is_some()
             || self.variables.is_some()
             || self.fills_materialized_view

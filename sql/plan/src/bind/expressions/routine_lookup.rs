@@ -9,7 +9,7 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 use super::calls::Arguments;
 use super::domains::Declaration;
 use super::text_results::or_with_text_results;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::name_scope::Clause;
 use crate::bind::stored::references::Reference;
 use crate::cast::CastContext;
@@ -18,8 +18,8 @@ use crate::catalog::{Catalog, Routine, RoutineParameter, SignatureType};
 use crate::context::RoutineCall;
 use crate::error::{Error, SqlState};
 use crate::functions::{
-    Bindings, Call, Chosen, Declared, Overload, OverloadParameter, Procedure, Pseudo, choose_routine, is_aggregate,
-    is_function, undefined_function,
+    Bindings, Call, ChosenOverload, Declared, Overload, OverloadParameter, Procedure, Pseudo, choose_routine,
+    is_aggregate, is_function, undefined_function,
 };
 use crate::logical::expression::Expr;
 use crate::logical::routine_call::Callee;
@@ -76,7 +76,7 @@ pub(crate) enum Resolution {
 }
 
 /// The declared type and the domain of a parameter or result.
-pub(super) fn declared(ty: &SignatureType, catalog: &Catalog) -> Result<(Declared, Option<u32>), Error> {
+pub(super) fn declared_type(ty: &SignatureType, catalog: &Catalog) -> Result<(Declared, Option<u32>), Error> {
     let pseudo = match (ty, ty.resolved(catalog)) {
         (_, Some((Type::Record(None), _))) => Pseudo::Record,
         (_, Some((ty, None))) => return Ok((Declared::Exact(ty.base()), None)),
@@ -102,14 +102,14 @@ pub(super) fn declared(ty: &SignatureType, catalog: &Catalog) -> Result<(Declare
 }
 
 /// The parameters that take arguments. CALL also has placeholders for OUT parameters.
-fn passed(routine: &Routine, kind: RoutineKind) -> Vec<&RoutineParameter> {
+fn passed_parameters(routine: &Routine, kind: RoutineKind) -> Vec<&RoutineParameter> {
     let has_placeholder = |mode| kind == RoutineKind::Procedure && mode == ParameterMode::Out;
     routine.parameters.iter().filter(|it| it.mode.is_input() || has_placeholder(it.mode)).collect()
 }
 
 /// The OID of the type or domain that makes `argument` match its parameter exactly; `None` if it does, or if no
 /// cast can do that without changing the result.
-fn exact_type(parameter: &Declared, domain: Option<u32>, argument: &Typed) -> Option<u32> {
+fn exact_type(parameter: &Declared, domain: Option<u32>, argument: &TypedExpr) -> Option<u32> {
     let Declared::Exact(ty) = parameter else { return None };
     let is_exact = argument.ty.same_base(ty) && argument.declaration.domain() == domain;
     // An explicit cast truncates a string that is too long for a domain or a field, where the implicit one fails.
@@ -119,13 +119,13 @@ fn exact_type(parameter: &Declared, domain: Option<u32>, argument: &Typed) -> Op
 }
 
 /// A polymorphic type as the arguments determine it.
-fn determined(ty: Option<Type>) -> Result<Type, Error> {
+fn require_polymorphic_type(ty: Option<Type>) -> Result<Type, Error> {
     let message = "could not determine polymorphic type because input has type unknown";
     ty.ok_or_else(|| Error::new(SqlState::DATATYPE_MISMATCH, message))
 }
 
 /// Rewords an error of overload resolution for CALL.
-fn of_procedure(mut error: Error) -> Error {
+fn reword_for_procedure(mut error: Error) -> Error {
     error.message = error.message.replacen("function", "procedure", 1);
     error.hint = error.hint.take().map(|hint| hint.replace("function", "procedure"));
     error
@@ -168,7 +168,7 @@ impl Binder<'_> {
             let name = fold(last);
             let routines = self.routines_named(schema.as_deref(), &name)?;
             if !routines.is_empty() {
-                let position = written.0[0].as_ident().and_then(|first| self.place_of(first));
+                let position = written.0[0].as_ident().and_then(|first| self.position_of(first));
                 let excludes_built_ins = self.function_name(written).is_err();
                 return Ok(FunctionName { schema, name, position, routines, excludes_built_ins });
             }
@@ -187,23 +187,27 @@ impl Binder<'_> {
                 catalog.schema(schema).into_iter().flat_map(|it| catalog.routines_in(it.id, name)).cloned().collect()
             }
             None if self.has_qualified_names() && is_function(name) => Vec::new(),
-            _ => catalog.find_routines(&self.relied_path()?, schema, name, &mut rows)?.into_iter().cloned().collect(),
+            _ => catalog
+                .find_routines(&self.tracked_search_path()?, schema, name, &mut rows)?
+                .into_iter()
+                .cloned()
+                .collect(),
         };
         if !found.is_empty() {
-            self.rely_on_rows(rows);
+            self.depend_on_rows(rows);
         }
         Ok(found)
     }
 
     /// Makes a plan that calls a built-in function notice a new routine that would be chosen instead. That takes an
     /// argument of another type than its parameter, or a search path that does not begin with `pg_catalog`.
-    pub(crate) fn rely_on_overloads(&mut self, name: &str, is_exact: bool) -> Result<(), Error> {
+    pub(crate) fn depend_on_overloads(&mut self, name: &str, is_exact: bool) -> Result<(), Error> {
         if self.binds_stored_text || (is_exact && !self.context.search_path()?.setting.contains("pg_catalog")) {
             return Ok(());
         }
         let mut rows = Vec::new();
-        self.catalog.find_routines(&self.relied_path()?, None, name, &mut rows)?;
-        self.rely_on_rows(rows);
+        self.catalog.find_routines(&self.tracked_search_path()?, None, name, &mut rows)?;
+        self.depend_on_rows(rows);
         Ok(())
     }
 
@@ -212,7 +216,7 @@ impl Binder<'_> {
         &mut self,
         name: &FunctionName,
         call: &ast::Function,
-    ) -> Result<Option<Typed>, Error> {
+    ) -> Result<Option<TypedExpr>, Error> {
         if self.calls_defined_aggregate(name, call)? {
             return match &call.over {
                 Some(over) => self.window(&name.name, call, over, Some(name)),
@@ -227,12 +231,12 @@ impl Binder<'_> {
             }
             return Ok(None);
         };
-        let (prerequisites, showed_catalog) = (self.prerequisites.len(), self.shows_catalog);
+        let (init_plans, showed_catalog) = (self.init_plans.len(), self.shows_catalog);
         let arguments = self.arguments(written)?;
         match self.resolve_routine(name, arguments, RoutineKind::Function)? {
             Resolution::Routine(bound) => self.routine_value(bound).map(Some),
             Resolution::BuiltIn(_) if is_aggregate(&name.name) => {
-                self.prerequisites.truncate(prerequisites);
+                self.init_plans.truncate(init_plans);
                 Ok(None)
             }
             Resolution::BuiltIn(bound) if name.name == "nextval" && bound.is_positional() => {
@@ -248,19 +252,19 @@ impl Binder<'_> {
         if name.routines.iter().all(|routine| routine.kind != RoutineKind::Aggregate) {
             return Ok(false);
         }
-        let prerequisites = self.prerequisites.len();
+        let init_plans = self.init_plans.len();
         let arguments = match &list.args[..] {
             [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)] => Vec::new().into(),
             written => self.arguments(written)?,
         };
         let found = self.resolve_routine(name, arguments, RoutineKind::Function)?;
-        self.prerequisites.truncate(prerequisites);
+        self.init_plans.truncate(init_plans);
         Ok(matches!(found, Resolution::Routine(bound) if bound.call.routine.kind == RoutineKind::Aggregate))
     }
 
     /// `value.name` as the call of a routine; `None` if none fits. Stored expressions cannot use this notation.
-    pub(crate) fn attribute_call(&mut self, name: &str, value: Typed) -> Result<Option<Typed>, Error> {
-        if !self.catalog.has_routines() || self.readings.is_some() {
+    pub(crate) fn attribute_call(&mut self, name: &str, value: TypedExpr) -> Result<Option<TypedExpr>, Error> {
+        if !self.catalog.has_routines() || self.resolved_literals.is_some() {
             return Ok(None);
         }
         let name = FunctionName { routines: self.routines_named(None, name)?, ..FunctionName::built_in(name) };
@@ -271,9 +275,9 @@ impl Binder<'_> {
     }
 
     /// `relation.name` as the call of a routine on the whole row, or else the `error` of looking for that column.
-    pub(crate) fn row_attribute(&mut self, parts: &[ast::Ident], error: Error) -> Result<Typed, Error> {
+    pub(crate) fn row_attribute(&mut self, parts: &[ast::Ident], error: Error) -> Result<TypedExpr, Error> {
         let ([relation, name], SqlState::UNDEFINED_COLUMN) = (parts, error.code) else { return Err(error) };
-        let Some(row) = self.whole_row(None, &fold(relation), self.place_of(relation)) else { return Err(error) };
+        let Some(row) = self.whole_row(None, &fold(relation), self.position_of(relation)) else { return Err(error) };
         self.attribute_call(&fold(name), row)?.ok_or(error)
     }
 
@@ -282,13 +286,13 @@ impl Binder<'_> {
     /// # Errors
     /// 42883, 42725, 42809 for a function, 0A000 for a subquery.
     pub fn bind_call_statement(&mut self, call: &ast::Function) -> Result<(Arc<RoutineCall>, Vec<Expr>), Error> {
-        let position = call.name.0.first().and_then(|part| self.place_of(part.as_ident()?));
+        let position = call.name.0.first().and_then(|part| self.position_of(part.as_ident()?));
         let located = |error: Error| if error.position.is_some() { error } else { error.located(position) };
-        let name = self.called_name(&call.name).map_err(|error| located(of_procedure(error)))?;
+        let name = self.called_name(&call.name).map_err(|error| located(reword_for_procedure(error)))?;
         let written = plain_arguments(call).ok_or_else(|| Error::syntax("invalid syntax in CALL"))?;
-        let prerequisites = self.prerequisites.len();
-        let arguments = self.within(Clause::Call, |binder| binder.arguments(written))?;
-        if self.prerequisites.len() > prerequisites || arguments.values.iter().any(|it| it.expr.is_relational()) {
+        let init_plans = self.init_plans.len();
+        let arguments = self.in_scope(Clause::Call, |binder| binder.arguments(written))?;
+        if self.init_plans.len() > init_plans || arguments.values.iter().any(|it| it.expr.is_relational()) {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in CALL argument"));
         }
         match self.resolve_routine(&name, arguments, RoutineKind::Procedure).map_err(located)? {
@@ -300,7 +304,7 @@ impl Binder<'_> {
                     is_aggregate(&name.name) || crate::functions::resolve_call(&name.name, call, &|_| true).is_ok();
                 Err(located(match is_built_in {
                     true => wrong_kind(&name, call, RoutineKind::Procedure),
-                    false => of_procedure(undefined_function(&name.written(), call)),
+                    false => reword_for_procedure(undefined_function(&name.written(), call)),
                 }))
             }
         }
@@ -317,13 +321,13 @@ impl Binder<'_> {
             return Ok(Resolution::BuiltIn(given));
         }
         let catalog: &Catalog = self.catalog;
-        let path = if name.schema.is_none() { self.relied_path()?.searched(catalog) } else { Vec::new() };
+        let path = if name.schema.is_none() { self.tracked_search_path()?.searched(catalog) } else { Vec::new() };
         let rank = |schema: &str| path.iter().position(|listed| listed == schema).unwrap_or(0);
         let mut overloads = Vec::with_capacity(name.routines.len());
         for routine in &name.routines {
-            let (own, mut parameters) = (passed(routine, kind), Vec::new());
+            let (own, mut parameters) = (passed_parameters(routine, kind), Vec::new());
             for parameter in &own {
-                let (ty, domain) = declared(&parameter.ty, catalog)?;
+                let (ty, domain) = declared_type(&parameter.ty, catalog)?;
                 let has_default = parameter.default.is_some();
                 parameters.push(OverloadParameter { name: parameter.name.as_deref(), ty, domain, has_default });
             }
@@ -335,26 +339,28 @@ impl Binder<'_> {
         let call = Call { types: &types, names: &given.names, is_variadic: given.is_variadic };
         // A pinned routine was chosen when its caller was defined.
         let lists_built_ins =
-            name.schema.is_some() || (self.views.pinned.is_none() && self.relied_path()?.lists_built_ins());
+            name.schema.is_some() || (self.views.pinned.is_none() && self.tracked_search_path()?.lists_built_ins());
         let built_in_rank = |found: &Procedure| {
             let is_candidate = self.is_installed(found) && (lists_built_ins || !found.yields_to_routines());
             (is_candidate && !name.excludes_built_ins).then(|| rank("pg_catalog"))
         };
-        let reworded = |error| if kind == RoutineKind::Procedure { of_procedure(error) } else { error };
+        let reworded = |error| if kind == RoutineKind::Procedure { reword_for_procedure(error) } else { error };
         match choose_routine(&name.name, call, &domains, &overloads, &built_in_rank).map_err(reworded)? {
-            Chosen::Nothing if name.excludes_built_ins => Err(reworded(undefined_function(&name.written(), call))),
-            Chosen::Nothing | Chosen::BuiltIn => Ok(Resolution::BuiltIn(given)),
-            Chosen::Routine { index, .. } if !name.routines[index].kind.is_named_by(Some(kind)) => {
+            ChosenOverload::Nothing if name.excludes_built_ins => {
+                Err(reworded(undefined_function(&name.written(), call)))
+            }
+            ChosenOverload::Nothing | ChosenOverload::BuiltIn => Ok(Resolution::BuiltIn(given)),
+            ChosenOverload::Routine { index, .. } if !name.routines[index].kind.is_named_by(Some(kind)) => {
                 Err(wrong_kind(name, call, kind))
             }
-            Chosen::Routine { index, arguments, is_spread } => {
+            ChosenOverload::Routine { index, arguments, is_spread } => {
                 let routine = &name.routines[index];
-                self.rely_on_routine(routine, name.position);
+                self.depend_on_routine(routine, name.position);
                 if name.schema.is_none() {
                     self.found_on_path(name.position, &routine.schema.name);
                 }
-                self.note_reference(name.position, || {
-                    let own = passed(routine, kind);
+                self.record_reference(name.position, || {
+                    let own = passed_parameters(routine, kind);
                     let casts = arguments.iter().zip(&given.values).map(|((at, ty), value)| {
                         exact_type(ty, own[*at].ty.resolved(catalog).and_then(|(_, domain)| domain), value)
                     });
@@ -366,15 +372,16 @@ impl Binder<'_> {
         }
     }
 
-    fn rely_on_routine(&mut self, routine: &Arc<Routine>, position: Option<u32>) {
+    fn depend_on_routine(&mut self, routine: &Arc<Routine>, position: Option<u32>) {
         let catalog = self.catalog;
         let types = routine.parameters.iter().map(|parameter| &parameter.ty).chain([&routine.result]);
         let definitions = types.filter_map(|ty| Some(ty.definition(catalog)?.object.id()));
-        self.rely_on_rows(definitions.chain([routine.id]));
+        self.depend_on_rows(definitions.chain([routine.id]));
         self.routines.push(routine.clone());
         // Views and policies keep their text, and pin routines by OID.
-        if let (Some(readings), Some(at), None) = (&mut self.readings, position, &self.views.recorded) {
-            readings.push((at, Value::text(qualified_name(&routine.schema.name, &routine.name))));
+        if let (Some(resolved_literals), Some(at), None) = (&mut self.resolved_literals, position, &self.views.recorded)
+        {
+            resolved_literals.push((at, Value::text(qualified_name(&routine.schema.name, &routine.name))));
         }
     }
 
@@ -382,14 +389,14 @@ impl Binder<'_> {
     fn bind_routine(
         &mut self,
         routine: &Arc<Routine>,
-        mut values: Vec<(usize, Declared, Typed)>,
+        mut values: Vec<(usize, Declared, TypedExpr)>,
         is_spread: bool,
     ) -> Result<BoundRoutine, Error> {
-        let (catalog, parameters) = (self.catalog, passed(routine, routine.kind));
+        let (catalog, parameters) = (self.catalog, passed_parameters(routine, routine.kind));
         let given = values.len();
         for (at, parameter) in parameters.iter().enumerate() {
             if let Some(text) = parameter.default.as_ref().filter(|_| values.iter().all(|(own, ..)| *own != at)) {
-                values.push((at, declared(&parameter.ty, catalog)?.0, self.parameter_default(text)?));
+                values.push((at, declared_type(&parameter.ty, catalog)?.0, self.parameter_default(text)?));
             }
         }
         // Defaults of other types have an assignment cast, and take no part in resolving polymorphic types.
@@ -399,7 +406,7 @@ impl Binder<'_> {
         })?;
         let mut converted: Vec<Vec<(Expr, Type)>> = vec![Vec::new(); parameters.len()];
         for (n, (at, declared, value)) in values.into_iter().enumerate() {
-            let ty = match determined(bindings.argument_type(&declared, &value.ty))? {
+            let ty = match require_polymorphic_type(bindings.argument_type(&declared, &value.ty))? {
                 Type::Record(None) if value.ty.is_record() => value.ty.clone(),
                 ty => ty,
             };
@@ -415,13 +422,13 @@ impl Binder<'_> {
             } else {
                 own.swap_remove(0)
             };
-            arguments.push(match declared(&parameter.ty, catalog)?.1 {
+            arguments.push(match declared_type(&parameter.ty, catalog)?.1 {
                 Some(domain) => self.checked_by_domain(value, &ty, domain)?,
                 None => value,
             });
             argument_types.push(ty);
         }
-        let resolved = |ty: &SignatureType| determined(bindings.resolve(&declared(ty, catalog)?.0));
+        let resolved = |ty: &SignatureType| require_polymorphic_type(bindings.resolve(&declared_type(ty, catalog)?.0));
         let mut fields = Vec::new();
         for (n, output) in (1..).zip(routine.outputs()) {
             fields.push(Field::new(output.name.clone().unwrap_or_else(|| format!("column{n}")), resolved(&output.ty)?));
@@ -434,21 +441,27 @@ impl Binder<'_> {
     }
 
     /// Binds the stored default of a parameter. Its positions mean nothing in the text at hand.
-    fn parameter_default(&mut self, text: &str) -> Result<Typed, Error> {
-        let (was_stored, readings) = (std::mem::replace(&mut self.binds_stored_text, true), self.readings.take());
+    fn parameter_default(&mut self, text: &str) -> Result<TypedExpr, Error> {
+        let (was_stored, resolved_literals) =
+            (std::mem::replace(&mut self.binds_stored_text, true), self.resolved_literals.take());
         let bound = parse_expression(text).and_then(|mut parsed| {
             self.pin_relations(&mut parsed);
-            self.within(Clause::Default.seeing(0..0), |binder| or_with_text_results(|| binder.expression(&parsed)))
+            self.in_scope(Clause::Default.with_relations(0..0), |binder| {
+                or_with_text_results(|| binder.expression(&parsed))
+            })
         });
-        (self.binds_stored_text, self.readings) = (was_stored, readings);
-        bound.map(|value| Typed { at: None, ..value }).map_err(|mut error| {
+        (self.binds_stored_text, self.resolved_literals) = (was_stored, resolved_literals);
+        bound.map(|value| TypedExpr { at: None, ..value }).map_err(|mut error| {
             error.position = None;
             error
         })
     }
 
     /// The result of a call, checked against its domains. A set is an array of its rows.
-    pub(crate) fn result_of_call(&mut self, BoundRoutine { call, arguments }: BoundRoutine) -> Result<Typed, Error> {
+    pub(crate) fn result_of_call(
+        &mut self,
+        BoundRoutine { call, arguments }: BoundRoutine,
+    ) -> Result<TypedExpr, Error> {
         let (routine, ty) = (call.routine.clone(), call.result_type.clone());
         if routine.composition.is_some() {
             return Err(Error::new(SqlState::GROUPING_ERROR, "aggregate functions are not allowed in this place"));
@@ -456,9 +469,9 @@ impl Binder<'_> {
         let domain_of = |ty: &SignatureType| ty.resolved(self.catalog).and_then(|(_, domain)| domain);
         let domain = domain_of(&routine.result);
         let outputs = Vec::from_iter(routine.outputs().map(|output| domain_of(&output.ty)));
-        let value = Callee::Routine(call).over(arguments);
+        let value = Callee::Routine(call).call_with(arguments);
         let value = self.with_checked_result(value, (&ty, domain), &outputs, routine.returns_set)?;
-        Ok(Typed { declaration: Declaration::of(domain), ..Typed::new(value, ty) })
+        Ok(TypedExpr { declaration: Declaration::of(domain), ..TypedExpr::new(value, ty) })
     }
 
     /// If `call` is bound to a routine: its name for the session, and the type of each positional argument.
@@ -504,10 +517,10 @@ impl Binder<'_> {
         Some(name)
     }
 
-    fn routine_value(&mut self, bound: BoundRoutine) -> Result<Typed, Error> {
+    fn routine_value(&mut self, bound: BoundRoutine) -> Result<TypedExpr, Error> {
         let returns_set = bound.call.routine.returns_set;
         if returns_set {
-            self.admit_set_of(&bound.arguments)?;
+            self.check_srf_call(&bound.arguments)?;
         }
         let result = self.result_of_call(bound)?;
         Ok(if returns_set { self.element_of(result.expr, result.ty) } else { result })

@@ -1,6 +1,6 @@
 //! Sequences in statements: which ones a plan draws from, and a sequence in FROM.
 
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::Relation;
 use crate::catalog::Sequence;
 use crate::error::Error;
@@ -12,7 +12,7 @@ use crate::value::Value;
 
 impl Binder<'_> {
     /// `nextval`. A sequence that is named by a constant is settled now, and checked like a table; other names rest on the whole catalog.
-    pub(crate) fn next_value(&mut self, arguments: Vec<Typed>, showed_catalog: bool) -> Result<Typed, Error> {
+    pub(crate) fn next_value(&mut self, arguments: Vec<TypedExpr>, showed_catalog: bool) -> Result<TypedExpr, Error> {
         let mut call = self.call("nextval", arguments)?;
         self.shows_catalog = true;
         if let Expr::Function(_, arguments) = &mut call.expr

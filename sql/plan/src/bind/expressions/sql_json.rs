@@ -5,7 +5,7 @@ pub(crate) mod queries;
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments};
 
 use super::domains::Declaration;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
 use crate::functions::json_array_of_rows;
@@ -23,8 +23,8 @@ pub(super) fn has_json_syntax(call: &ast::Function) -> bool {
     json_form(call).is_some() && !matches!(&call.args, FunctionArguments::List(list) if !has_json_clauses(&list.args))
 }
 
-fn utf8() -> Typed {
-    Typed::new(Expr::Constant(Value::text("UTF8")), Type::Unknown)
+fn utf8() -> TypedExpr {
+    TypedExpr::new(Expr::Constant(Value::text("UTF8")), Type::Unknown)
 }
 
 /// An argument of a constructor.
@@ -43,7 +43,7 @@ fn argument(input: &JsonInput<'_>) -> ast::Expr {
 
 impl Binder<'_> {
     /// Binds an SQL/JSON function; `None` for any other call.
-    pub(super) fn sql_json(&mut self, call: &ast::Function) -> Result<Option<Typed>, Error> {
+    pub(super) fn sql_json(&mut self, call: &ast::Function) -> Result<Option<TypedExpr>, Error> {
         let Some(form) = json_form(call) else { return Ok(None) };
         self.require_level_to_store(SQL_JSON_LEVEL, form.name())?;
         let is_aggregate = matches!(form, JsonForm::ObjectAggregate | JsonForm::ArrayAggregate);
@@ -56,7 +56,7 @@ impl Binder<'_> {
                 let (rows, element) = self.list_subquery(query)?;
                 let function = json_array_of_rows(element);
                 let ty = function.result.clone();
-                return Ok(Some(Typed::new(Expr::Function(Box::new(function), vec![rows]), ty)));
+                return Ok(Some(TypedExpr::new(Expr::Function(Box::new(function), vec![rows]), ty)));
             }
             FunctionArguments::None => return Ok(None),
         };
@@ -65,13 +65,13 @@ impl Binder<'_> {
             JsonForm::Exists | JsonForm::Query | JsonForm::Value => return self.json_query(form, &clauses).map(Some),
             JsonForm::Scalar => {
                 let value = self.expression(clauses.values[0].value)?;
-                let value = self.settle(value)?;
+                let value = self.resolve_unknown(value)?;
                 self.call("to_json", vec![value])?
             }
             JsonForm::Serialize => {
                 let json = self.json_input(clauses.values[0], &Type::JSON)?;
-                let text = self.coerce(Typed::new(json, Type::JSON), &Type::Text, CastContext::Explicit)?;
-                Typed::new(text, Type::Text)
+                let text = self.coerce(TypedExpr::new(json, Type::JSON), &Type::Text, CastContext::Explicit)?;
+                TypedExpr::new(text, Type::Text)
             }
             _ => self.json_constructor(form, call, list, &clauses)?,
         };
@@ -98,7 +98,7 @@ impl Binder<'_> {
         call: &ast::Function,
         list: &ast::FunctionArgumentList,
         clauses: &JsonClauses<'_>,
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedExpr, Error> {
         let keeps_nulls = clauses.keeps_nulls.unwrap_or(matches!(form, JsonForm::Object | JsonForm::ObjectAggregate));
         let mut arguments = Vec::from_iter(clauses.values.iter().map(argument));
         let builder = match (form, keeps_nulls, clauses.has_unique_keys) {
@@ -137,15 +137,15 @@ impl Binder<'_> {
         if !is_binary || clauses.ty.is_some() {
             return Ok(built);
         }
-        Ok(Typed::new(self.coerce(built, &Type::JSONB, CastContext::Explicit)?, Type::JSONB))
+        Ok(TypedExpr::new(self.coerce(built, &Type::JSONB, CastContext::Explicit)?, Type::JSONB))
     }
 
     /// Applies the RETURNING clause of a constructor. A string that is too long is an error, and is not cut.
-    fn json_result(&mut self, form: JsonForm, built: Typed, written: &ast::DataType) -> Result<Typed, Error> {
+    fn json_result(&mut self, form: JsonForm, built: TypedExpr, written: &ast::DataType) -> Result<TypedExpr, Error> {
         let (ty, domain) = self.type_and_domain(written)?;
         let value = match ty {
             Type::Bytea => {
-                let text = Typed::new(self.coerce(built, &Type::Text, CastContext::Explicit)?, Type::Text);
+                let text = TypedExpr::new(self.coerce(built, &Type::Text, CastContext::Explicit)?, Type::Text);
                 self.call("convert_to", vec![text, utf8()])?.expr
             }
             _ if form == JsonForm::Serialize && !ty.is_string() => {
@@ -158,6 +158,6 @@ impl Binder<'_> {
             Some(id) => self.checked_by_domain(value, &ty, id)?,
             None => value,
         };
-        Ok(Typed { declaration: Declaration::of(domain), ..Typed::new(value, ty) })
+        Ok(TypedExpr { declaration: Declaration::of(domain), ..TypedExpr::new(value, ty) })
     }
 }

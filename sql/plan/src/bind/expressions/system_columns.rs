@@ -1,29 +1,29 @@
 //! The system columns `ctid`, `tableoid`, `xmin` and `xmax`. They are expressions over a row's columns and its key.
 
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::Level;
 use crate::bind::name_scope::Clause;
-use crate::bind::needs::Named;
-use crate::board::locked;
+use crate::bind::privileges::ReferencedColumns;
 use crate::catalog::Table;
 use crate::context::EvalContext;
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::extended::tid::Tid;
 use crate::functions::{BinaryOp, Body, FunctionSig, Volatility, key_of_address, written_xmin, xmin_of_address};
-use crate::logical::conditions::is_fixed;
+use crate::logical::conditions::is_row_independent;
 use crate::logical::expression::Expr;
+use crate::session_registry::locked;
 use crate::types::{Extended, Type};
 use crate::value::Value;
 
 /// The name of the function from a table's storage id and a row's key to its `ctid`.
 const ROW_IDENTIFIER: &str = "row_identifier";
 
-pub(crate) fn stable_call(name: &str, arguments: Vec<(Expr, Type)>, result: Type, body: Body) -> Typed {
+pub(crate) fn stable_call(name: &str, arguments: Vec<(Expr, Type)>, result: Type, body: Body) -> TypedExpr {
     let (arguments, types) = arguments.into_iter().unzip();
     let function =
         FunctionSig { volatility: Volatility::Stable, ..FunctionSig::new(name, types, result.clone(), body) };
-    Typed::new(Expr::Function(Box::new(function), arguments), result)
+    TypedExpr::new(Expr::Function(Box::new(function), arguments), result)
 }
 
 fn identify(context: &dyn EvalContext, row: &[Value]) -> Result<Value, Error> {
@@ -42,40 +42,43 @@ fn key_part(context: &dyn EvalContext, arguments: &[Value]) -> Result<Value, Err
 }
 
 /// The key of a row, from the column in which its scan gives a key or, if the statement reads `xmin`, an address.
-pub(crate) fn row_key(place: usize, reads_xmin: bool) -> Expr {
-    let column = Expr::Column(place);
+pub(crate) fn row_key(ordinal: usize, reads_xmin: bool) -> Expr {
+    let column = Expr::Column(ordinal);
     if reads_xmin { Expr::Function(Box::new(key_of_address()), vec![column]) } else { column }
 }
 
 /// The version of a row, from the column in which its scan gives an address.
-pub(crate) fn row_xmin(place: usize) -> (Expr, Type) {
-    (Expr::Function(Box::new(xmin_of_address()), vec![Expr::Column(place)]), Extended::Xid.ty())
+pub(crate) fn row_xmin(ordinal: usize) -> (Expr, Type) {
+    (Expr::Function(Box::new(xmin_of_address()), vec![Expr::Column(ordinal)]), Extended::Xid.ty())
 }
 
 impl Level {
-    fn ctid(&mut self, relation: usize, table: &Table, reads_xmin: bool, position: Option<u32>) -> Typed {
+    fn ctid(&mut self, relation: usize, table: &Table, reads_xmin: bool, position: Option<u32>) -> TypedExpr {
         let mut row = vec![(Expr::Constant(Value::Oid(table.storage_id)), Type::Oid)];
         for column in table.key_columns().iter().filter(|_| !table.needs_row_key()) {
-            row.push((Expr::Column(self.place(relation, *column, position)), table.columns[*column].ty.base()));
+            row.push((
+                Expr::Column(self.column_ordinal(relation, *column, position)),
+                table.columns[*column].ty.base(),
+            ));
         }
         if table.needs_row_key() {
-            self.relations[relation].named.iter().for_each(|named| named.note(0..table.columns.len()));
-            row.push((row_key(self.key_place(relation), reads_xmin), Type::Bytea));
+            self.relations[relation].referenced.iter().for_each(|named| named.record(0..table.columns.len()));
+            row.push((row_key(self.key_ordinal(relation), reads_xmin), Type::Bytea));
         }
         stable_call(ROW_IDENTIFIER, row, Extended::Tid.ty(), Body::Code(identify))
     }
 
     /// `leaf` computes it from the whole row of a partitioned table.
-    fn tableoid(&mut self, relation: usize, leaf: Option<Expr>) -> Typed {
+    fn tableoid(&mut self, relation: usize, leaf: Option<Expr>) -> TypedExpr {
         let own = self.relations[relation].system_oid.unwrap_or(self.relations[relation].table);
         let mut oid = leaf.unwrap_or(Expr::Constant(Value::Oid(own)));
-        oid.map_columns(&mut |column| self.hidden_place(relation, column, None));
+        oid.map_columns(&mut |column| self.hidden_ordinal(relation, column, None));
         if self.nullable.contains(&relation) {
-            let branches = vec![(Expr::Column(self.presence_place(relation)), oid)];
+            let branches = vec![(Expr::Column(self.presence_ordinal(relation)), oid)];
             oid = Expr::Case { branches, otherwise: Box::new(Expr::Constant(Value::Null)) };
         }
         // A bare constant would be taken for a literal.
-        Typed::new(Expr::Coalesce(vec![oid]), Type::Oid)
+        TypedExpr::new(Expr::Coalesce(vec![oid]), Type::Oid)
     }
 }
 
@@ -87,7 +90,7 @@ impl Binder<'_> {
         alias: Option<&String>,
         name: &str,
         position: Option<u32>,
-    ) -> Result<Option<Typed>, Error> {
+    ) -> Result<Option<TypedExpr>, Error> {
         if !matches!(name, "ctid" | "tableoid" | "xmax" | "xmin" | "cmin" | "cmax") {
             return Ok(None);
         }
@@ -96,7 +99,7 @@ impl Binder<'_> {
         let is_candidate = |at: &usize| {
             let relation = &level.relations[*at];
             let is_view = self.catalog.table_by_id(relation.table).is_some_and(|table| !table.has_storage());
-            (relation.named.is_some() || (matches!(name, "tableoid" | "xmin") && relation.system_oid.is_some()))
+            (relation.referenced.is_some() || (matches!(name, "tableoid" | "xmin") && relation.system_oid.is_some()))
                 && !is_view
                 && !level.is_behind_alias(*at)
                 && alias.is_none_or(|alias| relation.alias == *alias)
@@ -110,7 +113,7 @@ impl Binder<'_> {
             }
         };
         let (found, is_returning) = (&level.relations[relation], level.scope.clause == Clause::Returning);
-        found.named.iter().for_each(Named::note_system_column);
+        found.referenced.iter().for_each(ReferencedColumns::record_system_column);
         // A historical snapshot may have other columns.
         let is_same = |table: &Table| {
             table.columns.iter().map(|it| it.number()).eq(found.columns.iter().map(|it| it.number).filter(|it| *it > 0))
@@ -122,7 +125,7 @@ impl Binder<'_> {
             }
             // The present bounds need not be those of the snapshot.
             ("tableoid", Some(table), _)
-                if (table.is_partitioned() || table.has_children()) && !self.pasts.is_empty() =>
+                if (table.is_partitioned() || table.has_children()) && !self.as_of_snapshots.is_empty() =>
             {
                 let feature = "tableoid of a parent table with AS OF SYSTEM TIME";
                 Err(Error::unsupported(feature, "Use BEGIN AS OF SYSTEM TIME.").located(position))
@@ -132,8 +135,8 @@ impl Binder<'_> {
                     let feature = "tableoid of a table with children in RETURNING";
                     return Err(Error::unsupported(feature, "Name the child table instead.").located(position));
                 }
-                let key = (Expr::Column(level.key_place(relation)), Type::Bytea);
-                Ok(Some(super::tableoid::heir_oid(self.catalog, table, key)))
+                let key = (Expr::Column(level.key_ordinal(relation)), Type::Bytea);
+                Ok(Some(super::tableoid::child_table_oid(self.catalog, table, key)))
             }
             ("tableoid", ..) => {
                 let leaf =
@@ -145,21 +148,23 @@ impl Binder<'_> {
             }
             // Tools select it to notice changes of an object. No transaction wrote these rows.
             ("xmin", ..) if found.system_oid.is_some() => {
-                Ok(Some(Typed::new(Expr::Coalesce(vec![Expr::Constant(Value::Null)]), Type::Oid)))
+                Ok(Some(TypedExpr::new(Expr::Coalesce(vec![Expr::Constant(Value::Null)]), Type::Oid)))
             }
             ("xmin", ..) if self.context.grid_semantics() < Semantics::of_level(4) => {
                 let hint = "Finalize the upgrade with quorate-admin gridUpgrade -finalize.";
                 Err(Error::unsupported("the system column xmin below feature level 4", hint).located(position))
             }
             ("xmin", _, xmax) if is_returning && relation == 0 && (xmax.is_some() || self.returns_updated_rows) => {
-                Ok(Some(Typed::new(Expr::Function(Box::new(written_xmin()), Vec::new()), Extended::Xid.ty())))
+                Ok(Some(TypedExpr::new(Expr::Function(Box::new(written_xmin()), Vec::new()), Extended::Xid.ty())))
             }
             ("xmin", Some(_), _) if !(is_returning && relation == 0) && found.overlay.is_none() => {
                 self.reads_xmin = true;
-                let (xmin, ty) = row_xmin(level.key_place(relation));
-                Ok(Some(Typed::new(xmin, ty)))
+                let (xmin, ty) = row_xmin(level.key_ordinal(relation));
+                Ok(Some(TypedExpr::new(xmin, ty)))
             }
-            ("xmax", _, Some(xmax)) if is_returning && distance == 0 => Ok(Some(Typed::new(xmax.clone(), Type::Int64))),
+            ("xmax", _, Some(xmax)) if is_returning && distance == 0 => {
+                Ok(Some(TypedExpr::new(xmax.clone(), Type::Int64)))
+            }
             _ => {
                 let hint = "Identify rows by a primary key, and keep a version number in a column.";
                 Err(Error::unsupported(format_args!("the system column {name} in this place"), hint).located(position))
@@ -173,7 +178,7 @@ impl Binder<'_> {
             Expr::And(conjuncts) => return conjuncts.iter_mut().try_for_each(|it| self.look_up_by_ctid(it)),
             Expr::Binary(binary) if binary.0.op == BinaryOp::Equal => match (&binary.1, &binary.2) {
                 (Expr::Function(function, row), tid) | (tid, Expr::Function(function, row))
-                    if function.name == ROW_IDENTIFIER && is_fixed(tid) && !tid.is_relational() =>
+                    if function.name == ROW_IDENTIFIER && is_row_independent(tid) && !tid.is_relational() =>
                 {
                     (function, row, tid)
                 }
@@ -186,7 +191,7 @@ impl Binder<'_> {
             let ordinal = (Expr::Constant(Value::Int64(ordinal as i64)), Type::Int64);
             let arguments = vec![(tid.clone(), Extended::Tid.ty()), (row[0].clone(), Type::Oid), ordinal];
             let part = stable_call("row_key", arguments, ty.clone(), Body::Code(key_part));
-            conjuncts.push(self.binary(BinaryOp::Equal, Typed::new(column.clone(), ty.clone()), part)?.expr);
+            conjuncts.push(self.binary(BinaryOp::Equal, TypedExpr::new(column.clone(), ty.clone()), part)?.expr);
         }
         *condition = Expr::And(conjuncts);
         Ok(())

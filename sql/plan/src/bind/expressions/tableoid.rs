@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::system_columns::stable_call;
 use crate::bind::binder::Binder;
-use crate::bind::binder::Typed;
+use crate::bind::binder::TypedExpr;
 use crate::catalog::Catalog;
 use crate::catalog::Table;
 use crate::context::EvalContext;
@@ -38,8 +38,8 @@ fn oid_by_storage(_: &dyn EvalContext, arguments: &[Value]) -> Result<Value, Err
 }
 
 /// The OID of the table or heir that holds the row with `key`.
-pub(super) fn heir_oid(catalog: &Catalog, table: &Table, key: (Expr, Type)) -> Typed {
-    let tables = [table].into_iter().chain(catalog.heirs_of(table).into_iter().map(|heir| &**heir));
+pub(super) fn child_table_oid(catalog: &Catalog, table: &Table, key: (Expr, Type)) -> TypedExpr {
+    let tables = [table].into_iter().chain(catalog.child_tables_of(table).into_iter().map(|child| &**child));
     let ids = tables.flat_map(|table| [table.storage_id, table.id]);
     let arguments = [key].into_iter().chain(ids.map(|id| (Expr::Constant(Value::Oid(id)), Type::Oid)));
     stable_call("table_of_row", arguments.collect(), Type::Oid, Body::Code(oid_by_storage))

@@ -8,8 +8,8 @@ use std::cell::Cell;
 
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
-use super::operators::unnested;
-use crate::bind::binder::{Binder, Typed};
+use super::operators::strip_parentheses;
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::cast::CastContext;
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
@@ -64,7 +64,7 @@ pub(crate) fn or_with_text_results<T>(mut bind: impl FnMut() -> Result<T, Error>
 }
 
 /// Notes a call, and returns whether this attempt gives it the type `text`.
-fn note_call(function: Functions) -> bool {
+fn record_call(function: Functions) -> bool {
     let Attempt { as_text, called } = ATTEMPT.get();
     ATTEMPT.set(Attempt { as_text, called: called | function });
     as_text & function != 0
@@ -74,7 +74,7 @@ fn note_call(function: Functions) -> bool {
 fn restore_object(argument: &mut Expr, ty: &mut Type, written: &FunctionArg) {
     if let Expr::Cast(cast) = argument
         && let FunctionArg::Unnamed(FunctionArgExpr::Expr(written)) = written
-        && matches!(unnested(written), ast::Expr::Function(_))
+        && matches!(strip_parentheses(written), ast::Expr::Function(_))
         && matches!(&cast.1, Expr::Function(function, _) if function.name == "json_build_object")
     {
         (*argument, *ty) = (cast.1.clone(), Type::JSON);
@@ -83,7 +83,11 @@ fn restore_object(argument: &mut Expr, ty: &mut Type, written: &FunctionArg) {
 
 impl Binder<'_> {
     /// A bound call with the result type that it has in this attempt.
-    pub(crate) fn with_attempted_result(&mut self, mut call: Typed, written: &ast::Function) -> Result<Typed, Error> {
+    pub(crate) fn with_attempted_result(
+        &mut self,
+        mut call: TypedExpr,
+        written: &ast::Function,
+    ) -> Result<TypedExpr, Error> {
         // The statements of a routine choose anew, like those of a client.
         let is_in_routine = self.variables.is_some();
         let pinned = self.views.pinned.as_ref().filter(|_| !self.binds_stored_text && !is_in_routine);
@@ -92,20 +96,20 @@ impl Binder<'_> {
         match &mut call.expr {
             Expr::Function(function, _) if matches!(&function.name[..], "inet_client_addr" | "inet_server_addr") => {
                 let is_too_new = self.context.grid_semantics() < Semantics::of_level(function.feature_level);
-                if pinned.map_or_else(|| is_too_new || note_call(ADDRESSES), |names| !names.has_inet_addresses) {
+                if pinned.map_or_else(|| is_too_new || record_call(ADDRESSES), |names| !names.has_inet_addresses) {
                     (**function, call.ty) = (address_as_text(&function.name), Type::Text);
                 } else if let Some(names) = &mut self.views.recorded {
                     names.has_inet_addresses = true;
                 }
             }
             _ if is_in_view => {}
-            Expr::Function(function, arguments) if function.name == "json_build_object" && note_call(JSON) => {
+            Expr::Function(function, arguments) if function.name == "json_build_object" && record_call(JSON) => {
                 self.require_level_to_store(4, "json_build_object as text")?;
                 if let FunctionArguments::List(list) = &written.args {
                     let values = arguments.iter_mut().zip(&mut function.arguments).zip(&list.args).skip(1).step_by(2);
                     values.for_each(|((value, ty), written)| restore_object(value, ty, written));
                 }
-                return Ok(Typed::new(self.coerce(call, &Type::Text, CastContext::Assignment)?, Type::Text));
+                return Ok(TypedExpr::new(self.coerce(call, &Type::Text, CastContext::Assignment)?, Type::Text));
             }
             // Nor did it have other JSON functions, which would take the objects for strings.
             _ if ATTEMPT.get().as_text & JSON != 0 && matches!(call.ty, Type::JSON | Type::JSONB) => {

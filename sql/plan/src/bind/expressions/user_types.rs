@@ -3,10 +3,10 @@
 use sqlparser::ast;
 
 use super::domains::Declaration;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::cast::CastContext;
 use crate::catalog::definition::qualified_name;
-use crate::catalog::{Catalog, CatalogType, Object, Table, no_schema};
+use crate::catalog::{Catalog, CatalogType, Object, Table, undefined_schema};
 use crate::error::{Error, SqlState};
 use crate::extended::reg::NamedOid;
 use crate::functions::{BinaryFn, BinaryOp, Procedure, overloads, resolve_binary, trigram};
@@ -45,14 +45,14 @@ impl<'a> Binder<'a> {
     ///
     /// # Errors
     /// 42704; 3F000 and 42501 for the schema.
-    pub fn present_type(&mut self, ty: &Type) -> Result<Type, Error> {
+    pub fn current_type(&mut self, ty: &Type) -> Result<Type, Error> {
         Ok(self.catalog_type(ty)?.map_or_else(|| ty.clone(), CatalogType::value_type))
     }
 
     /// Finds a type that is not built in; the plan relies on the result.
     ///
     /// # Errors
-    /// As [`Binder::present_type`]; 0A000 for an array of a domain.
+    /// As [`Binder::current_type`]; 0A000 for an array of a domain.
     pub fn catalog_type(&mut self, ty: &Type) -> Result<Option<CatalogType<'a>>, Error> {
         let (catalog, mut rows): (&'a Catalog, _) = (self.catalog, Vec::new());
         let found = catalog.resolve_type(ty, |schema, name| self.find_type(schema, name, &mut rows))?;
@@ -64,7 +64,7 @@ impl<'a> Binder<'a> {
             return Err(Error::unsupported("a table's row type in a stored expression", "Use a composite type."));
         }
         rows.extend(catalog.domain_chain(found.object.id()).skip(1).map(|base| base.shape.id));
-        self.rely_on_rows(rows.into_iter().chain([found.object.id()]));
+        self.depend_on_rows(rows.into_iter().chain([found.object.id()]));
         Ok(Some(found))
     }
 
@@ -85,8 +85,8 @@ impl<'a> Binder<'a> {
         Ok(())
     }
 
-    /// `operand::written`
-    pub(crate) fn cast_to(&mut self, operand: Typed, written: &ast::DataType) -> Result<Typed, Error> {
+    /// `operand::updatable`
+    pub(crate) fn cast_to(&mut self, operand: TypedExpr, written: &ast::DataType) -> Result<TypedExpr, Error> {
         let (target, domain) = self.type_and_domain(written)?;
         // A cast of a constant leaves no trace in the bound expression, but an older binary could not read its text.
         self.require_level_to_store(target.feature_level(), format_args!("the type {target}"))?;
@@ -95,7 +95,7 @@ impl<'a> Binder<'a> {
             Some(id) => self.checked_by_domain(value, &target, id)?,
             None => value,
         };
-        Ok(Typed { declaration: Declaration::of(domain), ..Typed::new(value, target) })
+        Ok(TypedExpr { declaration: Declaration::of(domain), ..TypedExpr::new(value, target) })
     }
 
     /// The name of a type as the session would write it, with its modifier.
@@ -109,7 +109,7 @@ impl<'a> Binder<'a> {
     /// A `regtype`, `regproc` or `regprocedure` literal with the schema of the user's object that it names, so that
     /// stored text does not depend on the search path. `read` is the value of the literal.
     pub(crate) fn qualified_literal(&self, written: &Value, read: &Value, ty: &Type) -> Option<String> {
-        self.readings.as_ref()?;
+        self.resolved_literals.as_ref()?;
         if let (Type::Regtype, Value::Oid(oid)) = (ty, read) {
             let found = self.catalog.type_by_oid(*oid)?;
             return Some(
@@ -140,13 +140,13 @@ impl<'a> Binder<'a> {
             Some([schema, name]) if schema == "pg_catalog" => name,
             Some([schema, name]) if schema == "information_schema" && name.starts_with("_pg_") => name,
             Some([schema, name]) if self.is_in_extension_schema(schema, name) => {
-                self.relied_path()?.require_usage(self.catalog, Some(schema))?;
+                self.tracked_search_path()?.require_usage(self.catalog, Some(schema))?;
                 name
             }
-            Some([schema, _]) if self.catalog.schema_oid(schema).is_none() => return Err(no_schema(schema)),
+            Some([schema, _]) if self.catalog.schema_oid(schema).is_none() => return Err(undefined_schema(schema)),
             _ => return Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function {written} does not exist"))),
         };
-        self.rely_on_rows(self.catalog.extension_of_function(name).map(|extension| extension.id));
+        self.depend_on_rows(self.catalog.extension_of_function(name).map(|extension| extension.id));
         Ok(name.clone())
     }
 
@@ -172,7 +172,7 @@ impl<'a> Binder<'a> {
                 Error::new(SqlState::UNDEFINED_FUNCTION, format!("operator does not exist: {call}"))
                     .with_hint("Run CREATE EXTENSION pg_trgm to compare texts with this operator.")
             })?;
-            self.rely_on_rows(Some(extension.id));
+            self.depend_on_rows(Some(extension.id));
         }
         Ok(function)
     }

@@ -6,7 +6,7 @@ use sqlparser::ast::{self, FunctionArgumentClause, FunctionArguments, NamedWindo
 
 use super::aggregates::Finalizer;
 use super::routine_lookup::FunctionName;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::name_scope::Clause;
 use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
@@ -28,7 +28,7 @@ impl Binder<'_> {
             definitions.iter().find(|window| !names.insert(fold(&window.0)))
         {
             let error = Error::new(SqlState::WINDOWING_ERROR, format!("window \"{}\" is already defined", fold(name)));
-            return Err(self.locate_at(error, self.place_of(name)));
+            return Err(self.locate_at(error, self.position_of(name)));
         }
         self.level.named_windows = definitions.iter().map(DeepCopy::deep_copy).collect();
         Ok(())
@@ -41,14 +41,14 @@ impl Binder<'_> {
         function: &ast::Function,
         over: &WindowType,
         defined: Option<&FunctionName>,
-    ) -> Result<Typed, Error> {
-        self.level.scope.clause.admit_window()?;
+    ) -> Result<TypedExpr, Error> {
+        self.level.scope.clause.check_window_allowed()?;
         let spec = self.window_spec(over)?;
         let (call, finalizer) =
-            self.within(Clause::Window, |binder| binder.window_call(name, function, &spec, defined))?;
+            self.in_scope(Clause::Window, |binder| binder.window_call(name, function, &spec, defined))?;
         let ty = call.ty.clone();
         self.level.windows.push(call);
-        let result = Typed::new(Expr::Window(self.level.windows.len() - 1), ty);
+        let result = TypedExpr::new(Expr::Window(self.level.windows.len() - 1), ty);
         Ok(match finalizer {
             Some(finalizer) => finalizer.apply(result),
             None => result,
@@ -63,7 +63,7 @@ impl Binder<'_> {
         };
         if let Some(name) = spec.window_name.take() {
             let base = self.named_window(&name, NAMES_MAX)?;
-            spec = refined(base, spec, &name)?;
+            spec = inherit_window(base, spec, &name)?;
         }
         Ok(spec)
     }
@@ -73,13 +73,13 @@ impl Binder<'_> {
         let definition = self.level.named_windows.iter().find(|definition| fold(&definition.0) == wanted);
         let Some(definition) = definition.filter(|_| depth > 0) else {
             let error = Error::new(SqlState::UNDEFINED_OBJECT, format!("window \"{wanted}\" does not exist"));
-            return Err(self.locate_at(error, self.place_of(name)));
+            return Err(self.locate_at(error, self.position_of(name)));
         };
         match &definition.1 {
             NamedWindowExpr::NamedWindow(other) => self.named_window(other, depth - 1),
             NamedWindowExpr::WindowSpec(spec) => match &spec.window_name {
                 None => Ok(spec.deep_copy()),
-                Some(base) => refined(self.named_window(base, depth - 1)?, spec.deep_copy(), base),
+                Some(base) => inherit_window(self.named_window(base, depth - 1)?, spec.deep_copy(), base),
             },
         }
     }
@@ -139,7 +139,7 @@ impl Binder<'_> {
         let mut partition_by = Vec::with_capacity(partition_keys.len());
         for expr in partition_keys {
             let typed = self.expression(expr)?;
-            let typed = self.settle(typed)?;
+            let typed = self.resolve_unknown(typed)?;
             require_comparable(&typed.ty, "an equality operator")?;
             partition_by.push((typed.expr, typed.ty));
         }
@@ -156,7 +156,7 @@ impl Binder<'_> {
     fn window_function(
         &mut self,
         name: &str,
-        arguments: Vec<Typed>,
+        arguments: Vec<TypedExpr>,
     ) -> Result<(WindowFunction, Vec<Expr>, Type), Error> {
         let count = arguments.len();
         let (function, least, most) = match name {
@@ -199,9 +199,9 @@ impl Binder<'_> {
                 let otherwise = arguments.next();
                 if let Some(otherwise) = &otherwise {
                     let ty = common_type(name, &[value.ty.clone(), otherwise.ty.clone()])?;
-                    value = Typed::new(self.coerce(value, &ty, CastContext::Implicit)?, ty);
+                    value = TypedExpr::new(self.coerce(value, &ty, CastContext::Implicit)?, ty);
                 }
-                let value = self.settle(value)?;
+                let value = self.resolve_unknown(value)?;
                 let ty = value.ty.clone();
                 bound.push(value.expr);
                 if let Some(offset) = offset {
@@ -299,7 +299,7 @@ impl Binder<'_> {
             let message = format!("argument of {clause} must not contain variables");
             refusal = Some(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
         }
-        if offset.must_await() && offset.refers_out() {
+        if offset.must_await() && offset.has_outer_references() {
             let feature = "a user-defined or sequence function of an outer row in a frame offset";
             refusal = Some(Error::unsupported(feature, "Compute it in the outer query."));
         }
@@ -312,7 +312,7 @@ impl Binder<'_> {
     /// Converts an offset to `bigint`, or for RANGE to the type of the distance between two sort keys.
     fn frame_offset(
         &mut self,
-        offset: Typed,
+        offset: TypedExpr,
         unit: FrameUnit,
         clause: &str,
         order_by: &[(Expr, Type, bool, bool)],
@@ -351,7 +351,7 @@ impl Binder<'_> {
 }
 
 /// A window that names another: it takes over PARTITION BY, and ORDER BY if it has none.
-fn refined(base: ast::WindowSpec, spec: ast::WindowSpec, name: &ast::Ident) -> Result<ast::WindowSpec, Error> {
+fn inherit_window(base: ast::WindowSpec, spec: ast::WindowSpec, name: &ast::Ident) -> Result<ast::WindowSpec, Error> {
     let name = fold(name);
     let wrong = |what: &str| Error::new(SqlState::WINDOWING_ERROR, format!("cannot {what} of window \"{name}\""));
     if !FrameExclusion::split(&spec.partition_by).1.is_empty() {

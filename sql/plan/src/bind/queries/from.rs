@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, TableFactor};
 
-use crate::answer::Column;
 use crate::bind::binder::Binder;
+use crate::response::Column;
 
 use crate::bind::expressions::domains::Declaration;
 use crate::bind::expressions::routine_lookup::FunctionName;
 use crate::bind::level::{Relation, RelationColumn};
-use crate::bind::needs::On;
+use crate::bind::privileges::PrivilegeScope;
 use crate::bind::writes::changes::copied_columns;
 use crate::bind::writes::partitions::is_only;
 use crate::catalog::Table;
@@ -22,7 +22,7 @@ use crate::parse::ddl::PolicyCommand;
 use crate::parse::sql_json::has_json_clauses;
 use crate::parse::syntax::DeepCopy;
 use crate::parse::{TableName, fold};
-use crate::storage::Past;
+use crate::storage::HistoricalSnapshot;
 use crate::virtual_tables::Resolved;
 
 impl Relation {
@@ -40,7 +40,7 @@ impl Relation {
             alias: alias.unwrap_or_else(|| table.name.clone()),
             table: table.id,
             columns: table.columns.iter().map(column).collect(),
-            named: None,
+            referenced: None,
             is_pinned: false,
             system_oid: None,
             overlay: None,
@@ -61,7 +61,7 @@ impl Relation {
             schema: None,
             table: 0,
             columns,
-            named: None,
+            referenced: None,
             is_pinned: false,
             system_oid: None,
             overlay: None,
@@ -81,7 +81,7 @@ impl Binder<'_> {
                 let locked = self.outer.last().map_or(&[][..], |level| &level.locked);
                 let is_locked = locked.iter().any(|of| of.as_ref().is_none_or(|of| *of == own));
                 let (mut source, relation) = self.named_source(&name, alias.as_ref(), is_locked)?;
-                self.scan_as_named(&mut source, is_only(factor));
+                self.apply_only_for_scan(&mut source, is_only(factor));
                 Ok((source, relation, false))
             }
             TableFactor::Table {
@@ -131,10 +131,10 @@ impl Binder<'_> {
         alias: Option<&ast::TableAlias>,
         is_locked: bool,
     ) -> Result<(BoundSource, Relation), Error> {
-        if let Some((source, mut relation)) = self.with_source(name, alias.map(|alias| fold(&alias.name)))? {
+        if let Some((source, mut relation)) = self.cte_source(name, alias.map(|alias| fold(&alias.name)))? {
             return rename(&mut relation, alias).map(|()| (source, relation));
         }
-        let (source, mut relation) = match self.past_source(name)? {
+        let (source, mut relation) = match self.as_of_source(name)? {
             Some((BoundSource::Subquery(..) | BoundSource::Relational(_), _)) if is_locked => {
                 return Err(Error::unsupported(
                     "FOR UPDATE with AS OF SYSTEM TIME",
@@ -142,17 +142,17 @@ impl Binder<'_> {
                 ));
             }
             Some(found) => found,
-            None => self.present_source(name, is_locked)?,
+            None => self.current_source(name, is_locked)?,
         };
         self.apply_names(&mut relation, name, alias)?;
         Ok((source, relation))
     }
 
-    fn present_source(&mut self, name: &TableName, is_locked: bool) -> Result<(BoundSource, Relation), Error> {
+    fn current_source(&mut self, name: &TableName, is_locked: bool) -> Result<(BoundSource, Relation), Error> {
         let found = self.resolve(name)?;
         if let Some(Resolved::System(system)) = found {
             self.shows_catalog = true;
-            self.need_system_table(&name.name);
+            self.require_system_table_select(&name.name);
             let columns = system.columns().into_iter().map(|(name, ty)| (name.to_owned(), ty));
             let mut relation = Relation::of_columns(name.name.clone(), columns);
             (relation.schema, relation.system_oid) = (Some(system.schema().to_owned()), Some(system.class()));
@@ -167,10 +167,10 @@ impl Binder<'_> {
                 let message = format!("cannot lock rows in materialized view \"{}\"", table.name);
                 return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
             }
-            Some(_) if is_locked && !self.views.only_describes => table = self.base_of_view(&table, None)?,
+            Some(_) if is_locked && !self.views.is_describe_only => table = self.base_of_view(&table, None)?,
             _ => {}
         }
-        let relation = self.reading(&table, None, On::Columns);
+        let relation = self.relation_for_read(&table, None, PrivilegeScope::Columns);
         let mut source = self.stored_source(&table, None)?;
         if let BoundSource::Table(access) = &mut source {
             let commands = [PolicyCommand::Update, PolicyCommand::Select];
@@ -183,16 +183,16 @@ impl Binder<'_> {
     pub(crate) fn stored_source(
         &mut self,
         table: &Arc<Table>,
-        past: Option<Arc<dyn Past>>,
+        as_of: Option<Arc<dyn HistoricalSnapshot>>,
     ) -> Result<BoundSource, Error> {
-        match table.view.as_ref().filter(|_| !self.views.only_describes) {
+        match table.view.as_ref().filter(|_| !self.views.is_describe_only) {
             Some(view) if !view.is_materialized => Ok(self.view_rows(table, view)?.into_source()),
             Some(view) if !view.is_populated => {
                 let message = format!("materialized view \"{}\" has not been populated", table.name);
                 Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                     .with_hint("Use the REFRESH MATERIALIZED VIEW command."))
             }
-            _ => Ok(BoundSource::Table(Box::new(BoundScan { past, ..BoundScan::everything(table.clone()) }))),
+            _ => Ok(BoundSource::Table(Box::new(BoundScan { as_of, ..BoundScan::all_rows(table.clone()) }))),
         }
     }
 
@@ -243,12 +243,12 @@ impl Binder<'_> {
         let (mut source, relation) = self.named_source(name, None, false)?;
         // COPY names its columns, and leaves the heirs out.
         if wanted.is_none() {
-            self.scan_as_named(&mut source, false);
+            self.apply_only_for_scan(&mut source, false);
         }
         let wanted = wanted.unwrap_or_else(|| relation.visible_columns());
-        relation.named.iter().for_each(|named| named.note(wanted.iter().copied()));
+        relation.referenced.iter().for_each(|named| named.record(wanted.iter().copied()));
         source = match source {
-            BoundSource::Table(access) => BoundSource::Table(Box::new(access.wanting(wanted.clone()))),
+            BoundSource::Table(access) => BoundSource::Table(Box::new(access.with_columns(wanted.clone()))),
             BoundSource::Virtual(system, _) => BoundSource::Virtual(system, wanted.clone()),
             BoundSource::Subquery(plan, _) => BoundSource::Subquery(plan, wanted.clone()),
             BoundSource::Cte(scan) => scan.into_source(wanted.clone()),

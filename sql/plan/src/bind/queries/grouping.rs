@@ -3,7 +3,7 @@
 use sqlparser::ast;
 
 use super::output::Output;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::Level;
 use crate::bind::level::OUTER_AGGREGATES;
 use crate::bind::name_scope::Clause;
@@ -32,7 +32,7 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    fn place(&mut self, key: Typed, output: Option<usize>) -> usize {
+    fn add_key(&mut self, key: TypedExpr, output: Option<usize>) -> usize {
         let known = (0..self.exprs.len()).find(|n| self.outputs[*n] == output && same(&self.exprs[*n], &key.expr));
         known.unwrap_or_else(|| {
             self.outputs.push(output);
@@ -112,14 +112,14 @@ impl Binder<'_> {
 
     /// The keys of a list, in which parentheses around several keys have no meaning.
     fn key_set(&mut self, set: &[ast::Expr], output: &Output, keys: &mut Keys) -> Result<Vec<usize>, Error> {
-        let mut places = Vec::with_capacity(set.len());
+        let mut ordinals = Vec::with_capacity(set.len());
         for expr in set {
             match expr {
-                ast::Expr::Tuple(parts) => places.extend(self.key_set(parts, output, keys)?),
-                _ => places.push(self.group_key(expr, output, keys)?),
+                ast::Expr::Tuple(parts) => ordinals.extend(self.key_set(parts, output, keys)?),
+                _ => ordinals.push(self.group_key(expr, output, keys)?),
             }
         }
-        Ok(places)
+        Ok(ordinals)
     }
 
     fn group_key(&mut self, expr: &ast::Expr, output: &Output, keys: &mut Keys) -> Result<usize, Error> {
@@ -131,12 +131,12 @@ impl Binder<'_> {
             }
             _ => false,
         };
-        let place = if own { None } else { self.output_reference(expr, &output.columns, &output.exprs, "GROUP BY")? };
-        let key = match place {
-            Some(place) => Typed::new(output.exprs[place].clone(), output.types[place].clone()),
+        let ordinal = if own { None } else { self.output_reference(expr, &output.columns, &output.exprs, "GROUP BY")? };
+        let key = match ordinal {
+            Some(ordinal) => TypedExpr::new(output.exprs[ordinal].clone(), output.types[ordinal].clone()),
             None => {
-                let typed = self.within(Clause::GroupBy, |binder| binder.expression(expr))?;
-                self.settle(typed)?
+                let typed = self.in_scope(Clause::GroupBy, |binder| binder.expression(expr))?;
+                self.resolve_unknown(typed)?
             }
         };
         let (mut aggregated, mut windowed) = (false, false);
@@ -146,7 +146,7 @@ impl Binder<'_> {
             aggregated |= matches!(part, Expr::Aggregate(_));
             windowed |= matches!(part, Expr::Window(_));
         });
-        if aggregated || key.expr.columns().iter().any(|place| *place >= OUTER_AGGREGATES) {
+        if aggregated || key.expr.columns().iter().any(|ordinal| *ordinal >= OUTER_AGGREGATES) {
             let error = Error::new(SqlState::GROUPING_ERROR, "aggregate functions are not allowed in GROUP BY");
             return Err(self.locate(error, expr));
         }
@@ -159,8 +159,8 @@ impl Binder<'_> {
             return Err(self.locate(error, expr));
         }
         let first_equal = || output.exprs.iter().position(|other| same(other, &key.expr));
-        let column = if keys.sets.is_some() { place.or_else(first_equal) } else { None };
-        Ok(keys.place(key, column))
+        let column = if keys.sets.is_some() { ordinal.or_else(first_equal) } else { None };
+        Ok(keys.add_key(key, column))
     }
 
     /// The grouping, if there is any; output, HAVING and window functions are rewritten to refer to its rows.
@@ -181,8 +181,8 @@ impl Binder<'_> {
         }
         let keys = keys.unwrap_or_default();
         let written_keys = keys.exprs.len();
-        let mut above = Above {
-            determined: self.determined(&keys),
+        let mut above = GroupedExprRewriter {
+            functionally_dependent: self.functionally_dependent(&keys),
             level: &self.level,
             keys,
             ungrouped: None,
@@ -203,23 +203,23 @@ impl Binder<'_> {
             call.frame = frame;
         }
         elements.iter_mut().for_each(|(expr, _)| above.rewrite(expr));
-        let Above { keys, ungrouped, groupings, misplaced, .. } = above;
+        let GroupedExprRewriter { keys, ungrouped, groupings, misplaced, .. } = above;
         if misplaced {
             let message = "arguments to GROUPING must be grouping expressions of the associated query level";
             return Err(Error::new(SqlState::GROUPING_ERROR, message));
         }
-        if let Some(place) = ungrouped {
-            let (relation, column) = self.level.column_at(place);
+        if let Some(ordinal) = ungrouped {
+            let (relation, column) = self.level.column_at(ordinal);
             let message = format!(
                 "column \"{}.{}\" must appear in the GROUP BY clause or be used in an aggregate function",
                 relation.alias, column.name
             );
             let error = Error::new(SqlState::GROUPING_ERROR, message);
-            return Err(self.locate_at(error, self.level.used[place].position));
+            return Err(self.locate_at(error, self.level.used[ordinal].position));
         }
         for key in keys.exprs[written_keys..].iter().filter(|_| self.views.recorded.is_some()) {
-            if let Expr::Column(place) = key {
-                self.views.grouped_by_key.push(self.level.relations[self.level.used[*place].relation].table);
+            if let Expr::Column(ordinal) = key {
+                self.views.grouped_by_key.push(self.level.relations[self.level.used[*ordinal].relation].table);
             }
         }
         // Aggregates come behind the keys, whose number is final now.
@@ -233,14 +233,14 @@ impl Binder<'_> {
             elements.iter_mut().for_each(|(expr, _)| change(expr));
         };
         each(&mut |expr| {
-            expr.map_columns(&mut |place| place.checked_sub(OUTER_AGGREGATES).map_or(place, |n| count + n));
+            expr.map_columns(&mut |ordinal| ordinal.checked_sub(OUTER_AGGREGATES).map_or(ordinal, |n| count + n));
             expr.rewrite(&mut |part| match part {
                 Expr::Aggregate(n) => Some(Expr::Column(count + n)),
                 // Without grouping sets every key is always grouped by.
                 Expr::Grouping(_) if !with_sets => Some(Expr::Constant(Value::Int32(0))),
                 Expr::Grouping(keys) => {
-                    let place = |key: &Expr| if let Expr::Column(place) = key { *place } else { 0 };
-                    let wanted: Vec<usize> = keys.iter().map(place).collect();
+                    let ordinal = |key: &Expr| if let Expr::Column(ordinal) = key { *ordinal } else { 0 };
+                    let wanted: Vec<usize> = keys.iter().map(ordinal).collect();
                     groupings.iter().position(|known| *known == wanted).map(|n| Expr::Column(behind + n))
                 }
                 _ => None,
@@ -252,18 +252,18 @@ impl Binder<'_> {
     }
 
     /// The relations that are grouped by their whole primary key: their other columns are determined too.
-    fn determined(&self, keys: &Keys) -> Vec<usize> {
+    fn functionally_dependent(&self, keys: &Keys) -> Vec<usize> {
         if keys.sets.is_some() {
             return Vec::new();
         }
         let whole = |relation: &usize| {
             let Some(table) = self.catalog.table_by_id(self.level.relations[*relation].table) else { return false };
             let grouped = |column: &usize| {
-                let is_it = |place: usize| {
-                    let used = self.level.used[place];
+                let is_it = |ordinal: usize| {
+                    let used = self.level.used[ordinal];
                     (used.relation, used.column) == (*relation, *column)
                 };
-                keys.exprs.iter().any(|key| matches!(key, Expr::Column(place) if is_it(*place)))
+                keys.exprs.iter().any(|key| matches!(key, Expr::Column(ordinal) if is_it(*ordinal)))
             };
             // A primary key does not span the children of its table.
             !table.has_children() && !table.key_columns().is_empty() && table.declared_key().iter().all(grouped)
@@ -298,10 +298,10 @@ fn nested_rollup_or_cube(set: &[ast::Expr]) -> Result<Option<ast::Expr>, Error> 
 }
 
 /// Rewrites what stands above a grouping.
-struct Above<'l> {
+struct GroupedExprRewriter<'l> {
     level: &'l Level,
     keys: Keys,
-    determined: Vec<usize>,
+    functionally_dependent: Vec<usize>,
     /// The first column found that is neither grouped nor aggregated.
     ungrouped: Option<usize>,
     /// Calls of GROUPING: the places of their keys.
@@ -310,34 +310,34 @@ struct Above<'l> {
     misplaced: bool,
 }
 
-impl Above<'_> {
+impl GroupedExprRewriter<'_> {
     fn rewrite(&mut self, expr: &mut Expr) {
         expr.rewrite(&mut |part| {
-            if let Some(place) = self.keys.find(part) {
-                return Some(Expr::Column(place));
+            if let Some(ordinal) = self.keys.find(part) {
+                return Some(Expr::Column(ordinal));
             }
             match part {
                 // Moved behind the keys later.
                 Expr::Aggregate(n) => Some(Expr::Aggregate(*n)),
                 Expr::Grouping(arguments) => {
-                    let places: Option<Vec<usize>> = arguments
+                    let ordinals: Option<Vec<usize>> = arguments
                         .iter()
                         .map(|argument| self.keys.exprs.iter().position(|key| same(key, argument)))
                         .collect();
-                    self.misplaced |= places.is_none();
-                    let places = places.unwrap_or_default();
-                    if !self.groupings.contains(&places) {
-                        self.groupings.push(places.clone());
+                    self.misplaced |= ordinals.is_none();
+                    let ordinals = ordinals.unwrap_or_default();
+                    if !self.groupings.contains(&ordinals) {
+                        self.groupings.push(ordinals.clone());
                     }
-                    Some(Expr::Grouping(places.into_iter().map(Expr::Column).collect()))
+                    Some(Expr::Grouping(ordinals.into_iter().map(Expr::Column).collect()))
                 }
-                Expr::Column(place) => Some(Expr::Column(self.key_of(*place))),
+                Expr::Column(ordinal) => Some(Expr::Column(self.key_of(*ordinal))),
                 Expr::Subquery(subquery) => {
                     let mut subquery = subquery.clone();
                     for member in subquery.kind.members_mut() {
                         self.rewrite(&mut member.operand);
                     }
-                    subquery.plan.map_outer(1, &mut |place| self.key_of(place));
+                    subquery.plan.map_outer(1, &mut |ordinal| self.key_of(ordinal));
                     Some(Expr::Subquery(subquery))
                 }
                 _ => None,
@@ -346,19 +346,19 @@ impl Above<'_> {
     }
 
     /// The key that a column of the source is, or becomes if it is determined by others.
-    fn key_of(&mut self, place: usize) -> usize {
-        if place >= OUTER_AGGREGATES {
-            return place;
+    fn key_of(&mut self, ordinal: usize) -> usize {
+        if ordinal >= OUTER_AGGREGATES {
+            return ordinal;
         }
-        let column = Expr::Column(place);
+        let column = Expr::Column(ordinal);
         if let Some(key) = self.keys.find(&column) {
             return key;
         }
-        if !self.determined.contains(&self.level.used[place].relation) {
-            self.ungrouped.get_or_insert(place);
-            return place;
+        if !self.functionally_dependent.contains(&self.level.used[ordinal].relation) {
+            self.ungrouped.get_or_insert(ordinal);
+            return ordinal;
         }
-        let (_, origin) = self.level.column_at(place);
-        self.keys.place(Typed::new(column, origin.ty.clone()), None)
+        let (_, origin) = self.level.column_at(ordinal);
+        self.keys.add_key(TypedExpr::new(column, origin.ty.clone()), None)
     }
 }

@@ -6,9 +6,8 @@ pub(crate) mod aliases;
 
 use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
 
-use crate::answer::Column;
 use crate::bind::binder::Binder;
-use crate::bind::level::{Merged, Star};
+use crate::bind::level::{MergedColumn, Star};
 use crate::bind::name_scope::Clause;
 use crate::cast::{CastContext, common_type};
 use crate::error::{Error, SqlState};
@@ -18,6 +17,7 @@ use crate::logical::expression::Expr;
 use crate::logical::query::{BoundQuery, BoundSource};
 use crate::logical::relational::{JoinKind, Node};
 use crate::parse::fold;
+use crate::response::Column;
 use crate::types::Type;
 
 /// Stands in a layout for the constant column of a relation of which no column is used.
@@ -32,50 +32,51 @@ pub(crate) enum FromTree {
 }
 
 impl FromTree {
-    pub(crate) fn holds(&self, relation: usize) -> bool {
+    pub(crate) fn contains(&self, relation: usize) -> bool {
         match self {
             FromTree::Relation(own) => *own == relation,
-            FromTree::Join { left, right, .. } => left.holds(relation) || right.holds(relation),
+            FromTree::Join { left, right, .. } => left.contains(relation) || right.contains(relation),
         }
     }
 
     /// Whether an outer join gives rows with NULL in the place of the relation's.
-    pub(crate) fn may_leave_null(&self, relation: usize) -> bool {
+    pub(crate) fn is_nullable(&self, relation: usize) -> bool {
         let FromTree::Join { left, right, kind, .. } = self else { return false };
-        let (side, keeps_other) = if left.holds(relation) { (left, JoinKind::Right) } else { (right, JoinKind::Left) };
-        *kind == keeps_other || *kind == JoinKind::Full || side.may_leave_null(relation)
+        let (side, keeps_other) =
+            if left.contains(relation) { (left, JoinKind::Right) } else { (right, JoinKind::Left) };
+        *kind == keeps_other || *kind == JoinKind::Full || side.is_nullable(relation)
     }
 
-    fn holds_all(&self, relations: &[usize]) -> bool {
-        relations.iter().all(|relation| self.holds(*relation))
+    fn contains_all(&self, relations: &[usize]) -> bool {
+        relations.iter().all(|relation| self.contains(*relation))
     }
 
     /// Whether it is certain to give no rows, since tables of the system that are always empty are joined in it.
-    pub(crate) fn is_void(&self, sources: &[BoundSource]) -> bool {
+    pub(crate) fn is_always_empty(&self, sources: &[BoundSource]) -> bool {
         match self {
             FromTree::Relation(own) => matches!(&sources[*own], BoundSource::Virtual(table, _) if table.is_empty()),
             FromTree::Join { left, right, kind, .. } => match kind {
-                JoinKind::Inner => left.is_void(sources) || right.is_void(sources),
-                JoinKind::Left => left.is_void(sources),
-                JoinKind::Right => right.is_void(sources),
-                JoinKind::Full => left.is_void(sources) && right.is_void(sources),
+                JoinKind::Inner => left.is_always_empty(sources) || right.is_always_empty(sources),
+                JoinKind::Left => left.is_always_empty(sources),
+                JoinKind::Right => right.is_always_empty(sources),
+                JoinKind::Full => left.is_always_empty(sources) && right.is_always_empty(sources),
             },
         }
     }
 
     /// Takes a condition about these relations as far down as rows without a partner allow; gives it back if it has to stay above.
-    fn push(&mut self, condition: Expr, about: &[usize], filters: &mut [Vec<Expr>]) -> Option<Expr> {
+    fn push_down(&mut self, condition: Expr, about: &[usize], filters: &mut [Vec<Expr>]) -> Option<Expr> {
         match self {
             FromTree::Relation(own) => {
                 filters[*own].push(condition);
                 None
             }
             FromTree::Join { left, right, kind, on } => {
-                if left.holds_all(about) && matches!(kind, JoinKind::Inner | JoinKind::Left) {
-                    return left.push(condition, about, filters);
+                if left.contains_all(about) && matches!(kind, JoinKind::Inner | JoinKind::Left) {
+                    return left.push_down(condition, about, filters);
                 }
-                if right.holds_all(about) && matches!(kind, JoinKind::Inner | JoinKind::Right) {
-                    return right.push(condition, about, filters);
+                if right.contains_all(about) && matches!(kind, JoinKind::Inner | JoinKind::Right) {
+                    return right.push_down(condition, about, filters);
                 }
                 if *kind == JoinKind::Inner {
                     on.push(condition);
@@ -96,10 +97,10 @@ impl FromTree {
                 on.push(condition);
                 continue;
             };
-            let kept = if left.holds_all(&relations) && matches!(kind, JoinKind::Inner | JoinKind::Right) {
-                left.push(condition, &relations, filters)
-            } else if right.holds_all(&relations) && matches!(kind, JoinKind::Inner | JoinKind::Left) {
-                right.push(condition, &relations, filters)
+            let kept = if left.contains_all(&relations) && matches!(kind, JoinKind::Inner | JoinKind::Right) {
+                left.push_down(condition, &relations, filters)
+            } else if right.contains_all(&relations) && matches!(kind, JoinKind::Inner | JoinKind::Left) {
+                right.push_down(condition, &relations, filters)
             } else {
                 Some(condition)
             };
@@ -165,7 +166,7 @@ impl Binder<'_> {
             let mut on = Vec::new();
             let using: Vec<ast::Ident> = match constraint {
                 JoinConstraint::On(condition) => {
-                    on = conjuncts(Some(self.bind_condition(condition, Clause::Join.seeing(begin..end))?));
+                    on = conjuncts(Some(self.bind_condition(condition, Clause::Join.with_relations(begin..end))?));
                     Vec::new()
                 }
                 JoinConstraint::Using(names) | JoinConstraint::UsingAlias(names, _) => names
@@ -184,14 +185,14 @@ impl Binder<'_> {
             {
                 let message = format!("column name \"{}\" appears more than once in USING clause", fold(&using[again]));
                 return Err(
-                    self.locate_at(Error::new(SqlState::DUPLICATE_COLUMN, message), self.place_of(&using[again]))
+                    self.locate_at(Error::new(SqlState::DUPLICATE_COLUMN, message), self.position_of(&using[again]))
                 );
             }
             star.extend(right_star);
-            for (place, name) in using.iter().enumerate() {
+            for (ordinal, name) in using.iter().enumerate() {
                 on.push(self.merge(name, kind, begin..middle, middle..end, &mut star)?);
                 // In front of everything that either side has, also of what earlier joins have merged.
-                star.insert(place, Star::Merged(self.level.merged.len() - 1));
+                star.insert(ordinal, Star::Merged(self.level.merged.len() - 1));
             }
             if let JoinConstraint::UsingAlias(_, alias) = constraint {
                 self.level.name_using(alias, begin..end, &star[..using.len()]);
@@ -226,7 +227,7 @@ impl Binder<'_> {
             TableFactor::Table { args: None, .. } | TableFactor::Derived { lateral: false, .. } => 0..0,
             _ => 0..self.level.relations.len(),
         };
-        let (mut source, relation, is_scalar) = self.within(Clause::From.seeing(visible), |binder| {
+        let (mut source, relation, is_scalar) = self.in_scope(Clause::From.with_relations(visible), |binder| {
             binder.nested(|binder| binder.with_own_chain(|binder| binder.from(factor)))
         })?;
         if is_scalar {
@@ -236,7 +237,7 @@ impl Binder<'_> {
             if node.references().iter().any(|(levels, _)| *levels == 1) {
                 self.level.lateral.push(self.level.relations.len());
             } else {
-                node.without_level();
+                node.remove_outer_level();
             }
         }
         let number = self.level.relations.len();
@@ -266,14 +267,14 @@ impl Binder<'_> {
         right: std::ops::Range<usize>,
         star: &mut Vec<Star>,
     ) -> Result<Expr, Error> {
-        let position = self.place_of(name);
+        let position = self.position_of(name);
         let text = fold(name);
         let relations = left.start..right.end;
         // All columns of that name on both sides, those that an earlier USING has merged too: a name that is left twice is ambiguous below.
-        let hides =
-            self.within(Clause::Join.seeing(relations.clone()), |binder| binder.level.candidates(None, &text))?;
+        let hides = self
+            .in_scope(Clause::Join.with_relations(relations.clone()), |binder| binder.level.candidates(None, &text))?;
         let mut side = |range: std::ops::Range<usize>, side: &str| -> Result<Star, Error> {
-            let found = self.within(Clause::Join.seeing(range), |binder| binder.level.find_star(None, &text));
+            let found = self.in_scope(Clause::Join.with_relations(range), |binder| binder.level.find_star(None, &text));
             let missing = || {
                 let message = format!("column \"{text}\" specified in USING clause does not exist in {side} table");
                 Error::new(SqlState::UNDEFINED_COLUMN, message)
@@ -300,7 +301,7 @@ impl Binder<'_> {
             JoinKind::Full => Expr::Coalesce(vec![left, right]),
         };
         star.retain(|star| !sides.contains(star));
-        self.level.merged.push(Merged { name: text, expr, ty, collation, hides, sides, relations, origin });
+        self.level.merged.push(MergedColumn { name: text, expr, ty, collation, hides, sides, relations, origin });
         Ok(condition)
     }
 
@@ -321,7 +322,8 @@ impl Binder<'_> {
             if condition.is_relational() || condition.is_volatile() {
                 return None;
             }
-            let mut relations: Vec<usize> = condition.columns().into_iter().map(|place| used[place].relation).collect();
+            let mut relations: Vec<usize> =
+                condition.columns().into_iter().map(|ordinal| used[ordinal].relation).collect();
             relations.sort_unstable();
             relations.dedup();
             (!relations.is_empty()).then_some(relations)
@@ -331,7 +333,7 @@ impl Binder<'_> {
         let mut above = Vec::new();
         for condition in filter {
             match about(&condition) {
-                Some(relations) => above.extend(tree.push(condition, &relations, &mut filters)),
+                Some(relations) => above.extend(tree.push_down(condition, &relations, &mut filters)),
                 None => above.push(condition),
             }
         }
@@ -370,8 +372,8 @@ impl Binder<'_> {
                 let (mut right, more) = self.tree_node(*right, leaves)?;
                 if lateral {
                     let mut missing = false;
-                    right.map_outer(1, &mut |place| {
-                        let found = layout.iter().position(|used| *used == place);
+                    right.map_outer(1, &mut |ordinal| {
+                        let found = layout.iter().position(|used| *used == ordinal);
                         missing |= found.is_none();
                         found.unwrap_or(0)
                     });
@@ -394,35 +396,35 @@ impl Binder<'_> {
 
     /// One relation with the columns that are used of it.
     fn leaf(&self, relation: usize, source: BoundSource, mut filter: Vec<Expr>) -> (Node, Vec<usize>) {
-        let own = (0..self.level.used.len()).filter(|place| self.level.used[*place].relation == relation);
-        let (presence, places): (Vec<usize>, Vec<usize>) =
-            own.partition(|place| self.level.column_at(*place).1.is_presence());
+        let own = (0..self.level.used.len()).filter(|ordinal| self.level.used[*ordinal].relation == relation);
+        let (presence, ordinals): (Vec<usize>, Vec<usize>) =
+            own.partition(|ordinal| self.level.column_at(*ordinal).1.is_presence());
         if presence.is_empty() {
-            return self.scan(places, source, filter);
+            return self.scan(ordinals, source, filter);
         }
-        let (node, mut places) = self.scan(places, source, Vec::new());
+        let (node, mut ordinals) = self.scan(ordinals, source, Vec::new());
         let columns = node.types().into_iter().enumerate().map(|(n, ty)| (Expr::Column(n), ty));
         let output = columns.chain([(Expr::boolean(true), Type::Bool)]).collect();
-        places.extend(presence);
-        filter.iter_mut().for_each(|condition| renumber(condition, &places));
-        (filtered(Node::Project { input: Box::new(node), output }, filter), places)
+        ordinals.extend(presence);
+        filter.iter_mut().for_each(|condition| renumber(condition, &ordinals));
+        (filtered(Node::Project { input: Box::new(node), output }, filter), ordinals)
     }
 
     /// The rows of a source, with the columns at these places of the level.
-    fn scan(&self, mut places: Vec<usize>, source: BoundSource, mut filter: Vec<Expr>) -> (Node, Vec<usize>) {
+    fn scan(&self, mut ordinals: Vec<usize>, source: BoundSource, mut filter: Vec<Expr>) -> (Node, Vec<usize>) {
         // A table gives its key last.
-        places.sort_by_key(|place| self.level.is_key(*place));
-        let wanted: Vec<usize> = places.iter().map(|place| self.level.used[*place].column).collect();
-        let columns: Vec<Column> = places
+        ordinals.sort_by_key(|ordinal| self.level.is_key(*ordinal));
+        let wanted: Vec<usize> = ordinals.iter().map(|ordinal| self.level.used[*ordinal].column).collect();
+        let columns: Vec<Column> = ordinals
             .iter()
-            .map(|place| {
-                let (_, column) = self.level.column_at(*place);
+            .map(|ordinal| {
+                let (_, column) = self.level.column_at(*ordinal);
                 Column::plain(column.name.clone(), column.ty.clone())
             })
             .collect();
-        filter.iter_mut().for_each(|condition| renumber(condition, &places));
-        if places.is_empty() {
-            places.push(NO_COLUMN);
+        filter.iter_mut().for_each(|condition| renumber(condition, &ordinals));
+        if ordinals.is_empty() {
+            ordinals.push(NO_COLUMN);
         }
         let node = match source {
             BoundSource::Relational(node) => {
@@ -434,7 +436,7 @@ impl Binder<'_> {
                 filtered(Node::Project { input: node, output }, filter)
             }
             BoundSource::Table(access) => Node::Rows(Box::new(BoundQuery::of_rows(
-                BoundSource::Table(Box::new(access.wanting(wanted))),
+                BoundSource::Table(Box::new(access.with_columns(wanted))),
                 filter,
                 columns,
             ))),
@@ -449,7 +451,7 @@ impl Binder<'_> {
             }
             other => Node::Rows(Box::new(BoundQuery::of_rows(other, filter, columns))),
         };
-        (node, places)
+        (node, ordinals)
     }
 }
 
@@ -493,7 +495,7 @@ fn filtered(node: Node, conditions: Vec<Expr>) -> Node {
 }
 
 fn renumber(expr: &mut Expr, layout: &[usize]) {
-    expr.map_columns(&mut |place| {
-        layout.iter().position(|used| *used == place).expect("a condition is about columns below it")
+    expr.map_columns(&mut |ordinal| {
+        layout.iter().position(|used| *used == ordinal).expect("a condition is about columns below it")
     });
 }

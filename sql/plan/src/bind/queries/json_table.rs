@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use sqlparser::ast::{self, FunctionArg};
 
 use super::from::rename;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::expressions::records::field;
 use crate::bind::expressions::sql_json::SQL_JSON_LEVEL;
 use crate::bind::expressions::sql_json::queries::{JsonOperands, is_error, literal};
@@ -34,14 +34,14 @@ struct Definitions<'a> {
 }
 
 impl<'a> Definitions<'a> {
-    fn claim(&mut self, name: Option<&String>) -> Result<(), Error> {
+    fn register_name(&mut self, name: Option<&String>) -> Result<(), Error> {
         let Some(name) = name.and_then(|name| self.names.replace(name.clone())) else { return Ok(()) };
         Err(Error::new(SqlState::DUPLICATE_ALIAS, format!("duplicate JSON_TABLE column or path name: {name}")))
     }
 
     /// Adds a row path with all that it contains. The parser limits the depth of the recursion.
     fn add(&mut self, row_path: &JsonClauses<'a>, depth: i32) -> Result<(), Error> {
-        self.claim(row_path.path_name.as_ref())?;
+        self.register_name(row_path.path_name.as_ref())?;
         let index = self.paths.len();
         self.paths.push((depth, row_path.path));
         let items = row_path.columns.iter().map(JsonClauses::of_column).collect::<Result<Vec<_>, _>>()?;
@@ -50,7 +50,7 @@ impl<'a> Definitions<'a> {
             return Err(Error::syntax("only one FOR ORDINALITY column is allowed"));
         }
         for column in columns {
-            self.claim(column.column.as_ref())?;
+            self.register_name(column.column.as_ref())?;
             self.columns.push((index, column));
         }
         nested.iter().try_for_each(|inner| self.add(inner, depth + 1))
@@ -82,7 +82,7 @@ impl Binder<'_> {
         let ty = Type::record((1..).zip(types).map(|(n, ty)| Field::new(format!("f{n}"), ty)).collect::<Vec<_>>());
         let rows = Expr::Function(Box::new(json_table_function(definitions.paths.len(), ty.clone())), operands);
         let input = Node::Rows(Box::new(BoundQuery::one_row()));
-        let row = Typed::new(Expr::Column(input.types().len()), ty.clone());
+        let row = TypedExpr::new(Expr::Column(input.types().len()), ty.clone());
         let mut columns = Vec::with_capacity(definitions.columns.len());
         for (path, column) in &definitions.columns {
             columns.push((column.column.clone().unwrap_or_default(), self.json_column(column, &row, *path)?));
@@ -90,7 +90,7 @@ impl Binder<'_> {
         let name = alias.map_or_else(|| "json_table".to_owned(), |alias| fold(&alias.name));
         let mut relation = Relation::of_columns(name, &columns);
         rename(&mut relation, alias)?;
-        let input = Box::new(Node::Expand { input: Box::new(input), arrays: vec![(rows, ty)] });
+        let input = Box::new(Node::ProjectSet { input: Box::new(input), arrays: vec![(rows, ty)] });
         let output = columns.into_iter().map(|(_, value)| (value.expr, value.ty)).collect();
         Ok((BoundSource::Relational(Box::new(Node::Project { input, output })), relation, false))
     }
@@ -109,7 +109,7 @@ impl Binder<'_> {
     }
 
     /// The value of a column of the row path with this index. See [`json_table_function`] for `row`.
-    fn json_column(&mut self, column: &JsonClauses<'_>, row: &Typed, index: usize) -> Result<Typed, Error> {
+    fn json_column(&mut self, column: &JsonClauses<'_>, row: &TypedExpr, index: usize) -> Result<TypedExpr, Error> {
         let Some(written) = column.ty else { return Ok(field(row, 2 + 2 * index)) };
         let (ty, domain) = self.type_and_domain(written)?;
         let is_document = column.is_formatted

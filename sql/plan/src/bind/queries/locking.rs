@@ -9,7 +9,6 @@ use sqlparser::ast;
 
 use super::joins::FromTree;
 use super::output::Output;
-use crate::answer::Column;
 use crate::bind::binder::Binder;
 use crate::bind::expressions::system_columns::{row_key, row_xmin};
 use crate::error::{Error, SqlState};
@@ -18,10 +17,11 @@ use crate::logical::query::{BoundLocks, BoundQuery, BoundSource, TableToLock};
 use crate::logical::relational::Node;
 use crate::parse::privileges::Privileges;
 use crate::parse::{fold, split_lock_clause};
+use crate::response::Column;
 use crate::storage::{IfLocked, LockStrength, RowLock};
 use crate::types::Type;
 
-fn refused(message: String) -> Error {
+fn not_supported(message: String) -> Error {
     Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
 }
 
@@ -51,10 +51,12 @@ impl Binder<'_> {
             let (strength, names) = strength_and_names(clause);
             let words = strength.clause();
             if condensed {
-                return Err(refused(format!("{words} is not allowed with GROUP BY, aggregate functions or DISTINCT")));
+                return Err(not_supported(format!(
+                    "{words} is not allowed with GROUP BY, aggregate functions or DISTINCT"
+                )));
             }
             if !self.level.windows.is_empty() {
-                return Err(refused(format!("{words} is not allowed with window functions")));
+                return Err(not_supported(format!("{words} is not allowed with window functions")));
             }
             let if_locked = match clause.nonblock {
                 None => IfLocked::Wait,
@@ -63,21 +65,23 @@ impl Binder<'_> {
             };
             for relation in self.relations_of(names, words)? {
                 match &sources[relation] {
-                    BoundSource::Table(access) => self.need_columns(&access.table, Privileges::UPDATE, &[]),
+                    BoundSource::Table(access) => self.require_column_privilege(&access.table, Privileges::UPDATE, &[]),
                     BoundSource::Virtual(..) => {
-                        return Err(refused(format!("{words} cannot be applied to a system table")));
+                        return Err(not_supported(format!("{words} cannot be applied to a system table")));
                     }
                     _ if self.level.derived.contains(&relation) => {
                         let hint = "Put it into the subquery, or name the tables to lock with OF.";
                         return Err(Error::unsupported(format_args!("{words} of a subquery"), hint));
                     }
                     _ if names.is_some() => {
-                        return Err(refused(format!("{words} cannot be applied to a function or a WITH query")));
+                        return Err(not_supported(format!("{words} cannot be applied to a function or a WITH query")));
                     }
                     _ => continue,
                 }
-                if tree.is_some_and(|tree| tree.may_leave_null(relation)) {
-                    return Err(refused(format!("{words} cannot be applied to the nullable side of an outer join")));
+                if tree.is_some_and(|tree| tree.is_nullable(relation)) {
+                    return Err(not_supported(format!(
+                        "{words} cannot be applied to the nullable side of an outer join"
+                    )));
                 }
                 match locks.iter_mut().find(|(known, _)| *known == relation) {
                     Some((_, lock)) => {
@@ -100,7 +104,7 @@ impl Binder<'_> {
             let name = fold(ident);
             self.level.relations.iter().position(|relation| relation.alias == name).ok_or_else(|| {
                 let message = format!("relation \"{name}\" in {words} clause not found in FROM clause");
-                self.locate_at(Error::new(SqlState::UNDEFINED_TABLE, message), self.place_of(ident))
+                self.locate_at(Error::new(SqlState::UNDEFINED_TABLE, message), self.position_of(ident))
             })
         };
         names.iter().filter_map(|part| part.as_ident()).map(named).collect()
@@ -118,23 +122,23 @@ impl Binder<'_> {
             let BoundSource::Table(read) = &sources[*relation] else {
                 return Err(Error::internal("no table is locked"));
             };
-            if read.past.is_some() {
+            if read.as_of.is_some() {
                 return Err(Error::unsupported(
                     "FOR UPDATE with AS OF SYSTEM TIME",
                     "Historical rows are read-only and cannot be locked.",
                 ));
             }
-            tables.push(TableToLock { table: read.table.clone(), lock: *lock, place: output.exprs.len() });
+            tables.push(TableToLock { table: read.table.clone(), lock: *lock, ordinal: output.exprs.len() });
             for (position, column) in read.table.columns.iter().enumerate() {
-                output.exprs.push(Expr::Column(self.level.hidden_place(*relation, position, None)));
+                output.exprs.push(Expr::Column(self.level.hidden_ordinal(*relation, position, None)));
                 output.types.push(column.ty.clone());
             }
             if read.table.needs_row_key() {
-                output.exprs.push(row_key(self.level.key_place(*relation), self.reads_xmin));
+                output.exprs.push(row_key(self.level.key_ordinal(*relation), self.reads_xmin));
                 output.types.push(Type::Bytea);
             }
             if self.reads_xmin {
-                let (xmin, ty) = row_xmin(self.level.key_place(*relation));
+                let (xmin, ty) = row_xmin(self.level.key_ordinal(*relation));
                 output.exprs.push(xmin);
                 output.types.push(ty);
             }
@@ -146,7 +150,7 @@ impl Binder<'_> {
 impl BoundQuery {
     /// The first `columns` of a tree's rows, once `tables` are locked.
     pub(crate) fn locked(node: Node, tables: Vec<TableToLock>, columns: Vec<Column>) -> Result<BoundQuery, Error> {
-        if node.refers_outside() {
+        if node.has_outer_references() {
             let hint = "Lock the rows in the outer query, with FOR UPDATE OF.";
             return Err(Error::unsupported("FOR UPDATE in a correlated subquery", hint));
         }

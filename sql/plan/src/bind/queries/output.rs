@@ -4,8 +4,7 @@ use sqlparser::ast::{self, SelectItem};
 
 use super::grouping::Keys;
 use super::untyped::UntypedColumns;
-use crate::answer::Column;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::expressions::collation::{Collation, value_of_key};
 use crate::bind::expressions::records::is_all_fields;
 use crate::bind::level::{Level, Star};
@@ -17,6 +16,7 @@ use crate::logical::query::BoundQuery;
 use crate::logical::query::SortKey;
 use crate::logical::relational::Node;
 use crate::parse::{SortOrder, column_name, fold, sort_order};
+use crate::response::Column;
 use crate::types::Type;
 
 /// The select list while it is being bound: the visible columns, then hidden sort keys.
@@ -39,9 +39,9 @@ impl BoundQuery {
             return self;
         }
         let columns = self.columns.clone();
-        let value = |(place, Column { ty, .. }): (usize, &Column)| match keyed.contains(&place) {
-            true => (value_of_key(Expr::Column(place), ty), ty.clone()),
-            false => (Expr::Column(place), ty.clone()),
+        let value = |(ordinal, Column { ty, .. }): (usize, &Column)| match keyed.contains(&ordinal) {
+            true => (value_of_key(Expr::Column(ordinal), ty), ty.clone()),
+            false => (Expr::Column(ordinal), ty.clone()),
         };
         let output = columns.iter().enumerate().map(value).collect();
         BoundQuery::of_node(Node::Project { input: Box::new(self.into_node()), output }, columns)
@@ -56,7 +56,7 @@ impl Output {
     }
 
     /// The place of an expression, which is added as a hidden one if need be.
-    pub(crate) fn place(&mut self, typed: Typed) -> usize {
+    pub(crate) fn find_or_add(&mut self, typed: TypedExpr) -> usize {
         let known = self.exprs.iter().position(|other| same(other, &typed.expr));
         known.unwrap_or_else(|| {
             self.exprs.push(typed.expr);
@@ -69,20 +69,20 @@ impl Output {
 impl Binder<'_> {
     /// The places of DISTINCT ON's columns in the output, hidden ones added behind.
     pub(crate) fn distinct_on(&mut self, exprs: &[ast::Expr], output: &mut Output) -> Result<Vec<usize>, Error> {
-        let mut places = Vec::with_capacity(exprs.len());
+        let mut ordinals = Vec::with_capacity(exprs.len());
         for expr in exprs {
-            let place = match self.output_reference(expr, &output.columns, &output.exprs, "DISTINCT ON")? {
-                Some(place) => place,
+            let ordinal = match self.output_reference(expr, &output.columns, &output.exprs, "DISTINCT ON")? {
+                Some(ordinal) => ordinal,
                 None => {
                     let typed = self.expression(expr)?;
-                    let typed = self.settle(typed)?;
-                    output.place(typed)
+                    let typed = self.resolve_unknown(typed)?;
+                    output.find_or_add(typed)
                 }
             };
-            require_comparable(&output.types[place], "an equality operator")?;
-            places.push(place);
+            require_comparable(&output.types[ordinal], "an equality operator")?;
+            ordinals.push(ordinal);
         }
-        Ok(places)
+        Ok(ordinals)
     }
 
     pub(crate) fn select_item(&mut self, item: &SelectItem, output: &mut Output) -> Result<(), Error> {
@@ -128,14 +128,14 @@ impl Binder<'_> {
 
     fn output_column(&mut self, expr: &ast::Expr, alias: Option<String>, output: &mut Output) -> Result<(), Error> {
         let typed = self.expression(expr)?;
-        self.note_untyped(&typed, output.columns.len(), &mut output.untyped);
+        self.record_untyped(&typed, output.columns.len(), &mut output.untyped);
         let domain = typed.declaration.domain();
-        let Typed { expr: bound, ty, collation, .. } = self.settle(typed)?;
+        let TypedExpr { expr: bound, ty, collation, .. } = self.resolve_unknown(typed)?;
         let mut column =
             Column::plain(alias.or_else(|| column_name(expr)).unwrap_or_else(|| "?column?".to_owned()), ty.clone());
         (column.collation, column.domain) = (collation.for_column(), domain);
-        if let Expr::Column(place) = &bound {
-            (column.table_oid, column.column_no) = self.level.origin(*place);
+        if let Expr::Column(ordinal) = &bound {
+            (column.table_oid, column.column_no) = self.level.origin(*ordinal);
         }
         output.push(bound, ty, column);
         Ok(())
@@ -150,19 +150,19 @@ impl Binder<'_> {
         let mut items = Vec::new();
         for key in order_expressions(query)? {
             let SortOrder { descending, nulls_first, is_bytewise } = sort_order(&key.options)?;
-            let (place, collation) =
+            let (ordinal, collation) =
                 match self.output_reference(&key.expr, &output.columns, &output.exprs, "ORDER BY")? {
-                    Some(place) => (place, Collation::of_column(output.columns[place].collation.as_ref())),
+                    Some(ordinal) => (ordinal, Collation::of_column(output.columns[ordinal].collation.as_ref())),
                     None => {
                         let typed = self.expression(&key.expr)?;
-                        let typed = self.settle(typed)?;
+                        let typed = self.resolve_unknown(typed)?;
                         let collation = typed.collation.clone();
-                        (output.place(typed), collation)
+                        (output.find_or_add(typed), collation)
                     }
                 };
-            require_comparable(&output.types[place], "an ordering operator")
+            require_comparable(&output.types[ordinal], "an ordering operator")
                 .map_err(|error| self.locate(error, &key.expr))?;
-            items.push((SortKey { place, descending, nulls_first }, collation.unless(is_bytewise)));
+            items.push((SortKey { ordinal, descending, nulls_first }, collation.byte_order_if(is_bytewise)));
         }
         Ok(items)
     }
@@ -177,16 +177,17 @@ impl Binder<'_> {
     ) -> Result<Vec<SortKey>, Error> {
         let mut keys = Vec::with_capacity(items.len());
         for (mut key, collation) in items {
-            if !output.keyed.contains(&key.place) && self.order_of(&collation, &output.types[key.place])?.is_some() {
-                let value = Typed::new(output.exprs[key.place].clone(), output.types[key.place].clone());
+            if !output.keyed.contains(&key.ordinal) && self.order_of(&collation, &output.types[key.ordinal])?.is_some()
+            {
+                let value = TypedExpr::new(output.exprs[key.ordinal].clone(), output.types[key.ordinal].clone());
                 let is_grouped = groups.is_some_and(|groups| groups.find(&value.expr).is_some());
                 let is_volatile = !is_grouped && (value.expr.is_volatile() || value.expr.must_await());
-                let sortable = self.sortable(value, &collation)?;
+                let sortable = self.bind_sort_key(value, &collation)?;
                 if is_volatile {
-                    (output.exprs[key.place], output.types[key.place]) = (sortable.expr, sortable.ty);
-                    output.keyed.push(key.place);
+                    (output.exprs[key.ordinal], output.types[key.ordinal]) = (sortable.expr, sortable.ty);
+                    output.keyed.push(key.ordinal);
                 } else {
-                    key.place = output.place(sortable);
+                    key.ordinal = output.find_or_add(sortable);
                 }
             }
             keys.push(key);
@@ -262,7 +263,7 @@ fn output_star(level: &mut Level, mut star: Star, output: &mut Output) {
     if level.is_unexpanded(star) {
         return;
     }
-    let (name, Typed { expr, ty, collation, declaration, .. }) =
+    let (name, TypedExpr { expr, ty, collation, declaration, .. }) =
         (level.star_name(star).to_owned(), level.typed(star, None));
     let mut result =
         Column { collation: collation.for_column(), domain: declaration.domain(), ..Column::plain(name, ty.clone()) };

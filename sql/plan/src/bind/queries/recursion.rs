@@ -11,7 +11,7 @@ use crate::bind::binder::Binder;
 use crate::error::{Error, SqlState};
 use crate::functions::{Procedure, overloads};
 use crate::parse::fold;
-use crate::parse::syntax::{Visited, Walk};
+use crate::parse::syntax::{Walk, WalkEvent};
 
 /// The parts of a valid recursive CTE.
 pub(crate) struct RecursiveUnion<'q> {
@@ -47,7 +47,7 @@ impl Binder<'_> {
             let Some(next) = (first..ctes.len()).find(is_ready) else {
                 let message = "mutual recursion between WITH items is not implemented";
                 let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, message);
-                return Err(self.locate_at(error, self.place_of(&ctes[first].alias.name)));
+                return Err(self.locate_at(error, self.position_of(&ctes[first].alias.name)));
             };
             is_placed[next] = true;
             order.push(next);
@@ -65,8 +65,9 @@ impl Binder<'_> {
         if !refers_to(query, &name) {
             return Ok(None);
         }
-        let invalid =
-            |message: String, at| self.locate_at(Error::new(SqlState::INVALID_RECURSION, message), self.place_of(at));
+        let invalid = |message: String, at| {
+            self.locate_at(Error::new(SqlState::INVALID_RECURSION, message), self.position_of(at))
+        };
         let mut with_owner = None;
         loop {
             refuse_clauses(query)?;
@@ -264,14 +265,14 @@ impl References {
     fn expressions(&mut self, clause: &dyn Walk) -> Option<ast::Ident> {
         let (mut open_queries, mut aggregate) = (0_usize, None);
         clause.walk(&mut |node| match node {
-            Visited::Query(query) => {
+            WalkEvent::Query(query) => {
                 if open_queries == 0 {
                     self.query(query, Some("a subquery"));
                 }
                 open_queries += 1;
             }
-            Visited::QueryEnd => open_queries -= 1,
-            Visited::Expr(ast::Expr::Function(call))
+            WalkEvent::QueryEnd => open_queries -= 1,
+            WalkEvent::Expr(ast::Expr::Function(call))
                 if open_queries == 0 && aggregate.is_none() && call.over.is_none() =>
             {
                 let name = call.name.0.last().and_then(|part| part.as_ident());

@@ -6,13 +6,13 @@
 use sqlparser::ast::{self, SetExpr, TableFactor};
 
 use super::recursion::RecursiveUnion;
-use crate::answer::Column;
 use crate::bind::binder::Binder;
 use crate::error::{Error, SqlState};
 use crate::logical::query::BoundQuery;
 use crate::parse::cte_clauses::{Cycle, SearchAndCycle};
 use crate::parse::syntax::DeepCopy;
 use crate::parse::{Statement, fold, parse};
+use crate::response::Column;
 
 /// The column number of an added column in the work table. `*` skips it there.
 pub(crate) const UNEXPANDED: i16 = -3;
@@ -24,7 +24,7 @@ fn quoted(name: &str) -> String {
 }
 
 /// The names of the added columns, each with its name in messages.
-fn added(clauses: &SearchAndCycle) -> Vec<(&'static str, &str)> {
+fn added_columns(clauses: &SearchAndCycle) -> Vec<(&'static str, &str)> {
     let sequence = clauses.search.iter().map(|search| ("search sequence", search.sequence.as_str()));
     let cycle =
         clauses.cycle.iter().flat_map(|it| [("cycle mark", it.mark.as_str()), ("cycle path", it.path.as_str())]);
@@ -45,7 +45,7 @@ fn check_names(clauses: &SearchAndCycle, columns: &[Column]) -> Result<(), Error
             }
         }
     }
-    let added = added(clauses);
+    let added = added_columns(clauses);
     for (n, (kind, name)) in added.iter().enumerate() {
         if exists(name) {
             return Err(Error::syntax(format!("{kind} column name \"{name}\" already used in WITH query column list")));
@@ -79,8 +79,10 @@ fn values(clauses: &SearchAndCycle, is_first: bool) -> String {
         values.push(format!("CASE WHEN {is_cycle} THEN {value} ELSE {default} END"));
         values.push(path(name, &keys));
     }
-    Vec::from_iter(values.iter().zip(added(clauses)).map(|(value, (_, name))| format!("{value} AS {}", quoted(name))))
-        .join(", ")
+    Vec::from_iter(
+        values.iter().zip(added_columns(clauses)).map(|(value, (_, name))| format!("{value} AS {}", quoted(name))),
+    )
+    .join(", ")
 }
 
 fn without_parentheses(mut body: &mut SetExpr) -> &mut SetExpr {
@@ -105,7 +107,7 @@ fn alias_of(item: &ast::TableWithJoins, wanted: &str) -> Option<ast::Ident> {
 }
 
 /// The recursive term of the CTE `name`, with the work table's added columns after its select list.
-pub(crate) fn carrying_step(
+pub(crate) fn step_with_work_columns(
     clauses: &SearchAndCycle,
     name: &str,
     union: &RecursiveUnion<'_>,
@@ -125,7 +127,7 @@ pub(crate) fn carrying_step(
             format!("recursive reference to WITH query \"{name}\" must be at the top level of its right-hand SELECT");
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message(&rule)));
     };
-    for (_, column) in added(clauses) {
+    for (_, column) in added_columns(clauses) {
         let column = ast::Expr::CompoundIdentifier(vec![alias.clone(), ast::Ident::with_quote('"', column)]);
         select.projection.push(ast::SelectItem::UnnamedExpr(column));
     }
@@ -134,7 +136,13 @@ pub(crate) fn carrying_step(
 
 impl Binder<'_> {
     /// Binds `SELECT list FROM term rest`.
-    fn over_term(&mut self, term: BoundQuery, columns: &[Column], list: &str, rest: &str) -> Result<BoundQuery, Error> {
+    fn select_from_term(
+        &mut self,
+        term: BoundQuery,
+        columns: &[Column],
+        list: &str,
+        rest: &str,
+    ) -> Result<BoundQuery, Error> {
         let planned = parse(&format!("SELECT {list} FROM {TERM} {rest}")).and_then(|parsed| {
             let Some(Statement::Query(query)) = parsed.first().map(|parsed| &*parsed.statement) else {
                 return Err(Error::internal("a query was expected"));
@@ -156,7 +164,7 @@ impl Binder<'_> {
         columns: &mut Vec<Column>,
     ) -> Result<BoundQuery, Error> {
         check_names(clauses, columns)?;
-        let plan = self.over_term(first, columns, &format!("*, {}", values(clauses, true)), "")?;
+        let plan = self.select_from_term(first, columns, &format!("*, {}", values(clauses, true)), "")?;
         let own = columns.len();
         columns.extend(plan.columns[own..].iter().cloned());
         Ok(plan)
@@ -165,12 +173,12 @@ impl Binder<'_> {
     /// The columns of the work table.
     pub(crate) fn work_columns(clauses: Option<&SearchAndCycle>, columns: &[Column]) -> Vec<Column> {
         let mut columns = columns.to_vec();
-        let count = clauses.map_or(0, |clauses| added(clauses).len());
+        let count = clauses.map_or(0, |clauses| added_columns(clauses).len());
         columns.iter_mut().rev().take(count).for_each(|column| column.column_no = UNEXPANDED);
         columns
     }
 
-    /// The rows of [`carrying_step`] with their own values in the added columns. A row that closes a cycle has no
+    /// The rows of [`step_with_work_columns`] with their own values in the added columns. A row that closes a cycle has no
     /// successors.
     pub(crate) fn step_with_added(
         &mut self,
@@ -180,6 +188,6 @@ impl Binder<'_> {
     ) -> Result<BoundQuery, Error> {
         let filter = clauses.cycle.as_ref().map(|it| format!("WHERE {} <> {}", quoted(&it.mark), it.value));
         let list = format!("*, {}", values(clauses, false));
-        self.over_term(step, &Self::work_columns(Some(clauses), columns), &list, &filter.unwrap_or_default())
+        self.select_from_term(step, &Self::work_columns(Some(clauses), columns), &list, &filter.unwrap_or_default())
     }
 }

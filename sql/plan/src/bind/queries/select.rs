@@ -17,7 +17,7 @@ use crate::logical::conditions::{conjunction, conjuncts};
 use crate::logical::expression::Expr;
 use crate::logical::query::{BoundQuery, BoundScan, BoundSource, Grouping, SortKey};
 use crate::logical::relational::{AggregateCall, Node, SetKind};
-use crate::logical::volatile::refuse_acting;
+use crate::logical::volatile::refuse_cross_session_calls;
 use crate::parse::syntax::DeepCopy;
 use crate::parse::{SortOrder, fold, refuse_clauses, sort_order};
 use crate::types::Type;
@@ -29,10 +29,10 @@ impl Binder<'_> {
     /// The errors of binding.
     pub fn query(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
         refuse_clauses(query)?;
-        let visible = self.with.len();
+        let visible = self.visible_ctes.len();
         self.bind_ctes_of(query)?;
         let plan = self.query_body(query).map(|plan| self.end_with(visible, plan));
-        self.with.truncate(visible);
+        self.visible_ctes.truncate(visible);
         plan
     }
 
@@ -72,7 +72,7 @@ impl Binder<'_> {
     pub(crate) fn arm(&mut self, body: &SetExpr) -> Result<BoundQuery, Error> {
         self.untyped.clear();
         match body {
-            SetExpr::SetOperation { .. } => self.deeper(|binder| binder.set_operation(body)),
+            SetExpr::SetOperation { .. } => self.recurse(|binder| binder.set_operation(body)),
             SetExpr::Query(inner) => self.query(inner),
             other => {
                 let query = bare_query(other.deep_copy());
@@ -100,7 +100,7 @@ impl Binder<'_> {
         if let Some(tree) = &mut tree {
             self.guard_join_conditions(tree);
         }
-        self.level.void = tree.as_ref().is_some_and(|tree| tree.is_void(&sources));
+        self.level.is_always_empty = tree.as_ref().is_some_and(|tree| tree.is_always_empty(&sources));
         let filter = match &select.selection {
             Some(selection) => Some(self.bind_condition(selection, Clause::Where)?),
             None => None,
@@ -111,7 +111,7 @@ impl Binder<'_> {
         self.define_windows(&select.named_window)?;
         let mut output = Output::default();
         for item in &select.projection {
-            self.within(Clause::Output, |binder| binder.select_item(item, &mut output))?;
+            self.in_scope(Clause::Output, |binder| binder.select_item(item, &mut output))?;
         }
         let visible = output.columns.len();
         let mut having = match &select.having {
@@ -120,22 +120,22 @@ impl Binder<'_> {
         };
         let on = match &select.distinct {
             Some(ast::Distinct::On(exprs)) => {
-                Some(self.within(Clause::Output, |binder| binder.distinct_on(exprs, &mut output))?)
+                Some(self.in_scope(Clause::Output, |binder| binder.distinct_on(exprs, &mut output))?)
             }
             _ => None,
         };
-        let order_by = self.within(Clause::Output, |binder| binder.order_items(query, &mut output))?;
+        let order_by = self.in_scope(Clause::Output, |binder| binder.order_items(query, &mut output))?;
         if let Some(on) = &on {
             let mut left: Vec<usize> = on.clone();
             for (key, _) in &order_by {
                 if left.is_empty() {
                     break;
                 }
-                if !on.contains(&key.place) {
+                if !on.contains(&key.ordinal) {
                     let message = "SELECT DISTINCT ON expressions must match initial ORDER BY expressions";
                     return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
                 }
-                left.retain(|place| *place != key.place);
+                left.retain(|ordinal| *ordinal != key.ordinal);
             }
         }
         let distinct = matches!(select.distinct, Some(ast::Distinct::Distinct));
@@ -148,7 +148,7 @@ impl Binder<'_> {
         }
         let keys = self.group_keys(select, &output)?;
         let order_by = self.collated_keys(order_by, keys.as_ref(), &mut output)?;
-        keyed.extend(output.keyed.iter().filter(|place| **place < visible));
+        keyed.extend(output.keyed.iter().filter(|ordinal| **ordinal < visible));
 
         let (limit, offset) = self.limit(query)?;
         let ties = tie_keys(query, &order_by)?;
@@ -156,13 +156,13 @@ impl Binder<'_> {
         let locks = self.locks(query, &sources, tree.as_ref(), condensed)?;
 
         if locks.is_empty() {
-            filter.iter_mut().for_each(|condition| self.as_join(condition));
+            filter.iter_mut().for_each(|condition| self.any_to_semi_join(condition));
         } else if !ties.is_empty() {
             return Err(Error::unsupported("WITH TIES in a query that locks rows", "Use LIMIT."));
         }
 
         let mut windows = std::mem::take(&mut self.level.windows);
-        let mut sets = std::mem::take(&mut self.level.sets);
+        let mut sets = std::mem::take(&mut self.level.srf_calls);
         let grouping = self.grouping(keys, &mut having, &mut output, &mut windows, &mut sets)?;
         let grouped_relationally = grouping.as_ref().is_some_and(|grouping| {
             grouping.sets.is_some()
@@ -185,21 +185,21 @@ impl Binder<'_> {
         let lock = locks.first().map(|(_, lock)| *lock);
         let Output { exprs: output, mut types, columns, untyped, .. } = output;
         self.untyped = untyped;
-        if self.level.void && grouping.is_none() && lock.is_none() {
+        if self.level.is_always_empty && grouping.is_none() && lock.is_none() {
             return Ok(BoundQuery::without_rows(columns.into()));
         }
         if lock.is_some() {
-            refuse_acting(&filter, "in the WHERE clause of a query with FOR UPDATE")?;
+            refuse_cross_session_calls(&filter, "in the WHERE clause of a query with FOR UPDATE")?;
         }
         if relational {
             if lock.is_some() {
-                refuse_acting(&output, "in a query over several relations with FOR UPDATE")?;
+                refuse_cross_session_calls(&output, "in a query over several relations with FOR UPDATE")?;
             }
             let mut stages = Stages {
                 filter,
                 grouping,
                 windows,
-                sets,
+                srf_calls: sets,
                 having,
                 output,
                 types,
@@ -219,16 +219,16 @@ impl Binder<'_> {
             return Ok(BoundQuery::of_node(node, columns.into()));
         }
         let hidden = types.split_off(visible);
-        let used = self.level.used_of(0);
+        let used = self.level.used_columns_of(0);
         let mut source = sources.pop().unwrap_or(BoundSource::OneRow);
         match &mut source {
-            BoundSource::Table(scan) => **scan = BoundScan { lock, ..scan.clone().wanting(used) },
+            BoundSource::Table(scan) => **scan = BoundScan { lock, ..scan.clone().with_columns(used) },
             BoundSource::Virtual(_, wanted) | BoundSource::Subquery(_, wanted) => *wanted = used,
             BoundSource::Cte(scan) => scan.read(used),
             _ => {}
         }
         if lock.is_some() && limit.is_some() && !order_by.is_empty() {
-            refuse_acting(&output, "in a query with FOR UPDATE, ORDER BY and LIMIT")?;
+            refuse_cross_session_calls(&output, "in a query with FOR UPDATE, ORDER BY and LIMIT")?;
         }
         Ok(BoundQuery {
             source,
@@ -259,7 +259,7 @@ impl Binder<'_> {
         let fetch = query.fetch.as_ref().map(|fetch| fetch.quantity.as_ref().unwrap_or(&one));
         let mut count = |expr: Option<&ast::Expr>, clause: Clause| -> Result<Option<Expr>, Error> {
             let Some(expr) = expr else { return Ok(None) };
-            let typed = self.within(clause, |binder| binder.expression(expr))?;
+            let typed = self.in_scope(clause, |binder| binder.expression(expr))?;
             let bound =
                 self.coerce(typed, &Type::Int64, CastContext::Assignment).map_err(|error| self.locate(error, expr))?;
             if bound.uses_columns() {
@@ -305,16 +305,16 @@ impl Binder<'_> {
         for key in order_expressions(query)? {
             let SortOrder { descending, nulls_first, is_bytewise } = sort_order(&key.options)?;
             let own: Vec<Expr> = (0..columns.len()).map(Expr::Column).collect();
-            let place = self.output_reference(&key.expr, &columns, &own, "ORDER BY")?.ok_or_else(|| {
+            let ordinal = self.output_reference(&key.expr, &columns, &own, "ORDER BY")?.ok_or_else(|| {
                 let error =
                     Error::new(SqlState::FEATURE_NOT_SUPPORTED, "invalid UNION/INTERSECT/EXCEPT ORDER BY clause");
                 error
                     .with_detail("Only result column names can be used, not expressions or functions.")
                     .with_hint("Add the expression/function to every SELECT, or move the UNION into a FROM clause.")
             })?;
-            require_comparable(&columns[place].ty, "an ordering operator")?;
-            let collation = Collation::of_column(columns[place].collation.as_ref());
-            keys.push((SortKey { place, descending, nulls_first }, collation.unless(is_bytewise)));
+            require_comparable(&columns[ordinal].ty, "an ordering operator")?;
+            let collation = Collation::of_column(columns[ordinal].collation.as_ref());
+            keys.push((SortKey { ordinal, descending, nulls_first }, collation.byte_order_if(is_bytewise)));
         }
         let mut output = Output {
             exprs: (0..columns.len()).map(Expr::Column).collect(),
@@ -369,7 +369,7 @@ fn tie_keys(query: &ast::Query, order_by: &[SortKey]) -> Result<Vec<usize>, Erro
     if order_by.is_empty() {
         return Err(Error::syntax("WITH TIES cannot be specified without ORDER BY clause"));
     }
-    Ok(order_by.iter().map(|key| key.place).collect())
+    Ok(order_by.iter().map(|key| key.ordinal).collect())
 }
 
 /// A query without ORDER BY, LIMIT and the like.

@@ -1,13 +1,13 @@
 //! The stages of a query above its FROM, as a tree of relational operators.
 
 use super::joins::FromTree;
-use crate::answer::Column;
 use crate::bind::binder::Binder;
 use crate::error::Error;
 use crate::logical::conditions::conjuncts;
 use crate::logical::expression::Expr;
 use crate::logical::query::{BoundQuery, BoundSource, Grouping, SortKey};
 use crate::logical::relational::{AggregateCall, Node, WindowCall};
+use crate::response::Column;
 use crate::types::Type;
 
 /// The parts of a SELECT above its FROM.
@@ -15,7 +15,7 @@ pub(crate) struct Stages {
     pub(crate) filter: Vec<Expr>,
     pub(crate) grouping: Option<Grouping>,
     pub(crate) windows: Vec<WindowCall>,
-    pub(crate) sets: Vec<(Expr, Type)>,
+    pub(crate) srf_calls: Vec<(Expr, Type)>,
     pub(crate) having: Option<Expr>,
     pub(crate) output: Vec<Expr>,
     pub(crate) types: Vec<Type>,
@@ -40,7 +40,7 @@ fn inherit_order(input: &mut Node, aggregates: &mut [AggregateCall]) {
     }
     let keys = input.expose_sort_keys();
     let types = input.types();
-    let key = |key: &SortKey| (Expr::Column(key.place), types[key.place].clone(), key.descending, key.nulls_first);
+    let key = |key: &SortKey| (Expr::Column(key.ordinal), types[key.ordinal].clone(), key.descending, key.nulls_first);
     for call in aggregates.iter_mut().filter(|call| call.inherits_order()) {
         call.order_by = keys.iter().map(key).collect();
     }
@@ -59,7 +59,7 @@ impl Binder<'_> {
             filter,
             mut grouping,
             mut windows,
-            mut sets,
+            srf_calls: mut sets,
             having,
             mut output,
             types,
@@ -72,23 +72,23 @@ impl Binder<'_> {
         } = stages;
         let is_bare = sources.is_empty() && filter.is_empty() && grouping.is_none() && windows.is_empty();
         let (mut node, layout) = self.join_tree(sources, tree, filter)?;
-        let mut place = |column: usize| {
+        let mut ordinal = |column: usize| {
             layout.iter().position(|used| *used == column).expect("every column used comes out of FROM")
         };
         // Columns of FROM are in its layout from now on; what stands above a grouping refers to the grouping.
         match &mut grouping {
             Some(grouping) => {
-                grouping.keys.iter_mut().for_each(|key| key.map_columns(&mut place));
+                grouping.keys.iter_mut().for_each(|key| key.map_columns(&mut ordinal));
                 for call in &mut grouping.aggregates {
-                    call.expressions(&mut |expr| expr.map_columns(&mut place));
+                    call.expressions(&mut |expr| expr.map_columns(&mut ordinal));
                 }
             }
             None => {
-                output.iter_mut().for_each(|expr| expr.map_columns(&mut place));
+                output.iter_mut().for_each(|expr| expr.map_columns(&mut ordinal));
                 for call in &mut windows {
-                    call.expressions(&mut |expr| expr.map_columns(&mut place));
+                    call.expressions(&mut |expr| expr.map_columns(&mut ordinal));
                 }
-                sets.iter_mut().for_each(|(expr, _)| expr.map_columns(&mut place));
+                sets.iter_mut().for_each(|(expr, _)| expr.map_columns(&mut ordinal));
             }
         }
         if let Some(Grouping { keys, types, sets, mut aggregates, groupings, .. }) = grouping {
@@ -121,7 +121,7 @@ impl Binder<'_> {
                         vec![Column::plain("?column?", ty.clone())],
                     )))
                 }
-                _ => Node::Expand { input: Box::new(node), arrays: sets },
+                _ => Node::ProjectSet { input: Box::new(node), arrays: sets },
             };
             for expr in &mut output {
                 expr.rewrite(&mut |part| match part {
@@ -139,9 +139,9 @@ impl Binder<'_> {
                 // The columns of DISTINCT ON come first, and the sort keys are counted behind them.
                 let width = on.len();
                 let columns: Vec<(Expr, Type)> = output.into_iter().zip(types).collect();
-                let first = on.iter().map(|place| columns[*place].clone()).collect::<Vec<_>>();
+                let first = on.iter().map(|ordinal| columns[*ordinal].clone()).collect::<Vec<_>>();
                 let input = Node::Project { input: Box::new(node), output: first.into_iter().chain(columns).collect() };
-                let keys = order_by.iter().map(|key| SortKey { place: key.place + width, ..*key }).collect();
+                let keys = order_by.iter().map(|key| SortKey { ordinal: key.ordinal + width, ..*key }).collect();
                 Node::Distinct { input: Box::new(input), on: Some((width, keys)) }
             }
         };

@@ -5,7 +5,7 @@
 use sqlparser::ast::{self, FunctionArg};
 
 use super::from::rename;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::expressions::calls::Arguments;
 use crate::bind::expressions::collation::Collation;
 use crate::bind::expressions::routine_lookup::{FunctionName, Resolution};
@@ -25,7 +25,7 @@ use crate::types::{Field, Type};
 use crate::value::Value;
 
 /// The rows of one function call.
-struct Set {
+struct SrfCall {
     array: Expr,
     element: Type,
 }
@@ -36,7 +36,7 @@ pub(crate) fn is_set_returning(name: &str) -> bool {
 }
 
 /// 42601 unless a function with this result takes a column definition list.
-fn admit_definitions(result: &Type) -> Result<(), Error> {
+fn check_definitions_allowed(result: &Type) -> Result<(), Error> {
     let refused = |message: &str| Err(Error::syntax(message));
     match result {
         Type::Record(None) => Ok(()),
@@ -49,8 +49,8 @@ fn admit_definitions(result: &Type) -> Result<(), Error> {
 }
 
 /// Gives a built-in function that returns plain `record` the columns that the query defines for it.
-fn define_columns(set: &mut Set, fields: Vec<Field>) -> Result<(), Error> {
-    admit_definitions(&set.element)?;
+fn define_columns(set: &mut SrfCall, fields: Vec<Field>) -> Result<(), Error> {
+    check_definitions_allowed(&set.element)?;
     let ty = Type::record(fields);
     match &mut set.array {
         Expr::Function(function, _) if is_set_returning(&function.name) => function.result = ty.clone().array(),
@@ -83,7 +83,7 @@ impl Binder<'_> {
         self.level = Level::new(None, Clause::From);
         let name = called.name.as_str();
         let arguments = self.arguments(arguments)?;
-        if !self.level.sets.is_empty() {
+        if !self.level.srf_calls.is_empty() {
             let message = "set-returning functions must appear at top level of FROM";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
@@ -112,13 +112,13 @@ impl Binder<'_> {
                 }
                 Resolution::Routine(mut bound) => {
                     if let Some(fields) = defined.clone() {
-                        admit_definitions(&bound.call.result_type)?;
+                        check_definitions_allowed(&bound.call.result_type)?;
                         bound.call = bound.call.returning(Type::record(fields));
                     }
                     out_column = bound.call.routine.outputs().next().and_then(|output| output.name.clone());
                     let returns_set = bound.call.routine.returns_set;
-                    let Typed { expr, ty, .. } = self.result_of_call(bound)?;
-                    Set { array: if returns_set { expr } else { Expr::Array(ty.clone(), vec![expr]) }, element: ty }
+                    let TypedExpr { expr, ty, .. } = self.result_of_call(bound)?;
+                    SrfCall { array: if returns_set { expr } else { Expr::Array(ty.clone(), vec![expr]) }, element: ty }
                 }
             });
         }
@@ -138,8 +138,8 @@ impl Binder<'_> {
         if with_ordinality {
             // Counting the rows must not call a routine again.
             if sets.iter().any(|set| set.array.must_await()) {
-                let computed = |(place, set): (usize, &mut Set)| {
-                    (std::mem::replace(&mut set.array, Expr::Column(place)), set.element.clone().array())
+                let computed = |(ordinal, set): (usize, &mut SrfCall)| {
+                    (std::mem::replace(&mut set.array, Expr::Column(ordinal)), set.element.clone().array())
                 };
                 input = Node::Project {
                     input: Box::new(input),
@@ -147,15 +147,15 @@ impl Binder<'_> {
                 };
             }
             let array = self.ordinality(sets.iter().map(|set| set.array.clone()).collect(), &Type::Int64)?;
-            sets.push(Set { array, element: Type::Int64 });
+            sets.push(SrfCall { array, element: Type::Int64 });
             names.push("ordinality".to_owned());
         }
 
-        let mut columns: Vec<(String, Typed)> = Vec::new();
+        let mut columns: Vec<(String, TypedExpr)> = Vec::new();
         let mut collations = collations.into_iter();
-        for (place, (set, name)) in (input.types().len()..).zip(sets.iter().zip(names)) {
-            let collation = collations.next().unwrap_or_default().passed_to(&set.element);
-            let row = Typed { collation, ..Typed::new(Expr::Column(place), set.element.clone()) };
+        for (ordinal, (set, name)) in (input.types().len()..).zip(sets.iter().zip(names)) {
+            let collation = collations.next().unwrap_or_default().for_result_type(&set.element);
+            let row = TypedExpr { collation, ..TypedExpr::new(Expr::Column(ordinal), set.element.clone()) };
             match set.element.fields() {
                 Some(_) => {
                     let fields = self.nameable_fields(&set.element).into_iter();
@@ -167,10 +167,10 @@ impl Binder<'_> {
         let mut relation = Relation::of_columns(alias_name.unwrap_or_else(|| name.to_owned()), &columns);
         rename(&mut relation, alias)?;
         if let Some(set) = sets.first() {
-            relation.named = self.record_row_type(&set.element, !definitions.is_empty())?;
+            relation.referenced = self.record_row_type(&set.element, !definitions.is_empty())?;
         }
         let source = match sets.pop() {
-            Some(Set { array: Expr::Series(series), .. }) if is_scalar && !series.is_relational() => {
+            Some(SrfCall { array: Expr::Series(series), .. }) if is_scalar && !series.is_relational() => {
                 BoundSource::Series(series)
             }
             Some(set) if is_scalar && !set.array.is_relational() => {
@@ -178,7 +178,7 @@ impl Binder<'_> {
             }
             last => {
                 let arrays = sets.into_iter().chain(last).map(|set| (set.array, set.element)).collect();
-                let input = Box::new(Node::Expand { input: Box::new(input), arrays });
+                let input = Box::new(Node::ProjectSet { input: Box::new(input), arrays });
                 let output = columns.into_iter().map(|(_, value)| (value.expr, value.ty)).collect();
                 BoundSource::Relational(Box::new(Node::Project { input, output }))
             }
@@ -209,15 +209,15 @@ impl Binder<'_> {
     }
 
     /// A set-returning function in a select list.
-    pub(crate) fn set_returning(&mut self, name: &str, arguments: Arguments) -> Result<Typed, Error> {
-        self.admit_set_of(arguments.values.iter().map(|argument| &argument.expr))?;
-        let Set { array, element } = self.function_rows(name, arguments)?;
+    pub(crate) fn set_returning(&mut self, name: &str, arguments: Arguments) -> Result<TypedExpr, Error> {
+        self.check_srf_call(arguments.values.iter().map(|argument| &argument.expr))?;
+        let SrfCall { array, element } = self.function_rows(name, arguments)?;
         Ok(self.element_of(array, element))
     }
 
     /// 0A000 unless a set-returning function may be called here with these arguments.
-    pub(crate) fn admit_set_of<'e>(&self, arguments: impl IntoIterator<Item = &'e Expr>) -> Result<(), Error> {
-        self.level.scope.clause.admit_set()?;
+    pub(crate) fn check_srf_call<'e>(&self, arguments: impl IntoIterator<Item = &'e Expr>) -> Result<(), Error> {
+        self.level.scope.clause.check_srf_allowed()?;
         let mut is_nested = false;
         for argument in arguments {
             argument.walk(&mut |part| is_nested |= matches!(part, Expr::Element(_)));
@@ -232,18 +232,18 @@ impl Binder<'_> {
     }
 
     /// The current element of a set in the select list.
-    pub(crate) fn element_of(&mut self, array: Expr, element: Type) -> Typed {
-        let sets = &mut self.level.sets;
+    pub(crate) fn element_of(&mut self, array: Expr, element: Type) -> TypedExpr {
+        let sets = &mut self.level.srf_calls;
         let earlier = sets.iter().position(|(other, _)| !array.is_volatile() && same(other, &array));
         let index = earlier.unwrap_or_else(|| {
             sets.push((array, element.clone()));
             sets.len() - 1
         });
-        Typed::new(Expr::Element(index), element)
+        TypedExpr::new(Expr::Element(index), element)
     }
 
     /// The rows of a call. A function that does not return a set gives one row.
-    fn function_rows(&mut self, name: &str, mut arguments: Arguments) -> Result<Set, Error> {
+    fn function_rows(&mut self, name: &str, mut arguments: Arguments) -> Result<SrfCall, Error> {
         if name == "grouping" {
             return Err(Error::syntax("GROUPING is not allowed in FROM"));
         }
@@ -255,14 +255,14 @@ impl Binder<'_> {
         }
         if !is_set_returning(name) {
             let value = self.named_call(name, arguments)?;
-            let Typed { expr, ty, .. } = self.settle(value)?;
-            return Ok(Set { array: Expr::Array(ty.clone(), vec![expr]), element: ty });
+            let TypedExpr { expr, ty, .. } = self.resolve_unknown(value)?;
+            return Ok(SrfCall { array: Expr::Array(ty.clone(), vec![expr]), element: ty });
         }
         let array = match (name, arguments.values.len()) {
             ("generate_series", 2 | 3) if arguments.is_positional() => {
                 let start = arguments.values.remove(0);
                 let (array, element) = self.series(start, arguments.values)?;
-                return Ok(Set { array, element });
+                return Ok(SrfCall { array, element });
             }
             ("unnest", 1) if arguments.values[0].ty == Type::Unknown => {
                 return Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, "function unnest(unknown) is not unique")
@@ -274,14 +274,14 @@ impl Binder<'_> {
             _ => self.call_with(name, arguments)?,
         };
         let Type::Array(element) = array.ty else { return Err(Error::internal(format!("{name} returned no set"))) };
-        Ok(Set { array: array.expr, element: *element })
+        Ok(SrfCall { array: array.expr, element: *element })
     }
 
     /// The numbers of the elements of the longest of some arrays.
     fn ordinality(&mut self, arrays: Vec<Expr>, ty: &Type) -> Result<Expr, Error> {
         // The type of the elements does not matter for counting them.
         let counts =
-            arrays.into_iter().map(|array| self.call("cardinality", vec![Typed::new(array, Type::Text.array())]));
+            arrays.into_iter().map(|array| self.call("cardinality", vec![TypedExpr::new(array, Type::Text.array())]));
         let counts = counts.collect::<Result<Vec<_>, _>>()?;
         let stop = self.named_call("greatest", counts.into())?;
         let stop = self.coerce(stop, ty, CastContext::Implicit)?;
@@ -296,7 +296,7 @@ impl Binder<'_> {
         Ok(Expr::Series(Box::new(SeriesPlan { start: one.clone(), stop, step: one, add, ty: ty.clone() })))
     }
 
-    fn series(&mut self, start: Typed, rest: Vec<Typed>) -> Result<(Expr, Type), Error> {
+    fn series(&mut self, start: TypedExpr, rest: Vec<TypedExpr>) -> Result<(Expr, Type), Error> {
         let mut rest = rest.into_iter();
         let stop = rest.next().ok_or_else(|| Error::internal("generate_series was counted wrong"))?;
         let step = rest.next();
@@ -312,9 +312,9 @@ impl Binder<'_> {
                 Type::Int16 | Type::Text => Type::Int32,
                 other => other.base(),
             };
-            let step = step.unwrap_or(Typed::new(Expr::Constant(Value::Int32(1)), Type::Int32));
+            let step = step.unwrap_or(TypedExpr::new(Expr::Constant(Value::Int32(1)), Type::Int32));
             let step = self.coerce(step, &ty, CastContext::Implicit)?;
-            (ty, Typed::new(step, Type::Unknown))
+            (ty, TypedExpr::new(step, Type::Unknown))
         } else {
             let ty = match common_type("generate_series", &ends)? {
                 // Of the two that would do, PostgreSQL prefers this one.
@@ -332,7 +332,7 @@ impl Binder<'_> {
                     .with_hint("Give an interval as the third argument."));
             };
             let step = self.coerce(step, &Type::INTERVAL, CastContext::Implicit)?;
-            (ty, Typed::new(step, Type::INTERVAL))
+            (ty, TypedExpr::new(step, Type::INTERVAL))
         };
         let step_type = if matches!(step.ty, Type::Unknown) { ty.clone() } else { step.ty.clone() };
         let add = resolve_binary(BinaryOp::Add, &ty, &step_type)?;

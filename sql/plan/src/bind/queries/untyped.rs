@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::cast::CastContext;
 use crate::error::Error;
 use crate::logical::expression::Expr;
@@ -17,7 +17,7 @@ pub(crate) type UntypedColumns = BTreeMap<usize, Untyped>;
 
 /// The value of an untyped column.
 pub(crate) enum Untyped {
-    Literal(Box<Typed>),
+    Literal(Box<TypedExpr>),
     /// With its index.
     Parameter(usize),
 }
@@ -35,7 +35,7 @@ impl Untyped {
 
 impl Binder<'_> {
     /// Adds an output column to `untyped` if nothing but the select list has given it a type.
-    pub(crate) fn note_untyped(&self, value: &Typed, ordinal: usize, untyped: &mut UntypedColumns) {
+    pub(crate) fn record_untyped(&self, value: &TypedExpr, ordinal: usize, untyped: &mut UntypedColumns) {
         let column = match value.expr {
             Expr::Constant(_) if value.ty == Type::Unknown => Untyped::Literal(Box::new(value.clone())),
             Expr::Parameter(n) if self.parameters.get(n) == Some(&None) => Untyped::Parameter(n),
@@ -61,11 +61,11 @@ impl Binder<'_> {
             let ty = types.get(*ordinal).unwrap_or(&Type::Text);
             match column {
                 Untyped::Parameter(n) => {
-                    self.coerce(Typed::new(Expr::Parameter(*n), Type::Unknown), ty, CastContext::Explicit)?;
+                    self.coerce(TypedExpr::new(Expr::Parameter(*n), Type::Unknown), ty, CastContext::Explicit)?;
                     self.has_retyped_parameters |= self.parameters[*n] != Some(Type::Text);
                 }
-                Untyped::Literal(literal) if self.readings.is_some() => {
-                    self.coerce(Typed::clone(literal), ty, CastContext::Implicit)?;
+                Untyped::Literal(literal) if self.resolved_literals.is_some() => {
+                    self.coerce(TypedExpr::clone(literal), ty, CastContext::Implicit)?;
                 }
                 Untyped::Literal(_) => {}
             }

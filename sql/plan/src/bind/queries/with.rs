@@ -10,9 +10,8 @@ use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
 
 use super::recursion::counts::reference_counts;
 use super::recursion::{RecursiveUnion, refers_to};
-use super::search_cycle::{UNEXPANDED, carrying_step};
+use super::search_cycle::{UNEXPANDED, step_with_work_columns};
 use super::untyped::UntypedColumns;
-use crate::answer::Column;
 use crate::bind::binder::Binder;
 use crate::bind::expressions::collation::Collation;
 use crate::bind::level::Relation;
@@ -20,17 +19,18 @@ use crate::cast::{CastContext, common_type, resolve_cast};
 use crate::error::{Error, SqlState};
 use crate::logical::cte::LocalCte;
 use crate::logical::expression::Expr;
-use crate::logical::init_plan::BoundPrerequisite;
-use crate::logical::limits::{admit_copy, held_bytes};
+use crate::logical::init_plan::BoundInitPlan;
+use crate::logical::limits::{admit_copy, session_memory};
 use crate::logical::query::{BoundQuery, BoundSource};
 use crate::logical::relational::{Node, SetKind};
 use crate::parse::cte_clauses::SearchAndCycle;
 use crate::parse::{TableName, fold, is_modifying};
+use crate::response::Column;
 use crate::types::Type;
 
 /// A query that a name stands for.
 #[derive(Clone, Debug)]
-pub(crate) struct WithQuery {
+pub(crate) struct CteBinding {
     name: String,
     columns: Vec<Column>,
     /// Each reference gets a copy.
@@ -50,7 +50,7 @@ pub(crate) struct WithQuery {
 impl Binder<'_> {
     /// Binds the CTEs of a WITH clause. Their names are visible until [`Binder::end_with`].
     pub(crate) fn bind_with(&mut self, with: &ast::With, owner: WithOwner<'_>) -> Result<(), Error> {
-        let (begin, is_top_level) = (self.with.len(), std::mem::take(&mut self.is_top_level));
+        let (begin, is_top_level) = (self.visible_ctes.len(), std::mem::take(&mut self.is_top_level));
         let (order, references) = (self.cte_order(with)?, reference_counts(with, owner));
         for (n, table) in order.iter().map(|index| &with.cte_tables[*index]).enumerate() {
             if SearchAndCycle::of(table).is_some() {
@@ -59,39 +59,39 @@ impl Binder<'_> {
             let clauses = with.cte_tables.get(order[n] + 1).and_then(SearchAndCycle::of);
             let name = fold(&table.alias.name);
             if clauses.is_some() && !(with.recursive && refers_to(&table.query, &name)) {
-                return Err(Error::syntax("WITH query is not recursive").located(self.place_of(&table.alias.name)));
+                return Err(Error::syntax("WITH query is not recursive").located(self.position_of(&table.alias.name)));
             }
-            if self.with[begin..].iter().any(|other| other.name == name) {
+            if self.visible_ctes[begin..].iter().any(|other| other.name == name) {
                 let message = format!("WITH query name \"{name}\" specified more than once");
                 let error = Error::new(SqlState::DUPLICATE_ALIAS, message);
-                return Err(self.locate_at(error, self.place_of(&table.alias.name)));
+                return Err(self.locate_at(error, self.position_of(&table.alias.name)));
             }
             if table.from.is_some() {
                 return Err(Error::syntax("syntax error at or near \"FROM\""));
             }
             if is_modifying(&table.query) {
                 let query = self.modifying_cte(name, table, is_top_level, with.recursive)?;
-                self.with.push(query);
+                self.visible_ctes.push(query);
                 continue;
             }
             let union = if with.recursive { self.recursive_union(table)? } else { None };
             let (earlier, is_recursive) = (self.inlined, union.is_some());
             let (columns, plan) = match union {
                 Some(union) => {
-                    let visible = self.with.len();
+                    let visible = self.visible_ctes.len();
                     union.with_owner.map_or(Ok(()), |inner| self.bind_ctes_of(inner))?;
                     let plan = self.recursive(&name, table, &union, clauses.as_ref())?;
                     (plan.columns.to_vec(), self.end_with(visible, plan))
                 }
                 None => {
-                    let plan = self.deeper(|binder| binder.query(&table.query))?;
+                    let plan = self.recurse(|binder| binder.query(&table.query))?;
                     (self.with_columns(&name, &table.alias, &plan.columns)?, plan)
                 }
             };
             let cte =
                 BoundCte { syntax: table, columns, plan, is_recursive, references: references[order[n]], earlier };
             let query = self.inline_or_materialize(cte, owner);
-            self.with.push(query);
+            self.visible_ctes.push(query);
         }
         Ok(())
     }
@@ -101,9 +101,9 @@ impl Binder<'_> {
         query.with.as_ref().map_or(Ok(()), |with| self.bind_with(with, WithOwner::Query(query)))
     }
 
-    fn named_rows(&self, name: String, columns: Vec<Column>, source: BoundSource) -> WithQuery {
+    fn named_rows(&self, name: String, columns: Vec<Column>, source: BoundSource) -> CteBinding {
         let levels = self.outer.len();
-        WithQuery { name, columns, source, copied_bytes: 0, local: None, levels, position: None, part: None }
+        CteBinding { name, columns, source, copied_bytes: 0, local: None, levels, position: None, part: None }
     }
 
     fn modifying_cte(
@@ -112,8 +112,8 @@ impl Binder<'_> {
         cte: &ast::Cte,
         is_top_level: bool,
         is_recursive: bool,
-    ) -> Result<WithQuery, Error> {
-        let position = self.place_of(&cte.alias.name);
+    ) -> Result<CteBinding, Error> {
+        let position = self.position_of(&cte.alias.name);
         if !is_top_level {
             let message = "WITH clause containing a data-modifying statement must be at the top level";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).located(position));
@@ -122,11 +122,11 @@ impl Binder<'_> {
             let message = format!("recursive query \"{name}\" must not contain data-modifying statements");
             return Err(Error::new(SqlState::INVALID_RECURSION, message).located(position));
         }
-        let (slot, returned) = self.modifying_part(&cte.query)?;
+        let (init_plan_id, returned) = self.modifying_part(&cte.query)?;
         let returned = returned.unwrap_or_default();
         let columns = self.with_columns(&name, &cte.alias, &returned)?;
-        let plan = BoundQuery::of_slot(slot, returned);
-        Ok(WithQuery { position, part: Some(slot), ..self.named_rows(name, columns, plan.into_source()) })
+        let plan = BoundQuery::of_init_plan(init_plan_id, returned);
+        Ok(CteBinding { position, part: Some(init_plan_id), ..self.named_rows(name, columns, plan.into_source()) })
     }
 
     fn with_columns(&self, name: &str, alias: &ast::TableAlias, columns: &[Column]) -> Result<Vec<Column>, Error> {
@@ -156,7 +156,7 @@ impl Binder<'_> {
         clauses: Option<&SearchAndCycle>,
     ) -> Result<BoundQuery, Error> {
         let all = is_all(union.quantifier)?;
-        let carrying = clauses.map(|clauses| carrying_step(clauses, name, union)).transpose()?;
+        let carrying = clauses.map(|clauses| step_with_work_columns(clauses, name, union)).transpose()?;
         let mut first = self.arm(union.first)?;
         let mut columns = self.with_columns(name, &table.alias, &first.columns)?;
         // The rows of the step are not checked against the domains of the first term.
@@ -165,16 +165,16 @@ impl Binder<'_> {
             first = self.first_with_added(clauses, first, &mut columns)?;
         }
         let types: Vec<Type> = columns.iter().map(|column| column.ty.clone()).collect();
-        self.recursions += 1;
-        let id = self.recursions;
-        let work = BoundSource::Relational(Box::new(Node::Work { id, types: types.clone() }));
+        self.work_table_count += 1;
+        let id = self.work_table_count;
+        let work = BoundSource::Relational(Box::new(Node::WorkTable { id, types: types.clone() }));
         let work = self.named_rows(name.to_owned(), Self::work_columns(clauses, &columns), work);
-        self.with.push(WithQuery { position: self.place_of(&table.alias.name), ..work });
-        let earlier = self.prerequisites.len();
+        self.visible_ctes.push(CteBinding { position: self.position_of(&table.alias.name), ..work });
+        let earlier = self.init_plans.len();
         let step = self.arm(carrying.as_ref().unwrap_or(union.step));
-        self.with.pop();
+        self.visible_ctes.pop();
         let (step, untyped) = (step?, self.take_untyped());
-        if self.prerequisites[earlier..].iter().any(reads_work_table) {
+        if self.init_plans[earlier..].iter().any(reads_work_table) {
             let feature = "a subquery that reads a recursive query's own rows through another WITH query";
             return Err(Error::unsupported(feature, "Use a join instead of the subquery."));
         }
@@ -206,9 +206,9 @@ impl Binder<'_> {
     }
 
     /// Makes a CTE look as it does to its recursive term. Returns the CTEs as they were.
-    pub(crate) fn hide_added_columns(&mut self, name: &str, clauses: &SearchAndCycle) -> Vec<WithQuery> {
-        let before = self.with.clone();
-        if let Some(query) = self.with.iter_mut().rfind(|query| query.name == name) {
+    pub(crate) fn hide_added_columns(&mut self, name: &str, clauses: &SearchAndCycle) -> Vec<CteBinding> {
+        let before = self.visible_ctes.clone();
+        if let Some(query) = self.visible_ctes.iter_mut().rfind(|query| query.name == name) {
             query.columns = Self::work_columns(Some(clauses), &query.columns);
         }
         before
@@ -222,21 +222,21 @@ impl Binder<'_> {
         columns: &[Column],
         bind: impl FnOnce(&mut Self) -> T,
     ) -> T {
-        self.with.push(self.named_rows(name.to_owned(), columns.to_vec(), plan.into_source()));
+        self.visible_ctes.push(self.named_rows(name.to_owned(), columns.to_vec(), plan.into_source()));
         let bound = bind(self);
-        self.with.pop();
+        self.visible_ctes.pop();
         bound
     }
 
     /// The source and relation that a name of WITH stands for.
-    pub(crate) fn with_source(
+    pub(crate) fn cte_source(
         &mut self,
         name: &TableName,
         alias: Option<String>,
     ) -> Result<Option<(BoundSource, Relation)>, Error> {
-        let query = self.with.iter().rev().find(|query| name.schema.is_none() && query.name == name.name);
+        let query = self.visible_ctes.iter().rev().find(|query| name.schema.is_none() && query.name == name.name);
         let Some(query) = query else { return Ok(self.named_relation(name, alias)) };
-        self.refuse_other_past(query.position, name.position)?;
+        self.refuse_other_as_of(query.position, name.position)?;
         if query.part.is_some() && query.columns.is_empty() {
             let message = format!("WITH query \"{}\" does not have a RETURNING clause", query.name);
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).located(name.position));
@@ -247,17 +247,17 @@ impl Binder<'_> {
             column.number = UNEXPANDED;
         }
         admit_copy(query.copied_bytes)?;
-        let before = held_bytes();
+        let before = session_memory();
         let mut source = query.source.clone();
-        self.inlined.bytes += held_bytes().saturating_sub(before);
+        self.inlined.bytes += session_memory().saturating_sub(before);
         self.inlined.count += usize::from(!matches!(source, BoundSource::Cte(_)));
         if let BoundSource::Relational(node) = &mut source
             && self.outer.len() > query.levels
         {
-            node.with_levels(self.outer.len() - query.levels);
+            node.add_outer_levels(self.outer.len() - query.levels);
         }
-        if let Some(slot) = query.part {
-            self.read_part(slot);
+        if let Some(init_plan_id) = query.part {
+            self.read_part(init_plan_id);
         }
         Ok(Some((source, relation)))
     }
@@ -324,13 +324,11 @@ impl Binder<'_> {
 }
 
 /// Whether a subquery that runs once, before the statement, needs the rows of an iteration.
-fn reads_work_table(prerequisite: &BoundPrerequisite) -> bool {
-    let (BoundPrerequisite::Scalar(plan) | BoundPrerequisite::List(plan, _) | BoundPrerequisite::Exists(plan)) =
-        prerequisite
-    else {
+fn reads_work_table(init_plan: &BoundInitPlan) -> bool {
+    let (BoundInitPlan::Scalar(plan) | BoundInitPlan::List(plan, _) | BoundInitPlan::Exists(plan)) = init_plan else {
         return false;
     };
-    matches!(&plan.source, BoundSource::Relational(node) if node.reads_work())
+    matches!(&plan.source, BoundSource::Relational(node) if node.reads_work_table())
 }
 
 fn is_all(quantifier: SetQuantifier) -> Result<bool, Error> {

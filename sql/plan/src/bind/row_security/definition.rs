@@ -9,7 +9,7 @@ use crate::bind::binder::Binder;
 use crate::bind::expressions::text_results::or_with_text_results;
 use crate::bind::level::{Level, Relation};
 use crate::bind::name_scope::Clause;
-use crate::bind::needs::CheckedAs;
+use crate::bind::privileges::CheckedAs;
 use crate::bind::views::pinned::restore_literals;
 use crate::catalog::{Address, Part, PinnedColumn, PinnedName, PolicyCondition, Table};
 use crate::error::Error;
@@ -64,7 +64,7 @@ impl Binder<'_> {
     /// # Errors
     /// The errors of binding.
     pub fn policy_uses(mut self, table: &Table, condition: &PolicyCondition) -> Result<Vec<Address>, Error> {
-        self.views.only_describes = true;
+        self.views.is_describe_only = true;
         let positions = self.stored_policy(table, condition, CheckedAs::Invoker)?.columns();
         let own = |position: usize| Address { object: table.id, part: Part::Column(table.columns[position].id) };
         let names = &condition.names;
@@ -87,16 +87,16 @@ impl Binder<'_> {
             std::mem::replace(&mut self.level, Level::of_policy(table, &condition.table)),
             std::mem::take(&mut self.outer),
             std::mem::take(&mut self.untyped),
-            self.views.past.take(),
+            self.views.as_of.take(),
         );
         let bound = self.with_pinned(&Arc::new(condition.names.clone()), role, |binder| {
-            let mut bound = binder.deeper(|binder| binder.policy_condition(&parsed))?;
-            if !binder.views.only_describes {
+            let mut bound = binder.recurse(|binder| binder.policy_condition(&parsed))?;
+            if !binder.views.is_describe_only {
                 binder.hoist_calls(&mut bound);
             }
             Ok(bound)
         });
-        (self.level, self.outer, self.untyped, self.views.past) = around;
+        (self.level, self.outer, self.untyped, self.views.as_of) = around;
         bound
     }
 

@@ -5,7 +5,7 @@
 
 use super::{PolicyClause, RelationPolicies, Requirement};
 use crate::bind::binder::Binder;
-use crate::catalog::{Table, denied};
+use crate::catalog::{Table, permission_denied};
 use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::functions::{Body, FunctionSig, Volatility};
@@ -36,7 +36,7 @@ fn violation(row: &str, policy: Option<&str>, clause: &str, table: &Table) -> St
 fn require(_: &dyn EvalContext, arguments: &[Value]) -> Result<Value, Error> {
     match arguments[0] {
         Value::Bool(true) => Ok(Value::Bool(true)),
-        _ => Err(denied(arguments[1].as_str().unwrap_or_default())),
+        _ => Err(permission_denied(arguments[1].as_str().unwrap_or_default())),
     }
 }
 
@@ -69,7 +69,7 @@ impl<'t> RelationPolicies<'t> {
         let stage = if command == Insert { CheckStage::BeforeInsert } else { CheckStage::BeforeUpdate };
         let all = self.with_select(binder, (command, PolicyClause::Check), reads)?;
         let check = |(condition, policy)| {
-            let error = denied(violation("new", policy, "", self.table));
+            let error = permission_denied(violation("new", policy, "", self.table));
             BoundCheck { condition, error, shows_row: false, stage }
         };
         Ok(all.into_iter().map(check).collect())
@@ -99,19 +99,20 @@ impl<'t> RelationPolicies<'t> {
 impl Binder<'_> {
     /// Whether the UPDATE, DELETE or MERGE of the present level names a column of its target.
     fn reads_target(&self) -> bool {
-        self.level.relations[0].named.as_ref().is_some_and(|named| !named.positions().is_empty())
+        self.level.relations[0].referenced.as_ref().is_some_and(|named| !named.positions().is_empty())
     }
 
-    /// The checks of an INSERT, whose ON CONFLICT and RETURNING clauses have added the needs from `first_need` on.
+    /// The checks of an INSERT, whose ON CONFLICT and RETURNING clauses have added the needs from `first_privilege` on.
     /// Makes DO UPDATE fail for a row that it may not change.
     pub(crate) fn insert_policies(
         &mut self,
         table: &Table,
         upsert: Option<&mut BoundUpsert>,
-        first_need: usize,
+        first_privilege: usize,
     ) -> Result<Vec<BoundCheck>, Error> {
         let Some(mut policies) = self.relation_policies(table)? else { return Ok(Vec::new()) };
-        let reads = self.needs[first_need..].iter().any(|need| need.names_target_columns());
+        let reads =
+            self.required_privileges[first_privilege..].iter().any(|privilege| privilege.names_target_columns());
         let mut checks = policies.checks(self, Insert, reads)?;
         if let Some(upsert) = upsert.filter(|upsert| upsert.new_row.is_some()) {
             let guard = policies.guard(self, Update, reads, "new")?;
@@ -166,7 +167,7 @@ impl Binder<'_> {
     pub(crate) fn refuse_copy_with_policies(&mut self, table: &Table) -> Result<(), Error> {
         let Some(found) = self.relation_policies(table).transpose() else { return Ok(()) };
         let rights = self.context.rights()?;
-        self.needs.iter().try_for_each(|need| need.check(&rights, self.catalog))?;
+        self.required_privileges.iter().try_for_each(|privilege| privilege.check(&rights, self.catalog))?;
         found?;
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "COPY FROM not supported with row-level security")
             .with_hint("Use INSERT statements instead."))

@@ -36,12 +36,12 @@ impl Binder<'_> {
                 note(OutdatedKind::Index(index.id), &index.name, correction);
             }
             for check in table.checks.iter().filter(|check| check.semantics < Semantics::CURRENT) {
-                let bind = || self.over(table, Clause::Check).stored_condition(&check.expression).ok();
+                let bind = || self.for_table(table, Clause::Check).stored_condition(&check.expression).ok();
                 note(OutdatedKind::Check, &check.name, of(check.semantics, &bind));
             }
             for column in table.columns.iter().filter(|column| column.semantics < Semantics::CURRENT) {
                 let Some(text) = column.generation() else { continue };
-                let bind = || self.over(table, Clause::Generation).stored_value(text, column).ok();
+                let bind = || self.for_table(table, Clause::Generation).stored_value(text, column).ok();
                 note(OutdatedKind::GeneratedColumn, &column.name, of(column.semantics, &bind));
             }
         }
@@ -51,7 +51,7 @@ impl Binder<'_> {
     /// Whether the text is about to be stored as an expression or a query. The body of a routine is bound by the rules
     /// for statements, even while its literals are collected.
     pub(crate) fn binds_new_expression(&self) -> bool {
-        self.readings.is_some() && self.variables.is_none()
+        self.resolved_literals.is_some() && self.variables.is_none()
     }
 
     /// Refuses a part of an expression that is about to be stored in the catalog, if it needs a higher feature level

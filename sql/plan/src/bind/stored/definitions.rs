@@ -22,10 +22,12 @@ impl Binder<'_> {
                 Some(Object::Type(_) | Object::Extension(_) | Object::Routine(_) | Object::Table(_))
             )
         };
-        let tables = self.tables.iter().map(|table| table.id).filter(|id| !self.unnamed_heirs.contains(id));
+        let tables = self.tables.iter().map(|table| table.id).filter(|id| !self.implicit_child_tables.contains(id));
         let ids = tables.chain(self.sequences.iter().map(|sequence| sequence.id));
         let wholes = ids.chain(self.names.rows().filter(is_provider)).map(Address::whole);
-        BTreeSet::from_iter(wholes.chain(self.needs.iter().flat_map(|need| need.columns()))).into_iter().collect()
+        BTreeSet::from_iter(wholes.chain(self.required_privileges.iter().flat_map(|privilege| privilege.columns())))
+            .into_iter()
+            .collect()
     }
 
     /// As [`Binder::uses`], with the columns of `table` that the present level names.
@@ -49,7 +51,7 @@ impl Binder<'_> {
         let routines = |(part, texts): (Part, Vec<&str>)| {
             let mut used = Vec::new();
             for text in texts {
-                let mut binder = self.over(table, Clause::Check);
+                let mut binder = self.for_table(table, Clause::Check);
                 binder.stored(text).ok()?;
                 used.extend(binder.uses());
             }
@@ -67,8 +69,8 @@ impl Binder<'_> {
     /// 42804, and the errors of binding.
     pub fn parameter_default_to_store(&self, text: &str, ty: Option<&Type>) -> Result<(String, Vec<Address>), Error> {
         let mut uses = Vec::new();
-        let stored = self.with_times_fixed(text, |binder| {
-            let typed = binder.within(Clause::Default.seeing(0..0), |binder| binder.stored(text))?;
+        let stored = self.with_resolved_time_literals(text, |binder| {
+            let typed = binder.in_scope(Clause::Default.with_relations(0..0), |binder| binder.stored(text))?;
             if let Some(ty) = ty {
                 let message =
                     format!("argument of DEFAULT must be type {}, not type {}", ty.plain_name(), typed.ty.plain_name());
@@ -110,7 +112,7 @@ impl Binder<'_> {
         text: &str,
     ) -> Result<(String, Vec<Address>), Error> {
         let mut uses = Vec::new();
-        let stored = self.with_times_fixed(text, |binder| {
+        let stored = self.with_resolved_time_literals(text, |binder| {
             binder.trigger_condition(table, text)?;
             for used in &binder.level.used {
                 let is_generated = table.columns.get(used.column).is_some_and(|column| column.generation().is_some());

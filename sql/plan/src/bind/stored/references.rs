@@ -43,8 +43,8 @@ pub struct BoundText<'a> {
 
 impl<'a> Binder<'a> {
     /// Records a reference, if the text is bound in order to store or rewrite it.
-    pub(crate) fn note_reference(&mut self, position: Option<u32>, reference: impl FnOnce() -> Reference) {
-        if let Some(position) = position.filter(|_| self.readings.is_some()) {
+    pub(crate) fn record_reference(&mut self, position: Option<u32>, reference: impl FnOnce() -> Reference) {
+        if let Some(position) = position.filter(|_| self.resolved_literals.is_some()) {
             self.references.push((position, reference()));
         }
     }
@@ -73,14 +73,15 @@ impl<'a> Binder<'a> {
         let mut binder = Binder::new(self.catalog, self.context, &positions, &[]);
         binder.level = match kind {
             ExpressionKind::TriggerCondition => trigger_level(owner),
-            _ => self.over(owner, Clause::Check).level,
+            _ => self.for_table(owner, Clause::Check).level,
         };
-        (binder.readings, binder.binds_stored_text) = (Some(Vec::new()), true);
+        (binder.resolved_literals, binder.binds_stored_text) = (Some(Vec::new()), true);
         let typed = binder.stored(text)?;
         if let ExpressionKind::Value(ty) = kind {
             binder.coerce(typed, ty, CastContext::Assignment)?;
         }
-        let literals = binder.readings.into_iter().flatten().filter(|(_, value)| user_type_of(value).is_some());
+        let literals =
+            binder.resolved_literals.into_iter().flatten().filter(|(_, value)| user_type_of(value).is_some());
         Ok(literals.map(|(at, value)| (at, Reference::Literal(value))).chain(binder.references).collect())
     }
 }

@@ -3,7 +3,6 @@
 use sqlparser::ast::{self, SetExpr, TableFactor};
 
 use super::pinned::parse_query;
-use crate::answer::Column;
 use crate::bind::binder::Binder;
 use crate::bind::expressions::text_results::or_with_text_results;
 use crate::bind::level::Level;
@@ -13,6 +12,7 @@ use crate::catalog::temporary::IDS;
 use crate::catalog::{Address, PinnedNames, Table, Updatability, View};
 use crate::error::Error;
 use crate::parse::ddl::CreateView;
+use crate::response::Column;
 
 /// The result of binding the query of a new view.
 pub struct ViewDefinition {
@@ -94,7 +94,7 @@ impl Binder<'_> {
         self.level = Level::new(None, Clause::From);
         self.bind_from(&select.from)?;
         self.define_windows(&select.named_window)?;
-        self.within(Clause::Output, |binder| {
+        self.in_scope(Clause::Output, |binder| {
             let mut output = Output::default();
             select.projection.iter().try_for_each(|item| binder.select_item(item, &mut output))?;
             binder.order_items(query, &mut output)
@@ -103,7 +103,7 @@ impl Binder<'_> {
         Ok(match table.filter(|table| table.view.as_ref().is_none_or(|view| !view.is_materialized)) {
             _ if !self.level.aggregates.is_empty() => Updatability::Aggregates,
             _ if !self.level.windows.is_empty() => Updatability::WindowFunctions,
-            _ if !self.level.sets.is_empty() => Updatability::SetReturningFunctions,
+            _ if !self.level.srf_calls.is_empty() => Updatability::SetReturningFunctions,
             None => Updatability::NotOneTable,
             Some(table) => {
                 let origin = |column: &Column| {
@@ -123,7 +123,7 @@ impl Binder<'_> {
     /// # Errors
     /// The errors of binding.
     pub fn check_view(mut self, table: &Table, view: &View) -> Result<(), Error> {
-        self.views.only_describes = true;
+        self.views.is_describe_only = true;
         self.view_rows(table, view).map(drop)
     }
 }

@@ -7,7 +7,7 @@ use sqlparser::ast;
 
 use crate::bind::binder::Binder;
 use crate::bind::level::Relation;
-use crate::bind::needs::{CheckedAs, Named, On};
+use crate::bind::privileges::{CheckedAs, PrivilegeScope, ReferencedColumns};
 use crate::bind::writes::upsert::with_columns_renamed;
 use crate::catalog::oids::row_type;
 use crate::catalog::{
@@ -19,7 +19,7 @@ use crate::format::{FormatSettings, to_text};
 use crate::parse::ddl::IndexDefinition;
 use crate::parse::privileges::Privileges;
 use crate::parse::qualify::with_schemas;
-use crate::parse::syntax::{self, Rewritten};
+use crate::parse::syntax::{self, RewriteEvent};
 use crate::parse::{Positions, Statement, TableName, fold, parse_in, stored};
 use crate::types::Type;
 use crate::virtual_tables::{Resolved, relation_name};
@@ -56,7 +56,7 @@ pub(crate) fn restore_literals(expr: &mut ast::Expr, positions: &Positions, name
     });
     let mut found = 0;
     syntax::rewrite(expr, &mut |node| {
-        let Rewritten::Value(value) = node else { return };
+        let RewriteEvent::Value(value) = node else { return };
         let position = positions.at(value.span.start);
         if let Ok(at) = names.literals.binary_search_by_key(&position, |literal| Some(literal.position)) {
             value.value = ast::Value::SingleQuotedString(names.literals[at].text.clone());
@@ -128,7 +128,7 @@ impl<'a> Binder<'a> {
     /// The relation of a table that is written, under the names by which the text knows it.
     pub(crate) fn written_relation(&mut self, table: &Arc<Table>, alias: Option<String>) -> Relation {
         let has_alias = alias.is_some();
-        let mut relation = self.reading(table, alias, On::OnlyColumns);
+        let mut relation = self.relation_for_read(table, alias, PrivilegeScope::OnlyColumns);
         if let Some((_, pinned)) = self.pinned_target(table) {
             if !has_alias {
                 (relation.alias, relation.schema) = (pinned.name.clone(), Some(pinned.schema.clone()));
@@ -139,7 +139,7 @@ impl<'a> Binder<'a> {
     }
 
     /// The present name of a column that the text names in a table that it writes.
-    pub(crate) fn present_column(&self, table: &Table, name: &str) -> Result<String, Error> {
+    pub(crate) fn current_column_name(&self, table: &Table, name: &str) -> Result<String, Error> {
         let Some((named, pinned)) = self.pinned_target(table) else { return Ok(name.to_owned()) };
         let then = pinned.columns.iter().find(|column| column.name == name);
         let now = then.and_then(|then| named.columns.iter().find(|column| column.id == then.id as usize));
@@ -150,7 +150,7 @@ impl<'a> Binder<'a> {
     }
 
     /// The target of ON CONFLICT with the present names of its columns.
-    pub(crate) fn present_conflict_target(
+    pub(crate) fn current_conflict_target(
         &self,
         table: &Table,
         written: &IndexDefinition,
@@ -159,7 +159,7 @@ impl<'a> Binder<'a> {
             return Ok(written.clone());
         }
         // A name that was no column's is a keyword such as `current_user`.
-        let present = |name: &str| Ok(self.present_column(table, name).unwrap_or_else(|_| name.to_owned()));
+        let present = |name: &str| Ok(self.current_column_name(table, name).unwrap_or_else(|_| name.to_owned()));
         with_columns_renamed(written, None, &present)
     }
 
@@ -181,7 +181,8 @@ impl<'a> Binder<'a> {
     ) -> Result<(T, PinnedNames, Vec<Address>), Error> {
         let mut binder = Binder::new(self.catalog, self.context, positions, &[]);
         let names = PinnedNames { database: self.context.database().to_owned(), ..PinnedNames::default() };
-        (binder.views.recorded, binder.views.only_describes, binder.readings) = (Some(names), true, Some(Vec::new()));
+        (binder.views.recorded, binder.views.is_describe_only, binder.resolved_literals) =
+            (Some(names), true, Some(Vec::new()));
         stored::replace_relations(&mut expr, &mut |literal| {
             Some(binder.resolve(&name_in(literal)).ok()??.oid().to_string())
         });
@@ -198,7 +199,7 @@ impl<'a> Binder<'a> {
             uses.extend(key.map(|key| Address { object: table.id, part: Part::Constraint(key.id()) }));
         }
         names.routines = self.routine_pins(&uses)?;
-        for (position, value) in binder.readings.take().unwrap_or_default() {
+        for (position, value) in binder.resolved_literals.take().unwrap_or_default() {
             let (text, ty) = (to_text(&value, &FormatSettings::default()), user_type_of(&value));
             names.literals.push(PinnedLiteral { position, text, user_type: ty.map(|ty| ty.oid()) });
         }
@@ -239,12 +240,12 @@ impl<'a> Binder<'a> {
             self.views.recorded.take(),
             std::mem::replace(&mut self.views.checked_as, role),
             std::mem::replace(&mut self.positions, Positions::NONE),
-            std::mem::take(&mut self.with),
+            std::mem::take(&mut self.visible_ctes),
         );
-        let flags = (self.readings.take(), std::mem::take(&mut self.is_top_level), self.variables.take());
+        let flags = (self.resolved_literals.take(), std::mem::take(&mut self.is_top_level), self.variables.take());
         let bound = bind(self);
-        (self.views.pinned, self.views.recorded, self.views.checked_as, self.positions, self.with) = around;
-        (self.readings, self.is_top_level, self.variables) = flags;
+        (self.views.pinned, self.views.recorded, self.views.checked_as, self.positions, self.visible_ctes) = around;
+        (self.resolved_literals, self.is_top_level, self.variables) = flags;
         bound
     }
 
@@ -277,16 +278,16 @@ impl<'a> Binder<'a> {
 
     /// Pins the columns of the table whose rows a function in FROM returns, if the text is to be stored. The text
     /// depends on those that the result notes, or on all if it names them `by_position`.
-    pub(crate) fn record_row_type(&mut self, ty: &Type, by_position: bool) -> Result<Option<Named>, Error> {
+    pub(crate) fn record_row_type(&mut self, ty: &Type, by_position: bool) -> Result<Option<ReferencedColumns>, Error> {
         let catalog: &'a Catalog = self.catalog;
         let table = catalog.table_by_id(ty.oid() & !row_type(0)).filter(|table| row_type(table.id) == ty.oid());
         let Some(table) = table.filter(|_| self.views.recorded.is_some()) else { return Ok(None) };
         // No identifier is this long, so the entry hides no name of the text.
         let name = TableName { schema: None, name: format!("{:064}", table.id), position: None };
         self.record_relation(&name, Some(Resolved::Stored(table.kind(), table.id)))?;
-        let named = Named::default();
-        named.note((0..table.columns.len()).filter(|_| by_position));
-        self.need(table, Privileges::SELECT, On::Columns(named.clone()));
+        let named = ReferencedColumns::default();
+        named.record((0..table.columns.len()).filter(|_| by_position));
+        self.require_privilege(table, Privileges::SELECT, PrivilegeScope::Columns(named.clone()));
         Ok(Some(named))
     }
 
@@ -304,11 +305,11 @@ impl<'a> Binder<'a> {
         }
         let pinned = self.views.pinned.iter().flat_map(|names| &names.types).find(|it| it.is_written(schema, name));
         if let Some(pinned) = pinned {
-            return catalog.type_by_oid(pinned.oid).ok_or_else(|| crate::catalog::no_type(schema, name));
+            return catalog.type_by_oid(pinned.oid).ok_or_else(|| crate::catalog::undefined_type(schema, name));
         }
         let found = match qualified {
             Some(found) => found,
-            None => catalog.find_type(&self.relied_path()?, schema, name, rows)?,
+            None => catalog.find_type(&self.tracked_search_path()?, schema, name, rows)?,
         };
         if let Some(names) = &mut self.views.recorded
             && !names.types.iter().any(|known| known.is_written(schema, name))

@@ -9,11 +9,11 @@ use std::borrow::Cow;
 use sqlparser::ast::{self, SetExpr};
 use target::AssignmentTarget;
 
-use crate::bind::binder::{Binder, Typed};
-use crate::bind::expressions::operators::unnested;
+use crate::bind::binder::{Binder, TypedExpr};
+use crate::bind::expressions::operators::strip_parentheses;
 use crate::error::Error;
 use crate::logical::expression::Expr;
-use crate::logical::init_plan::BoundPrerequisite;
+use crate::logical::init_plan::BoundInitPlan;
 use crate::logical::volatile::is_volatile;
 use crate::parse::parse_expression;
 use crate::parse::syntax::DeepCopy;
@@ -27,12 +27,12 @@ impl Binder<'_> {
                 "Assign the columns one by one.",
             )
         };
-        let typed = self.repeatable(value)?.ok_or_else(refusal)?;
+        let typed = self.non_volatile_column(value)?.ok_or_else(refusal)?;
         self.assign_to(typed, target)
     }
 
     /// The columns of a subquery that is compared with a row of `width` values.
-    pub(crate) fn subquery_row(&mut self, query: &ast::Query, width: usize) -> Result<Vec<Typed>, Error> {
+    pub(crate) fn subquery_row(&mut self, query: &ast::Query, width: usize) -> Result<Vec<TypedExpr>, Error> {
         let problem = match width_of(&query.body) {
             Some(given) if given == width => None,
             Some(given) => {
@@ -49,19 +49,20 @@ impl Binder<'_> {
                 "Put the subquery in FROM.",
             ));
         }
-        let columns = (0..width).map(|place| self.repeatable(&column_of(query, place, width)?)?.ok_or_else(refusal));
+        let columns =
+            (0..width).map(|ordinal| self.non_volatile_column(&column_of(query, ordinal, width)?)?.ok_or_else(refusal));
         let columns = columns.collect();
         self.is_in_compared_subquery = false;
         columns
     }
 
     /// Binds one column of a subquery; `None` if it is volatile, because each column runs the subquery again.
-    fn repeatable(&mut self, value: &ast::Expr) -> Result<Option<Typed>, Error> {
-        let (before, ctes) = (self.prerequisites.len(), self.ctes.len());
+    fn non_volatile_column(&mut self, value: &ast::Expr) -> Result<Option<TypedExpr>, Error> {
+        let (before, ctes) = (self.init_plans.len(), self.ctes.len());
         let typed = self.expression(value)?;
-        let differs = |first: &BoundPrerequisite| first.query().is_some_and(|plan| plan.is_volatile());
+        let differs = |first: &BoundInitPlan| first.query().is_some_and(|plan| plan.is_volatile());
         let may_differ = is_volatile(&typed.expr)
-            || self.prerequisites[before..].iter().any(differs)
+            || self.init_plans[before..].iter().any(differs)
             || self.ctes[ctes..].iter().any(|cte| cte.plan.is_volatile());
         Ok((!may_differ).then_some(typed))
     }
@@ -75,13 +76,13 @@ pub(crate) fn assigned_pairs(
         ast::AssignmentTarget::ColumnName(name) => return Ok(vec![(name, Cow::Borrowed(&assignment.value))]),
         ast::AssignmentTarget::Tuple(names) => names,
     };
-    match (unnested(&assignment.value), &assignment.value) {
+    match (strip_parentheses(&assignment.value), &assignment.value) {
         (ast::Expr::Tuple(values), _) if values.len() == names.len() => {
             Ok(names.iter().zip(values.iter().map(Cow::Borrowed)).collect())
         }
         (ast::Expr::Tuple(_), _) => Err(wrong_width()),
         (ast::Expr::Subquery(query), _) => (0..names.len())
-            .map(|place| Ok((&names[place], Cow::Owned(column_of(query, place, names.len())?))))
+            .map(|ordinal| Ok((&names[ordinal], Cow::Owned(column_of(query, ordinal, names.len())?))))
             .collect(),
         (ast::Expr::Function(row), _) if row.name.to_string().eq_ignore_ascii_case("row") => match &row.args {
             ast::FunctionArguments::List(list) if list.args.len() == names.len() => {
@@ -105,7 +106,7 @@ fn wrong_width() -> Error {
 }
 
 /// One column of a query that has `width` of them, as a subquery that gives one value.
-fn column_of(query: &ast::Query, place: usize, width: usize) -> Result<ast::Expr, Error> {
+fn column_of(query: &ast::Query, ordinal: usize, width: usize) -> Result<ast::Expr, Error> {
     match width_of(&query.body) {
         Some(given) if given != width => return Err(wrong_width()),
         Some(_) => {}
@@ -113,8 +114,8 @@ fn column_of(query: &ast::Query, place: usize, width: usize) -> Result<ast::Expr
     }
     let names: Vec<String> = (0..width).map(|n| format!("c{n}")).collect();
     // Each copy reads all columns, so that all get the same plan and choose the same row among ties.
-    let reads_all = String::from_iter(names.iter().map(|name| format!("WHEN {name} IS NULL THEN c{place} ")));
-    let value = format!("CASE {reads_all} ELSE c{place} END");
+    let reads_all = String::from_iter(names.iter().map(|name| format!("WHEN {name} IS NULL THEN c{ordinal} ")));
+    let value = format!("CASE {reads_all} ELSE c{ordinal} END");
     let text = format!("(SELECT {value} FROM (SELECT 1) AS source ({}))", names.join(", "));
     let mut made = parse_expression(&text)?;
     if let ast::Expr::Subquery(outer) = &mut made

@@ -9,14 +9,13 @@ use super::assignment::assigned_pairs;
 use super::assignment::target::AssignmentTarget;
 use super::partitions::is_only;
 use super::values::{too_few_values, too_many_values};
-use crate::answer::Column;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::expressions::literals::text_of;
 use crate::bind::expressions::system_columns::{row_key, row_xmin};
 use crate::bind::expressions::text_results::or_with_text_results;
 use crate::bind::level::{Level, Relation};
 use crate::bind::name_scope::Clause;
-use crate::bind::needs::On;
+use crate::bind::privileges::PrivilegeScope;
 use crate::bind::queries::joins::FromTree;
 use crate::bind::row_security::writes::WritePolicies;
 use crate::cast::CastContext;
@@ -36,11 +35,12 @@ use crate::parse::current_of;
 use crate::parse::ddl::{Generated, TriggerEvent};
 use crate::parse::privileges::Privileges;
 use crate::parse::{Insert, TableName, fold, parse_expression};
+use crate::response::Column;
 use crate::types::Type;
 use crate::virtual_tables::Resolved;
 
 /// The relations in FROM or USING beside the table that is changed, which comes first.
-struct Others {
+struct JoinedRelations {
     sources: Vec<BoundSource>,
     tree: Option<FromTree>,
 }
@@ -78,7 +78,7 @@ impl Binder<'_> {
             Some(view) => view.implied_targets(),
             None => (self.insert_targets(&table, &insert.columns)?, None),
         };
-        self.need_columns(&table, Privileges::INSERT, &[]);
+        self.require_column_privilege(&table, Privileges::INSERT, &[]);
         let source = match &insert.source {
             // DEFAULT VALUES.
             None => BoundInsertSource::Rows(InsertRows::of_defaults(self.defaults(&table, &[])?)),
@@ -87,12 +87,12 @@ impl Binder<'_> {
                     .map_err(|error| excess.filter(|_| error.message == too_many_values().message).unwrap_or(error))?
             }
         };
-        let reads_itself = self.reads_rows_of(&table);
+        let reads_target = self.reads_rows_of(&table);
         let alias = insert.table_alias.as_ref().map(|alias| fold(&alias.alias));
-        let first_need = self.needs.len();
+        let first_privilege = self.required_privileges.len();
         let mut upsert = match &insert.on {
             Some(ast::OnInsert::OnConflict(conflict)) => {
-                let present = arbiter.as_ref().map(|it| self.present_conflict_target(&table, it)).transpose()?;
+                let present = arbiter.as_ref().map(|it| self.current_conflict_target(&table, it)).transpose()?;
                 let of_base = view.zip(present.as_ref()).map(|(view, it)| view.conflict_target(it)).transpose()?;
                 Some(self.upsert(&table, alias.clone(), conflict, of_base.as_ref().or(present.as_ref()))?)
             }
@@ -111,7 +111,7 @@ impl Binder<'_> {
         self.returned_xmax = insert.returning.is_some().then(|| Expr::Coalesce(vec![xmax]));
         let returning = insert.returning.as_ref().map(|items| self.over_row(&table, alias, items)).transpose()?;
         self.returned_xmax = None;
-        let mut checks = self.insert_policies(&table, upsert.as_mut(), first_need)?;
+        let mut checks = self.insert_policies(&table, upsert.as_mut(), first_privilege)?;
         checks.extend(self.view_checks(&table)?);
         let rows = if let BoundInsertSource::Rows(rows) = &source { Some(rows) } else { None };
         let is_for_any = arbiter.is_none()
@@ -119,11 +119,11 @@ impl Binder<'_> {
         let named = || upsert.iter().flat_map(|it| &it.arbiters).map(|arbiter| arbiter.index.id).collect();
         let arbiters = if is_for_any { Arbiters::Any } else { Arbiters::Of(named()) };
         let target = self.routed_target_for(table, rows, arbiters)?;
-        Ok(BoundInsert { target, source, reads_itself, upsert, checks, returning })
+        Ok(BoundInsert { target, source, reads_target, upsert, checks, returning })
     }
 
     /// The expression that INSERT puts into a column for which it has a `value`.
-    pub(crate) fn inserted(
+    pub(crate) fn insert_value(
         &mut self,
         value: Expr,
         table: &Table,
@@ -186,15 +186,15 @@ impl Binder<'_> {
             return Err(too_few_values());
         }
         let columns: Vec<usize> = given.iter().map(|target| target.column).collect();
-        self.need_columns(table, Privileges::INSERT, &columns);
+        self.require_column_privilege(table, Privileges::INSERT, &columns);
         let mut whole = self.defaults(table, &columns)?;
         for (n, (source, target)) in plan.columns.iter().zip(given).enumerate() {
             // A literal takes the target's type, as it does in VALUES.
             let value = match literal_item(query, n) {
                 Some(literal) => self.assigned(literal, target)?,
-                None => self.assign_to(Typed::new(Expr::Column(n), source.ty.clone()), target)?,
+                None => self.assign_to(TypedExpr::new(Expr::Column(n), source.ty.clone()), target)?,
             };
-            target.store(table, &mut whole[target.column], self.inserted(value, table, target.column, overriding)?);
+            target.store(table, &mut whole[target.column], self.insert_value(value, table, target.column, overriding)?);
         }
         Ok(BoundInsertSource::Query(Box::new(plan), whole))
     }
@@ -226,11 +226,11 @@ impl Binder<'_> {
                 // Its literals and names are not those of the text at hand.
                 let around = (
                     std::mem::replace(&mut self.binds_stored_text, true),
-                    self.readings.take(),
+                    self.resolved_literals.take(),
                     self.views.recorded.take(),
                 );
                 let bound = self.default_expression(text, &column.name, &column.ty);
-                (self.binds_stored_text, self.readings, self.views.recorded) = around;
+                (self.binds_stored_text, self.resolved_literals, self.views.recorded) = around;
                 bound
             }
         }
@@ -243,11 +243,12 @@ impl Binder<'_> {
     pub fn default_expression(&mut self, text: &str, name: &str, ty: &Type) -> Result<Expr, Error> {
         let mut parsed = parse_expression(text)?;
         self.pin_relations(&mut parsed);
-        let before = self.prerequisites.len();
-        let typed =
-            self.within(Clause::Default.seeing(0..0), |binder| or_with_text_results(|| binder.expression(&parsed)));
+        let before = self.init_plans.len();
+        let typed = self.in_scope(Clause::Default.with_relations(0..0), |binder| {
+            or_with_text_results(|| binder.expression(&parsed))
+        });
         let bound = typed.and_then(|typed| {
-            if matches!(typed.expr, Expr::Parameter(_)) || self.prerequisites.len() > before {
+            if matches!(typed.expr, Expr::Parameter(_)) || self.init_plans.len() > before {
                 return Err(Error::unsupported("a subquery or parameter in a DEFAULT expression", ""));
             }
             self.assign(typed, name, ty)
@@ -267,7 +268,7 @@ impl Binder<'_> {
         self.level = Level::new(Some(self.written_relation(table, alias)), Clause::Returning);
         self.level.use_all();
         // Keeps the place after the row free for `xmax`.
-        self.level.used.push(crate::bind::level::Used { relation: 0, column: 0, position: None });
+        self.level.used.push(crate::bind::level::UsedColumn { relation: 0, column: 0, position: None });
         self.returning(items, table.columns.len())
     }
 
@@ -318,7 +319,7 @@ impl Binder<'_> {
         let table = self.written_table(name, events, command)?;
         // The query of a view has decided for the table below it.
         let table =
-            if self.written_view(&table).is_some() { table } else { self.as_named(table, is_only(&target.relation)) };
+            if self.written_view(&table).is_some() { table } else { self.apply_only(table, is_only(&target.relation)) };
         let relation = self.written_relation(&table, alias.as_ref().map(|alias| fold(&alias.name)));
         Ok((table, relation))
     }
@@ -346,7 +347,7 @@ impl Binder<'_> {
         let (table, relation) = self.target_relation(&update.table, &[TriggerEvent::Update], "UPDATE")?;
         self.level = Level::new(Some(relation), Clause::Set);
         self.level.use_all();
-        let others = self.others(&table, from)?;
+        let others = self.bind_from_or_using(&table, from)?;
         let new_row = self.new_row(&table, &update.assignments)?;
         self.change(table, others, update.selection.as_ref(), Some(new_row), update.returning.as_deref())
     }
@@ -377,8 +378,8 @@ impl Binder<'_> {
             }
         }
         let changed: Vec<usize> = last_targets.iter().flatten().map(|target| target.column).collect();
-        self.need_columns(table, Privileges::UPDATE, &changed);
-        self.note_assigned(table, &changed);
+        self.require_column_privilege(table, Privileges::UPDATE, &changed);
+        self.record_assigned(table, &changed);
         Ok(new_row)
     }
 
@@ -398,61 +399,67 @@ impl Binder<'_> {
         let (ast::FromTable::WithFromKeyword(from) | ast::FromTable::WithoutKeyword(from)) = &delete.from;
         let [target] = &from[..] else { return Err(Error::syntax("DELETE takes one table")) };
         let (table, relation) = self.target_relation(target, &[TriggerEvent::Delete], "DELETE")?;
-        self.need(&table, Privileges::DELETE, On::Table);
+        self.require_privilege(&table, Privileges::DELETE, PrivilegeScope::Table);
         self.level = Level::new(Some(relation), Clause::Where);
         self.level.use_all();
-        let others = self.others(&table, delete.using.as_deref().unwrap_or_default())?;
+        let others = self.bind_from_or_using(&table, delete.using.as_deref().unwrap_or_default())?;
         self.change(table, others, delete.selection.as_ref(), None, delete.returning.as_deref())
     }
 
     /// The relations that rows are changed by the help of.
-    fn others(&mut self, table: &Arc<Table>, from: &[ast::TableWithJoins]) -> Result<Others, Error> {
+    fn bind_from_or_using(
+        &mut self,
+        table: &Arc<Table>,
+        from: &[ast::TableWithJoins],
+    ) -> Result<JoinedRelations, Error> {
         let mut sources = vec![self.stored_source(table, None)?];
         let mut tree = Some(FromTree::Relation(0));
         self.join_all(from, &mut sources, &mut tree)?;
-        Ok(Others { sources, tree })
+        Ok(JoinedRelations { sources, tree })
     }
 
     /// A change of rows that a query finds.
-    fn change_found(
+    fn change_from_query(
         &mut self,
         table: Arc<Table>,
-        others: Others,
+        others: JoinedRelations,
         filter: Option<Expr>,
         new_row: Option<Vec<Expr>>,
         mut returning: Option<Returning>,
         checks: Vec<BoundCheck>,
     ) -> Result<BoundChange, Error> {
-        let old: Vec<usize> = (0..table.columns.len()).map(|column| self.level.hidden_place(0, column, None)).collect();
-        let key = (table.needs_row_key() && table.has_storage()).then(|| self.level.key_place(0));
-        let address = (self.reads_xmin && table.has_storage()).then(|| self.level.key_place(0));
+        let old: Vec<usize> =
+            (0..table.columns.len()).map(|column| self.level.hidden_ordinal(0, column, None)).collect();
+        let key = (table.needs_row_key() && table.has_storage()).then(|| self.level.key_ordinal(0));
+        let address = (self.reads_xmin && table.has_storage()).then(|| self.level.key_ordinal(0));
         let mut filter = conjuncts(filter);
-        filter.iter_mut().for_each(|condition| self.as_join(condition));
+        filter.iter_mut().for_each(|condition| self.any_to_semi_join(condition));
         let (node, layout) = self.join_tree(others.sources, others.tree, filter)?;
-        let mut place = |column: usize| {
+        let mut ordinal = |column: usize| {
             layout.iter().position(|used| *used == column).expect("every column used comes out of FROM")
         };
         let types = table.columns.iter().map(|column| column.ty.clone());
         let mut output: Vec<(Expr, Type)> = old.iter().map(|column| Expr::Column(*column)).zip(types.clone()).collect();
         let is_update = new_row.is_some();
         output.extend(new_row.into_iter().flatten().zip(types));
-        let others = returning.as_mut().map(|it| self.place_beside(it, table.columns.len())).unwrap_or_default();
-        output.extend(others.iter().map(|place| (Expr::Column(*place), self.level.column_at(*place).1.ty.clone())));
+        let others = returning.as_mut().map(|it| self.map_joined_columns(it, table.columns.len())).unwrap_or_default();
+        output
+            .extend(others.iter().map(|ordinal| (Expr::Column(*ordinal), self.level.column_at(*ordinal).1.ty.clone())));
         output.extend(address.map(row_xmin));
-        output.extend(key.map(|place| (row_key(place, self.reads_xmin), Type::Bytea)));
-        output.iter_mut().for_each(|(expr, _)| expr.map_columns(&mut place));
+        output.extend(key.map(|ordinal| (row_key(ordinal, self.reads_xmin), Type::Bytea)));
+        output.iter_mut().for_each(|(expr, _)| expr.map_columns(&mut ordinal));
         let shown = |(_, ty): &(Expr, Type)| Column::plain("?column?", ty.clone());
         let columns = output.iter().map(shown).collect();
         let rows = BoundQuery::of_node(Node::Project { input: Box::new(node), output }, columns);
         let whole = (0..table.columns.len()).map(Expr::Column).collect();
-        let (rows, new_row) = (ChangedRows::Found(Box::new(rows)), is_update.then_some(whole));
+        let (rows, new_row) = (ChangedRows::FromQuery(Box::new(rows)), is_update.then_some(whole));
         Ok(BoundChange { target: self.routed_target(table)?, rows, new_row, checks, returning })
     }
 
     fn change(
         &mut self,
         table: Arc<Table>,
-        mut others: Others,
+        mut others: JoinedRelations,
         selection: Option<&ast::Expr>,
         new_row: Option<Vec<Expr>>,
         returning: Option<&[ast::SelectItem]>,
@@ -492,7 +499,7 @@ impl Binder<'_> {
             if let BoundSource::Table(access) = &mut others.sources[0] {
                 access.policies = policies;
             }
-            return self.change_found(table, others, filter, new_row, returning, checks);
+            return self.change_from_query(table, others, filter, new_row, returning, checks);
         }
 
         let mut filter = conjuncts(filter);
@@ -522,7 +529,7 @@ impl Binder<'_> {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
         }
         let columns = copied_columns(&table, columns)?;
-        self.need_columns(&table, Privileges::INSERT, &columns);
+        self.require_column_privilege(&table, Privileges::INSERT, &columns);
         self.refuse_copy_with_policies(&table)?;
         let defaults = self.defaults(&table, if options.default.is_some() { &[] } else { &columns })?;
         Ok(CopyInPlan { target: self.routed_target(table)?, columns, defaults, options: options.clone(), filter: None })
@@ -578,7 +585,7 @@ pub(crate) fn is_default(value: &ast::Expr) -> bool {
 }
 
 /// The item at this place of a select list, if it is a literal without a type of its own.
-fn literal_item(query: &ast::Query, place: usize) -> Option<&ast::Expr> {
+fn literal_item(query: &ast::Query, ordinal: usize) -> Option<&ast::Expr> {
     use ast::SelectItem::{ExprWithAlias, UnnamedExpr};
 
     let SetExpr::Select(select) = &*query.body else { return None };
@@ -586,7 +593,7 @@ fn literal_item(query: &ast::Query, place: usize) -> Option<&ast::Expr> {
     if !select.projection.iter().all(|item| matches!(item, UnnamedExpr(_) | ExprWithAlias { .. })) {
         return None;
     }
-    let (UnnamedExpr(expr) | ExprWithAlias { expr, .. }) = select.projection.get(place)? else { return None };
+    let (UnnamedExpr(expr) | ExprWithAlias { expr, .. }) = select.projection.get(ordinal)? else { return None };
     let ast::Expr::Value(value) = expr else { return None };
     (matches!(value.value, ast::Value::Null) || text_of(&value.value).is_some()).then_some(expr)
 }

@@ -63,7 +63,7 @@ fn bind_filter(binder: &mut Binder<'_>, table: &Table, filter: &ast::Expr) -> Re
     binder.level = Level::new(Some(Relation::of_table(table, None)), Clause::Where);
     binder.level.use_all();
     let typed = binder.expression(filter)?;
-    if typed.expr.is_relational() || !binder.prerequisites.is_empty() {
+    if typed.expr.is_relational() || !binder.init_plans.is_empty() {
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in COPY FROM WHERE condition"));
     }
     let filter = binder.condition(typed, "WHERE")?;

@@ -1,7 +1,7 @@
 //! The query that fills a new table or a materialized view. It is bound and optimized like a statement of its own.
 
 use crate::bind::binder::Binder;
-use crate::bind::needs::CheckedAs;
+use crate::bind::privileges::CheckedAs;
 use crate::error::Error;
 use crate::logical::query::BoundQuery;
 use crate::parse::Statement;
@@ -34,7 +34,7 @@ pub(crate) fn table_query(binder: &mut Binder<'_>, statement: &Statement) -> Res
     };
     // WITH NO DATA evaluates none of the subqueries.
     if query_of(statement).is_some_and(|source| !source.with_data) {
-        binder.prerequisites.clear();
+        binder.init_plans.clear();
     }
     Ok(plan)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use sqlparser::ast;
 
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::expressions::system_columns::{row_key, stable_call};
 use crate::cast::CastContext;
 use crate::catalog::Table;
@@ -50,8 +50,8 @@ impl Binder<'_> {
         if self.visible_variables().filter(is_cursor).is_none() {
             return Ok(Expr::Constant(Value::text(name)));
         }
-        let scope = self.level.scope.clause.seeing(0..0);
-        let variable = self.within(scope, |binder| binder.column(std::slice::from_ref(cursor)))?;
+        let scope = self.level.scope.clause.with_relations(0..0);
+        let variable = self.in_scope(scope, |binder| binder.column(std::slice::from_ref(cursor)))?;
         let name = self.coerce(variable, &Type::Text, CastContext::Explicit)?;
         Ok(Expr::Coalesce(vec![name, Expr::Constant(Value::text(""))]))
     }
@@ -71,13 +71,13 @@ impl Binder<'_> {
             stable_call("current_of", arguments, ty, Body::Code(current_key))
         };
         if table.needs_row_key() {
-            let key = Typed::new(row_key(self.level.key_place(0), self.reads_xmin), Type::Bytea);
+            let key = TypedExpr::new(row_key(self.level.key_ordinal(0), self.reads_xmin), Type::Bytea);
             return Ok(self.binary(BinaryOp::Equal, key, current(-1, Type::Bytea))?.expr);
         }
         let mut conjuncts = Vec::new();
         for (ordinal, position) in (0..).zip(table.key_columns()) {
             let ty = table.columns[*position].ty.base();
-            let column = Typed::new(Expr::Column(self.level.hidden_place(0, *position, None)), ty.clone());
+            let column = TypedExpr::new(Expr::Column(self.level.hidden_ordinal(0, *position, None)), ty.clone());
             conjuncts.push(self.binary(BinaryOp::Equal, column, current(ordinal, ty))?.expr);
         }
         Ok(Expr::And(conjuncts))

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use super::values::too_many_values;
-use crate::answer::Column;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::Level;
 use crate::bind::name_scope::Clause;
-use crate::bind::needs::On;
+use crate::bind::privileges::PrivilegeScope;
 use crate::bind::queries::joins::FromTree;
 use crate::bind::row_security::writes::WritePolicies;
 use crate::catalog::Table;
@@ -21,6 +20,7 @@ use crate::logical::statement::{BoundMerge, RowAction};
 use crate::parse::ddl::TriggerEvent;
 use crate::parse::privileges::Privileges;
 use crate::parse::{Merge, MergeAction, MergeClause, MergeMatch};
+use crate::response::Column;
 use crate::types::Type;
 use crate::value::Value;
 
@@ -84,37 +84,37 @@ impl Binder<'_> {
         if has(MergeMatch::TargetOnly) {
             let relations = 1..self.level.relations.len();
             self.level.nullable.extend(relations.clone());
-            let markers = relations.map(|relation| Expr::Column(self.level.presence_place(relation)));
+            let markers = relations.map(|relation| Expr::Column(self.level.presence_ordinal(relation)));
             has_source = Some(Expr::Coalesce(markers.chain([Expr::boolean(false)]).collect()));
             is_in_view = self.with_view_conditions(Vec::new())?;
         }
         let clauses = merge.clauses.iter().map(|clause| self.when_clause(&table, clause));
         let clauses = clauses.collect::<Result<Vec<_>, _>>()?;
         if clauses.iter().all(|clause| clause.action == RowAction::Nothing) {
-            self.need_columns(&table, Privileges::SELECT, &[]);
+            self.require_column_privilege(&table, Privileges::SELECT, &[]);
         }
         let actions: Vec<RowAction> = clauses.iter().map(|clause| clause.action).collect();
         let width = table.columns.len();
         let mut returning = merge.returning.as_ref().map(|items| self.returning(items, width)).transpose()?;
-        let beside = returning.as_mut().map(|it| self.place_beside(it, width)).unwrap_or_default();
+        let beside = returning.as_mut().map(|it| self.map_joined_columns(it, width)).unwrap_or_default();
         let WritePolicies { filter, mut checks, guards } =
             self.merge_policies(&table, &actions, returning.is_some())?;
         checks.extend(self.view_checks(&table)?);
         if let BoundSource::Table(access) = &mut sources[0] {
             access.policies = filter;
         }
-        let key = (table.needs_row_key() && table.has_storage()).then(|| self.level.key_place(0));
-        let witness = match key {
+        let key = (table.needs_row_key() && table.has_storage()).then(|| self.level.key_ordinal(0));
+        let not_null_column = match key {
             None if table.has_storage() => table.key_columns()[0],
-            None => self.level.presence_place(0),
+            None => self.level.presence_ordinal(0),
             Some(key) => key,
         };
         let left = Box::new(source.ok_or_else(|| Error::internal("MERGE has no source"))?);
         let tree = FromTree::Join { left, right: Box::new(FromTree::Relation(0)), kind, on };
         let (joined, layout) = self.join_tree(sources, Some(tree), Vec::new())?;
         let placed = |mut expr: Expr| {
-            expr.map_columns(&mut |place| {
-                layout.iter().position(|used| *used == place).expect("every column used comes out of the join")
+            expr.map_columns(&mut |ordinal| {
+                layout.iter().position(|used| *used == ordinal).expect("every column used comes out of the join")
             });
             expr
         };
@@ -122,7 +122,7 @@ impl Binder<'_> {
         // The clause is chosen in a step of its own, so that each condition is evaluated once.
         let choice = clauses.iter().enumerate().map(|(index, clause)| {
             let negated = clause.rows != MergeMatch::SourceOnly;
-            let of_target = Expr::IsNull { operand: Box::new(Expr::Column(witness)), negated };
+            let of_target = Expr::IsNull { operand: Box::new(Expr::Column(not_null_column)), negated };
             let applies = match (clause.rows, has_source.clone()) {
                 (MergeMatch::Both, Some(has_source)) => only_if(has_source, of_target),
                 (MergeMatch::TargetOnly, Some(has_source)) => {
@@ -139,7 +139,7 @@ impl Binder<'_> {
             (only_if(applies, condition), chosen)
         });
         let mut output: Vec<_> = joined.types().into_iter().enumerate().map(|(n, ty)| (Expr::Column(n), ty)).collect();
-        let chosen = Typed::new(Expr::Column(output.len()), Type::Int64);
+        let chosen = TypedExpr::new(Expr::Column(output.len()), Type::Int64);
         output.push((placed(case(choice.collect())), Type::Int64));
         let input = Box::new(Node::Project { input: Box::new(joined), output });
 
@@ -148,16 +148,17 @@ impl Binder<'_> {
         for (n, ty) in types() {
             let mut branches = Vec::new();
             for (index, clause) in clauses.iter().enumerate().filter(|(_, clause)| !clause.new_row.is_empty()) {
-                let applies = self.binary(BinaryOp::Equal, chosen.clone(), Typed::new(number(index), Type::Int64))?;
+                let applies =
+                    self.binary(BinaryOp::Equal, chosen.clone(), TypedExpr::new(number(index), Type::Int64))?;
                 branches.push((applies.expr, placed(clause.new_row[n].clone())));
             }
             output.push((case(branches), ty));
         }
         output.push((chosen.expr, Type::Int64));
         output.extend(
-            beside.iter().map(|place| (placed(Expr::Column(*place)), self.level.column_at(*place).1.ty.clone())),
+            beside.iter().map(|ordinal| (placed(Expr::Column(*ordinal)), self.level.column_at(*ordinal).1.ty.clone())),
         );
-        output.extend(key.map(|place| (placed(Expr::Column(place)), Type::Bytea)));
+        output.extend(key.map(|ordinal| (placed(Expr::Column(ordinal)), Type::Bytea)));
         let columns = output.iter().map(|(_, ty)| Column::plain("?column?", ty.clone())).collect();
         Ok(BoundMerge {
             target: self.routed_target(table)?,
@@ -170,24 +171,24 @@ impl Binder<'_> {
 
     fn when_clause(&mut self, table: &Arc<Table>, clause: &MergeClause) -> Result<BoundClause, Error> {
         let visible = clause.rows.visible(self.level.relations.len());
-        let scope = Clause::MergeWhen.seeing(visible.clone());
+        let scope = Clause::MergeWhen.with_relations(visible.clone());
         let condition = clause.condition.as_ref().map(|it| self.bind_condition(it, scope)).transpose()?;
         let (action, new_row) = match &clause.action {
             MergeAction::Nothing => (RowAction::Nothing, Vec::new()),
             MergeAction::Delete => {
-                self.need(table, Privileges::DELETE, On::Table);
+                self.require_privilege(table, Privileges::DELETE, PrivilegeScope::Table);
                 (RowAction::Delete, Vec::new())
             }
             MergeAction::Update(assignments) => (
                 RowAction::Update,
-                self.within(Clause::Set.seeing(visible), |binder| binder.new_row(table, assignments))?,
+                self.in_scope(Clause::Set.with_relations(visible), |binder| binder.new_row(table, assignments))?,
             ),
             MergeAction::Insert { values: None, .. } => {
-                self.need_columns(table, Privileges::INSERT, &[]);
-                (RowAction::Insert, self.within(Clause::Values, |binder| binder.defaults(table, &[]))?)
+                self.require_column_privilege(table, Privileges::INSERT, &[]);
+                (RowAction::Insert, self.in_scope(Clause::Values, |binder| binder.defaults(table, &[]))?)
             }
             MergeAction::Insert { columns, overriding, values: Some(values) } => {
-                let rows = self.within(Clause::Values.seeing(visible), |binder| {
+                let rows = self.in_scope(Clause::Values.with_relations(visible), |binder| {
                     let (targets, excess) = match binder.written_view(table).filter(|_| columns.is_empty()) {
                         Some(view) => view.implied_targets(),
                         None => (binder.insert_targets(table, columns)?, None),

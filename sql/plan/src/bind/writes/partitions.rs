@@ -29,30 +29,30 @@ pub(crate) fn is_only(factor: &ast::TableFactor) -> bool {
 impl Binder<'_> {
     /// The rows that the name of a table stands for: those of its heirs too, unless it follows ONLY. After ONLY, a
     /// partitioned table has no partitions and so no rows.
-    pub(crate) fn as_named(&mut self, table: Arc<Table>, is_only: bool) -> Arc<Table> {
+    pub(crate) fn apply_only(&mut self, table: Arc<Table>, is_only: bool) -> Arc<Table> {
         if is_only {
             let Some(partitioning) = table.partitioning.as_deref() else { return table };
             let partitioning = Some(Arc::new(Partitioning { partitions: Vec::new(), ..partitioning.clone() }));
             return Arc::new(Table { partitioning, ..Table::clone(&table) });
         }
-        for heir in self.catalog.heirs_of(&table) {
-            match self.tables.iter().any(|known| known.id == heir.id) {
-                true => self.repeated_tables.extend([heir.id]),
+        for child in self.catalog.child_tables_of(&table) {
+            match self.tables.iter().any(|known| known.id == child.id) {
+                true => self.duplicate_tables.extend([child.id]),
                 false => {
-                    self.tables.push(heir.clone());
-                    self.unnamed_heirs.push(heir.id);
+                    self.tables.push(child.clone());
+                    self.implicit_child_tables.push(child.id);
                 }
             }
         }
         self.catalog.with_children(table)
     }
 
-    /// [`Binder::as_named`] for a scan, which may be of a historical snapshot.
-    pub(crate) fn scan_as_named(&mut self, source: &mut BoundSource, is_only: bool) {
+    /// [`Binder::apply_only`] for a scan, which may be of a historical snapshot.
+    pub(crate) fn apply_only_for_scan(&mut self, source: &mut BoundSource, is_only: bool) {
         let BoundSource::Table(scan) = source else { return };
-        scan.table = match scan.past.as_ref().filter(|_| !is_only) {
-            Some(past) => past.catalog().with_children(scan.table.clone()),
-            None => self.as_named(scan.table.clone(), is_only),
+        scan.table = match scan.as_of.as_ref().filter(|_| !is_only) {
+            Some(as_of) => as_of.catalog().with_children(scan.table.clone()),
+            None => self.apply_only(scan.table.clone(), is_only),
         };
     }
 
@@ -63,7 +63,7 @@ impl Binder<'_> {
             Indexed::Column(id) => rows.find_column(&table.column_by_id(*id).name).map(Expr::Column),
             // Rows stay in their partitions, so a key keeps the meaning with which they were routed.
             Indexed::Expression(text) => Semantics::before(Correction::SubstrPositions)
-                .apply(|| Ok(self.over(rows, Clause::Index).stored(text)?.expr)),
+                .apply(|| Ok(self.for_table(rows, Clause::Index).stored(text)?.expr)),
         });
         Ok(BoundKey { table: table.clone(), parts: parts.collect::<Result<_, _>>()?, partitioning })
     }
@@ -165,9 +165,9 @@ impl Binder<'_> {
 
     /// Whether the statement reads a table that shares rows with `table`.
     pub(crate) fn reads_rows_of(&self, table: &Table) -> bool {
-        self.reads(table)
-            || (table.is_in_inheritance_tree() && self.repeated_tables.contains(&table.id))
-            || self.catalog.ancestors_of(table).chain(self.catalog.descendants_of(table)).any(|it| self.reads(it))
+        self.reads_table(table)
+            || (table.is_in_inheritance_tree() && self.duplicate_tables.contains(&table.id))
+            || self.catalog.ancestors_of(table).chain(self.catalog.descendants_of(table)).any(|it| self.reads_table(it))
     }
 
     /// Adds the partitions that the plan relies on to its tables: the `leaves` that it scans or may
@@ -178,12 +178,12 @@ impl Binder<'_> {
         }
         let mut known = HashSet::<u32>::from_iter(self.tables.iter().map(|table| table.id));
         for named in self.tables.clone() {
-            let is_repeated = self.repeated_tables.contains(&named.id);
+            let is_repeated = self.duplicate_tables.contains(&named.id);
             for partition in self.catalog.descendants_of(&named) {
                 if takes_all || partition.is_partitioned() || leaves.contains(&partition.id) {
                     let is_new = known.insert(partition.id);
                     self.tables.extend(is_new.then(|| partition.clone()));
-                    self.repeated_tables.extend((is_repeated || !is_new).then_some(partition.id));
+                    self.duplicate_tables.extend((is_repeated || !is_new).then_some(partition.id));
                 }
             }
         }
@@ -191,7 +191,7 @@ impl Binder<'_> {
 
     /// Whether two stored conditions mean the same over the rows of `table`.
     pub fn is_same_condition(&self, table: &Table, texts: [&str; 2]) -> bool {
-        let bound = texts.map(|text| self.over(table, Clause::Check).stored_condition(text));
+        let bound = texts.map(|text| self.for_table(table, Clause::Check).stored_condition(text));
         texts[0] == texts[1] || matches!(&bound, [Ok(first), Ok(second)] if same(first, second))
     }
 }

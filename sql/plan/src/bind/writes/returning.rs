@@ -5,7 +5,7 @@
 
 use sqlparser::ast::SelectItem;
 
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::Relation;
 use crate::bind::name_scope::Clause;
 use crate::bind::queries::output::Output;
@@ -16,7 +16,7 @@ use crate::parse::split_returning;
 use crate::types::Type;
 use crate::value::Value;
 
-fn correlated() -> Error {
+fn correlated_subquery_error() -> Error {
     Error::unsupported("a correlated subquery in RETURNING", "Read the value with a separate SELECT.")
 }
 
@@ -69,16 +69,16 @@ impl Binder<'_> {
     pub(super) fn returning(&mut self, items: &[SelectItem], width: usize) -> Result<Returning, Error> {
         let mut output = Output::default();
         for item in self.enter_returning(items)? {
-            self.within(Clause::Returning, |binder| binder.select_item(item, &mut output))?;
+            self.in_scope(Clause::Returning, |binder| binder.select_item(item, &mut output))?;
         }
         if output.exprs.iter().any(Expr::is_relational) {
-            return Err(correlated());
+            return Err(correlated_subquery_error());
         }
         let (level, mut versions_at) = (&self.level, None);
         for expr in &mut output.exprs {
-            expr.map_columns(&mut |place| {
-                let used = level.used[place];
-                let Some(version) = used.relation.checked_sub(level.row_versions.start) else { return place };
+            expr.map_columns(&mut |ordinal| {
+                let used = level.used[ordinal];
+                let Some(version) = used.relation.checked_sub(level.row_versions.start) else { return ordinal };
                 *versions_at.insert(level.used.len()) + version * (width + 1) + used.column.min(width)
             });
         }
@@ -87,19 +87,19 @@ impl Binder<'_> {
 
     /// Makes RETURNING refer to the whole row, followed by the columns of other relations. Returns their places in the
     /// level.
-    pub(super) fn place_beside(&self, returning: &mut Returning, width: usize) -> Vec<usize> {
+    pub(super) fn map_joined_columns(&self, returning: &mut Returning, width: usize) -> Vec<usize> {
         let mut beside: Vec<usize> = Vec::new();
         for expr in &mut returning.output {
-            expr.map_columns(&mut |place| {
-                if returning.versions_at.is_some_and(|first| place >= first) {
-                    return place;
+            expr.map_columns(&mut |ordinal| {
+                if returning.versions_at.is_some_and(|first| ordinal >= first) {
+                    return ordinal;
                 }
-                let used = self.level.used[place];
+                let used = self.level.used[ordinal];
                 if used.relation == 0 {
                     return used.column;
                 }
-                let known = beside.iter().position(|other| *other == place).unwrap_or(beside.len());
-                beside.extend((known == beside.len()).then_some(place));
+                let known = beside.iter().position(|other| *other == ordinal).unwrap_or(beside.len());
+                beside.extend((known == beside.len()).then_some(ordinal));
                 width + known
             });
         }
@@ -107,19 +107,19 @@ impl Binder<'_> {
     }
 
     /// `merge_action()`, which follows from the versions that the row has.
-    pub(crate) fn merge_action(&mut self) -> Result<Typed, Error> {
+    pub(crate) fn merge_action(&mut self) -> Result<TypedExpr, Error> {
         let admits = |level: &crate::bind::level::Level| level.is_of_merge && !level.row_versions.is_empty();
         if self.outer.iter().any(admits) {
-            return Err(correlated());
+            return Err(correlated_subquery_error());
         }
         if !admits(&self.level) {
             return Err(Error::syntax("MERGE_ACTION() can only be used in the RETURNING list of a MERGE command"));
         }
         let word = |word: &str| Expr::Constant(Value::text(word));
         let branches = self.level.row_versions.clone().zip(["INSERT", "DELETE"]).map(|(version, action)| {
-            let operand = Box::new(Expr::Column(self.level.presence_place(version)));
+            let operand = Box::new(Expr::Column(self.level.presence_ordinal(version)));
             (Expr::IsNull { operand, negated: false }, word(action))
         });
-        Ok(Typed::new(Expr::Case { branches: branches.collect(), otherwise: Box::new(word("UPDATE")) }, Type::Text))
+        Ok(TypedExpr::new(Expr::Case { branches: branches.collect(), otherwise: Box::new(word("UPDATE")) }, Type::Text))
     }
 }

@@ -9,7 +9,7 @@ use crate::catalog::{Index, Table};
 use crate::error::Error;
 use crate::logical::corrections::routines::routine_correction;
 use crate::logical::expression::Expr;
-use crate::logical::target::{BoundIndex, Target, Twins, codec};
+use crate::logical::target::{BoundIndex, ShadowTarget, Target, codec};
 use crate::parse::ddl::Indexed;
 use crate::row::RowCodec;
 use crate::types::Type;
@@ -24,7 +24,7 @@ impl<'a> Binder<'a> {
         let keys = index.keys.iter().map(|part| match &part.indexed {
             Indexed::Column(id) => Ok(Expr::Column(table.position(*id))),
             Indexed::Expression(text) => {
-                let mut binder = self.over(table, Clause::Index);
+                let mut binder = self.for_table(table, Clause::Index);
                 let key = binder.stored(text)?;
                 // A literal such as `1e300` was a double at feature level 2, and the index keeps that key type.
                 match (&key.ty, &part.ty) {
@@ -34,8 +34,11 @@ impl<'a> Binder<'a> {
             }
         });
         let keys = keys.collect::<Result<Vec<_>, Error>>()?;
-        let predicate =
-            index.predicate.as_ref().map(|text| self.over(table, Clause::Index).stored_condition(text)).transpose()?;
+        let predicate = index
+            .predicate
+            .as_ref()
+            .map(|text| self.for_table(table, Clause::Index).stored_condition(text))
+            .transpose()?;
         let correction =
             keys.iter().chain(&predicate).find_map(|expr| routine_correction(self.catalog, index.semantics, expr));
         Ok(BoundIndex {
@@ -53,29 +56,34 @@ impl<'a> Binder<'a> {
         let indexes = table.indexes.iter().map(|index| self.bound_index(&table, index)).collect::<Result<_, _>>()?;
         // A check that is not enforced is bound too, because DDL relies on that to find one that has become invalid.
         let checks = table.checks.iter().map(|check| {
-            let condition = self.over(&table, Clause::Check).stored_condition(&check.expression)?;
+            let condition = self.for_table(&table, Clause::Check).stored_condition(&check.expression)?;
             Ok::<_, Error>(if check.is_unenforced { Expr::boolean(true) } else { condition })
         });
         let mut generated = Vec::new();
         for (position, column) in table.columns.iter().enumerate() {
             if let Some(text) = column.generation() {
-                generated.push((position, self.over(&table, Clause::Generation).stored_value(text, column)?));
+                generated.push((position, self.for_table(&table, Clause::Generation).stored_value(text, column)?));
             }
         }
-        let twins = table.successor.as_ref().map(|successor| {
-            let mut new = successor.table(&table);
+        let shadow_target = table.shadow_table.as_ref().map(|shadow_table| {
+            let mut new = shadow_table.table(&table);
             new.checks.retain(|check| check.valid);
             new.triggers.clear();
-            let conversion = successor.placement.is_none().then(|| {
-                self.over(&table, Clause::Generation).stored_value(&successor.using, &new.columns[successor.column])
+            let conversion = shadow_table.placement.is_none().then(|| {
+                self.for_table(&table, Clause::Generation)
+                    .stored_value(&shadow_table.using, &new.columns[shadow_table.column])
             });
-            let conversion = conversion.transpose()?.map(|value| (successor.column, value));
-            self.target(Arc::new(new)).map(|target| Twins { target, conversion, semantics: successor.semantics })
+            let conversion = conversion.transpose()?.map(|value| (shadow_table.column, value));
+            self.target(Arc::new(new)).map(|target| ShadowTarget {
+                target,
+                conversion,
+                semantics: shadow_table.semantics,
+            })
         });
         let (checks, domain_checks) = (checks.collect::<Result<Vec<_>, _>>()?, self.domain_checks(&table)?);
         Ok(Arc::new(Target {
             must_await: checks.iter().chain(domain_checks.iter().map(|(_, check)| check)).any(Expr::must_await),
-            twins: twins.transpose()?,
+            shadow_target: shadow_target.transpose()?,
             codec: codec(&table),
             indexes,
             checks,

@@ -22,7 +22,7 @@ impl Binder<'_> {
             return Ok(None);
         }
         let bind = |text: &str| {
-            let mut binder = self.over(table, Clause::TriggerCondition);
+            let mut binder = self.for_table(table, Clause::TriggerCondition);
             let expr = binder.trigger_condition(table, text)?;
             let columns = binder.level.used.iter().map(|used| (used.relation == 1, used.column)).collect();
             Ok::<_, Error>(TriggerCondition { expr, columns })
@@ -32,7 +32,7 @@ impl Binder<'_> {
     }
 
     /// Records the positions of the columns that a SET clause names.
-    pub(crate) fn note_assigned(&self, table: &Table, columns: &[usize]) {
+    pub(crate) fn record_assigned(&self, table: &Table, columns: &[usize]) {
         if !table.triggers.is_empty() || table.is_partitioned() {
             self.assigned_columns.borrow_mut().extend(columns);
         }

@@ -7,7 +7,7 @@ use sqlparser::ast;
 use crate::bind::binder::Binder;
 use crate::bind::level::Level;
 use crate::bind::name_scope::Clause;
-use crate::bind::needs::{Named, On};
+use crate::bind::privileges::{PrivilegeScope, ReferencedColumns};
 use crate::catalog::{Constraint, Table};
 use crate::error::{Error, SqlState};
 use crate::logical::conditions::{conjuncts, same};
@@ -62,8 +62,8 @@ impl Binder<'_> {
             .filter(|index| index.can_arbitrate() && self.catalog.is_index_complete(table, index.id));
         let mut arbiters = unique.map(|index| self.bound_index(table, &index)).collect::<Result<Vec<_>, _>>()?;
         // Whether a row conflicts reveals the values in the columns of the conflict target.
-        let target_columns = Named::default();
-        self.need(table, Privileges::SELECT, On::OnlyColumns(target_columns.clone()));
+        let target_columns = ReferencedColumns::default();
+        self.require_privilege(table, Privileges::SELECT, PrivilegeScope::OnlyColumns(target_columns.clone()));
         match (&conflict.conflict_target, inferred, &conflict.action) {
             (Some(ast::ConflictTarget::OnConstraint(name)), ..) => {
                 let Constraint::Key(index) = table.find_constraint(&self.table_name(name)?.name)? else {
@@ -73,9 +73,9 @@ impl Binder<'_> {
                     ));
                 };
                 arbiters.retain(|arbiter| arbiter.index.id == index.id);
-                target_columns.note(arbiters.iter().flat_map(|arbiter| &arbiter.keys).flat_map(Expr::columns));
+                target_columns.record(arbiters.iter().flat_map(|arbiter| &arbiter.keys).flat_map(Expr::columns));
             }
-            (_, Some(inferred), _) => target_columns.note(self.keep_inferred(table, inferred, &mut arbiters)?),
+            (_, Some(inferred), _) => target_columns.record(self.keep_inferred(table, inferred, &mut arbiters)?),
             (_, None, ast::OnConflictAction::DoNothing) => {}
             (_, None, ast::OnConflictAction::DoUpdate(_)) => {
                 let message = "ON CONFLICT DO UPDATE requires inference specification or constraint name";
@@ -99,7 +99,7 @@ impl Binder<'_> {
         let excluded = self.written_relation(table, Some("excluded".to_owned()));
         self.level.relations.push(excluded);
         for column in 0..table.columns.len() {
-            self.level.hidden_place(1, column, None);
+            self.level.hidden_ordinal(1, column, None);
         }
         let new_row = self.new_row(table, &update.assignments)?;
         let filter = update.selection.as_ref().map(|filter| self.bind_condition(filter, Clause::Where)).transpose()?;
@@ -117,7 +117,7 @@ impl Binder<'_> {
         inferred: &IndexDefinition,
         indexes: &mut Vec<BoundIndex>,
     ) -> Result<Vec<usize>, Error> {
-        let mut binder = self.over(table, Clause::Index);
+        let mut binder = self.for_table(table, Clause::Index);
         let keys = inferred.keys.iter().map(|key| match &key.indexed {
             Indexed::Column(name) => table.find_column(name).map(Expr::Column),
             Indexed::Expression(text) => Ok(binder.stored(&self.to_store(table, Clause::Index, text)?)?.expr),

@@ -9,8 +9,7 @@ use sqlparser::ast::{self, InsertOverriding};
 
 use super::assignment::target::AssignmentTarget;
 use super::changes::is_default;
-use crate::answer::Column;
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::expressions::collation::Collation;
 use crate::cast::{CastContext, common_type};
 use crate::catalog::Table;
@@ -19,6 +18,7 @@ use crate::logical::expression::Expr;
 use crate::logical::statement::{ColumnSource, InsertRows};
 use crate::parse::long_list;
 use crate::parse::privileges::Privileges;
+use crate::response::Column;
 use crate::types::Type;
 use crate::value::{Array, Value};
 
@@ -84,7 +84,7 @@ impl Binder<'_> {
             ordinals.push(earlier.unwrap_or(columns.len()));
             columns.extend(earlier.is_none().then_some(target.column));
         }
-        self.need_columns(table, Privileges::INSERT, &columns);
+        self.require_column_privilege(table, Privileges::INSERT, &columns);
         let defaults = InsertRows::of_defaults(self.defaults(table, &columns)?);
         let mut rows = InsertRows { width: columns.len(), count: 0, ..defaults };
         for (ordinal, column) in columns.iter().enumerate() {
@@ -105,7 +105,7 @@ impl Binder<'_> {
                     self.target_default(table, target)?
                 } else {
                     let value = self.assigned(value, target)?;
-                    self.inserted(value, table, target.column, overriding)?
+                    self.insert_value(value, table, target.column, overriding)?
                 };
                 target.store(table, &mut rows.values[start + ordinal], value);
             }
@@ -117,7 +117,7 @@ impl Binder<'_> {
     /// Binds the VALUES list of a query, and converts each column to its common type.
     pub(crate) fn value_rows(&mut self, list: &ast::Values) -> Result<(Vec<Vec<Expr>>, Vec<Column>), Error> {
         let width = width_of(list);
-        let mut bound: Vec<Vec<Typed>> = Vec::new();
+        let mut bound: Vec<Vec<TypedExpr>> = Vec::new();
         for row in long_list::rows(list) {
             let row = row?;
             if row.len() != width {
@@ -135,7 +135,7 @@ impl Binder<'_> {
             let collation = Collation::of_all(bound.iter().map(|row| &row[n])).for_column();
             columns.push(Column { collation, ..Column::plain(format!("column{}", n + 1), ty) });
         }
-        let convert = |row: Vec<Typed>| {
+        let convert = |row: Vec<TypedExpr>| {
             let mut converted = Vec::with_capacity(width);
             for (value, column) in row.into_iter().zip(&columns) {
                 converted.push(self.coerce(value, &column.ty, CastContext::Implicit)?);
@@ -146,7 +146,7 @@ impl Binder<'_> {
     }
 
     /// Binds the items of an IN or ARRAY list.
-    pub(crate) fn list_items(&mut self, list: &[ast::Expr]) -> Result<Vec<Typed>, Error> {
+    pub(crate) fn list_items(&mut self, list: &[ast::Expr]) -> Result<Vec<TypedExpr>, Error> {
         let mut bound = Vec::with_capacity(list.len());
         for item in long_list::items(list) {
             push(&mut bound, self.expression(&*item?)?)?;

@@ -125,7 +125,7 @@ impl Analysis<'_> {
                 }
             }
             Expr::Function(function, _) => Digits::of_type(&function.result)?,
-            Expr::Coalesce(operands) | Expr::Extreme { operands, .. } => {
+            Expr::Coalesce(operands) | Expr::MinMax { operands, .. } => {
                 let none = Digits { whole: 0, scale: 0 };
                 operands.iter().try_fold(none, |most, operand| Some(most.max(self.digits(operand)?)))?
             }

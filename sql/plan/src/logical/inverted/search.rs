@@ -12,8 +12,8 @@ use crate::error::Error;
 use crate::extended::hstore::Hstore;
 use crate::functions::BinaryFn;
 use crate::functions::trigram::threshold;
-use crate::logical::conditions::{KeyValues, alike, equal_to, is_fixed, one_of, same};
-use crate::logical::expression::{Expr, Scope, Special};
+use crate::logical::conditions::{KeyValues, equal_to, has_same_key_encoding, is_row_independent, one_of, same};
+use crate::logical::expression::{Expr, Scope, SpecialForm};
 use crate::logical::target::BoundIndex;
 use crate::types::{Extended, Type};
 use crate::value::Value;
@@ -97,7 +97,7 @@ impl Strategy {
             (TermKind::Jsonb | TermKind::Pairs, "?", false) => Strategy::HasKey,
             (TermKind::Jsonb | TermKind::Pairs, "?|", false) => Strategy::HasAnyKey,
             (TermKind::Jsonb | TermKind::Pairs, "?&", false) => Strategy::HasAllKeys,
-            (TermKind::Elements, ..) if !alike(indexed.element()?, other.element()?) => return None,
+            (TermKind::Elements, ..) if !has_same_key_encoding(indexed.element()?, other.element()?) => return None,
             (TermKind::Elements, "@>", false) | (TermKind::Elements, "<@", true) => Strategy::ArrayContains,
             (TermKind::Elements, "<@", false) | (TermKind::Elements, "@>", true) => Strategy::ArrayContained,
             (TermKind::Elements, "&&", _) => Strategy::ArrayOverlaps,
@@ -204,14 +204,17 @@ fn recognize(condition: &Expr, key: &Expr, ty: &Type, kind: TermKind) -> Option<
             let (function, left, right) = &**binary;
             let is_commuted = !is_key(left, key);
             let (operand, value) = if is_commuted { (right, left) } else { (left, right) };
-            (is_key(operand, key) && is_fixed(value)).then_some(())?;
+            (is_key(operand, key) && is_row_independent(value)).then_some(())?;
             Some((strategy(function, is_commuted)?, KeyValues::One(value.clone())))
         }
-        Expr::Special(Special::Like { operands, escape, negated: false, .. }) if kind == TermKind::Trigrams => {
+        Expr::Special(SpecialForm::Like { operands, escape, negated: false, .. }) if kind == TermKind::Trigrams => {
             let (text, pattern) = &**operands;
-            (is_key(text, key) && is_fixed(pattern)).then(|| (Strategy::Like(*escape), KeyValues::One(pattern.clone())))
+            (is_key(text, key) && is_row_independent(pattern))
+                .then(|| (Strategy::Like(*escape), KeyValues::One(pattern.clone())))
         }
-        Expr::Quantified(any) if !any.all && !any.negated && is_key(&any.operand, key) && is_fixed(&any.array) => {
+        Expr::Quantified(any)
+            if !any.all && !any.negated && is_key(&any.operand, key) && is_row_independent(&any.array) =>
+        {
             Some((strategy(&any.op, false)?, KeyValues::Array(any.array.clone())))
         }
         _ => None,

@@ -23,7 +23,7 @@ const REGIONS_MAX: usize = 1000;
 #[derive(Debug)]
 enum Restriction {
     Compare(usize, BinaryOp, Expr),
-    Among(usize, KeyValues),
+    In(usize, KeyValues),
     IsNull(usize),
     IsNotNull(usize),
     /// True if it is empty.
@@ -92,7 +92,7 @@ impl Restriction {
                 Expr::Not(operand) if same(operand, key) => Some(truth(false)),
                 _ if same(condition, key) => Some(truth(true)),
                 _ => (ordered_bound(condition, key, ty, order).map(|(op, value)| Restriction::Compare(at, op, value)))
-                    .or_else(|| Some(Restriction::Among(at, one_of(condition, key, ty)?))),
+                    .or_else(|| Some(Restriction::In(at, one_of(condition, key, ty)?))),
             }
         };
         match condition {
@@ -120,16 +120,14 @@ impl Restriction {
         };
         match self {
             Restriction::Compare(at, op, value) => compared(*at, *op, known(value).map(|value| vec![value])),
-            Restriction::Among(at, KeyValues::Array(array)) => {
+            Restriction::In(at, KeyValues::Array(array)) => {
                 let elements = known(array).and_then(|array| match array {
                     Value::Array(array) => Some(array.values().to_vec()),
                     _ => None,
                 });
                 compared(*at, BinaryOp::Equal, elements)
             }
-            Restriction::Among(at, list) => {
-                compared(*at, BinaryOp::Equal, list.expressions().iter().map(known).collect())
-            }
+            Restriction::In(at, list) => compared(*at, BinaryOp::Equal, list.expressions().iter().map(known).collect()),
             Restriction::IsNull(at) => {
                 vec![with(*at, Interval::of_comparison(BinaryOp::Equal, &Value::Null, &keys[*at].order))]
             }
@@ -203,10 +201,10 @@ pub struct Pruning {
 impl Pruning {
     /// `conditions` are over rows that have the columns at `positions` of the tree's table.
     pub(crate) fn new(tree: Arc<PartitionTree>, positions: &[usize], conditions: &[Expr]) -> Pruning {
-        let place = |column: usize| positions.iter().position(|position| *position == column);
+        let ordinal = |column: usize| positions.iter().position(|position| *position == column);
         let placed = |part: &Expr| {
-            let mut part = part.columns().into_iter().all(|column| place(column).is_some()).then(|| part.clone())?;
-            part.map_columns(&mut |column| place(column).unwrap_or(column));
+            let mut part = part.columns().into_iter().all(|column| ordinal(column).is_some()).then(|| part.clone())?;
+            part.map_columns(&mut |column| ordinal(column).unwrap_or(column));
             Some(part)
         };
         let restrictions = tree.nodes.iter().map(|node| {

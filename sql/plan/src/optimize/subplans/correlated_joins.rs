@@ -7,11 +7,11 @@ use super::CHEAP_RUN;
 use crate::error::Error;
 use crate::functions::BinaryOp;
 use crate::logical::expression::Expr;
-use crate::optimize::build::{HASH_BUILD, HASH_PROBE, Physical, ROW};
+use crate::optimize::build::{HASH_BUILD, HASH_PROBE, PhysicalPlan, ROW};
 use crate::optimize::rel::{Columns, Rel};
 use crate::optimize::rewrite::with_conditions;
-use crate::optimize::search::Need;
-use crate::optimize::{HELD_BYTES_MAX, Optimizer, deeper};
+use crate::optimize::search::Requirements;
+use crate::optimize::{MATERIALIZE_BYTES_MAX, Optimizer, grow_stack};
 use crate::physical::estimate::Estimate;
 use crate::physical::operator::{JoinType, Materialize, Operator};
 use crate::value::Value;
@@ -21,16 +21,16 @@ impl Optimizer<'_, '_> {
     pub(super) fn correlated_join(
         &mut self,
         rel: &Rel,
-        need: &Need<'_>,
+        required: &Requirements<'_>,
         loops: f64,
-    ) -> Result<Option<Physical>, Error> {
-        let Some(direct) = self.plan_operator(rel, need)? else { return Ok(None) };
-        let cost = direct.estimate().cost_of(need.goal);
-        if cost <= CHEAP_RUN || !self.explores() || self.rel_is_volatile(rel) {
+    ) -> Result<Option<PhysicalPlan>, Error> {
+        let Some(direct) = self.plan_operator(rel, required)? else { return Ok(None) };
+        let cost = direct.estimate().cost_of(required.goal);
+        if cost <= CHEAP_RUN || !self.has_search_budget() || self.rel_is_volatile(rel) {
             return Ok(Some(direct));
         }
-        let kept = self.materialized_join(rel, need, loops, direct.held.max(HELD_BYTES_MAX))?;
-        Ok(kept.filter(|kept| kept.estimate().cost_of(need.goal) < cost).or(Some(direct)))
+        let kept = self.materialized_join(rel, required, loops, direct.memory.max(MATERIALIZE_BYTES_MAX))?;
+        Ok(kept.filter(|kept| kept.estimate().cost_of(required.goal) < cost).or(Some(direct)))
     }
 
     /// `None` unless the join can be separated from its correlated conditions, one of those is an equality, and it is
@@ -38,31 +38,31 @@ impl Optimizer<'_, '_> {
     fn materialized_join(
         &mut self,
         rel: &Rel,
-        need: &Need<'_>,
+        required: &Requirements<'_>,
         loops: f64,
         held_max: f64,
-    ) -> Result<Option<Physical>, Error> {
+    ) -> Result<Option<PhysicalPlan>, Error> {
         let (own, mut conditions) = (rel.columns(), Vec::new());
         let Some(input) = self.lift_conditions(rel, true, &own, &mut conditions) else { return Ok(None) };
         // Conditions without subqueries will be checked first, wherever they came from.
         if !conditions.iter().all(|it| self.has_subquery(it) || self.cannot_fail(it)) {
             return Ok(None);
         }
-        let columns = need.and(self.uses(&conditions)).columns;
+        let columns = required.with_columns(self.uses(&conditions)).columns;
         let (equalities, rest): (Vec<Expr>, Vec<Expr>) =
             conditions.into_iter().partition(|it| self.hash_key(it, &own).is_some());
         if equalities.is_empty() || !self.free_columns(&input).is_empty() {
             return Ok(None);
         }
-        let whole = Need { columns, order: &[], goal: None, loops: None };
+        let whole = Requirements { columns, order: &[], goal: None, loops: None };
         let kept = self.plan_unordered(&input, &whole)?;
-        let (all, held) = (kept.estimate(), kept.held + self.bytes(&kept));
-        if held > held_max {
+        let (all, memory) = (kept.estimate(), kept.memory + self.bytes(&kept));
+        if memory > held_max {
             return Ok(None);
         }
         let matching = self.filter(input, equalities.clone());
         // It serves the first run.
-        let each_run = Need { loops: Some(1.0), ..whole.and(kept.layout.iter().copied()) };
+        let each_run = Requirements { loops: Some(1.0), ..whole.with_columns(kept.layout.iter().copied()) };
         let Some(direct) = self.plan_operator(&matching, &each_run)? else { return Ok(None) };
         let direct = self.arrange(direct, &kept.layout);
 
@@ -76,10 +76,10 @@ impl Optimizer<'_, '_> {
             keys,
             values,
             direct: Some(direct.plan),
-            has_choice: false,
+            has_ambiguous_ties: false,
         };
-        let output = self.of_operator(Operator::Materialize(materialize), kept.layout, estimate, held);
-        self.add_conditions(output, &rest, need).map(Some)
+        let output = self.of_operator(Operator::Materialize(materialize), kept.layout, estimate, memory);
+        self.add_conditions(output, &rest, required).map(Some)
     }
 
     /// `rel` without the conditions that go into `lifted`. None do unless `can_lift`. The remainder will meet more rows
@@ -94,13 +94,13 @@ impl Optimizer<'_, '_> {
         match rel {
             Rel::Scan { policies, .. } => policies.iter().all(|it| self.cannot_fail(it)).then(|| rel.clone()),
             Rel::Filter { input, conditions } => {
-                let input = deeper(|| self.lift_conditions(input, can_lift, own, lifted))?;
+                let input = grow_stack(|| self.lift_conditions(input, can_lift, own, lifted))?;
                 Some(with_conditions(input, split(conditions, can_lift, lifted)?))
             }
             Rel::Join { left, right, join_type, on } if *join_type != JoinType::Full => {
                 let can_lift_right = can_lift && *join_type == JoinType::Inner;
-                let left = deeper(|| self.lift_conditions(left, can_lift, own, lifted))?;
-                let right = deeper(|| self.lift_conditions(right, can_lift_right, own, lifted))?;
+                let left = grow_stack(|| self.lift_conditions(left, can_lift, own, lifted))?;
+                let right = grow_stack(|| self.lift_conditions(right, can_lift_right, own, lifted))?;
                 let on = split(on, can_lift_right, lifted)?;
                 Some(Rel::Join { left: Box::new(left), right: Box::new(right), join_type: *join_type, on })
             }

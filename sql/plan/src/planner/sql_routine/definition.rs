@@ -43,7 +43,7 @@ enum Names<'a> {
 }
 
 /// The result of binding a statement.
-struct Findings {
+struct BindResult {
     /// Complete only if they were not pinned, except for the routines.
     names: PinnedNames,
     /// The values of the string constants that depend on the session or on labels, by their ordinals.
@@ -137,15 +137,15 @@ impl<'a> Definition<'a> {
         or_with_text_results(|| {
             let mut binder = Binder::new(catalog, context, &parsed.positions, &[]);
             binder.variables = Some(&variables);
-            binder.readings = Some(Vec::new());
+            binder.resolved_literals = Some(Vec::new());
             (binder.views.pinned, binder.views.recorded) = (pinned.cloned(), Some(recorded.clone()));
-            binder.views.only_describes = true;
+            binder.views.is_describe_only = true;
             work(binder, &parsed.statement, &text)
         })
     }
 
     /// Binds a statement, and converts its rows to `result` if there is one.
-    fn bind(&self, text: &str, names: Names<'_>, result: Option<&ResultType>) -> Result<Findings, Error> {
+    fn bind(&self, text: &str, names: Names<'_>, result: Option<&ResultType>) -> Result<BindResult, Error> {
         self.with_binder(text, names, &|mut binder, mut statement, text| {
             if let Statement::With(with, change) = statement {
                 binder.is_top_level = true;
@@ -159,10 +159,12 @@ impl<'a> Definition<'a> {
             result.map(|result| binder.routine_result(result, columns.as_deref())).transpose()?;
             let called = BTreeMap::from_iter(binder.routines.iter().map(|routine| (routine.id, routine)));
             let routines = called.into_values().map(|it| pin(Some(&it.schema.name), &it.name, it.id)).collect();
-            let (positions, readings) = (string_positions(text)?, binder.readings.take().unwrap_or_default());
-            let literals = readings.into_iter().filter_map(|(at, it)| Some((positions.binary_search(&at).ok()?, it)));
+            let (positions, resolved_literals) =
+                (string_positions(text)?, binder.resolved_literals.take().unwrap_or_default());
+            let literals =
+                resolved_literals.into_iter().filter_map(|(at, it)| Some((positions.binary_search(&at).ok()?, it)));
             let names = PinnedNames { routines, ..binder.views.recorded.take().unwrap_or_default() };
-            Ok(Findings { names, literals: literals.collect() })
+            Ok(BindResult { names, literals: literals.collect() })
         })
     }
 
@@ -170,7 +172,7 @@ impl<'a> Definition<'a> {
     ///
     /// # Errors
     /// The errors of binding.
-    pub fn present_names(&self) -> Result<Vec<Arc<PinnedNames>>, Error> {
+    pub fn current_names(&self) -> Result<Vec<Arc<PinnedNames>>, Error> {
         let texts = texts(&self.routine.body);
         texts.iter().map(|text| Ok(Arc::new(self.bind(text, Names::Qualified, None)?.names))).collect()
     }
@@ -281,7 +283,7 @@ impl<'a> Definition<'a> {
         pinned: &Arc<PinnedNames>,
         adjust: &dyn Fn(String) -> String,
     ) -> bool {
-        let Ok(Findings { names, .. }) = self.bind(text, Names::Qualified, None) else { return false };
+        let Ok(BindResult { names, .. }) = self.bind(text, Names::Qualified, None) else { return false };
         let present = Arc::new(names);
         self.calls(text, Names::Pinned(pinned)) == Some(present.routines.iter().map(|routine| routine.oid).collect())
             && self
@@ -290,7 +292,7 @@ impl<'a> Definition<'a> {
     }
 
     /// Whether the names in the text would keep their meaning if they were not pinned. `*` may gain columns.
-    pub fn holds_unpinned(&self) -> bool {
+    pub fn is_valid_unpinned(&self) -> bool {
         texts(&self.routine.body).iter().zip(&self.routine.names).enumerate().all(|(index, (text, pinned))| {
             !self.changes(pinned).may_affect_names(text)
                 || self.is_same_unpinned(index, text, pinned)
@@ -308,7 +310,7 @@ impl<'a> Definition<'a> {
     ///
     /// # Errors
     /// 0A000 if a statement cannot be printed so that it means the same.
-    pub fn present_body(&self) -> Result<RoutineBody, Error> {
+    pub fn current_body(&self) -> Result<RoutineBody, Error> {
         let mut body = self.routine.body.clone();
         let statements = texts(&self.routine.body).into_iter().zip(&self.routine.names).zip(written_mut(&mut body));
         for (index, ((text, pinned), written)) in statements.enumerate() {

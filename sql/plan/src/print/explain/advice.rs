@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
-use super::deeper;
 use super::describe::{Describer, Field, direction};
+use super::grow_stack;
 use super::node::PlanNode;
 use crate::bind::row_security::visible_statistics;
 use crate::catalog::{PUBLIC, Table};
 use crate::functions::BinaryOp;
 use crate::keywords::quote_ident;
-use crate::logical::conditions::{bound, one_of};
+use crate::logical::conditions::{key_bound, one_of};
 use crate::logical::expression::Expr;
 use crate::logical::query::SortKey;
 use crate::optimize::selectivity::{Distribution, Estimator};
@@ -74,9 +74,10 @@ fn ascending(columns: impl IntoIterator<Item = usize>) -> impl Iterator<Item = (
     columns.into_iter().map(|column| (column, ""))
 }
 
-/// The scan from which all of the columns at `places` come, and their positions in its table.
-fn common_origin(places: impl IntoIterator<Item = usize>, row: &[Field]) -> Option<(usize, Vec<usize>)> {
-    let origins: Vec<(usize, usize)> = places.into_iter().map(|place| row.get(place)?.origin).collect::<Option<_>>()?;
+/// The scan from which all of the columns at `ordinals` come, and their positions in its table.
+fn common_origin(ordinals: impl IntoIterator<Item = usize>, row: &[Field]) -> Option<(usize, Vec<usize>)> {
+    let origins: Vec<(usize, usize)> =
+        ordinals.into_iter().map(|ordinal| row.get(ordinal)?.origin).collect::<Option<_>>()?;
     let scan = origins.first()?.0;
     origins.iter().all(|(other, _)| *other == scan).then(|| (scan, origins.iter().map(|(_, column)| *column).collect()))
 }
@@ -87,16 +88,16 @@ impl Describer<'_> {
         let (table, is_full) = (&access.table, access.path.is_full_scan());
         let mut scan = TableScan { table: table.clone(), is_full, equal: (Vec::new(), 1.0), suggestion: None };
         let statistics = visible_statistics(self.context, table);
-        let column = |place: usize| match access.columns.get(place) {
+        let column = |ordinal: usize| match access.columns.get(ordinal) {
             Some(position) => Distribution::of_column(table, *position, statistics.as_ref()),
             None => Distribution::default(),
         };
         let estimator = Estimator { context: self.context, column: &column };
         // The most selective column with a range or a list of values follows those with one value.
         let mut last: Option<(usize, f64)> = None;
-        for (place, position) in access.columns.iter().copied().enumerate().filter(|_| is_full) {
-            let (key, ty) = (Expr::Column(place), &table.columns[position].ty);
-            let operator = |condition: &Expr| bound(condition, &key, ty).map(|(operator, _)| operator);
+        for (ordinal, position) in access.columns.iter().copied().enumerate().filter(|_| is_full) {
+            let (key, ty) = (Expr::Column(ordinal), &table.columns[position].ty);
+            let operator = |condition: &Expr| key_bound(condition, &key, ty).map(|(operator, _)| operator);
             let is_usable = |condition: &&Expr| {
                 operator(condition).is_some_and(|operator| operator != BinaryOp::NotEqual)
                     || one_of(condition, &key, ty).is_some()
@@ -118,8 +119,9 @@ impl Describer<'_> {
 
     /// Considers an index in which `probes` rows would look up their matches by `keys`.
     pub(super) fn suggest_for_join(&mut self, keys: &[Expr], row: &[Field], probes: f64) {
-        let places = keys.iter().filter_map(|key| if let Expr::Column(place) = key { Some(*place) } else { None });
-        let Some((scan, columns)) = common_origin(places, row) else { return };
+        let ordinals =
+            keys.iter().filter_map(|key| if let Expr::Column(ordinal) = key { Some(*ordinal) } else { None });
+        let Some((scan, columns)) = common_origin(ordinals, row) else { return };
         let scan = &mut self.scans[scan];
         let statistics = self.context.table_statistics(&scan.table);
         let distinct =
@@ -130,7 +132,7 @@ impl Describer<'_> {
 
     /// Considers an index for a sort of whose rows a LIMIT keeps `fraction`.
     pub(super) fn suggest_for_order(&mut self, keys: &[SortKey], row: &[Field], fraction: f64) {
-        let Some((scan, columns)) = common_origin(keys.iter().map(|key| key.place), row) else { return };
+        let Some((scan, columns)) = common_origin(keys.iter().map(|key| key.ordinal), row) else { return };
         let scan = &mut self.scans[scan];
         // An index can be read backwards.
         let flips = keys[0].descending;
@@ -144,7 +146,7 @@ impl Describer<'_> {
             node.detail("Suggested Index", statement);
         }
         for child in &mut node.children {
-            deeper(|| self.add_suggestions(&mut child.node));
+            grow_stack(|| self.add_suggestions(&mut child.node));
         }
     }
 }

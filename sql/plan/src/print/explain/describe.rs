@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::advice::TableScan;
-use super::deeper;
+use super::grow_stack;
 use super::node::{Actual, Child, PlanNode};
 use super::scans::{lock_options, own_row};
 use crate::catalog::{Column as TableColumn, Distribution, Table};
@@ -20,7 +20,7 @@ use crate::physical::estimate::{Estimate, Estimates};
 use crate::physical::measurements::{CHANGE_SCAN, Measurements, PlanActuals, Stage, Timing};
 use crate::physical::pushdown::conditions;
 use crate::physical::select::{Cte, SelectPlan, Source};
-use crate::physical::statement::{Body, ChangePlan, InsertPlan, InsertSource, Prerequisite};
+use crate::physical::statement::{Body, ChangePlan, InsertPlan, InsertSource, PlannedInitPlan};
 use crate::physical::system_lookup::SystemLookup;
 use crate::plan::Plan;
 use crate::types::Type;
@@ -144,23 +144,29 @@ impl Describer<'_> {
     fn root(&mut self, plan: &Plan) -> PlanNode {
         let mut root = self.body(&plan.body);
         let mut init_plans = Vec::new();
-        for (slot, mut prerequisite) in plan.prerequisites.iter().enumerate() {
-            while let Prerequisite::Calling(calling) = prerequisite {
-                prerequisite = &calling.prerequisite;
+        for (init_plan_id, mut init_plan) in plan.init_plans.iter().enumerate() {
+            while let PlannedInitPlan::Timed(timed) = init_plan {
+                init_plan = &timed.init_plan;
             }
-            let node = match prerequisite {
-                Prerequisite::Scalar(select) | Prerequisite::List(select, _) | Prerequisite::Exists(select) => {
-                    self.select(select).0
-                }
-                Prerequisite::Part(part) => {
+            let node = match init_plan {
+                PlannedInitPlan::Scalar(select)
+                | PlannedInitPlan::List(select, _)
+                | PlannedInitPlan::Exists(select) => self.select(select).0,
+                PlannedInitPlan::Part(part) => {
                     // Only the statement as a whole is measured as a change.
                     PlanNode { actual: None, ..self.body(&part.body) }
                 }
-                Prerequisite::Unused | Prerequisite::Calling(_) => continue,
-                Prerequisite::TxidCurrent => self.constant_rows(PlanNode::new("Result", "Current transaction ID"), 1),
-                Prerequisite::TxidStatus(_) => self.constant_rows(PlanNode::new("Result", "Transaction status"), 1),
+                PlannedInitPlan::Unused | PlannedInitPlan::Timed(_) => continue,
+                PlannedInitPlan::TxidCurrent => {
+                    self.constant_rows(PlanNode::new("Result", "Current transaction ID"), 1)
+                }
+                PlannedInitPlan::TxidStatus(_) => self.constant_rows(PlanNode::new("Result", "Transaction status"), 1),
             };
-            init_plans.push(Child { relationship: "InitPlan", name: Some(format!("InitPlan {}", slot + 1)), node });
+            init_plans.push(Child {
+                relationship: "InitPlan",
+                name: Some(format!("InitPlan {}", init_plan_id + 1)),
+                node,
+            });
         }
         let mut ctes = BTreeMap::new();
         while let Some(index) = self.referenced_ctes.pop() {
@@ -208,7 +214,7 @@ impl Describer<'_> {
     }
 
     /// Puts the subplans of the expressions just shown below `node`.
-    pub(super) fn adopt(&mut self, node: &mut PlanNode) {
+    pub(super) fn attach_subplans(&mut self, node: &mut PlanNode) {
         node.children.append(&mut self.subplans);
     }
 
@@ -217,7 +223,7 @@ impl Describer<'_> {
         let chunked = self.chunked_input(plan);
         // Chunks, and a subquery without a filter, are no steps of their own.
         let is_step = chunked.is_none() && (!matches!(plan.source, Source::Subquery(..)) || plan.filter.is_some());
-        let (mut node, mut row) = chunked.unwrap_or_else(|| deeper(|| self.source(plan)));
+        let (mut node, mut row) = chunked.unwrap_or_else(|| grow_stack(|| self.source(plan)));
         let width = width_of(plan.columns.iter().map(|column| &column.ty).chain(&plan.hidden));
         if is_step {
             node.actual = self.actual(id, Stage::Source);
@@ -252,10 +258,10 @@ impl Describer<'_> {
         if self.verbose {
             output(&mut node, &row);
         }
-        self.adopt(&mut node);
+        self.attach_subplans(&mut node);
         if plan.distinct {
             let estimate = blocking(node.estimate.rows.min(GROUPS));
-            node = stage(self, PlanNode::new("Unique", "Distinct").over([node]), Stage::Distinct, estimate);
+            node = stage(self, PlanNode::new("Unique", "Distinct").with_inputs([node]), Stage::Distinct, estimate);
             row = detached(row);
         }
         if !plan.order_by.is_empty() {
@@ -263,10 +269,10 @@ impl Describer<'_> {
                 self.suggest_for_order(&plan.order_by, &row, result.rows / node.estimate.rows.max(1.0));
             }
             let estimate = blocking(node.estimate.rows);
-            node = stage(self, sort(&plan.order_by, &row).over([node]), Stage::Sort, estimate);
+            node = stage(self, sort(&plan.order_by, &row).with_inputs([node]), Stage::Sort, estimate);
         }
         if is_limited {
-            let limit = self.limit(plan.limit.as_ref(), plan.offset.as_ref()).over([node]);
+            let limit = self.limit(plan.limit.as_ref(), plan.offset.as_ref()).with_inputs([node]);
             (node, row) = (stage(self, limit, Stage::Limit, result), detached(row));
         }
         row.truncate(plan.columns.len());
@@ -293,8 +299,8 @@ impl Describer<'_> {
                 let node = PlanNode::new("Function Scan", format!("Unnest {}", self.show(array, &[])));
                 (node.with("Function Name", "unnest"), vec![Field::new("unnest", element)])
             }
-            Source::Kept(slot) => {
-                let name = format!("InitPlan {}", slot + 1);
+            Source::InitPlanRows(init_plan_id) => {
+                let name = format!("InitPlan {}", init_plan_id + 1);
                 let row = self.qualified(&format!("({name})"), own_columns(plan));
                 (PlanNode::new("CTE Scan", format!("Rows of {name}")).with("CTE Name", name), row)
             }
@@ -329,13 +335,13 @@ impl Describer<'_> {
                 let (input, row) = self.select(inner);
                 let row = wanted.iter().filter_map(|column| row.get(*column).cloned()).collect();
                 match plan.filter {
-                    Some(_) => (PlanNode::new("Subquery Scan", "Subquery").over([input]), row),
+                    Some(_) => (PlanNode::new("Subquery Scan", "Subquery").with_inputs([input]), row),
                     None => (input, row),
                 }
             }
             Source::Locked(locked) => {
                 let (input, row) = self.select(&locked.rows);
-                let mut node = PlanNode::new("LockRows", "Lock rows").over([input]);
+                let mut node = PlanNode::new("LockRows", "Lock rows").with_inputs([input]);
                 let tables = locked.tables.iter();
                 let locks = tables.map(|it| format!("the rows of {}{}", it.access.table.name, lock_options(it.lock)));
                 node.detail("Locks", locks.collect::<Vec<_>>().join(", "));
@@ -360,7 +366,7 @@ impl Describer<'_> {
         if !conditions.is_empty() {
             node.detail("Filter", self.conjunction(conditions, row));
         }
-        self.adopt(node);
+        self.attach_subplans(node);
     }
 
     fn rows_read(&self, node: &mut PlanNode, id: usize) {
@@ -375,7 +381,7 @@ impl Describer<'_> {
         row: &[Field],
     ) -> Vec<Field> {
         let field = |(expr, ty): (&Expr, &Type)| match expr {
-            Expr::Column(place) if *place < row.len() => Field { width: width_of([ty]), ..row[*place].clone() },
+            Expr::Column(ordinal) if *ordinal < row.len() => Field { width: width_of([ty]), ..row[*ordinal].clone() },
             _ => {
                 let mut name = self.show(expr, row);
                 if name.len() > NAME_BYTES_MAX {
@@ -407,11 +413,12 @@ impl Describer<'_> {
             }
         };
         grouped.extend(aggregates.iter().map(|call| Field::new(self.aggregate(call, &row), &call.function.result)));
-        grouped.extend(groupings.iter().map(|places| {
-            let keys: Vec<&str> = places.iter().filter_map(|place| names.get(*place)).map(String::as_str).collect();
+        grouped.extend(groupings.iter().map(|ordinals| {
+            let keys: Vec<&str> =
+                ordinals.iter().filter_map(|ordinal| names.get(*ordinal)).map(String::as_str).collect();
             Field::new(format!("GROUPING({})", keys.join(", ")), &Type::Int32)
         }));
-        (node.over([input]), grouped)
+        (node.with_inputs([input]), grouped)
     }
 
     pub(super) fn limit(&mut self, limit: Option<&Expr>, offset: Option<&Expr>) -> PlanNode {
@@ -433,7 +440,7 @@ impl Describer<'_> {
         let width = returning.map_or(0, |returning| width_of(returning.columns.iter().map(|column| &column.ty)));
         let node = PlanNode::new("ModifyTable", format!("{operation} on {}", table.name));
         let node = node.with("Operation", operation).with("Relation Name", table.name.as_str());
-        PlanNode { estimate: input.estimate, width, actual, ..node }.over([input])
+        PlanNode { estimate: input.estimate, width, actual, ..node }.with_inputs([input])
     }
 
     fn insert(&mut self, plan: &InsertPlan) -> PlanNode {
@@ -469,12 +476,12 @@ impl Describer<'_> {
             let shown = computed.into_iter().next().unwrap_or_else(|| self.show(filter, &row));
             node.detail("Conflict Filter", shown);
         }
-        self.adopt(&mut node);
+        self.attach_subplans(&mut node);
         node.with("Conflict Arbiter Indexes", arbiters)
     }
 
     fn change(&mut self, plan: &ChangePlan) -> PlanNode {
-        let input = if let Some(query) = &plan.found_by {
+        let input = if let Some(query) = &plan.source_query {
             self.select(query).0
         } else {
             let (mut node, row) = self.scan(&plan.access, conditions(&plan.filter));
@@ -500,22 +507,22 @@ fn values(rows: usize) -> PlanNode {
 pub(super) fn own_columns(plan: &SelectPlan) -> Vec<Field> {
     let mut row: Vec<Field> = Vec::new();
     for (expr, column) in plan.output.iter().zip(plan.columns.iter()).filter(|_| plan.grouping.is_none()) {
-        if let Expr::Column(place) = expr {
-            row.extend((row.len()..=*place).map(|place| Field::untyped(unnamed(place))));
+        if let Expr::Column(ordinal) = expr {
+            row.extend((row.len()..=*ordinal).map(|ordinal| Field::untyped(unnamed(ordinal))));
             if !column.name.starts_with('#') {
-                row[*place] = Field::new(column.name.as_str(), &column.ty);
+                row[*ordinal] = Field::new(column.name.as_str(), &column.ty);
             }
         }
     }
     row
 }
 
-pub(super) fn unnamed(place: usize) -> String {
-    format!("column{}", place + 1)
+pub(super) fn unnamed(ordinal: usize) -> String {
+    format!("column{}", ordinal + 1)
 }
 
-pub(super) fn name_at(row: &[Field], place: usize) -> String {
-    row.get(place).map_or_else(|| unnamed(place), |field| field.name.clone())
+pub(super) fn name_at(row: &[Field], ordinal: usize) -> String {
+    row.get(ordinal).map_or_else(|| unnamed(ordinal), |field| field.name.clone())
 }
 
 pub(super) fn names(row: &[Field]) -> Vec<String> {
@@ -542,7 +549,7 @@ pub(super) fn direction(descending: bool, nulls_first: bool) -> &'static str {
 }
 
 pub(super) fn sort(keys: &[SortKey], row: &[Field]) -> PlanNode {
-    let key = |key: &SortKey| name_at(row, key.place) + direction(key.descending, key.nulls_first);
+    let key = |key: &SortKey| name_at(row, key.ordinal) + direction(key.descending, key.nulls_first);
     let keys: Vec<String> = keys.iter().map(key).collect();
     PlanNode::new("Sort", format!("Sort by {}", keys.join(", "))).with("Sort Key", keys)
 }

@@ -1,9 +1,9 @@
 //! Expressions, roughly as SQL.
 
-use super::deeper;
 use super::describe::{Describer, Field, direction, name_at};
+use super::grow_stack;
 use crate::format::{FormatSettings, to_text};
-use crate::logical::expression::{Expr, Special};
+use crate::logical::expression::{Expr, SpecialForm};
 use crate::logical::relational::{AggregateCall, WindowCall, WindowFunction};
 use crate::logical::routine_call::Callee;
 use crate::types::Type;
@@ -47,11 +47,11 @@ impl Describer<'_> {
 
     /// An expression over `row`.
     pub(super) fn show(&mut self, expr: &Expr, row: &[Field]) -> String {
-        deeper(|| match expr {
+        grow_stack(|| match expr {
             Expr::Constant(value) => constant(value),
             Expr::Parameter(number) => format!("${}", number + 1),
-            Expr::Column(place) => name_at(row, *place),
-            Expr::Slot(slot) => format!("(InitPlan {})", slot + 1),
+            Expr::Column(ordinal) => name_at(row, *ordinal),
+            Expr::InitPlan(init_plan_id) => format!("(InitPlan {})", init_plan_id + 1),
             Expr::Argument(number) => {
                 self.arguments.get(number).cloned().unwrap_or_else(|| "(outer column)".to_owned())
             }
@@ -71,7 +71,9 @@ impl Describer<'_> {
                 Callee::Routine(call) => format!("{}({})", call.routine.name, self.list(arguments, ", ", row)),
                 Callee::Aggregate(fold) => format!("{}({})", fold.routine.name, self.list(arguments, ", ", row)),
                 Callee::Domain(_) => format!("domain_check({})", self.list(arguments, ", ", row)),
-                Callee::Subquery { slots, .. } => format!("(InitPlan {})", slots.last().map_or(0, |slot| slot + 1)),
+                Callee::Subquery { init_plans: init_plan_ids, .. } => {
+                    format!("(InitPlan {})", init_plan_ids.last().map_or(0, |init_plan_id| init_plan_id + 1))
+                }
             },
             Expr::Cast(cast) => format!("{}::{}", self.show(&cast.1, row), cast.0.to),
             Expr::And(operands) => self.conjunction(operands, row),
@@ -94,7 +96,7 @@ impl Describer<'_> {
             }
             Expr::Coalesce(operands) => format!("COALESCE({})", self.list(operands, ", ", row)),
             Expr::NullIf(both) => format!("NULLIF({})", self.list([&both.0, &both.1.value], ", ", row)),
-            Expr::Extreme { operands, greatest } => {
+            Expr::MinMax { operands, greatest } => {
                 format!("{}({})", if *greatest { "GREATEST" } else { "LEAST" }, self.list(operands, ", ", row))
             }
             Expr::In { operand, list, negated } => {
@@ -107,7 +109,7 @@ impl Describer<'_> {
                 format!("({}{operand} {} {quantifier} ({array}))", not(any.negated), any.op.op.symbol())
             }
             Expr::Array(_, values) => format!("ARRAY[{}]", self.list(values, ", ", row)),
-            Expr::Special(Special::Like { operands, insensitive, negated, .. }) => {
+            Expr::Special(SpecialForm::Like { operands, insensitive, negated, .. }) => {
                 let separator = format!(" {}{} ", not(*negated), if *insensitive { "ILIKE" } else { "LIKE" });
                 format!("({})", self.list([&operands.0, &operands.1], &separator, row))
             }

@@ -2,7 +2,7 @@
 
 use serde::{Serialize, Serializer};
 
-use super::deeper;
+use super::grow_stack;
 use super::node::{Child, PlanNode, milliseconds};
 use crate::parse::ExplainOptions;
 use crate::physical::measurements::Measurements;
@@ -24,7 +24,7 @@ impl<T: Into<serde_json::Value>> From<T> for Json {
 
 impl Serialize for Json {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        deeper(|| match self {
+        grow_stack(|| match self {
             Json::Scalar(value) => value.serialize(serializer),
             Json::Array(items) => serializer.collect_seq(items),
             Json::Object(fields) => serializer.collect_map(fields.iter().map(|(key, value)| (key, value))),
@@ -69,7 +69,7 @@ fn object(node: &PlanNode, as_child: Option<&Child>, options: ExplainOptions) ->
     }
     fields.extend(node.fields.iter().cloned());
     if !node.children.is_empty() {
-        let children = node.children.iter().map(|child| deeper(|| object(&child.node, Some(child), options)));
+        let children = node.children.iter().map(|child| grow_stack(|| object(&child.node, Some(child), options)));
         fields.push(("Plans", Json::Array(children.collect())));
     }
     Json::Object(fields)

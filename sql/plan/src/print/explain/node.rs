@@ -83,10 +83,10 @@ impl PlanNode {
     }
 
     /// Adds its inputs.
-    pub(super) fn over(mut self, inputs: impl IntoIterator<Item = PlanNode>) -> PlanNode {
-        for (place, node) in inputs.into_iter().enumerate() {
-            self.is_lookup |= place == 0 && node.is_lookup;
-            let relationship = match (self.node_type, place) {
+    pub(super) fn with_inputs(mut self, inputs: impl IntoIterator<Item = PlanNode>) -> PlanNode {
+        for (ordinal, node) in inputs.into_iter().enumerate() {
+            self.is_lookup |= ordinal == 0 && node.is_lookup;
+            let relationship = match (self.node_type, ordinal) {
                 ("Append", _) => "Member",
                 (_, 0) => "Outer",
                 _ => "Inner",

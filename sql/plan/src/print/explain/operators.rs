@@ -1,14 +1,14 @@
 //! The nodes of the physical operators, and of the subplans in their expressions.
 
-use super::deeper;
 use super::describe::{Described, Describer, Field, detached, name_at, own_columns};
 use super::expressions::membership;
+use super::grow_stack;
 use super::node::PlanNode;
 use crate::logical::expression::Expr;
 use crate::logical::relational::{SetKind, WindowCall};
 use crate::physical::join_filter::{column_of, reaches_scan};
 use crate::physical::operator::{
-    Computed, Correlated, HashJoin, JoinSide, JoinType, Materialize, NestedLoop, Operator, Segments, Subplan,
+    CorrelatedPlan, HashJoin, JoinSide, JoinType, Materialize, NestedLoop, Operator, Segments, Subplan, SubplanExpr,
     SubplanKind,
 };
 use crate::physical::select::{SelectPlan, Source};
@@ -42,8 +42,8 @@ pub(super) fn work_table() -> PlanNode {
     PlanNode::new("WorkTable Scan", "Work table of the previous iteration")
 }
 
-fn names_at(row: &[Field], places: &[usize]) -> Vec<String> {
-    places.iter().map(|place| name_at(row, *place)).collect()
+fn names_at(row: &[Field], ordinals: &[usize]) -> Vec<String> {
+    ordinals.iter().map(|ordinal| name_at(row, *ordinal)).collect()
 }
 
 impl Describer<'_> {
@@ -62,12 +62,12 @@ impl Describer<'_> {
             Operator::Materialize(materialize) => self.materialize(materialize),
             Operator::Shared(shared) => {
                 let (input, row) = self.select(&shared.input);
-                (PlanNode::new("Materialize", "Shared result").over([input]), row)
+                (PlanNode::new("Materialize", "Shared result").with_inputs([input]), row)
             }
             Operator::With(with) => {
                 let ctes = Vec::from_iter(with.ctes.iter().map(|cte| self.cte(cte)));
                 let (input, row) = self.select(&with.input);
-                let mut node = PlanNode::new("Result", "With correlated CTEs").over([input]);
+                let mut node = PlanNode::new("Result", "With correlated CTEs").with_inputs([input]);
                 node.children.splice(..0, ctes);
                 (node, row)
             }
@@ -76,7 +76,7 @@ impl Describer<'_> {
                 let (input, mut row) = self.select(&subplans.input);
                 let values: Vec<String> = subplans.values.iter().map(|value| self.computed(value, &row)).collect();
                 row.extend(values.into_iter().map(Field::untyped));
-                (PlanNode::new("Result", "Evaluate subplans").over([input]), row)
+                (PlanNode::new("Result", "Evaluate subplans").with_inputs([input]), row)
             }
             Operator::Append(plans) => self.combined(set_operation(SetKind::Union, true), plans),
             Operator::Partitions(scan) => {
@@ -97,14 +97,14 @@ impl Describer<'_> {
                 let (first, first_row) = self.select(&recursive.first);
                 self.work_tables.insert(recursive.work_table, row);
                 let step = self.select(&recursive.step).0;
-                (recursive_union(recursive.all).over([first, step]), detached(first_row))
+                (recursive_union(recursive.all).with_inputs([first, step]), detached(first_row))
             }
             Operator::WorkTable(argument) => {
                 (work_table(), self.work_tables.get(argument).cloned().unwrap_or_else(|| own_columns(plan)))
             }
-            Operator::Expand(expand) => {
+            Operator::ProjectSet(expand) => {
                 let input = self.select(&expand.input);
-                self.expand(input, &expand.arrays)
+                self.project_set(input, &expand.arrays)
             }
             Operator::Window(window) => {
                 let input = self.select(&window.input);
@@ -113,11 +113,11 @@ impl Describer<'_> {
             Operator::Unique(unique) => {
                 let (input, row) = self.select(&unique.input);
                 let title = format!("Distinct on {}", names_at(&row, &unique.keys).join(", "));
-                (PlanNode::new("Unique", title).over([input]), detached(row))
+                (PlanNode::new("Unique", title).with_inputs([input]), detached(row))
             }
             Operator::LimitWithTies(limit) => {
                 let (input, row) = self.select(&limit.input);
-                let mut node = self.limit(Some(&limit.limit), limit.offset.as_ref()).over([input]);
+                let mut node = self.limit(Some(&limit.limit), limit.offset.as_ref()).with_inputs([input]);
                 node.title += " with ties";
                 (node, detached(row))
             }
@@ -127,28 +127,28 @@ impl Describer<'_> {
     /// `node` over several plans, with the column names of the first.
     fn combined<'p>(&mut self, node: PlanNode, plans: impl IntoIterator<Item = &'p SelectPlan>) -> Described {
         let (inputs, rows): (Vec<_>, Vec<_>) = plans.into_iter().map(|plan| self.select(plan)).unzip();
-        (node.over(inputs), detached(rows.into_iter().next().unwrap_or_default()))
+        (node.with_inputs(inputs), detached(rows.into_iter().next().unwrap_or_default()))
     }
 
-    pub(super) fn expand<'e>(
+    pub(super) fn project_set<'e>(
         &mut self,
         (input, mut row): Described,
         arrays: impl IntoIterator<Item = &'e Expr>,
     ) -> Described {
         let arrays: Vec<String> = arrays.into_iter().map(|array| self.show(array, &row)).collect();
-        let node = PlanNode::new("ProjectSet", format!("Unnest {}", arrays.join(", "))).over([input]);
+        let node = PlanNode::new("ProjectSet", format!("Unnest {}", arrays.join(", "))).with_inputs([input]);
         row.extend(arrays.iter().map(|array| Field::untyped(format!("unnest({array})"))));
         (node, row)
     }
 
     pub(super) fn window(&mut self, (input, row): Described, calls: &[WindowCall]) -> Described {
         let results: Vec<Field> = calls.iter().map(|call| Field::new(self.window_call(call, &row), &call.ty)).collect();
-        let node = PlanNode::new("WindowAgg", format!("Window functions: {}", calls.len())).over([input]);
+        let node = PlanNode::new("WindowAgg", format!("Window functions: {}", calls.len())).with_inputs([input]);
         (node, [detached(row), results].concat())
     }
 
-    fn correlated(&mut self, correlated: &Correlated, outer: &[Field]) -> Described {
-        self.arguments.extend(correlated.arguments.iter().map(|(number, place)| (*number, name_at(outer, *place))));
+    fn correlated(&mut self, correlated: &CorrelatedPlan, outer: &[Field]) -> Described {
+        self.arguments.extend(correlated.arguments.iter().map(|(number, ordinal)| (*number, name_at(outer, *ordinal))));
         self.select(&correlated.plan)
     }
 
@@ -156,7 +156,7 @@ impl Describer<'_> {
         let (outer, outer_row) = self.select(&plan.outer);
         let (inner, inner_row) = self.correlated(&plan.inner, &outer_row);
         let node = join("Nested Loop", if inner.is_lookup { "Lookup" } else { "Nested loop" }, plan.join_type);
-        (node.over([outer, inner]), joined(outer_row, inner_row, plan.join_type))
+        (node.with_inputs([outer, inner]), joined(outer_row, inner_row, plan.join_type))
     }
 
     fn hash_join(&mut self, plan: &HashJoin) -> Described {
@@ -168,7 +168,7 @@ impl Describer<'_> {
         if matches!(plan.join_type, JoinType::Inner | JoinType::Right | JoinType::Semi) {
             self.suggest_for_join(&plan.outer_keys, &outer_row, inner.estimate.rows);
         }
-        let mut node = join("Hash Join", "Hash", plan.join_type).over([outer, inner]);
+        let mut node = join("Hash Join", "Hash", plan.join_type).with_inputs([outer, inner]);
         self.hash_condition(&mut node, (&plan.outer_keys, &outer_row), (&plan.inner_keys, &inner_row));
         if let Some(condition) = &plan.condition {
             node.detail("Join Filter", self.show(condition, &[&outer_row[..], &inner_row].concat()));
@@ -178,7 +178,7 @@ impl Describer<'_> {
                 JoinSide::Outer => (&plan.outer, &plan.outer_keys, &outer_row),
                 JoinSide::Inner => (&plan.inner, &plan.inner_keys, &inner_row),
             };
-            let keys = keys.iter().filter(|key| column_of(key).is_some_and(|place| reaches_scan(input, place)));
+            let keys = keys.iter().filter(|key| column_of(key).is_some_and(|ordinal| reaches_scan(input, ordinal)));
             node.detail("Key Filter", keys.map(|key| self.show(key, row)).collect::<Vec<_>>().join(", "));
         }
         (node, joined(outer_row, inner_row, plan.join_type))
@@ -196,7 +196,8 @@ impl Describer<'_> {
     fn materialize(&mut self, plan: &Materialize) -> Described {
         let (input, row) = self.select(&plan.input);
         self.suggest_for_join(&plan.keys, &row, 1.0);
-        let mut node = PlanNode { is_lookup: false, ..PlanNode::new("Materialize", "Materialize").over([input]) };
+        let mut node =
+            PlanNode { is_lookup: false, ..PlanNode::new("Materialize", "Materialize").with_inputs([input]) };
         self.hash_condition(&mut node, (&plan.keys, &row), (&plan.values, &[]));
         (node, row)
     }
@@ -214,27 +215,27 @@ impl Describer<'_> {
     }
 
     /// An expression with subplans.
-    pub(super) fn computed(&mut self, value: &Computed, row: &[Field]) -> String {
-        let all = |this: &mut Self, parts: &[Computed]| -> Vec<String> {
-            parts.iter().map(|part| deeper(|| this.computed(part, row))).collect()
+    pub(super) fn computed(&mut self, value: &SubplanExpr, row: &[Field]) -> String {
+        let all = |this: &mut Self, parts: &[SubplanExpr]| -> Vec<String> {
+            parts.iter().map(|part| grow_stack(|| this.computed(part, row))).collect()
         };
         match value {
-            Computed::Plain(expr) => self.show(expr, row),
-            Computed::Subplan(subplan) => self.computed_subplan(subplan, row),
-            Computed::Over { inputs, expr } => {
+            SubplanExpr::Plain(expr) => self.show(expr, row),
+            SubplanExpr::Subplan(subplan) => self.computed_subplan(subplan, row),
+            SubplanExpr::Over { inputs, expr } => {
                 let row: Vec<Field> =
                     row.iter().cloned().chain(all(self, inputs).into_iter().map(Field::untyped)).collect();
                 self.show(expr, &row)
             }
-            Computed::Let { input, value } => {
+            SubplanExpr::Let { input, value } => {
                 let row = [row, &[Field::untyped(self.computed(input, row))]].concat();
                 self.computed(value, &row)
             }
-            Computed::And(parts) if parts.len() == 1 => all(self, parts).concat(),
-            Computed::And(parts) => format!("({})", all(self, parts).join(" AND ")),
-            Computed::Or(parts) => format!("({})", all(self, parts).join(" OR ")),
-            Computed::Coalesce(parts) => format!("COALESCE({})", all(self, parts).join(", ")),
-            Computed::Case { branches, otherwise } => {
+            SubplanExpr::And(parts) if parts.len() == 1 => all(self, parts).concat(),
+            SubplanExpr::And(parts) => format!("({})", all(self, parts).join(" AND ")),
+            SubplanExpr::Or(parts) => format!("({})", all(self, parts).join(" OR ")),
+            SubplanExpr::Coalesce(parts) => format!("COALESCE({})", all(self, parts).join(", ")),
+            SubplanExpr::Case { branches, otherwise } => {
                 let mut shown = "CASE".to_owned();
                 for (when, then) in branches {
                     shown += &format!(" WHEN {} THEN {}", self.computed(when, row), self.computed(then, row));

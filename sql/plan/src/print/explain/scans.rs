@@ -90,14 +90,14 @@ impl Describer<'_> {
             if pushed.groups {
                 node.line("Partial aggregate (at the replicas)", "Replica Aggregate", true);
             } else {
-                let columns: Vec<String> = pushed.places.iter().map(|place| name_at(&row, *place)).collect();
+                let columns: Vec<String> = pushed.projection.iter().map(|ordinal| name_at(&row, *ordinal)).collect();
                 let shown = if columns.is_empty() { "none".to_owned() } else { columns.join(", ") };
                 node.line(format!("Columns (from the replicas): {shown}"), "Replica Columns", columns);
             }
             if pushed.top_n {
                 node.line("Top-N sort (at the replicas)", "Replica Top-N", true);
             }
-            if plan.limit.is_some() && plan.streams() && local.is_empty() && !remote.is_empty() {
+            if plan.limit.is_some() && plan.is_streaming() && local.is_empty() && !remote.is_empty() {
                 node.line("Limit (at the replicas)", "Replica Limit", true);
             }
         }
@@ -133,8 +133,8 @@ impl Describer<'_> {
         }
         key.add_to(&mut node);
         let hashed = table.hash_columns().iter().map(|column| {
-            let place = table.key_columns().iter().position(|key| key == column)?;
-            if let KeyValues::One(value) = &columns[place] { Some(value) } else { None }
+            let ordinal = table.key_columns().iter().position(|key| key == column)?;
+            if let KeyValues::One(value) = &columns[ordinal] { Some(value) } else { None }
         });
         node.detail("Placement", placement(access, hashed.collect()));
         node
@@ -142,9 +142,9 @@ impl Describer<'_> {
 
     fn range_scan(&mut self, access: &Access, range: &RangePath, target: &str) -> PlanNode {
         let (table, mut key) = (&access.table, KeyConditions::default());
-        let name = |place: usize| table.columns[table.key_columns()[place]].name.as_str();
-        for (place, value) in range.prefix.iter().enumerate() {
-            self.compare(name(place), "=", value, &mut key);
+        let name = |ordinal: usize| table.columns[table.key_columns()[ordinal]].name.as_str();
+        for (ordinal, value) in range.prefix.iter().enumerate() {
+            self.compare(name(ordinal), "=", value, &mut key);
         }
         for (bound, operators) in [(&range.lower, [">", ">="]), (&range.upper, ["<", "<="])] {
             if let Some((value, inclusive)) = bound {
@@ -171,7 +171,7 @@ impl Describer<'_> {
 
     fn index_scan(&mut self, access: &Access, path: &IndexPath, target: &str) -> PlanNode {
         let index = &path.bound.index;
-        let (node_type, kind) = match (index.is_of_rows(), path.covering) {
+        let (node_type, kind) = match (index.is_row_index(), path.covering) {
             (true, _) => ("Index Scan", "Range scans"),
             _ if index.is_inverted() => ("Bitmap Heap Scan", "Inverted index scan"),
             (_, true) => ("Index Only Scan", "Index only scan"),
@@ -256,14 +256,14 @@ fn index_placement(access: &Access, path: &IndexPath) -> String {
     let (table, index) = (&access.table, &path.bound.index);
     // Any values show whether values decide the slot.
     let values: Vec<Value> = path.equal.iter().map(|values| values.as_ref().map(|_| 0).into()).collect();
-    let place = match Placement::of_entries(table, index, &values) {
+    let ordinal = match Placement::of_entries(table, index, &values) {
         _ if table.home.is_some() => "home",
         Ok(Placement::Slot(_)) if matches!(index.placement, Some(IndexPlacement::Home(_))) => "one slot",
         Ok(Placement::Slot(_)) => "one slot for each key",
         Ok(Placement::Duplicate) => "any replica set",
         _ => "all replica sets",
     };
-    format!("{}, {place}", if index.is_global(table) { "global" } else { "local" })
+    format!("{}, {ordinal}", if index.is_global(table) { "global" } else { "local" })
 }
 
 /// Where the rows are, as far as it can be known without the parameters.

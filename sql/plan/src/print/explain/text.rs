@@ -1,6 +1,6 @@
 //! The text format, with PostgreSQL's indentation, arrows and parenthesized numbers.
 
-use super::deeper;
+use super::grow_stack;
 use super::node::{PlanNode, milliseconds};
 use crate::parse::ExplainOptions;
 use crate::physical::measurements::Measurements;
@@ -46,6 +46,6 @@ fn print(node: &PlanNode, indent: usize, arrow: &str, options: ExplainOptions, l
     for child in &node.children {
         lines.extend(child.name.iter().map(|name| format!("{margin}{name}")));
         let indent = if child.name.is_some() { indent + 2 } else { indent };
-        deeper(|| print(&child.node, indent, ARROW, options, lines));
+        grow_stack(|| print(&child.node, indent, ARROW, options, lines));
     }
 }

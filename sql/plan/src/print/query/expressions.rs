@@ -3,17 +3,17 @@
 use sqlparser::ast::{self, AccessExpr, BinaryOperator, FunctionArg, FunctionArgExpr, FunctionArguments};
 
 use super::direction;
-use crate::bind::binder::Typed;
-use crate::bind::expressions::operators::unnested;
+use crate::bind::binder::TypedExpr;
+use crate::bind::expressions::operators::strip_parentheses;
 use crate::bind::expressions::records::{is_all_fields, row_items};
 use crate::catalog::definition::qualified_name;
 use crate::functions::{BinaryOp, overloads};
 use crate::keywords::quote_ident;
 use crate::logical::expression::Expr;
 use crate::parse::sql_json::{has_json_clauses, json_form};
-use crate::parse::syntax::{self, DeepCopy, Rewritten};
+use crate::parse::syntax::{self, DeepCopy, RewriteEvent};
 use crate::parse::{ALL_FIELDS, FrameExclusion, fold, is_variadic_marker, long_list};
-use crate::print::definitions::{Piece, Printer, Rank};
+use crate::print::definitions::{Precedence, PrintedExpr, Printer};
 use crate::types::Type;
 
 fn raw(text: String) -> ast::Expr {
@@ -26,30 +26,32 @@ fn parts_of(name: &ast::ObjectName) -> Vec<ast::Ident> {
 
 /// The query of `(SELECT …)::type`.
 fn cast_subquery(expr: &ast::Expr) -> Option<&ast::Query> {
-    let ast::Expr::Cast { expr, .. } = unnested(expr) else { return None };
-    if let ast::Expr::Subquery(query) = unnested(expr) { Some(query) } else { None }
+    let ast::Expr::Cast { expr, .. } = strip_parentheses(expr) else { return None };
+    if let ast::Expr::Subquery(query) = strip_parentheses(expr) { Some(query) } else { None }
 }
 
 impl Printer<'_> {
-    pub(crate) fn query_piece(&mut self, expr: &ast::Expr) -> Option<Piece> {
+    pub(crate) fn query_piece(&mut self, expr: &ast::Expr) -> Option<PrintedExpr> {
         use ast::Expr as E;
 
         crate::cancel::check_interrupt().ok()?;
         // A subquery brings its own parentheses, and the pretty form adds more where it is an operand.
-        let of_subquery = if self.pretty { Rank::Operator } else { Rank::Atom };
-        let negate = |printer: &Self, piece: Piece, negated: bool| match negated {
-            true => (format!("NOT {}", printer.within(piece, Rank::Operator)), Rank::And),
+        let of_subquery = if self.pretty { Precedence::Operator } else { Precedence::Atom };
+        let negate = |printer: &Self, piece: PrintedExpr, negated: bool| match negated {
+            true => (format!("NOT {}", printer.parenthesize(piece, Precedence::Operator)), Precedence::And),
             false => piece,
         };
         if let Some(items) = row_items(expr) {
-            return Some((format!("ROW({})", self.row_list(&items)?), Rank::Atom));
+            return Some((format!("ROW({})", self.row_list(&items)?), Precedence::Atom));
         }
         Some(match expr {
-            E::Identifier(name) => (self.name_reference(expr, std::slice::from_ref(name))?, Rank::Atom),
-            E::CompoundIdentifier(parts) => (self.name_reference(expr, parts)?, Rank::Atom),
-            E::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(number), .. }) => (number.clone(), Rank::Atom),
-            E::QualifiedWildcard(name, _) => (self.whole_row(&parts_of(name))?, Rank::Atom),
-            E::CompoundFieldAccess { root, access_chain } => (self.access_chain(root, access_chain)?, Rank::Atom),
+            E::Identifier(name) => (self.name_reference(expr, std::slice::from_ref(name))?, Precedence::Atom),
+            E::CompoundIdentifier(parts) => (self.name_reference(expr, parts)?, Precedence::Atom),
+            E::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(number), .. }) => {
+                (number.clone(), Precedence::Atom)
+            }
+            E::QualifiedWildcard(name, _) => (self.whole_row(&parts_of(name))?, Precedence::Atom),
+            E::CompoundFieldAccess { root, access_chain } => (self.access_chain(root, access_chain)?, Precedence::Atom),
             E::Subquery(query) => (self.subquery(query, false)?, of_subquery),
             E::Exists { subquery, negated } => {
                 let text = format!("(EXISTS {})", self.subquery(subquery, false)?);
@@ -80,89 +82,100 @@ impl Printer<'_> {
                         let query = cast_subquery(right)?;
                         let ty = self.binder.visible_type_name(&any.op.right.clone().array());
                         (
-                            self.converted(left, &any.op.left).map(|it| self.within(it, Rank::Atom))?,
+                            self.converted(left, &any.op.left).map(|it| self.parenthesize(it, Precedence::Atom))?,
                             format!("({})::{ty}", self.subquery(query, false)?),
                         )
                     }
                     Expr::Quantified(any) => (
-                        self.converted(left, &any.op.left).map(|piece| self.within(piece, Rank::Atom))?,
+                        self.converted(left, &any.op.left).map(|piece| self.parenthesize(piece, Precedence::Atom))?,
                         self.literal_as(right, &any.op.right.clone().array())?,
                     ),
-                    _ => (self.untyped(left, Rank::Atom)?, self.untyped(right, Rank::Loose)?),
+                    _ => (self.untyped(left, Precedence::Atom)?, self.untyped(right, Precedence::Lowest)?),
                 };
-                (format!("{left} {symbol} {word} ({right})"), Rank::Loose)
+                (format!("{left} {symbol} {word} ({right})"), Precedence::Lowest)
             }
             E::In { expr: operand, target: ast::InTarget::List(list), negated, .. }
                 if row_items(operand).is_some() || long_list::is_long(list) =>
             {
-                let items = long_list::items(list).map(|item| self.untyped(&*item.ok()?, Rank::Loose));
+                let items = long_list::items(list).map(|item| self.untyped(&*item.ok()?, Precedence::Lowest));
                 let items = items.collect::<Option<Vec<_>>>()?.join(", ");
-                (format!("{} {}IN ({items})", self.compared(operand)?, if *negated { "NOT " } else { "" }), Rank::Loose)
+                (
+                    format!("{} {}IN ({items})", self.compared(operand)?, if *negated { "NOT " } else { "" }),
+                    Precedence::Lowest,
+                )
             }
             E::BinaryOp { left, op: op @ (BinaryOperator::And | BinaryOperator::Or), right } => {
-                let rank = if *op == BinaryOperator::And { Rank::And } else { Rank::Or };
+                let precedence = if *op == BinaryOperator::And { Precedence::And } else { Precedence::Or };
                 let (mut operands, mut first) = (vec![&**right], &**left);
-                while let E::BinaryOp { left, op: before, right } = unnested(first)
+                while let E::BinaryOp { left, op: before, right } = strip_parentheses(first)
                     && before == op
                 {
                     operands.push(right);
                     first = left;
                 }
                 let operands = std::iter::once(first).chain(operands.into_iter().rev());
-                let operands = operands.map(|operand| self.condition(operand, rank)).collect::<Option<Vec<_>>>()?;
-                (operands.join(&format!(" {op} ")), rank)
+                let operands =
+                    operands.map(|operand| self.condition(operand, precedence)).collect::<Option<Vec<_>>>()?;
+                (operands.join(&format!(" {op} ")), precedence)
             }
             E::BinaryOp { left, op: BinaryOperator::Overlaps, right } => {
-                (format!("({} OVERLAPS {})", self.compared(left)?, self.compared(right)?), Rank::Atom)
+                (format!("({} OVERLAPS {})", self.compared(left)?, self.compared(right)?), Precedence::Atom)
             }
             E::BinaryOp { left, op, right } if row_items(left).is_some() && row_items(right).is_some() => {
-                (format!("{} {op} {}", self.compared(left)?, self.compared(right)?), Rank::Loose)
+                (format!("{} {op} {}", self.compared(left)?, self.compared(right)?), Precedence::Lowest)
             }
             E::Between { expr, negated: true, low, high } => {
                 let (low, high) =
                     (self.binary(expr, BinaryOp::Less, low)?, self.binary(expr, BinaryOp::Greater, high)?);
-                (format!("{} OR {}", self.within(low, Rank::Or), self.within(high, Rank::Or)), Rank::Or)
+                (
+                    format!(
+                        "{} OR {}",
+                        self.parenthesize(low, Precedence::Or),
+                        self.parenthesize(high, Precedence::Or)
+                    ),
+                    Precedence::Or,
+                )
             }
             E::Case { operand, conditions, else_result, .. } => {
                 let ty = self.bind(expr)?.ty;
-                (self.case(operand.as_deref(), conditions, else_result.as_deref(), &ty)?, Rank::Atom)
+                (self.case(operand.as_deref(), conditions, else_result.as_deref(), &ty)?, Precedence::Atom)
             }
-            E::Function(call) => (self.function(expr, call)?, Rank::Atom),
+            E::Function(call) => (self.function(expr, call)?, Precedence::Atom),
             E::Extract { field, expr, .. } => {
                 let field = field.to_string().to_lowercase();
-                (format!("EXTRACT({field} FROM {})", self.untyped(expr, Rank::Loose)?), Rank::Atom)
+                (format!("EXTRACT({field} FROM {})", self.untyped(expr, Precedence::Lowest)?), Precedence::Atom)
             }
             _ => {
                 return self
                     .keyword_call(expr)
-                    .or_else(|| self.form(expr))
+                    .or_else(|| self.expression_node(expr))
                     .or_else(|| self.with_printed_operands(expr));
             }
         })
     }
 
     /// Prints a form in the parser's spelling.
-    fn with_printed_operands(&mut self, expr: &ast::Expr) -> Option<Piece> {
+    fn with_printed_operands(&mut self, expr: &ast::Expr) -> Option<PrintedExpr> {
         let mut copy = expr.deep_copy();
         let (mut is_operand, mut is_printed) = (false, true);
         syntax::rewrite(&mut copy, &mut |node| {
-            if let Rewritten::BeforeOperands(part) = node
+            if let RewriteEvent::BeforeOperands(part) = node
                 && std::mem::replace(&mut is_operand, true)
                 && is_printed
             {
-                match self.untyped(part, Rank::Atom) {
+                match self.untyped(part, Precedence::Atom) {
                     Some(text) => *part = raw(text),
                     None => is_printed = false,
                 }
             }
         });
-        is_printed.then(|| (copy.to_string(), Rank::Loose))
+        is_printed.then(|| (copy.to_string(), Precedence::Lowest))
     }
 
     /// An operand whose type the context decides, so that a literal must stay without one.
-    pub(super) fn untyped(&mut self, expr: &ast::Expr, least: Rank) -> Option<String> {
+    pub(super) fn untyped(&mut self, expr: &ast::Expr, least: Precedence) -> Option<String> {
         match self.bind(expr) {
-            Some(Typed { expr: Expr::Constant(value), ty: Type::Unknown, .. }) => {
+            Some(TypedExpr { expr: Expr::Constant(value), ty: Type::Unknown, .. }) => {
                 Some(value.as_str().map_or_else(|| "NULL".to_owned(), |text| format!("'{}'", text.replace('\'', "''"))))
             }
             _ => self.operand(expr, least),
@@ -172,25 +185,25 @@ impl Printer<'_> {
     /// An expression that has the type `ty` if it is a literal without one.
     pub(super) fn literal_as(&mut self, expr: &ast::Expr, ty: &Type) -> Option<String> {
         let piece = if self.bind(expr)?.ty == Type::Unknown { self.converted(expr, ty) } else { self.piece(expr) };
-        Some(self.within(piece?, Rank::Loose))
+        Some(self.parenthesize(piece?, Precedence::Lowest))
     }
 
-    pub(crate) fn condition(&mut self, expr: &ast::Expr, least: Rank) -> Option<String> {
-        match unnested(expr) {
+    pub(crate) fn condition(&mut self, expr: &ast::Expr, least: Precedence) -> Option<String> {
+        match strip_parentheses(expr) {
             ast::Expr::Value(_) => self.literal_as(expr, &Type::Bool),
             _ => self.operand(expr, least),
         }
     }
 
     pub(super) fn plain_list(&mut self, items: &[ast::Expr]) -> Option<String> {
-        Some(items.iter().map(|item| self.untyped(item, Rank::Loose)).collect::<Option<Vec<_>>>()?.join(", "))
+        Some(items.iter().map(|item| self.untyped(item, Precedence::Lowest)).collect::<Option<Vec<_>>>()?.join(", "))
     }
 
     /// One side of a comparison that may be between rows.
     fn compared(&mut self, operand: &ast::Expr) -> Option<String> {
         match row_items(operand) {
             Some(items) if items.len() > 1 => Some(format!("({})", self.row_list(&items)?)),
-            _ => self.untyped(operand, Rank::Atom),
+            _ => self.untyped(operand, Precedence::Atom),
         }
     }
 
@@ -201,7 +214,7 @@ impl Printer<'_> {
             if is_record || is_all_fields(item) {
                 texts.extend(self.fields(item)?.into_iter().map(|(_, text)| text));
             } else {
-                let text = self.untyped(item, Rank::Loose)?;
+                let text = self.untyped(item, Precedence::Lowest)?;
                 texts.push(self.unexpanded(item, text)?);
             }
         }
@@ -210,7 +223,7 @@ impl Printer<'_> {
 
     /// The names and texts of the fields that `(record).*` stands for.
     pub(super) fn fields(&mut self, expr: &ast::Expr) -> Option<Vec<(String, String)>> {
-        let (ty, record) = (self.bind(expr)?.ty, self.operand(expr, Rank::Loose)?);
+        let (ty, record) = (self.bind(expr)?.ty, self.operand(expr, Precedence::Lowest)?);
         let fields = ty.fields()?;
         let field = |(name, at): (String, usize)| (name, format!("({record}).{}", quote_ident(&fields[at].name)));
         Some(self.binder.nameable_fields(&ty).into_iter().map(field).collect())
@@ -218,7 +231,7 @@ impl Printer<'_> {
 
     /// The text and the result name of a reference to a column; `None` for any other expression.
     pub(super) fn column_reference(&mut self, expr: &ast::Expr) -> Option<(String, String)> {
-        let names = match unnested(expr) {
+        let names = match strip_parentheses(expr) {
             ast::Expr::Identifier(name) => vec![fold(name)],
             ast::Expr::CompoundIdentifier(parts) => parts.iter().map(fold).collect(),
             _ => return None,
@@ -264,7 +277,7 @@ impl Printer<'_> {
     }
 
     fn unexpanded(&mut self, expr: &ast::Expr, text: String) -> Option<String> {
-        if !text.ends_with(".*") || self.piece(expr)?.1 != Rank::Atom {
+        if !text.ends_with(".*") || self.piece(expr)?.1 != Precedence::Atom {
             return Some(text);
         }
         let ty = self.bind(expr)?.ty;
@@ -282,7 +295,7 @@ impl Printer<'_> {
             }
             value = ast::Expr::CompoundIdentifier(parts);
         }
-        let mut text = self.operand(&value, Rank::Loose)?;
+        let mut text = self.operand(&value, Precedence::Lowest)?;
         let mut is_bare = self.column_reference(&value).is_some();
         for (at, access) in chain.iter().enumerate() {
             match access {
@@ -301,8 +314,9 @@ impl Printer<'_> {
                 }
                 AccessExpr::Dot(_) => return None,
                 AccessExpr::Subscript(subscript) => {
-                    let mut bound =
-                        |it: Option<&ast::Expr>| it.map_or(Some(String::new()), |it| self.untyped(it, Rank::Loose));
+                    let mut bound = |it: Option<&ast::Expr>| {
+                        it.map_or(Some(String::new()), |it| self.untyped(it, Precedence::Lowest))
+                    };
                     let inside = match subscript {
                         ast::Subscript::Index { index } => bound(Some(index))?,
                         ast::Subscript::Slice { lower_bound, upper_bound, .. } => {
@@ -326,7 +340,7 @@ impl Printer<'_> {
     ) -> Option<String> {
         let (mut text, mut compared) = (self.line("CASE", 0, 4, 0), Type::Bool);
         if let Some(operand) = operand {
-            text += &format!(" {}", self.operand(operand, Rank::Loose)?);
+            text += &format!(" {}", self.operand(operand, Precedence::Lowest)?);
             compared = self.bind(operand)?.ty;
             if matches!(compared, Type::Varchar(_) | Type::Unknown) {
                 compared = Type::Text;
@@ -371,9 +385,9 @@ impl Printer<'_> {
             };
             let text = match (value, types.get(at).filter(|ty| !ty.is_record() && **ty != Type::Unknown)) {
                 (FunctionArgExpr::Expr(value), Some(ty)) => {
-                    self.converted(value, ty).map(|it| self.within(it, Rank::Loose))?
+                    self.converted(value, ty).map(|it| self.parenthesize(it, Precedence::Lowest))?
                 }
-                (FunctionArgExpr::Expr(value), None) => self.untyped(value, Rank::Loose)?,
+                (FunctionArgExpr::Expr(value), None) => self.untyped(value, Precedence::Lowest)?,
                 (FunctionArgExpr::QualifiedWildcard(name), _) => self.whole_row(&parts_of(name))?,
                 _ => "*".to_owned(),
             };
@@ -409,7 +423,7 @@ impl Printer<'_> {
             return self.normalize(&list.args);
         }
         // `LIKE ALL (…)` is parsed as a call, and cannot be bound alone.
-        let Some(Typed { expr: bound, ty, .. }) = self.bind(expr) else {
+        let Some(TypedExpr { expr: bound, ty, .. }) = self.bind(expr) else {
             return Some(format!("{}({})", name.to_uppercase(), self.arguments(&list.args, &[])?));
         };
         let (callee, types) = match (&name[..], &bound) {
@@ -469,7 +483,7 @@ impl Printer<'_> {
 
     pub(super) fn with_filter_and_window(&mut self, mut text: String, call: &ast::Function) -> Option<String> {
         if let Some(filter) = &call.filter {
-            text += &format!(" FILTER (WHERE {})", self.condition(filter, Rank::Loose)?);
+            text += &format!(" FILTER (WHERE {})", self.condition(filter, Precedence::Lowest)?);
         }
         Some(match &call.over {
             None => text,
@@ -490,7 +504,7 @@ impl Printer<'_> {
         for (at, argument) in arguments.iter().enumerate() {
             let FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) = argument else { return None };
             texts.push(match types.get(at)? {
-                ty if ty.is_record() || *ty == Type::Unknown => self.untyped(value, Rank::Loose)?,
+                ty if ty.is_record() || *ty == Type::Unknown => self.untyped(value, Precedence::Lowest)?,
                 ty => self.unified(value, ty)?,
             });
         }
@@ -498,7 +512,7 @@ impl Printer<'_> {
     }
 
     fn inner_key(&mut self, key: &ast::Expr) -> Option<String> {
-        let text = self.operand(key, Rank::Loose)?;
+        let text = self.operand(key, Precedence::Lowest)?;
         Some(self.key_text(key, text))
     }
 
@@ -519,8 +533,12 @@ impl Printer<'_> {
         }
         if let Some(frame) = &window.window_frame {
             let mut bound = |bound: &ast::WindowFrameBound| match bound {
-                ast::WindowFrameBound::Preceding(Some(it)) => Some(self.untyped(it, Rank::Loose)? + " PRECEDING"),
-                ast::WindowFrameBound::Following(Some(it)) => Some(self.untyped(it, Rank::Loose)? + " FOLLOWING"),
+                ast::WindowFrameBound::Preceding(Some(it)) => {
+                    Some(self.untyped(it, Precedence::Lowest)? + " PRECEDING")
+                }
+                ast::WindowFrameBound::Following(Some(it)) => {
+                    Some(self.untyped(it, Precedence::Lowest)? + " FOLLOWING")
+                }
                 other => Some(other.to_string()),
             };
             parts.push(match &frame.end_bound {

@@ -12,7 +12,7 @@ use crate::bind::queries::joins::join_kind;
 use crate::keywords::quote_ident;
 use crate::logical::relational::JoinKind;
 use crate::parse::fold;
-use crate::print::definitions::{Printer, Rank};
+use crate::print::definitions::{Precedence, Printer};
 
 impl Printer<'_> {
     pub(super) fn append_from(&mut self, from: &[ast::TableWithJoins], text: &mut String) -> Option<()> {
@@ -39,7 +39,8 @@ impl Printer<'_> {
             let using = quoted_list(merged.into_iter().filter_map(|at| names.columns.get(&Star::Merged(at))));
             let condition = match constraint {
                 JoinConstraint::On(on) => {
-                    let on = self.within_item(relations.clone(), relations, |it| it.condition(on, Rank::Loose))?;
+                    let on =
+                        self.within_item(relations.clone(), relations, |it| it.condition(on, Precedence::Lowest))?;
                     if self.pretty { format!(" ON {on}") } else { format!(" ON ({on})") }
                 }
                 JoinConstraint::UsingAlias(_, alias) => format!(" USING ({using}) AS {}", quote_ident(&fold(alias))),
@@ -63,14 +64,14 @@ impl Printer<'_> {
     }
 
     /// Prints with these relations in scope, and only the first `aliases` aliases of joins in effect.
-    pub(super) fn seeing<T>(
+    pub(super) fn with_scope<T>(
         &mut self,
         relations: Range<usize>,
         aliases: usize,
         print: impl FnOnce(&mut Self) -> T,
     ) -> T {
         let level = &mut self.binder.level;
-        let around = std::mem::replace(&mut level.scope, Clause::Output.seeing(relations));
+        let around = std::mem::replace(&mut level.scope, Clause::Output.with_relations(relations));
         let later = Vec::from_iter((aliases..level.join_aliases.len()).filter_map(|_| level.pop_alias()));
         let printed = print(self);
         later.into_iter().rev().for_each(|alias| self.binder.level.push_alias(alias));
@@ -84,7 +85,7 @@ impl Printer<'_> {
         let level = &mut self.binder.level;
         let aliases = level.join_aliases.partition_point(|alias| is_earlier(&alias.relations));
         let later = level.merged.split_off(level.merged.partition_point(|merged| is_earlier(&merged.relations)));
-        let printed = self.seeing(visible, aliases, print);
+        let printed = self.with_scope(visible, aliases, print);
         self.binder.level.merged.extend(later);
         printed
     }

@@ -2,17 +2,17 @@
 
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr};
 
-use crate::bind::binder::Typed;
+use crate::bind::binder::TypedExpr;
 use crate::bind::expressions::operators::like_operator;
 use crate::bind::expressions::records::row_items;
 use crate::functions::{BinaryOp, resolve_binary};
 use crate::logical::expression::Expr;
-use crate::print::definitions::{Piece, Printer, Rank, operand_type};
+use crate::print::definitions::{Precedence, PrintedExpr, Printer, operand_type};
 use crate::types::{Category, Type};
 
 impl Printer<'_> {
     /// `None` for other forms.
-    pub(super) fn keyword_call(&mut self, expr: &ast::Expr) -> Option<Piece> {
+    pub(super) fn keyword_call(&mut self, expr: &ast::Expr) -> Option<PrintedExpr> {
         use ast::Expr as E;
 
         let text = match expr {
@@ -23,7 +23,11 @@ impl Printer<'_> {
             E::IsNormalized { expr, form, negated } => {
                 let form = form.as_ref().map_or_else(String::new, |form| format!("{form} "));
                 let text = format!("({} IS {form}NORMALIZED)", self.typed_operand(expr, &Type::Text)?);
-                return Some(if *negated { (format!("NOT {text}"), Rank::And) } else { (text, Rank::Atom) });
+                return Some(if *negated {
+                    (format!("NOT {text}"), Precedence::And)
+                } else {
+                    (text, Precedence::Atom)
+                });
             }
             E::IsJson { expr, kind, unique_keys, negated } => {
                 let kind = kind.filter(|kind| *kind != ast::JsonPredicateType::Value).map(|kind| format!(" {kind}"));
@@ -32,7 +36,11 @@ impl Printer<'_> {
                     .map(|it| format!(" {it}"));
                 let clauses = String::from_iter(kind.into_iter().chain(keys));
                 let text = format!("({} IS JSON{clauses})", self.typed_operand(expr, &Type::Text)?);
-                return Some(if *negated { (format!("NOT {text}"), Rank::And) } else { (text, Rank::Atom) });
+                return Some(if *negated {
+                    (format!("NOT {text}"), Precedence::And)
+                } else {
+                    (text, Precedence::Atom)
+                });
             }
             E::Overlay { expr: text, overlay_what, overlay_from, overlay_for } => {
                 let ty = self.bind(expr)?.ty;
@@ -46,7 +54,7 @@ impl Printer<'_> {
                 format!("POSITION(({}) IN ({}))", self.literal_as(part, &ty)?, self.literal_as(text, &ty)?)
             }
             E::Substring { expr: text, substring_from, substring_for, special, shorthand } => {
-                let Typed { expr: call, ty, .. } = self.bind(expr)?;
+                let TypedExpr { expr: call, ty, .. } = self.bind(expr)?;
                 let (from, count) = (substring_from.as_deref(), substring_for.as_deref());
                 let is_pattern =
                     matches!(&call, Expr::Function(function, _) if function.arguments.get(1) == Some(&Type::Text));
@@ -92,15 +100,15 @@ impl Printer<'_> {
             E::IsDistinctFrom(left, right) | E::IsNotDistinctFrom(left, right) if row_items(left).is_none() => {
                 let equal = resolve_binary(BinaryOp::Equal, &self.bind(left)?.ty, &self.bind(right)?.ty).ok()?;
                 let (left, right) = (self.operand_as(left, &equal.left)?, self.operand_as(right, &equal.right)?);
-                let piece = (format!("{left} IS DISTINCT FROM {right}"), Rank::Operator);
+                let piece = (format!("{left} IS DISTINCT FROM {right}"), Precedence::Operator);
                 return Some(match expr {
                     E::IsDistinctFrom(..) => piece,
-                    _ => (format!("NOT {}", self.within(piece, Rank::Operator)), Rank::And),
+                    _ => (format!("NOT {}", self.parenthesize(piece, Precedence::Operator)), Precedence::And),
                 });
             }
             _ => return None,
         };
-        Some((text, Rank::Atom))
+        Some((text, Precedence::Atom))
     }
 
     /// A match with a pattern that `function` translates first.
@@ -111,15 +119,15 @@ impl Printer<'_> {
         function: &str,
         pattern: &ast::Expr,
         escape: Option<&ast::Expr>,
-    ) -> Option<Piece> {
+    ) -> Option<PrintedExpr> {
         let ty = if self.bind(text)?.ty == Type::Bytea { Type::Bytea } else { Type::Text };
         let arguments = self.list(std::iter::once(pattern).chain(escape).map(|it| (it, &ty)))?;
-        Some((format!("{} {op} {function}({arguments})", self.operand_as(text, &ty)?), Rank::Operator))
+        Some((format!("{} {op} {function}({arguments})", self.operand_as(text, &ty)?), Precedence::Operator))
     }
 
     fn operand_as(&mut self, expr: &ast::Expr, ty: &Type) -> Option<String> {
         let piece = if ty.is_record() { self.piece(expr)? } else { self.converted(expr, &operand_type(ty))? };
-        Some(self.within(piece, Rank::Atom))
+        Some(self.parenthesize(piece, Precedence::Atom))
     }
 
     /// The parser has turned the keyword of the form into a literal.
@@ -131,7 +139,11 @@ impl Printer<'_> {
     }
 
     fn typed_operand(&mut self, expr: &ast::Expr, ty: &Type) -> Option<String> {
-        if self.bind(expr)?.ty == Type::Unknown { self.literal_as(expr, ty) } else { self.operand(expr, Rank::Atom) }
+        if self.bind(expr)?.ty == Type::Unknown {
+            self.literal_as(expr, ty)
+        } else {
+            self.operand(expr, Precedence::Atom)
+        }
     }
 
     /// An optional integer after its keyword.

@@ -57,7 +57,7 @@ enum ItemKind<'f> {
 }
 
 /// A column of an item, and whether it was added after the view was created.
-type Shown = (Star, bool);
+type ItemColumn = (Star, bool);
 
 /// `name`, with the first number that makes it free.
 fn unique(name: &str, is_taken: impl Fn(&String) -> bool) -> String {
@@ -219,7 +219,7 @@ impl Printer<'_> {
     }
 
     /// Names an item and everything in it, and returns its columns.
-    fn name_item(&mut self, item: &Item<'_>, names: &mut LevelNames) -> Option<Vec<Shown>> {
+    fn name_item(&mut self, item: &Item<'_>, names: &mut LevelNames) -> Option<Vec<ItemColumn>> {
         let (sides, alias) = match &item.kind {
             ItemKind::Relation(factor) => return self.name_relation(item, factor, names),
             ItemKind::Join { sides, alias } => (sides, alias),
@@ -227,7 +227,7 @@ impl Printer<'_> {
         let (left, right) = (self.name_item(&sides[0], names)?, self.name_item(&sides[1], names)?);
         let level = &self.binder.level;
         let merged = merged_in(level, &item.relations);
-        let is_kept = |(star, _): &Shown| !merged.iter().any(|at| level.merged[*at].sides.contains(star));
+        let is_kept = |(star, _): &ItemColumn| !merged.iter().any(|at| level.merged[*at].sides.contains(star));
         let own = merged.iter().map(|at| (Star::Merged(*at), false));
         let below = Vec::from_iter(own.chain(left.into_iter().chain(right).filter(is_kept)));
         let Some((join, written)) = *alias else { return Some(below) };
@@ -242,9 +242,9 @@ impl Printer<'_> {
             shown[at].0 = star;
         }
         names.name_columns(item, &wanted);
-        let list = |columns: &[Shown]| Vec::from_iter(columns.iter().map(|(star, _)| names.columns[star].clone()));
+        let list = |columns: &[ItemColumn]| Vec::from_iter(columns.iter().map(|(star, _)| names.columns[star].clone()));
         let (columns, real) = (list(&shown), list(&below));
-        let alias = self.seeing(item.relations.clone(), join + 1, |printer| {
+        let alias = self.with_scope(item.relations.clone(), join + 1, |printer| {
             printer.free_alias(&printer.binder.level.join_aliases[join].name, names)
         })?;
         let needs_columns = columns != real;
@@ -252,9 +252,14 @@ impl Printer<'_> {
         Some(shown)
     }
 
-    fn name_relation(&mut self, item: &Item<'_>, factor: &TableFactor, names: &mut LevelNames) -> Option<Vec<Shown>> {
+    fn name_relation(
+        &mut self,
+        item: &Item<'_>,
+        factor: &TableFactor,
+        names: &mut LevelNames,
+    ) -> Option<Vec<ItemColumn>> {
         let relation = item.relations.start;
-        let mut own = self.seeing(item.relations.clone(), 0, |printer| printer.present_names(relation, factor))?;
+        let mut own = self.with_scope(item.relations.clone(), 0, |printer| printer.current_names(relation, factor))?;
         let alias = self.free_alias(&own.alias, names)?;
         (own.needs_alias, own.alias) = (own.needs_alias || alias != own.alias, alias);
         let stars = (0..own.columns.len()).map(|column| Star::Column { relation, column });
@@ -266,7 +271,7 @@ impl Printer<'_> {
     }
 
     /// The names that a relation would have if nothing collided.
-    fn present_names(&self, at: usize, factor: &TableFactor) -> Option<ItemNames> {
+    fn current_names(&self, at: usize, factor: &TableFactor) -> Option<ItemNames> {
         let (relation, alias, ctes) = (&self.binder.level.relations[at], alias_of(factor), &self.layout.as_ref()?.ctes);
         let aliased = alias.map_or(0, |alias| alias.columns.len());
         let own_columns = relation.columns.iter().filter(|column| column.number >= 0);

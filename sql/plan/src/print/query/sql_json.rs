@@ -3,7 +3,7 @@
 use sqlparser::ast::{self, FunctionArg, FunctionArgumentClause, FunctionArguments};
 
 use crate::parse::sql_json::{JsonForm, JsonOperand, NEXT_ITEM, json_argument_links, json_links};
-use crate::print::definitions::{Printer, Rank};
+use crate::print::definitions::{Precedence, Printer};
 
 impl Printer<'_> {
     pub(crate) fn json_call(&mut self, form: JsonForm, call: &ast::Function) -> Option<String> {
@@ -42,7 +42,7 @@ impl Printer<'_> {
             text += &match operand {
                 JsonOperand::Words(words) => words.to_owned(),
                 JsonOperand::Type(written) => self.written_type(written)?,
-                JsonOperand::Value(value) => self.untyped(value, Rank::Loose)?,
+                JsonOperand::Value(value) => self.untyped(value, Precedence::Lowest)?,
                 JsonOperand::Columns(columns) => {
                     let columns = columns.iter().map(|column| self.json_chain(json_links(column)));
                     format!("({})", columns.collect::<Option<Vec<_>>>()?.join(", "))

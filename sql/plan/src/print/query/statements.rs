@@ -3,7 +3,7 @@
 use sqlparser::ast::{self, SetExpr, TableFactor};
 
 use super::names::LevelNames;
-use super::{Layout, Results, has_clauses, with_line_breaks};
+use super::{Layout, ResultColumns, has_clauses, with_line_breaks};
 use crate::bind::binder::Binder;
 use crate::bind::level::Level;
 use crate::bind::name_scope::Clause;
@@ -12,7 +12,7 @@ use crate::keywords::quote_ident;
 use crate::parse::ddl::{IndexDefinition, Indexed};
 use crate::parse::syntax::DeepCopy;
 use crate::parse::{Insert, Merge, MergeAction, Statement, fold, long_list, parse_expression, target_subscript};
-use crate::print::definitions::{Printer, Rank};
+use crate::print::definitions::{Precedence, Printer};
 use crate::types::Type;
 
 impl Binder<'_> {
@@ -34,7 +34,7 @@ impl Binder<'_> {
                 printer.list_item(value, &Type::Text)?
             }
             Statement::Query(query) => {
-                printer.query(query, Results { are_names_visible: true, ..Results::default() })?
+                printer.query(query, ResultColumns { are_names_visible: true, ..ResultColumns::default() })?
             }
             Statement::With(with, change) => printer.with_before(with, None)? + &printer.row_change(change)?,
             change => printer.row_change(change)?,
@@ -139,7 +139,7 @@ impl Printer<'_> {
     }
 
     fn filter(&mut self, condition: Option<&ast::Expr>) -> Option<String> {
-        condition.map_or(Some(String::new()), |it| Some(format!(" WHERE {}", self.condition(it, Rank::Loose)?)))
+        condition.map_or(Some(String::new()), |it| Some(format!(" WHERE {}", self.condition(it, Precedence::Lowest)?)))
     }
 
     fn returning(&mut self, written: Option<&[ast::SelectItem]>) -> Option<String> {
@@ -162,9 +162,10 @@ impl Printer<'_> {
     /// A column that is assigned, with its fields and subscripts.
     fn assigned(&mut self, table: &Table, written: &ast::ObjectName) -> Option<String> {
         let (column, path) = written.0.split_first()?;
-        let mut text = quote_ident(&self.binder.present_column(table, &fold(column.as_ident()?)).ok()?);
+        let mut text = quote_ident(&self.binder.current_column_name(table, &fold(column.as_ident()?)).ok()?);
         for part in path {
-            let mut bound = |it: Option<&ast::Expr>| it.map_or(Some(String::new()), |it| self.untyped(it, Rank::Loose));
+            let mut bound =
+                |it: Option<&ast::Expr>| it.map_or(Some(String::new()), |it| self.untyped(it, Precedence::Lowest));
             text += &match part.as_ident() {
                 Some(field) => format!(".{}", quote_ident(&fold(field))),
                 None => match target_subscript(part)? {
@@ -190,7 +191,7 @@ impl Printer<'_> {
                 ast::AssignmentTarget::ColumnName(column) => self.assigned(table, column)?,
                 ast::AssignmentTarget::Tuple(columns) => self.assigned_list(table, columns)?,
             };
-            texts.push(format!("{target} = {}", self.untyped(value, Rank::Loose)?));
+            texts.push(format!("{target} = {}", self.untyped(value, Precedence::Lowest)?));
         }
         Some(texts.join(", "))
     }
@@ -234,7 +235,7 @@ impl Printer<'_> {
                 _ => {
                     let targets = self.binder.insert_targets(&table, &insert.columns).ok()?;
                     let types = Vec::from_iter(targets.into_iter().map(|target| target.ty));
-                    self.query(query, Results { types: &types, ..Results::default() })?
+                    self.query(query, ResultColumns { types: &types, ..ResultColumns::default() })?
                 }
             },
         };
@@ -251,7 +252,7 @@ impl Printer<'_> {
         let target = match (&conflict.conflict_target, arbiter) {
             (Some(ast::ConflictTarget::OnConstraint(name)), _) => format!(" ON CONSTRAINT {}", quoted_name(name)?),
             (_, Some(arbiter)) => {
-                let present = self.binder.present_conflict_target(table, arbiter).ok()?;
+                let present = self.binder.current_conflict_target(table, arbiter).ok()?;
                 let keys = present.keys.iter().map(|key| match &key.indexed {
                     Indexed::Column(name) => quote_ident(name),
                     Indexed::Expression(text) => format!("({text})"),
@@ -272,13 +273,13 @@ impl Printer<'_> {
     fn merge(&mut self, merge: &Merge) -> Option<String> {
         let source = std::slice::from_ref(&merge.source);
         let (table, target) = self.target(&merge.target, source)?;
-        let (source, on) = (self.others("USING", source)?, self.condition(&merge.on, Rank::Loose)?);
+        let (source, on) = (self.others("USING", source)?, self.condition(&merge.on, Precedence::Lowest)?);
         let mut parts = vec![format!(" MERGE INTO {target}{source} ON {on}")];
         let (relations, aliases) = (self.binder.level.relations.len(), self.binder.level.join_aliases.len());
         for clause in &merge.clauses {
-            parts.push(self.seeing(clause.rows.visible(relations), aliases, |printer| {
+            parts.push(self.with_scope(clause.rows.visible(relations), aliases, |printer| {
                 let condition = match &clause.condition {
-                    Some(condition) => format!(" AND {}", printer.condition(condition, Rank::Loose)?),
+                    Some(condition) => format!(" AND {}", printer.condition(condition, Precedence::Lowest)?),
                     None => String::new(),
                 };
                 let action = match &clause.action {

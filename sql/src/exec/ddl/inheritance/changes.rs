@@ -7,7 +7,7 @@ use crate::catalog::Column;
 use crate::catalog::{Check, Table};
 use crate::error::{Error, SqlState};
 use crate::exec::ddl::partitions::require_parent_columns;
-use crate::parse::ddl::{AlterOperation, ColumnChange, ColumnDefinition, Filling, Rule};
+use crate::parse::ddl::{AlterOperation, ColumnChange, ColumnDefinition, Rule, ValueSource};
 
 fn invalid_table(message: impl Into<String>) -> Error {
     Error::new(SqlState::INVALID_TABLE_DEFINITION, message.into())
@@ -38,7 +38,7 @@ struct Changes<'a> {
 
 impl Editor<'_> {
     /// Refuses an action that would leave a child without a column or check of a parent.
-    pub(in crate::exec::ddl) fn admit_for_children(
+    pub(in crate::exec::ddl) fn check_allowed_with_children(
         &self,
         table: &Table,
         operation: &AlterOperation,
@@ -48,11 +48,15 @@ impl Editor<'_> {
             return Ok(());
         }
         let (catalog, leaves_children) = (self.catalog(), only && table.has_children());
-        let heirs = catalog.heirs_of(table);
-        let in_subtree = |id: u32| id == table.id || heirs.iter().any(|heir| heir.id == id);
+        let child_tables = catalog.child_tables_of(table);
+        let in_subtree = |id: u32| id == table.id || child_tables.iter().any(|child_table| child_table.id == id);
         // A parent outside the subtree does not follow the change.
         let has_other_source = |has: &dyn Fn(&Table) -> bool| {
-            let parents = heirs.iter().map(|heir| &***heir).chain([table]).flat_map(|it| catalog.parents_of(it));
+            let parents = child_tables
+                .iter()
+                .map(|child_table| &***child_table)
+                .chain([table])
+                .flat_map(|it| catalog.parents_of(it));
             parents.filter(|parent| !in_subtree(parent.id)).any(|parent| has(parent))
         };
         let message = match (operation, changed_everywhere(operation)) {
@@ -72,12 +76,12 @@ impl Editor<'_> {
                 "column must be added to child tables too".into()
             }
             (AlterOperation::AddColumn { column, .. }, _)
-                if table.has_children() && matches!(column.filling, Some(Filling::Identity(..))) =>
+                if table.has_children() && matches!(column.value_source, Some(ValueSource::Identity(..))) =>
             {
                 "cannot recursively add identity column to table that has child tables".into()
             }
             (AlterOperation::AddConstraint(new), _)
-                if leaves_children && !new.is_private && matches!(new.rule, Rule::Check(_)) =>
+                if leaves_children && !new.is_no_inherit && matches!(new.rule, Rule::Check(_)) =>
             {
                 "constraint must be added to child tables too".into()
             }
@@ -114,11 +118,11 @@ impl Editor<'_> {
             return Ok(());
         }
         let (catalog, old) = (self.catalog(), self.table(id));
-        let heirs = if only { Vec::new() } else { catalog.heirs_of(&old) };
+        let child_tables = if only { Vec::new() } else { catalog.child_tables_of(&old) };
         // Columns go from the heirs first, because their defaults may use a sequence that goes with the parent's.
         for operation in operations.iter().filter(|_| !only) {
             if let AlterOperation::DropColumn { name, cascade, .. } = operation {
-                self.drop_from_heirs(&old, name, *cascade).await?;
+                self.drop_from_child_tables(&old, name, *cascade).await?;
             }
         }
         self.alter_in_one_pass(id, operations.clone()).await?;
@@ -132,9 +136,9 @@ impl Editor<'_> {
             other => changed_everywhere(other).is_some_and(|(name, _)| old.column(name).is_some()),
         };
         let repeated = Vec::from_iter(operations.iter().filter(is_repeated).copied());
-        for heir in heirs.iter().filter(|_| !repeated.is_empty()) {
-            self.rights.require_owner(&heir.acl, "table", &heir.name)?;
-            self.alter_in_one_pass(heir.id, repeated.clone()).await?;
+        for child_table in child_tables.iter().filter(|_| !repeated.is_empty()) {
+            self.rights.require_owner(&child_table.acl, "table", &child_table.name)?;
+            self.alter_in_one_pass(child_table.id, repeated.clone()).await?;
         }
         let dropped = operations.iter().filter_map(|operation| match operation {
             AlterOperation::DropConstraint { name, .. } if !only => inheritable_check(&old, name).map(|_| &name[..]),
@@ -149,21 +153,25 @@ impl Editor<'_> {
     }
 
     /// Drops a column from the heirs that have it only through `table`.
-    async fn drop_from_heirs(&mut self, table: &Table, name: &str, cascade: bool) -> Result<(), Error> {
+    async fn drop_from_child_tables(&mut self, table: &Table, name: &str, cascade: bool) -> Result<(), Error> {
         let catalog = self.catalog();
-        let (heirs, mut losing) = (catalog.heirs_of(table), BTreeSet::from([table.id]));
+        let (child_tables, mut losing) = (catalog.child_tables_of(table), BTreeSet::from([table.id]));
         loop {
-            let loses = |heir: &Table| {
-                let parents = catalog.parents_of(heir);
-                heir.column(name).is_some_and(|at| !heir.is_local_column(heir.columns[at].id))
+            let loses = |child_table: &Table| {
+                let parents = catalog.parents_of(child_table);
+                child_table.column(name).is_some_and(|at| !child_table.is_local_column(child_table.columns[at].id))
                     && parents.iter().all(|parent| parent.column(name).is_none() || losing.contains(&parent.id))
             };
-            let Some(next) = heirs.iter().find(|heir| !losing.contains(&heir.id) && loses(heir)) else { break };
+            let Some(next) =
+                child_tables.iter().find(|child_table| !losing.contains(&child_table.id) && loses(child_table))
+            else {
+                break;
+            };
             losing.insert(next.id);
         }
-        for heir in heirs.iter().rev().filter(|heir| losing.contains(&heir.id)) {
-            self.rights.require_owner(&heir.acl, "table", &heir.name)?;
-            self.drop_column(heir.id, name, cascade).await?;
+        for child_table in child_tables.iter().rev().filter(|child_table| losing.contains(&child_table.id)) {
+            self.rights.require_owner(&child_table.acl, "table", &child_table.name)?;
+            self.drop_column(child_table.id, name, cascade).await?;
         }
         Ok(())
     }
@@ -191,7 +199,7 @@ impl Editor<'_> {
     async fn update_child(&mut self, parent: &Table, child: &Table, changes: &Changes<'_>) -> Result<(), Error> {
         for column in &parent.columns {
             let Some(own) = child.column(&column.name).map(|at| &child.columns[at]) else {
-                self.pass_column(child.id, &self.inherited_column(column)).await?;
+                self.propagate_column(child.id, &self.inherited_column(column)).await?;
                 continue;
             };
             if !own.not_null && changes.not_null.contains(&&column.name[..]) {
@@ -205,7 +213,7 @@ impl Editor<'_> {
             }
         }
         for check in parent.inheritable_checks() {
-            self.pass_check(child.id, check).await?;
+            self.propagate_check(child.id, check).await?;
         }
 
         let mut required = parent.clone();
@@ -217,7 +225,7 @@ impl Editor<'_> {
         self.adopt_orphaned_parts(child.id)
     }
 
-    async fn pass_column(&mut self, id: u32, column: &ColumnDefinition) -> Result<(), Error> {
+    async fn propagate_column(&mut self, id: u32, column: &ColumnDefinition) -> Result<(), Error> {
         self.add_column(id, column, false).await?;
         self.edit(id, |table| table.inheritance.nonlocal_columns.extend(table.columns.last().map(|it| it.id as u32)))
     }

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use crate::catalog::{Catalog, Description, ExpressionKind, Object, Routine, Table};
+use crate::catalog::{Catalog, ExpressionKind, Object, ObjectDescriptor, Routine, Table};
 use crate::error::Error;
 use crate::exec::StatementContext;
 use crate::exec::ddl::Editor;
@@ -120,7 +120,7 @@ impl Editor<'_> {
     fn save_owner(&mut self, owner: Owner) -> Result<(), Error> {
         match owner {
             Owner::Shape(shape) => self.save(*shape)?,
-            Owner::Routine(routine) => self.store(Description::Routine(routine)),
+            Owner::Routine(routine) => self.store(ObjectDescriptor::Routine(routine)),
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::{Editor, invalid_definition, invalid_table, partitioning_of};
 use crate::bind::name_scope::Clause;
-use crate::catalog::{BoundValue, PartitionKey, Partitioning, Table, admit_key, range_end};
+use crate::catalog::{BoundValue, PartitionKey, Partitioning, Table, check_key_types, range_end};
 use crate::error::{Error, SqlState};
 use crate::exec::evaluate::without_transaction;
 use crate::format::{FormatSettings, to_text};
@@ -23,7 +23,7 @@ impl Editor<'_> {
         }
         let keys = by.keys.iter().map(|key| self.partition_key(table, by.strategy, key));
         let keys = keys.collect::<Result<Vec<_>, _>>()?;
-        admit_key("a partition key", keys.iter().map(|key| &key.ty))?;
+        check_key_types("a partition key", keys.iter().map(|key| &key.ty))?;
         table.partitioning = Some(Arc::new(Partitioning { strategy: by.strategy, keys, partitions: Vec::new() }));
         Ok(())
     }
@@ -43,8 +43,8 @@ impl Editor<'_> {
             Indexed::Expression(text) => {
                 let text = self.context.binder().to_store(table, Clause::Index, text)?;
                 let text = crate::parse::stored::with_typed_positions(&text);
-                let mut binder = self.context.binder().over(table, Clause::Index);
-                let typed = binder.stored(&text).and_then(|typed| binder.settle(typed))?;
+                let mut binder = self.context.binder().for_table(table, Clause::Index);
+                let typed = binder.stored(&text).and_then(|typed| binder.resolve_unknown(typed))?;
                 if !typed.expr.is_immutable() {
                     return Err(invalid_definition("functions in partition key expression must be marked IMMUTABLE"));
                 }

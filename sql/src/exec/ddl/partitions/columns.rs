@@ -3,7 +3,7 @@
 use super::{Editor, invalid_table, wrong_type};
 use crate::catalog::{Column, Table};
 use crate::error::{Error, SqlState};
-use crate::parse::ddl::{AlterOperation, ColumnChange, ColumnDefinition, Filling, Indexed};
+use crate::parse::ddl::{AlterOperation, ColumnChange, ColumnDefinition, Indexed, ValueSource};
 use crate::parse::type_references;
 
 /// Fails unless `child` has exactly the columns of `parent`, in any order.
@@ -75,7 +75,7 @@ impl Editor<'_> {
             ty: column.domain.map_or_else(|| column.ty.clone(), type_references::by_oid),
             collation: column.collation.as_deref().map(str::to_owned),
             not_null: column.not_null,
-            filling: text.map(if column.generated.is_some() { Filling::Stored } else { Filling::Default }),
+            value_source: text.map(if column.generated.is_some() { ValueSource::Stored } else { ValueSource::Default }),
         }
     }
 
@@ -91,10 +91,10 @@ impl Editor<'_> {
                 || Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{}\" does not exist", option.name));
             let column = &mut columns[parent.column(&option.name).ok_or_else(missing)?];
             column.not_null |= option.not_null;
-            match (&option.filling, &column.filling) {
+            match (&option.value_source, &column.value_source) {
                 (None, _) => {}
-                (Some(Filling::Default(_)), None | Some(Filling::Default(_))) => {
-                    column.filling.clone_from(&option.filling)
+                (Some(ValueSource::Default(_)), None | Some(ValueSource::Default(_))) => {
+                    column.value_source.clone_from(&option.value_source)
                 }
                 _ => {
                     let feature = "an identity or generated column in PARTITION OF";
@@ -122,7 +122,7 @@ impl Editor<'_> {
     }
 
     /// Refuses an action that would make the columns of the named table differ from its parent's or its partitions'.
-    pub(in crate::exec::ddl) fn admit_in_tree(
+    pub(in crate::exec::ddl) fn check_allowed_in_tree(
         &self,
         table: &Table,
         operation: &AlterOperation,
@@ -134,7 +134,7 @@ impl Editor<'_> {
                 return Err(wrong_type("cannot add column to a partition"));
             }
             AlterOperation::AddColumn { column, .. } => {
-                if matches!(column.filling, Some(Filling::Identity(..))) && !table.partitions().is_empty() {
+                if matches!(column.value_source, Some(ValueSource::Identity(..))) && !table.partitions().is_empty() {
                     return Err(invalid_table("cannot recursively add identity column to table that has child tables"));
                 }
                 (&column.name, "add")

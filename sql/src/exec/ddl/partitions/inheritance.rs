@@ -109,7 +109,7 @@ fn key_names<'t>(table: &'t Table, index: &Index) -> Vec<&'t str> {
 }
 
 /// Refuses the parts that a partitioned table cannot have.
-fn admit_parts(table: &Table, level: FeatureLevel) -> Result<(), Error> {
+fn check_partitioned_parts(table: &Table, level: FeatureLevel) -> Result<(), Error> {
     let Some(partitioning) = &table.partitioning else { return Ok(()) };
     let unsupported = |message: &str| Error::new(SqlState::FEATURE_NOT_SUPPORTED, message);
     for index in table.visible_indexes().filter(|index| index.unique || index.role != Role::Plain) {
@@ -124,7 +124,7 @@ fn admit_parts(table: &Table, level: FeatureLevel) -> Result<(), Error> {
                         "{kind} constraints cannot be used when partition keys include expressions."
                     )));
             };
-            if index.part_of(id).is_none() {
+            if index.key_position(id).is_none() {
                 return Err(unsupported(
                     "unique constraint on partitioned table must include all partitioning columns",
                 )
@@ -140,7 +140,7 @@ fn admit_parts(table: &Table, level: FeatureLevel) -> Result<(), Error> {
         return Err(unsupported(&format!("\"{}\" is a partitioned table", table.name))
             .with_detail("ROW triggers with transition tables are not supported on partitioned tables."));
     }
-    let acts = |action| !matches!(action, Action::Refuse | Action::Restrict);
+    let acts = |action| !matches!(action, Action::NoAction | Action::Restrict);
     let collects =
         |it: &Trigger| (it.old_table.is_some() || it.new_table.is_some()) && it.events != [TriggerEvent::Insert];
     if level < Feature::CascadeTransitionTables.level()
@@ -179,8 +179,13 @@ impl Editor<'_> {
                 let message = format!("cannot {verb} index on partitioned table \"{}\" concurrently", table.name);
                 return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
-            self.alone = false;
-            self.pass_on(before.table_by_id(table.id).map(|old| &**old), table.id, Scope::of(&ddl.change)).await?;
+            self.single_statement = false;
+            self.propagate_to_partitions(
+                before.table_by_id(table.id).map(|old| &**old),
+                table.id,
+                Scope::of(&ddl.change),
+            )
+            .await?;
         }
         for table in tables {
             if let Some(parent) = catalog.parent_of(table) {
@@ -195,15 +200,15 @@ impl Editor<'_> {
             .filter_map(|id| catalog.table_by_id(*id))
             .filter(|it| is_referenced(it) || before.table_by_id(it.id).is_some_and(|old| is_referenced(old)))
         {
-            Box::pin(self.pass_references_down(table.id)).await?;
+            Box::pin(self.propagate_references(table.id)).await?;
         }
         Ok(())
     }
 
     /// Passes the changes of a table since `old` on to its partitions.
-    async fn pass_on(&mut self, old: Option<&Table>, id: u32, scope: Scope) -> Result<(), Error> {
+    async fn propagate_to_partitions(&mut self, old: Option<&Table>, id: u32, scope: Scope) -> Result<(), Error> {
         let table = self.table(id);
-        admit_parts(&table, self.context.database.feature_level())?;
+        check_partitioned_parts(&table, self.context.database.feature_level())?;
         if old.is_some_and(|old| {
             (&old.columns, &old.disabled_foreign_keys) == (&table.columns, &table.disabled_foreign_keys)
                 && Inheritable::all_of(old) == Inheritable::all_of(&table)
@@ -251,7 +256,7 @@ impl Editor<'_> {
             }
         }
         for part in &parts {
-            match (self.table(id).inheritor_of(part.id()), earlier(part)) {
+            match (self.table(id).inherited_part_of(part.id()), earlier(part)) {
                 (Some(own), Some(was)) if was != *part => {
                     if scope.is_direct && !matches!(part, Inheritable::Index(_)) {
                         self.require_right_to_change(&before, part)?;
@@ -267,10 +272,10 @@ impl Editor<'_> {
             child.disabled_foreign_keys.retain(|key| before.inherited_from(*key).is_none());
             child
                 .disabled_foreign_keys
-                .extend(parent.disabled_foreign_keys.iter().filter_map(|it| before.inheritor_of(*it)));
+                .extend(parent.disabled_foreign_keys.iter().filter_map(|it| before.inherited_part_of(*it)));
             self.save(child)?;
         }
-        self.pass_on(Some(&before), id, scope).await
+        self.propagate_to_partitions(Some(&before), id, scope).await
     }
 
     /// A partition may belong to another role than its parent.
@@ -389,8 +394,8 @@ impl Editor<'_> {
         }
         if index.role == Role::Primary {
             let names = key_names(parent, index).into_iter().map(|name| (name.to_owned(), None)).collect();
-            child.set_primary_key(self.made_up_name(&child, &[], "pkey"), &names)?;
-            if !index.is_of_rows() {
+            child.set_primary_key(self.choose_name(&child, &[], "pkey"), &names)?;
+            if !index.is_row_index() {
                 self.collate_primary_key(&mut child).await?;
             }
             let id =
@@ -399,7 +404,7 @@ impl Editor<'_> {
         }
         let id = self.transaction.new_storage_id().await?;
         let columns: Vec<String> = index.attributes(parent).into_iter().map(|(name, _)| name).collect();
-        let name = self.made_up_name(&child, &columns, if index.role == Role::Unique { "key" } else { "idx" });
+        let name = self.choose_name(&child, &columns, if index.role == Role::Unique { "key" } else { "idx" });
         let mut copy = Index { id, name, ..index_for(parent, &child, index)? };
         copy.renew_storage(id, self.semantics);
         self.add_index(child, copy).await.map(|()| id)
@@ -449,7 +454,7 @@ impl Editor<'_> {
         }
         if child.constraint(&key.name).is_some() {
             let columns = Vec::from_iter(copy.columns.iter().map(|id| child.column_by_id(*id).name.clone()));
-            copy.name = self.made_up_name(child, &columns, "fkey");
+            copy.name = self.choose_name(child, &columns, "fkey");
         }
         let id = self.transaction.new_storage_id().await?;
         let (referenced, is_unenforced) = (key.referenced.clone(), key.is_unenforced);

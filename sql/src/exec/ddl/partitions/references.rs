@@ -14,7 +14,7 @@ impl Editor<'_> {
     }
 
     /// Gives a table and all below it exactly the references to themselves and to their ancestors.
-    pub(in crate::exec::ddl) async fn pass_references_down(&mut self, id: u32) -> Result<(), Error> {
+    pub(in crate::exec::ddl) async fn propagate_references(&mut self, id: u32) -> Result<(), Error> {
         let catalog = self.catalog();
         let below = catalog.descendants_of(&self.table(id)).into_iter().map(|table| table.id);
         for id in [id].into_iter().chain(below) {

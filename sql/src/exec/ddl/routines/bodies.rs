@@ -9,7 +9,7 @@ use std::sync::Arc;
 use quorate_levels::Feature;
 
 use super::Editor;
-use crate::catalog::{Address, Catalog, Description, Object, Routine};
+use crate::catalog::{Address, Catalog, Object, ObjectDescriptor, Routine};
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
 use crate::exec::ddl::user_types::{with_dependents, with_indirect_users};
@@ -110,7 +110,7 @@ impl Editor<'_> {
         let (after, earlier) = (self.catalog(), StatementContext { catalog: before.clone(), ..self.context.clone() });
         let (was, mut kept) = (Definition::new(old, before, &earlier), new.clone());
         if old.names.is_empty() {
-            let Some(names) = if_valid(was.present_names())? else {
+            let Some(names) = if_valid(was.current_names())? else {
                 let is_at_risk = changes.names.iter().any(|name| was.mentions(name));
                 return if is_at_risk { Err(self.changed_meaning(new)) } else { Ok(()) };
             };
@@ -118,12 +118,12 @@ impl Editor<'_> {
         }
         let now = Definition::new(&kept, &after, &self.context);
         if !self.can_pin_bodies() {
-            return if now.holds_unpinned() { Ok(()) } else { Err(self.changed_meaning(new)) };
+            return if now.is_valid_unpinned() { Ok(()) } else { Err(self.changed_meaning(new)) };
         }
         // The routine must still run, and a dump must still restore it.
         if changes.has_other_names
-            && if_valid(now.check().and_then(|()| now.present_body()))?.is_none()
-            && if_valid(was.check().and_then(|()| was.present_body()))?.is_some()
+            && if_valid(now.check().and_then(|()| now.current_body()))?.is_none()
+            && if_valid(was.check().and_then(|()| was.current_body()))?.is_some()
         {
             return Err(self.changed_meaning(new));
         }
@@ -134,7 +134,7 @@ impl Editor<'_> {
             kept.uses.extend(pinned_relations(&kept, &after));
             kept.uses.sort_unstable();
             kept.uses.dedup();
-            self.store(Description::Routine(Box::new(kept)));
+            self.store(ObjectDescriptor::Routine(Box::new(kept)));
         }
         Ok(())
     }
@@ -158,7 +158,7 @@ impl Editor<'_> {
                 new.body = body;
             }
             if new != **old {
-                self.store(Description::Routine(Box::new(new)));
+                self.store(ObjectDescriptor::Routine(Box::new(new)));
             }
         }
         // The target of ON CONFLICT is bound apart, so its literals were not found.

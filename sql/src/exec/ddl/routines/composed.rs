@@ -105,7 +105,7 @@ impl Editor<'_> {
         self.context.binder().try_aggregate(&Arc::new(routine.clone()), &definition)?;
         self.store_new_routine(&mut routine, create.or_replace).await?;
         create.hints.iter().for_each(|hint| self.ignore(hint));
-        self.renew_dependents(routine.id)
+        self.invalidate_dependents(routine.id)
     }
 
     pub(super) async fn create_operator(&mut self, create: &CreateOperator) -> Result<(), Error> {

@@ -1,7 +1,7 @@
 //! Creating functions and procedures: the rules for signatures, and for replacing a routine.
 
 use super::{DUPLICATE_FUNCTION, Editor, invalid_definition};
-use crate::catalog::{Description, Estimate, Routine, RoutineParameter, SignatureType};
+use crate::catalog::{Estimate, ObjectDescriptor, Routine, RoutineParameter, SignatureType};
 use crate::error::{Error, SqlState};
 use crate::functions::routine_signature;
 use crate::parse::ddl::{
@@ -142,7 +142,7 @@ impl Editor<'_> {
         self.apply_options(&mut routine, &create.options)?;
         self.store_new_routine(&mut routine, create.or_replace).await?;
         self.validate_body(&mut routine)?;
-        self.renew_dependents(routine.id)
+        self.invalidate_dependents(routine.id)
     }
 
     /// Checks the signature, and adds the routine to the catalog or replaces its earlier version.
@@ -163,7 +163,7 @@ impl Editor<'_> {
         }
         // The body may call the routine itself.
         let before = self.catalog();
-        self.store(Description::Routine(Box::new(routine.clone())));
+        self.store(ObjectDescriptor::Routine(Box::new(routine.clone())));
         if before.routines_in(routine.schema.id, &routine.name).any(|other| other.id != routine.id) {
             self.follow_changes(&before, [routine.id])?;
         }
@@ -178,7 +178,7 @@ impl Editor<'_> {
             if !self.can_pin_bodies() {
                 routine.names.clear();
             }
-            self.store(Description::Routine(Box::new(routine.clone())));
+            self.store(ObjectDescriptor::Routine(Box::new(routine.clone())));
             return Ok(());
         }
         if !self.context.settings.check_function_bodies() {

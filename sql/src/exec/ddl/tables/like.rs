@@ -6,8 +6,8 @@ use super::Editor;
 use crate::catalog::{Column, Constraint, Index, IndexKey, Part, Role, Table};
 use crate::error::Error;
 use crate::parse::ddl::{
-    ColumnDefinition, ConstraintDefinition, CreateTable, Filling, IndexDefinition, IndexElement, Indexed, Like,
-    LikeOption, Rule, SequenceOptions,
+    ColumnDefinition, ConstraintDefinition, CreateTable, IndexDefinition, IndexElement, Indexed, Like, LikeOption,
+    Rule, SequenceOptions, ValueSource,
 };
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::type_references;
@@ -33,7 +33,7 @@ impl Editor<'_> {
                 ty: column.domain.map_or_else(|| column.ty.clone(), type_references::by_oid),
                 collation: column.collation.as_deref().map(str::to_owned),
                 not_null: column.not_null,
-                filling: self.copied_filling(like, &source, column),
+                value_source: self.copied_default(like, &source, column),
             }));
             sources.push((like, source));
         }
@@ -41,24 +41,24 @@ impl Editor<'_> {
         Ok((columns, sources))
     }
 
-    fn copied_filling(&self, like: &Like, source: &Table, column: &Column) -> Option<Filling> {
+    fn copied_default(&self, like: &Like, source: &Table, column: &Column) -> Option<ValueSource> {
         let text = self.as_written(column.default.as_ref()?);
         let (option, filling) = match column.generated {
-            None => (LikeOption::Defaults, Filling::Default(text)),
+            None => (LikeOption::Defaults, ValueSource::Default(text)),
             Some(kind) if column.is_identity() => {
                 let sequence = self.context.catalog.sequence_of(source, column)?;
                 let options = SequenceOptions {
-                    increment: Some(sequence.steps.increment),
-                    min: Some(Some(sequence.steps.min)),
-                    max: Some(Some(sequence.steps.max)),
+                    increment: Some(sequence.params.increment),
+                    min: Some(Some(sequence.params.min)),
+                    max: Some(Some(sequence.params.max)),
                     start: Some(sequence.start),
-                    cache: Some(sequence.steps.cache),
-                    cycle: Some(sequence.steps.cycle),
+                    cache: Some(sequence.params.cache),
+                    cycle: Some(sequence.params.cycle),
                     ..Default::default()
                 };
-                (LikeOption::Identity, Filling::Identity(kind, Box::new(options)))
+                (LikeOption::Identity, ValueSource::Identity(kind, Box::new(options)))
             }
-            Some(_) => (LikeOption::Generated, Filling::Stored(text)),
+            Some(_) => (LikeOption::Generated, ValueSource::Stored(text)),
         };
         like.included.contains(&option).then_some(filling)
     }
@@ -78,8 +78,11 @@ impl Editor<'_> {
             let (name, rule) = (Some(check.name.clone()), Rule::Check(self.as_written(&check.expression)));
             let (is_private, is_unenforced) =
                 (source.inheritance.private_checks.contains(&check.id), check.is_unenforced);
-            let definition =
-                ConstraintDefinition { is_private, is_unenforced, ..ConstraintDefinition::plain(name, rule) };
+            let definition = ConstraintDefinition {
+                is_no_inherit: is_private,
+                is_unenforced,
+                ..ConstraintDefinition::plain(name, rule)
+            };
             self.add_constraint(id, &definition).await?;
             let copy = self.table(id).find_constraint(&check.name)?.id();
             copies.push((Part::Constraint(check.id), Part::Constraint(copy)));

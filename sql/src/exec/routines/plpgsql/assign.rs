@@ -8,13 +8,13 @@ use super::Interpreter;
 use super::compile::Declared;
 use super::convert::non_composite;
 use super::variables::field_of;
-use crate::answer::Column;
 use crate::cast::{CastContext, can_cast};
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
 use crate::format::decode_text;
 use crate::functions::resolve_function;
 use crate::parse::plpgsql::{Accessor, Slot, SqlId, Target};
+use crate::response::Column;
 use crate::types::{Field, Type};
 use crate::value::{Array, Row, SliceBounds, Value};
 

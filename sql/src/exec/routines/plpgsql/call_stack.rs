@@ -11,8 +11,8 @@ use futures::future::BoxFuture;
 
 use super::super::on_growing_stack;
 use super::compile::Compiled;
-use crate::board::locked;
 use crate::error::Error;
+use crate::session_registry::locked;
 
 thread_local! {
     static CALLS: RefCell<Vec<Arc<Location>>> = const { RefCell::new(Vec::new()) };

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use super::super::NestedStatement;
-use crate::catalog::{Routine, SignatureType, no_schema};
+use crate::catalog::{Routine, SignatureType, undefined_schema};
 use crate::collation::require_icu_collation;
 use crate::context::{EvalContext as _, RoutineCall};
 use crate::error::{Error, SqlState};
@@ -339,7 +339,7 @@ fn relation_type(parts: &[String], context: &StatementContext) -> Result<Type, E
     };
     let (catalog, path) = (&context.catalog, context.search_path()?);
     if let Some(schema) = schema.filter(|schema| catalog.schema_oid(schema).is_none()) {
-        return Err(no_schema(schema));
+        return Err(undefined_schema(schema));
     }
     path.require_usage(catalog, schema)?;
     match resolve(catalog, &path, schema, name) {

@@ -10,12 +10,12 @@ use super::compile::Declared;
 use super::variables::Numbered;
 use crate::bind::routine_result::ResultType;
 use crate::bind::variables::RoutineScope;
-use crate::board::locked;
 use crate::cast::{CastContext, can_cast, cast};
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
 use crate::format::to_text;
 use crate::parse::parse_in;
+use crate::session_registry::locked;
 use crate::types::Type;
 use crate::value::{Row, Value};
 

@@ -13,13 +13,13 @@ use super::convert::text_of;
 use super::raise::extra_check;
 use super::variables::{Numbered, field_of, scope_of};
 use crate::bind::variables::Variables;
-use crate::board::locked;
 use crate::catalog::Routine;
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::parse::plpgsql::{IntoClause, Query, Slot, Sql, SqlId, Target};
 use crate::parse::{Statement, fold, parse_in};
 use crate::plan::Plan;
+use crate::session_registry::locked;
 use crate::types::Type;
 use crate::value::Value;
 

@@ -3,12 +3,12 @@
 use super::Interpreter;
 use super::call_stack::{Place, call_stack};
 use super::control::Flow;
-use crate::answer::NoticeMessage;
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
 use crate::parse::plpgsql::{
     Block, Diagnostic, Exceptions, Handler, Raise, RaiseLevel, RaiseOption, SqlId, Target, condition_codes,
 };
+use crate::response::NoticeMessage;
 use crate::types::Type;
 use crate::value::Value;
 

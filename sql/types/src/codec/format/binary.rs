@@ -203,7 +203,7 @@ mod tests {
     use super::*;
     use crate::value::Array;
 
-    fn both_ways(value: Value, ty: &Type, expected: &str) {
+    fn assert_round_trip(value: Value, ty: &Type, expected: &str) {
         let mut out = BytesMut::new();
         encode_binary(&value, ty, &mut out).expect("encodes");
         assert_eq!(hex::encode(&out), expected, "{value:?}");
@@ -212,40 +212,40 @@ mod tests {
     }
 
     #[test]
-    fn bytes_are_those_of_postgres() {
+    fn binary_format_matches_postgres() {
         let numeric = |text: &str| Value::Numeric(Numeric::parse(text).expect("a number"));
         let number = Type::Numeric(None);
-        both_ways(Value::Bool(true), &Type::Bool, "01");
-        both_ways(Value::Int16(-2), &Type::Int16, "fffe");
-        both_ways(Value::Int32(258), &Type::Int32, "00000102");
-        both_ways(Value::Int64(1), &Type::Int64, "0000000000000001");
-        both_ways(Value::Float8(1.0), &Type::Float8, "3ff0000000000000");
-        both_ways(numeric("0"), &number, "0000000000000000");
-        both_ways(numeric("1"), &number, "00010000000000000001");
-        both_ways(numeric("-1234567.891"), &number, "0003000140000003007b11d722ce");
-        both_ways(numeric("0.0001"), &number, "0001ffff000000040001");
-        both_ways(numeric("0.00001"), &number, "0001fffe0000000503e8");
-        both_ways(numeric("10000"), &number, "00010001000000000001");
-        both_ways(numeric("12.50"), &number, "0002000000000002000c1388");
-        both_ways(numeric("NaN"), &number, "00000000c0000000");
-        both_ways(numeric("-Infinity"), &number, "00000000f0000000");
-        both_ways(Value::Date(1), &Type::Date, "00000001");
-        both_ways(Value::Timestamp(-1), &Type::Timestamp(None), "ffffffffffffffff");
-        both_ways(
+        assert_round_trip(Value::Bool(true), &Type::Bool, "01");
+        assert_round_trip(Value::Int16(-2), &Type::Int16, "fffe");
+        assert_round_trip(Value::Int32(258), &Type::Int32, "00000102");
+        assert_round_trip(Value::Int64(1), &Type::Int64, "0000000000000001");
+        assert_round_trip(Value::Float8(1.0), &Type::Float8, "3ff0000000000000");
+        assert_round_trip(numeric("0"), &number, "0000000000000000");
+        assert_round_trip(numeric("1"), &number, "00010000000000000001");
+        assert_round_trip(numeric("-1234567.891"), &number, "0003000140000003007b11d722ce");
+        assert_round_trip(numeric("0.0001"), &number, "0001ffff000000040001");
+        assert_round_trip(numeric("0.00001"), &number, "0001fffe0000000503e8");
+        assert_round_trip(numeric("10000"), &number, "00010001000000000001");
+        assert_round_trip(numeric("12.50"), &number, "0002000000000002000c1388");
+        assert_round_trip(numeric("NaN"), &number, "00000000c0000000");
+        assert_round_trip(numeric("-Infinity"), &number, "00000000f0000000");
+        assert_round_trip(Value::Date(1), &Type::Date, "00000001");
+        assert_round_trip(Value::Timestamp(-1), &Type::Timestamp(None), "ffffffffffffffff");
+        assert_round_trip(
             Value::Interval(Interval { months: 1, days: 2, micros: 3 }),
             &Type::INTERVAL,
             "00000000000000030000000200000001",
         );
-        both_ways(Value::text("ä"), &Type::Text, "c3a4");
-        both_ways(Value::text("r"), &Type::InternalChar, "72");
-        both_ways(Value::text(""), &Type::InternalChar, "00");
-        both_ways(Value::Uuid(Uuid::from_u128(1)), &Type::Uuid, "00000000000000000000000000000001");
-        both_ways(
+        assert_round_trip(Value::text("ä"), &Type::Text, "c3a4");
+        assert_round_trip(Value::text("r"), &Type::InternalChar, "72");
+        assert_round_trip(Value::text(""), &Type::InternalChar, "00");
+        assert_round_trip(Value::Uuid(Uuid::from_u128(1)), &Type::Uuid, "00000000000000000000000000000001");
+        assert_round_trip(
             Value::Array(Arc::new(Array::new(Type::Int32, vec![Value::Int32(7), Value::Null]))),
             &Type::Array(Box::new(Type::Int32)),
             "00000001000000010000001700000002000000010000000400000007ffffffff",
         );
-        both_ways(
+        assert_round_trip(
             Value::Array(Arc::new(Array::new(Type::Text, vec![]))),
             &Type::Array(Box::new(Type::Text)),
             "000000000000000000000019",
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_bytes_are_refused() {
+    fn invalid_binary_input_is_rejected() {
         let code = |bytes: &[u8], ty: &Type| decode_binary(bytes, ty).map_err(|e| e.code.as_str().to_owned());
         assert_eq!(code(&[0; 3], &Type::Int32), Err("22P03".to_owned()));
         assert_eq!(code(&[0xFF], &Type::Text), Err("22021".to_owned()));

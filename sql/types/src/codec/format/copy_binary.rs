@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_fault() {
+    fn errors_describe_the_invalid_input() {
         let signature = &HEADER[..SIGNATURE_BYTES];
         for (head, tail, message) in [
             (&b""[..], &b"1\tone\n"[..], "COPY file signature not recognized"),

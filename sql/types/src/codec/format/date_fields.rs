@@ -4,7 +4,7 @@ use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
 
 /// Why an input is refused.
-pub(super) enum Fault {
+pub(super) enum InputError {
     /// No date or time at all.
     Format,
     /// A field out of its range.
@@ -17,23 +17,23 @@ pub(super) enum Fault {
     Zone(String),
 }
 
-impl Fault {
+impl InputError {
     pub(super) fn error(self, ty: &str, input: &str) -> Error {
         let range = || {
             Error::new(SqlState::DATETIME_FIELD_OVERFLOW, format!("date/time field value out of range: \"{input}\""))
         };
         match self {
-            Fault::Format => Error::new(
+            InputError::Format => Error::new(
                 SqlState::INVALID_DATETIME_FORMAT,
                 format!("invalid input syntax for type {ty}: \"{input}\""),
             ),
-            Fault::Range => range(),
-            Fault::Order => range().with_hint("Perhaps you need a different \"datestyle\" setting."),
-            Fault::Displacement => Error::new(
+            InputError::Range => range(),
+            InputError::Order => range().with_hint("Perhaps you need a different \"datestyle\" setting."),
+            InputError::Displacement => Error::new(
                 SqlState::INVALID_TIME_ZONE_DISPLACEMENT,
                 format!("time zone displacement out of range: \"{input}\""),
             ),
-            Fault::Zone(name) => {
+            InputError::Zone(name) => {
                 Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"))
             }
         }
@@ -71,7 +71,7 @@ pub(super) enum Field<'a> {
     Offset(&'a str),
 }
 
-pub(super) fn split(input: &str) -> Result<Vec<Field<'_>>, Fault> {
+pub(super) fn split(input: &str) -> Result<Vec<Field<'_>>, InputError> {
     let mut fields = Vec::new();
     let mut rest = input;
     while let Some(first) = rest.bytes().next() {
@@ -116,14 +116,14 @@ pub(super) fn split(input: &str) -> Result<Vec<Field<'_>>, Fault> {
                 if body.starts_with(|c: char| c.is_ascii_alphabetic()) {
                     let word = body.bytes().position(|b| !b.is_ascii_alphabetic()).unwrap_or(body.len());
                     if !matches!(body[..word].to_ascii_lowercase().as_str(), "infinity" | "inf") || blanks > 0 {
-                        return Err(Fault::Format);
+                        return Err(InputError::Format);
                     }
                     (Field::Word(&rest[..1 + word]), 1 + word)
                 } else {
                     let used =
                         1 + blanks + body.bytes().position(|b| !b.is_ascii_digit() && b != b':').unwrap_or(body.len());
                     if used == 1 + blanks {
-                        return Err(Fault::Format);
+                        return Err(InputError::Format);
                     }
                     (Field::Offset(&rest[..used]), used)
                 }
@@ -133,7 +133,7 @@ pub(super) fn split(input: &str) -> Result<Vec<Field<'_>>, Fault> {
                 rest = &rest[1..];
                 continue;
             }
-            _ => return Err(Fault::Format),
+            _ => return Err(InputError::Format),
         };
         fields.push(field);
         rest = &rest[used..];

@@ -5,7 +5,7 @@
 
 use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
-use crate::format::date_fields::{Fault, Field, is_day_of_week, month, split};
+use crate::format::date_fields::{Field, InputError, is_day_of_week, month, split};
 use crate::format::{DateOrder, FormatSettings};
 use crate::value::{
     DATE_INFINITY, DATE_NEG_INFINITY, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, TimeZone, UNIX_EPOCH_DAYS,
@@ -62,7 +62,7 @@ struct Reader {
 }
 
 impl Reader {
-    fn read(input: &str, order: DateOrder) -> Result<Reader, Fault> {
+    fn read(input: &str, order: DateOrder) -> Result<Reader, InputError> {
         let mut reader = Reader {
             order,
             moment: Moment::Fields,
@@ -83,7 +83,7 @@ impl Reader {
         };
         let fields = split(input)?;
         if fields.is_empty() {
-            return Err(Fault::Format);
+            return Err(InputError::Format);
         }
         for field in fields {
             reader.field(field)?;
@@ -91,19 +91,19 @@ impl Reader {
         reader.finish()
     }
 
-    fn field(&mut self, field: Field<'_>) -> Result<(), Fault> {
+    fn field(&mut self, field: Field<'_>) -> Result<(), InputError> {
         match field {
             Field::Time(text) => self.clock(text),
             Field::Date(text) => self.date(text),
             Field::Number(text) => self.number(text),
             Field::Word(word) => self.word(word),
             Field::ZoneName(name) => {
-                let zone = TimeZone::parse(name).ok_or_else(|| Fault::Zone(name.to_owned()))?;
+                let zone = TimeZone::parse(name).ok_or_else(|| InputError::Zone(name.to_owned()))?;
                 self.set_named_zone(zone)
             }
             Field::Offset(text) => {
                 if self.time.is_none() && self.seen != WHOLE_DATE {
-                    return Err(Fault::Format);
+                    return Err(InputError::Format);
                 }
                 let offset = offset(text)?;
                 // UTC+2 and the like: a name before the number takes its sign along.
@@ -112,18 +112,18 @@ impl Reader {
         }
     }
 
-    fn set_zone(&mut self, zone: Zone) -> Result<(), Fault> {
-        if self.zone.replace(zone).is_some() { Err(Fault::Format) } else { Ok(()) }
+    fn set_zone(&mut self, zone: Zone) -> Result<(), InputError> {
+        if self.zone.replace(zone).is_some() { Err(InputError::Format) } else { Ok(()) }
     }
 
-    fn set_named_zone(&mut self, zone: TimeZone) -> Result<(), Fault> {
+    fn set_named_zone(&mut self, zone: TimeZone) -> Result<(), InputError> {
         self.zone_needs_date = self.seen != WHOLE_DATE && !zone.has_one_offset();
         self.set_zone(Zone::Named(zone))
     }
 
-    fn set(&mut self, part: u8, value: i64) -> Result<(), Fault> {
+    fn set(&mut self, part: u8, value: i64) -> Result<(), InputError> {
         if self.seen & part != 0 {
-            return Err(Fault::Format);
+            return Err(InputError::Format);
         }
         self.seen |= part;
         match part {
@@ -134,26 +134,26 @@ impl Reader {
         Ok(())
     }
 
-    fn set_year(&mut self, value: i64, digits: usize) -> Result<(), Fault> {
+    fn set_year(&mut self, value: i64, digits: usize) -> Result<(), InputError> {
         self.short_year = digits <= 2;
         self.set(YEAR, value)
     }
 
-    fn clock(&mut self, text: &str) -> Result<(), Fault> {
+    fn clock(&mut self, text: &str) -> Result<(), InputError> {
         let time = clock(text)?;
         if Correction::DateTimeInput.is_active() {
             if time > USECS_PER_DAY {
-                return Err(Fault::Range);
+                return Err(InputError::Range);
             }
             // `mm:ss.fff` has no hour.
             let has_hour = !text.contains('.') || text.matches(':').count() == 2;
             self.hour = text.split(':').next().filter(|_| has_hour).map(digits).transpose()?;
         }
-        if self.time.replace(time).is_some() { Err(Fault::Format) } else { Ok(()) }
+        if self.time.replace(time).is_some() { Err(InputError::Format) } else { Ok(()) }
     }
 
     /// `1999-01-08`, `1/8/1999`, `08-Jan-1999`
-    fn date(&mut self, text: &str) -> Result<(), Fault> {
+    fn date(&mut self, text: &str) -> Result<(), InputError> {
         // `040506-08` where the time is due: a packed time and a zone.
         if (self.time_next || self.seen == WHOLE_DATE)
             && self.time.is_none()
@@ -165,12 +165,12 @@ impl Reader {
         }
         let parts: Vec<&str> = text.split(['-', '/', '.']).filter(|part| !part.is_empty()).collect();
         if parts.len() > 3 {
-            return Err(Fault::Format);
+            return Err(InputError::Format);
         }
         // A month by name is looked for first, so that the numbers around it are understood.
         for part in &parts {
             if part.starts_with(|c: char| c.is_ascii_alphabetic()) {
-                let number = month(part).ok_or(Fault::Format)?;
+                let number = month(part).ok_or(InputError::Format)?;
                 self.month_by_name = true;
                 self.set(MONTH, number)?;
             }
@@ -180,10 +180,10 @@ impl Reader {
                 self.date_number(part)?;
             }
         }
-        if self.seen == WHOLE_DATE { Ok(()) } else { Err(Fault::Format) }
+        if self.seen == WHOLE_DATE { Ok(()) } else { Err(InputError::Format) }
     }
 
-    fn number(&mut self, text: &str) -> Result<(), Fault> {
+    fn number(&mut self, text: &str) -> Result<(), InputError> {
         let (whole, fraction) = text.split_once('.').map_or((text, None), |(whole, fraction)| (whole, Some(fraction)));
         // 1999.008: year and day of the year
         if self.seen == 0 && fraction.is_some_and(|fraction| fraction.len() == 3) && !self.time_next {
@@ -201,18 +201,18 @@ impl Reader {
         if self.time.is_none() && (self.time_next || whole_date) {
             let hour_only = self.time_next && whole.len() == 2;
             if !(matches!(whole.len(), 4 | 6) || hour_only) {
-                return Err(Fault::Format);
+                return Err(InputError::Format);
             }
             let pair = |i: usize| whole.get(2 * i..2 * i + 2).map_or(Ok(0), digits);
             let time = time_of(pair(0)?, pair(1)?, pair(2)?, fraction.unwrap_or(""))?;
             self.time = Some(time);
             return Ok(());
         }
-        if fraction.is_some() { Err(Fault::Format) } else { self.date_number(whole) }
+        if fraction.is_some() { Err(InputError::Format) } else { self.date_number(whole) }
     }
 
     /// PostgreSQL's `DecodeNumber`: a lone number means what is still missing, in the order of `DateStyle`.
-    fn date_number(&mut self, text: &str) -> Result<(), Fault> {
+    fn date_number(&mut self, text: &str) -> Result<(), InputError> {
         let value = digits(text)?;
         let long = text.len() >= 3;
         match self.seen {
@@ -240,11 +240,11 @@ impl Reader {
             }
             DAY => self.set(MONTH, value),
             seen if seen == MONTH | DAY => self.set_year(value, text.len()),
-            _ => Err(Fault::Format),
+            _ => Err(InputError::Format),
         }
     }
 
-    fn word(&mut self, word: &str) -> Result<(), Fault> {
+    fn word(&mut self, word: &str) -> Result<(), InputError> {
         let lower = word.to_ascii_lowercase();
         match lower.as_str() {
             "infinity" | "+infinity" | "inf" | "+inf" => self.moment = Moment::Infinity,
@@ -267,7 +267,7 @@ impl Reader {
                     lower.strip_prefix('j').filter(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
                 {
                     let civil = crate::value::civil_from_days(
-                        i32::try_from(digits(days)? - 2_451_545).map_err(|_| Fault::Range)?,
+                        i32::try_from(digits(days)? - 2_451_545).map_err(|_| InputError::Range)?,
                     );
                     (self.year, self.month, self.day) = (civil.year.into(), civil.month.into(), civil.day.into());
                     if civil.year <= 0 {
@@ -295,18 +295,18 @@ impl Reader {
                 {
                     self.set_named_zone(zone)?;
                 } else {
-                    return Err(Fault::Format);
+                    return Err(InputError::Format);
                 }
             }
         }
         Ok(())
     }
 
-    fn finish(mut self) -> Result<Reader, Fault> {
+    fn finish(mut self) -> Result<Reader, InputError> {
         if let (Some(afternoon), Some(time)) = (self.afternoon, self.time) {
             let hour = self.hour.unwrap_or(time / (3600 * USECS_PER_SEC));
             if hour > 12 || (hour == 0 && !Correction::DateTimeInput.is_active()) {
-                return Err(Fault::Range);
+                return Err(InputError::Range);
             }
             let noon = 12 * 3600 * USECS_PER_SEC;
             let morning = if hour == 12 { time - noon } else { time };
@@ -315,52 +315,56 @@ impl Reader {
         if self.seen == WHOLE_DATE {
             if self.before_christ {
                 if self.year <= 0 {
-                    return Err(Fault::Range);
+                    return Err(InputError::Range);
                 }
                 self.year = 1 - self.year;
             } else if self.short_year {
                 self.year += if self.year < 70 { 2000 } else { 1900 };
             } else if self.year <= 0 {
-                return Err(Fault::Range);
+                return Err(InputError::Range);
             }
             if let Some(day) = self.day_of_year {
                 let first = days_from_civil(self.year, 1, 1);
                 if first + day > days_from_civil(self.year + 1, 1, 1) {
-                    return Err(Fault::Range);
+                    return Err(InputError::Range);
                 }
                 let civil = crate::value::civil_from_days((first + day - 1) as i32);
                 (self.month, self.day) = (civil.month.into(), civil.day.into());
             }
             if !(1..=12).contains(&self.month) {
-                return Err(if self.month_by_name { Fault::Range } else { Fault::Order });
+                return Err(if self.month_by_name { InputError::Range } else { InputError::Order });
             }
             if self.day < 1 || self.day > 31 {
-                return Err(Fault::Order);
+                return Err(InputError::Order);
             }
             if self.day > days_in_month(self.year, self.month) {
-                return Err(Fault::Range);
+                return Err(InputError::Range);
             }
         } else if self.seen != 0 {
-            return Err(Fault::Format);
+            return Err(InputError::Format);
         }
         Ok(self)
     }
 
     /// Days since 2000-01-01 of the date read.
-    fn days(&self) -> Result<i64, Fault> {
-        if self.seen == WHOLE_DATE { Ok(days_from_civil(self.year, self.month, self.day)) } else { Err(Fault::Format) }
+    fn days(&self) -> Result<i64, InputError> {
+        if self.seen == WHOLE_DATE {
+            Ok(days_from_civil(self.year, self.month, self.day))
+        } else {
+            Err(InputError::Format)
+        }
     }
 }
 
-fn digits(text: &str) -> Result<i64, Fault> {
+fn digits(text: &str) -> Result<i64, InputError> {
     if text.len() > 9 {
-        return Err(Fault::Range);
+        return Err(InputError::Range);
     }
-    text.parse().map_err(|_| Fault::Format)
+    text.parse().map_err(|_| InputError::Format)
 }
 
 /// `04:05`, `04:05:06.789`
-fn clock(text: &str) -> Result<i64, Fault> {
+fn clock(text: &str) -> Result<i64, InputError> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let parts: Vec<&str> = whole.split(':').collect();
     match parts.as_slice() {
@@ -368,35 +372,35 @@ fn clock(text: &str) -> Result<i64, Fault> {
         // mm:ss.fff
         [minute, second] => time_of(0, digits(minute)?, digits(second)?, fraction),
         [hour, minute, second] => time_of(digits(hour)?, digits(minute)?, digits(second)?, fraction),
-        _ => Err(Fault::Format),
+        _ => Err(InputError::Format),
     }
 }
 
-fn time_of(hour: i64, minute: i64, second: i64, fraction: &str) -> Result<i64, Fault> {
+fn time_of(hour: i64, minute: i64, second: i64, fraction: &str) -> Result<i64, InputError> {
     let micros = if fraction.is_empty() { 0 } else { fraction_micros(fraction)? };
     // 24:00:00 is the end of the day; 60 seconds carry.
     let end = hour == 24 && minute == 0 && second == 0 && micros == 0;
     if (!(0..=23).contains(&hour) && !end) || !(0..=59).contains(&minute) || !(0..=60).contains(&second) {
-        return Err(Fault::Range);
+        return Err(InputError::Range);
     }
     Ok((hour * 3600 + minute * 60 + second) * USECS_PER_SEC + micros)
 }
 
 /// Microseconds in a decimal fraction of a second, rounded.
-fn fraction_micros(fraction: &str) -> Result<i64, Fault> {
+fn fraction_micros(fraction: &str) -> Result<i64, InputError> {
     if !fraction.bytes().all(|b| b.is_ascii_digit()) {
-        return Err(Fault::Format);
+        return Err(InputError::Format);
     }
-    let value: f64 = format!("0.{fraction}").parse().map_err(|_| Fault::Format)?;
+    let value: f64 = format!("0.{fraction}").parse().map_err(|_| InputError::Format)?;
     Ok((value * 1e6).round_ties_even() as i64)
 }
 
 /// `+02`, `-0530`, `+05:30:15`: seconds east
-fn offset(text: &str) -> Result<i32, Fault> {
+fn offset(text: &str) -> Result<i32, InputError> {
     let negative = text.starts_with('-');
     let body = text[1..].trim_start();
     let parts: Vec<&str> = body.split(':').collect();
-    let number = |part: &str| digits(part).and_then(|n| i32::try_from(n).map_err(|_| Fault::Displacement));
+    let number = |part: &str| digits(part).and_then(|n| i32::try_from(n).map_err(|_| InputError::Displacement));
     let (hours, minutes, seconds) = match parts.as_slice() {
         [packed] if packed.len() > 4 => (
             number(&packed[..packed.len() - 4])?,
@@ -407,10 +411,10 @@ fn offset(text: &str) -> Result<i32, Fault> {
         [hours] => (number(hours)?, 0, 0),
         [hours, minutes] => (number(hours)?, number(minutes)?, 0),
         [hours, minutes, seconds] => (number(hours)?, number(minutes)?, number(seconds)?),
-        _ => return Err(Fault::Format),
+        _ => return Err(InputError::Format),
     };
     if hours > 15 || minutes > 59 || seconds > 59 {
-        return Err(Fault::Displacement);
+        return Err(InputError::Displacement);
     }
     let total = hours * 3600 + minutes * 60 + seconds;
     Ok(if negative { -total } else { total })
@@ -426,7 +430,7 @@ pub fn parse_zone_offset(text: &str) -> Result<Option<i32>, Error> {
     }
     match offset(text) {
         Ok(seconds) => Ok(Some(seconds)),
-        Err(Fault::Format) => Ok(None),
+        Err(InputError::Format) => Ok(None),
         Err(_) => {
             Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("numeric time zone \"{text}\" out of range")))
         }
@@ -438,7 +442,7 @@ pub fn parse_zone_offset(text: &str) -> Result<Option<i32>, Error> {
 /// # Errors
 /// 22007, 22008.
 pub fn parse_date(input: &str, settings: &FormatSettings) -> Result<i32, Error> {
-    let fault = |fault: Fault| fault.error("date", input);
+    let fault = |fault: InputError| fault.error("date", input);
     let reader = Reader::read(input, settings.date_order).map_err(fault)?;
     let days = match reader.moment {
         Moment::Infinity => return Ok(DATE_INFINITY),
@@ -457,7 +461,7 @@ pub fn parse_date(input: &str, settings: &FormatSettings) -> Result<i32, Error> 
 /// # Errors
 /// 22007, 22008.
 pub fn parse_time(input: &str, settings: &FormatSettings) -> Result<i64, Error> {
-    let fault = |fault: Fault| fault.error("time", input);
+    let fault = |fault: InputError| fault.error("time", input);
     // "040506" is a time here, not a date.
     let packed = input.trim();
     if matches!(packed.len(), 4 | 6) && packed.bytes().all(|b| b.is_ascii_digit()) {
@@ -471,7 +475,7 @@ pub fn parse_time(input: &str, settings: &FormatSettings) -> Result<i64, Error> 
 /// Reads a time of day and its offset in seconds east. A zone, the session's by default, gets the offset that it has
 /// on the given date, or else today.
 pub(crate) fn parse_timetz(input: &str, settings: &FormatSettings) -> Result<(i64, i32), Error> {
-    let fault = |fault: Fault| fault.error("time with time zone", input);
+    let fault = |fault: InputError| fault.error("time with time zone", input);
     let reader = read_time(input, settings.date_order).map_err(fault)?;
     let Some(time) = reader.time.filter(|_| !matches!(reader.moment, Moment::Now)) else {
         return Ok((time_now(settings), settings.time_zone.offset_at(settings.now())));
@@ -482,12 +486,12 @@ pub(crate) fn parse_timetz(input: &str, settings: &FormatSettings) -> Result<(i6
         None => &settings.time_zone,
     };
     let days = reader.days().unwrap_or_else(|_| today(settings).into());
-    let local = check_timestamp(timestamp_from_parts(days, time)).map_err(|_| fault(Fault::Range))?;
+    let local = check_timestamp(timestamp_from_parts(days, time)).map_err(|_| fault(InputError::Range))?;
     Ok((time, ((local - zone.to_utc(local)) / USECS_PER_SEC) as i32))
 }
 
 /// Reads input that is `now` or has a time of day.
-fn read_time(input: &str, order: DateOrder) -> Result<Reader, Fault> {
+fn read_time(input: &str, order: DateOrder) -> Result<Reader, InputError> {
     let is_corrected = Correction::DateTimeInput.is_active();
     let read = Reader::read(input, order);
     let has_time = read.as_ref().is_ok_and(|reader| reader.time.is_some());
@@ -498,12 +502,12 @@ fn read_time(input: &str, order: DateOrder) -> Result<Reader, Fault> {
         read?
     };
     if is_corrected && reader.zone_needs_date && reader.seen != WHOLE_DATE {
-        return Err(Fault::Format);
+        return Err(InputError::Format);
     }
     match (&reader.moment, reader.time) {
-        (Moment::Fields, Some(time)) if is_corrected && time > USECS_PER_DAY => Err(Fault::Range),
+        (Moment::Fields, Some(time)) if is_corrected && time > USECS_PER_DAY => Err(InputError::Range),
         (Moment::Now, _) | (Moment::Fields, Some(_)) => Ok(reader),
-        _ => Err(Fault::Format),
+        _ => Err(InputError::Format),
     }
 }
 
@@ -542,7 +546,7 @@ fn timestamp_range(input: &str) -> Error {
 
 /// The local time read, and the zone it is of if one is named.
 fn read_timestamp(input: &str, ty: &str, settings: &FormatSettings) -> Result<(i64, Option<Zone>), Error> {
-    let fault = |fault: Fault| fault.error(ty, input);
+    let fault = |fault: InputError| fault.error(ty, input);
     let reader = Reader::read(input, settings.date_order).map_err(fault)?;
     let time = reader.time.unwrap_or(0);
     let days = match reader.moment {

@@ -2,7 +2,7 @@
 
 use crate::format::{DateOrder, DateStyle, FormatSettings, IntervalStyle};
 use crate::value::{
-    Civil, DATE_INFINITY, DATE_NEG_INFINITY, Interval, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, TimeZone, Timed,
+    Civil, DATE_INFINITY, DATE_NEG_INFINITY, Interval, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, TimeOfDay, TimeZone,
     civil_from_days, split_timestamp,
 };
 
@@ -41,7 +41,7 @@ fn write_numeric_date(civil: &Civil, settings: &FormatSettings, out: &mut impl s
 }
 
 pub(crate) fn write_time(micros: i64, out: &mut impl std::fmt::Write) -> std::fmt::Result {
-    let Timed { hour, minute, second, micro } = Timed::new(micros);
+    let TimeOfDay { hour, minute, second, micro } = TimeOfDay::new(micros);
     write!(out, "{hour:02}:{minute:02}:")?;
     write_seconds(second, micro, true, out)
 }
@@ -111,7 +111,7 @@ pub(crate) fn write_offset(offset: i32, out: &mut impl std::fmt::Write) -> std::
 }
 
 /// The parts of an interval as they are shown; all of one sign within months and within time.
-struct Shown {
+struct IntervalParts {
     year: i64,
     month: i64,
     day: i64,
@@ -121,10 +121,10 @@ struct Shown {
     micro: i64,
 }
 
-impl Shown {
-    fn new(interval: &Interval) -> Shown {
+impl IntervalParts {
+    fn new(interval: &Interval) -> IntervalParts {
         let time = interval.micros;
-        Shown {
+        IntervalParts {
             year: i64::from(interval.months / 12),
             month: i64::from(interval.months % 12),
             day: i64::from(interval.days),
@@ -152,7 +152,7 @@ pub(crate) fn write_interval(
     if interval.is_infinite() {
         return out.write_str(if interval.months > 0 { "infinity" } else { "-infinity" });
     }
-    let shown = Shown::new(interval);
+    let shown = IntervalParts::new(interval);
     match style {
         IntervalStyle::Postgres => write_interval_postgres(&shown, out),
         IntervalStyle::PostgresVerbose => write_interval_verbose(&shown, out),
@@ -161,7 +161,7 @@ pub(crate) fn write_interval(
     }
 }
 
-fn write_interval_postgres(shown: &Shown, out: &mut impl std::fmt::Write) -> std::fmt::Result {
+fn write_interval_postgres(shown: &IntervalParts, out: &mut impl std::fmt::Write) -> std::fmt::Result {
     let (mut empty, mut before) = (true, false);
     for (value, unit) in [(shown.year, "year"), (shown.month, "mon"), (shown.day, "day")] {
         if value == 0 {
@@ -186,7 +186,7 @@ fn write_interval_postgres(shown: &Shown, out: &mut impl std::fmt::Write) -> std
     Ok(())
 }
 
-fn write_interval_verbose(shown: &Shown, out: &mut impl std::fmt::Write) -> std::fmt::Result {
+fn write_interval_verbose(shown: &IntervalParts, out: &mut impl std::fmt::Write) -> std::fmt::Result {
     let (mut empty, mut before) = (true, false);
     out.write_str("@")?;
     for (value, unit) in
@@ -221,7 +221,7 @@ fn write_interval_verbose(shown: &Shown, out: &mut impl std::fmt::Write) -> std:
     if before { out.write_str(" ago") } else { Ok(()) }
 }
 
-fn write_interval_iso(shown: &Shown, out: &mut impl std::fmt::Write) -> std::fmt::Result {
+fn write_interval_iso(shown: &IntervalParts, out: &mut impl std::fmt::Write) -> std::fmt::Result {
     if shown.year == 0 && shown.month == 0 && shown.day == 0 && !shown.has_time() {
         return out.write_str("PT0S");
     }
@@ -247,7 +247,7 @@ fn write_interval_iso(shown: &Shown, out: &mut impl std::fmt::Write) -> std::fmt
     Ok(())
 }
 
-fn write_interval_standard(shown: &Shown, out: &mut impl std::fmt::Write) -> std::fmt::Result {
+fn write_interval_standard(shown: &IntervalParts, out: &mut impl std::fmt::Write) -> std::fmt::Result {
     let months_negative = shown.year < 0 || shown.month < 0;
     let months_positive = shown.year > 0 || shown.month > 0;
     let time_negative = shown.time_is_negative();

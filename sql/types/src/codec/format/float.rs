@@ -9,7 +9,7 @@ pub fn write_float8(value: f64, extra: i32, out: &mut impl std::fmt::Write) -> s
         return write_general(value, 15 + extra, out);
     }
     let shortest = format!("{value:e}");
-    write_shortest(value, &on_no_border(shortest, value, 53, |digits| format!("{value:.digits$e}")), 15, out)
+    write_shortest(value, &avoid_midpoint(shortest, value, 53, |digits| format!("{value:.digits$e}")), 15, out)
 }
 
 /// The same for `real`, of 6 digits.
@@ -22,7 +22,7 @@ pub fn write_float4(value: f32, extra: i32, out: &mut impl std::fmt::Write) -> s
         return write_general(wide, 6 + extra, out);
     }
     let shortest = format!("{value:e}");
-    write_shortest(wide, &on_no_border(shortest, wide, 24, |digits| format!("{value:.digits$e}")), 6, out)
+    write_shortest(wide, &avoid_midpoint(shortest, wide, 24, |digits| format!("{value:.digits$e}")), 6, out)
 }
 
 fn write_not_finite(value: f64, out: &mut impl std::fmt::Write) -> Option<std::fmt::Result> {
@@ -37,7 +37,7 @@ fn write_not_finite(value: f64, out: &mut impl std::fmt::Write) -> Option<std::f
 
 /// PostgreSQL never prints a number that lies just between two floats, though reading it back rounds to the right one (to the even
 /// mantissa); Rust does where that is shorter. It can happen to integers beyond the mantissa only; then one more digit is shown.
-fn on_no_border(shortest: String, value: f64, mantissa_bits: u32, precise: impl Fn(usize) -> String) -> String {
+fn avoid_midpoint(shortest: String, value: f64, mantissa_bits: u32, precise: impl Fn(usize) -> String) -> String {
     let magnitude = value.abs();
     if !(magnitude >= (1u64 << mantissa_bits) as f64 && magnitude < 1e38) {
         return shortest;

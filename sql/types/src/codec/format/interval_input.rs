@@ -19,19 +19,19 @@ enum Unit {
     Year,
 }
 
-enum Fault {
+enum InputError {
     Format,
     Range,
 }
 
-impl Fault {
+impl InputError {
     fn error(self, input: &str) -> Error {
         match self {
-            Fault::Format => Error::new(
+            InputError::Format => Error::new(
                 SqlState::INVALID_DATETIME_FORMAT,
                 format!("invalid input syntax for type interval: \"{input}\""),
             ),
-            Fault::Range => {
+            InputError::Range => {
                 Error::new(SqlState::INTERVAL_FIELD_OVERFLOW, format!("interval field value out of range: \"{input}\""))
             }
         }
@@ -104,17 +104,17 @@ struct Sum {
 }
 
 impl Sum {
-    fn finish(self, negative: bool) -> Result<Interval, Fault> {
+    fn finish(self, negative: bool) -> Result<Interval, InputError> {
         let sign = if negative { -1 } else { 1 };
         Ok(Interval {
-            months: i32::try_from(self.months * sign).map_err(|_| Fault::Range)?,
-            days: i32::try_from(self.days * sign).map_err(|_| Fault::Range)?,
-            micros: i64::try_from(self.micros * sign).map_err(|_| Fault::Range)?,
+            months: i32::try_from(self.months * sign).map_err(|_| InputError::Range)?,
+            days: i32::try_from(self.days * sign).map_err(|_| InputError::Range)?,
+            micros: i64::try_from(self.micros * sign).map_err(|_| InputError::Range)?,
         })
     }
 
     /// Adds a decimal number of units. Fractions go down: of years to months, of months and weeks to days and time, of days to time.
-    fn add(&mut self, number: &Number, unit: Unit, sign: i128) -> Result<(), Fault> {
+    fn add(&mut self, number: &Number, unit: Unit, sign: i128) -> Result<(), InputError> {
         let (whole, fraction) = (number.whole * sign, number.fraction * sign as f64);
         let micros = |micros: f64| micros.round_ties_even() as i128;
         let day = USECS_PER_DAY as f64;
@@ -154,14 +154,14 @@ struct Number {
 }
 
 impl Number {
-    fn parse(text: &str) -> Result<Number, Fault> {
+    fn parse(text: &str) -> Result<Number, InputError> {
         let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
         if (whole.is_empty() && fraction.is_empty()) || whole.len() > 20 {
-            return Err(if whole.len() > 20 { Fault::Range } else { Fault::Format });
+            return Err(if whole.len() > 20 { InputError::Range } else { InputError::Format });
         }
-        let whole = if whole.is_empty() { 0 } else { whole.parse().map_err(|_| Fault::Format)? };
+        let whole = if whole.is_empty() { 0 } else { whole.parse().map_err(|_| InputError::Format)? };
         let fraction =
-            if fraction.is_empty() { 0.0 } else { format!("0.{fraction}").parse().map_err(|_| Fault::Format)? };
+            if fraction.is_empty() { 0.0 } else { format!("0.{fraction}").parse().map_err(|_| InputError::Format)? };
         Ok(Number { whole, fraction })
     }
 
@@ -171,7 +171,7 @@ impl Number {
     }
 }
 
-fn read(input: &str, fields: Option<IntervalFields>, all_negative: bool) -> Result<Interval, Fault> {
+fn read(input: &str, fields: Option<IntervalFields>, all_negative: bool) -> Result<Interval, InputError> {
     let text = input.trim();
     if text.trim_start_matches(['+', '-']).eq_ignore_ascii_case("infinity") && text.len() <= "+infinity".len() {
         return Ok(if text.starts_with('-') { Interval::NEG_INFINITY } else { Interval::INFINITY });
@@ -187,21 +187,21 @@ fn read(input: &str, fields: Option<IntervalFields>, all_negative: bool) -> Resu
     let mut note = |unit: Unit| {
         let repeated = seen.contains(&unit);
         seen.push(unit);
-        if repeated { Err(Fault::Format) } else { Ok(()) }
+        if repeated { Err(InputError::Format) } else { Ok(()) }
     };
     while !rest.is_empty() {
         if ago {
-            return Err(Fault::Format);
+            return Err(InputError::Format);
         }
         let first = rest.as_bytes()[0];
         if first.is_ascii_alphabetic() {
             let (word, tail) = take(rest, |b| b.is_ascii_alphabetic());
             if !any || !word.eq_ignore_ascii_case("ago") {
-                return Err(Fault::Format);
+                return Err(InputError::Format);
             }
             // A lone number is no unit that could be ago.
             if seen_bare {
-                return Err(Fault::Format);
+                return Err(InputError::Format);
             }
             ago = true;
             rest = tail.trim_start();
@@ -215,7 +215,7 @@ fn read(input: &str, fields: Option<IntervalFields>, all_negative: bool) -> Resu
         };
         let (token, tail) = take(body, |b| b.is_ascii_digit() || matches!(b, b'.' | b':'));
         if token.is_empty() {
-            return Err(Fault::Format);
+            return Err(InputError::Format);
         }
         any = true;
         seen_bare = false;
@@ -233,15 +233,15 @@ fn read(input: &str, fields: Option<IntervalFields>, all_negative: bool) -> Resu
         // 1-2: years and months
         if let Some(after) = tail.strip_prefix('-').filter(|after| after.starts_with(|c: char| c.is_ascii_digit())) {
             let (months, tail) = take(after, |b| b.is_ascii_digit());
-            let months: i128 = months.parse().map_err(|_| Fault::Range)?;
+            let months: i128 = months.parse().map_err(|_| InputError::Range)?;
             if months >= 12 {
-                return Err(Fault::Range);
+                return Err(InputError::Range);
             }
             note(Unit::Year)?;
             note(Unit::Month)?;
-            let years: i128 = token.parse().map_err(|_| Fault::Format)?;
-            let all = years.checked_mul(12).and_then(|years| years.checked_add(months)).ok_or(Fault::Range)?;
-            sum.months = sum.months.checked_add(sign * all).ok_or(Fault::Range)?;
+            let years: i128 = token.parse().map_err(|_| InputError::Format)?;
+            let all = years.checked_mul(12).and_then(|years| years.checked_add(months)).ok_or(InputError::Range)?;
+            sum.months = sum.months.checked_add(sign * all).ok_or(InputError::Range)?;
             rest = tail.trim_start();
             continue;
         }
@@ -256,7 +256,7 @@ fn read(input: &str, fields: Option<IntervalFields>, all_negative: bool) -> Resu
             let unit = match (time_follows, is_corrected && !after.is_empty()) {
                 (true, _) => Unit::Day,
                 (false, true) if begins_with_hours(after, fields) => Unit::Day,
-                (false, true) => return Err(Fault::Format),
+                (false, true) => return Err(InputError::Format),
                 (false, false) => default_unit(fields),
             };
             note(unit)?;
@@ -265,7 +265,7 @@ fn read(input: &str, fields: Option<IntervalFields>, all_negative: bool) -> Resu
             rest = after;
             continue;
         }
-        let (unit, factor) = unit(word).ok_or(Fault::Format)?;
+        let (unit, factor) = unit(word).ok_or(InputError::Format)?;
         // Decades and the like may stand beside years; everything else only once.
         if factor == 1 {
             note(unit)?;
@@ -276,7 +276,7 @@ fn read(input: &str, fields: Option<IntervalFields>, all_negative: bool) -> Resu
         sum.add(&number.scaled(factor), unit, sign)?;
         rest = next.trim_start();
     }
-    if any { sum.finish(ago) } else { Err(Fault::Format) }
+    if any { sum.finish(ago) } else { Err(InputError::Format) }
 }
 
 fn begins_with_hours(text: &str, fields: Option<IntervalFields>) -> bool {
@@ -315,21 +315,22 @@ fn unit(word: &str) -> Option<(Unit, i128)> {
 }
 
 /// `4:05`, `4:05:06.7`; hours may exceed a day. Two parts are hours and minutes unless the fields or a fraction say otherwise.
-fn clock(text: &str, fields: Option<IntervalFields>) -> Result<i128, Fault> {
+fn clock(text: &str, fields: Option<IntervalFields>) -> Result<i128, InputError> {
     let (whole, fraction) = text.split_once('.').map_or((text, ""), |(whole, fraction)| (whole, fraction));
     let parts: Vec<&str> = whole.split(':').collect();
-    let number =
-        |part: &&str| if part.len() > 12 { Err(Fault::Range) } else { part.parse::<i128>().map_err(|_| Fault::Format) };
+    let number = |part: &&str| {
+        if part.len() > 12 { Err(InputError::Range) } else { part.parse::<i128>().map_err(|_| InputError::Format) }
+    };
     let (hours, minutes, seconds) = match parts.as_slice() {
         [minutes, seconds] if !fraction.is_empty() || fields == Some(IntervalFields::MinuteToSecond) => {
             (0, number(minutes)?, number(seconds)?)
         }
         [hours, minutes] => (number(hours)?, number(minutes)?, 0),
         [hours, minutes, seconds] => (number(hours)?, number(minutes)?, number(seconds)?),
-        _ => return Err(Fault::Format),
+        _ => return Err(InputError::Format),
     };
     if minutes > 59 || seconds > 60 {
-        return Err(Fault::Range);
+        return Err(InputError::Range);
     }
     let micros = if fraction.is_empty() {
         0
@@ -340,7 +341,7 @@ fn clock(text: &str, fields: Option<IntervalFields>) -> Result<i128, Fault> {
 }
 
 /// What follows the `P`.
-fn read_iso(text: &str) -> Result<Interval, Fault> {
+fn read_iso(text: &str) -> Result<Interval, InputError> {
     let mut sum = Sum::default();
     let (mut rest, mut in_time) = (text, false);
     while !rest.is_empty() {
@@ -355,7 +356,7 @@ fn read_iso(text: &str) -> Result<Interval, Fault> {
         }
         if let Some(tail) = rest.strip_prefix(['T', 't']) {
             if in_time {
-                return Err(Fault::Format);
+                return Err(InputError::Format);
             }
             (in_time, rest) = (true, tail);
             continue;
@@ -367,7 +368,7 @@ fn read_iso(text: &str) -> Result<Interval, Fault> {
         };
         let (number, tail) = take(body, |b| b.is_ascii_digit() || b == b'.');
         let number = Number::parse(number)?;
-        let designator = tail.chars().next().ok_or(Fault::Format)?;
+        let designator = tail.chars().next().ok_or(InputError::Format)?;
         let unit = match (designator.to_ascii_uppercase(), in_time) {
             ('Y', false) => Unit::Year,
             ('M', false) => Unit::Month,
@@ -376,7 +377,7 @@ fn read_iso(text: &str) -> Result<Interval, Fault> {
             ('H', true) => Unit::Hour,
             ('M', true) => Unit::Minute,
             ('S', true) => Unit::Second,
-            _ => return Err(Fault::Format),
+            _ => return Err(InputError::Format),
         };
         sum.add(&number, unit, sign)?;
         rest = &tail[1..];
@@ -385,7 +386,7 @@ fn read_iso(text: &str) -> Result<Interval, Fault> {
 }
 
 /// The date or the time in ISO 8601's alternative format: `00021015` or `0002-10-15`, `103020` or `10:30:20`.
-fn read_iso_alternative(text: &str, is_time: bool, sum: &mut Sum) -> Result<(), Fault> {
+fn read_iso_alternative(text: &str, is_time: bool, sum: &mut Sum) -> Result<(), InputError> {
     let (units, separator, packed_length) = match is_time {
         true => ([Unit::Hour, Unit::Minute, Unit::Second], ':', 6),
         false => ([Unit::Year, Unit::Month, Unit::Day], '-', 8),
@@ -397,17 +398,17 @@ fn read_iso_alternative(text: &str, is_time: bool, sum: &mut Sum) -> Result<(), 
         let (first, rest) = digits.split_at(packed_length - 4);
         let mut parts = [first, &rest[..2], &rest[2..]].into_iter().zip(units);
         let add = |(part, unit)| sum.add(&Number::parse(part)?, unit, sign);
-        return if after.is_empty() { parts.try_for_each(add) } else { Err(Fault::Format) };
+        return if after.is_empty() { parts.try_for_each(add) } else { Err(InputError::Format) };
     }
     // A sign belongs to the first field only.
     for ((part, unit), sign) in unsigned.splitn(3, separator).zip(units).zip([sign, 1, 1]) {
         if !part.bytes().all(|b| b.is_ascii_digit() || b == b'.') {
-            return Err(Fault::Format);
+            return Err(InputError::Format);
         }
         // PostgreSQL reads the whole field as one double, which limits the precision of its fraction.
-        let value: f64 = part.parse().map_err(|_| Fault::Format)?;
+        let value: f64 = part.parse().map_err(|_| InputError::Format)?;
         if value > 1e15 {
-            return Err(Fault::Range);
+            return Err(InputError::Range);
         }
         sum.add(&Number { whole: value.trunc() as i128, fraction: value.fract() }, unit, sign)?;
     }
@@ -465,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_say_what_a_number_means() {
+    fn interval_fields_set_the_default_unit() {
         use IntervalFields as F;
         for (input, fields, expected) in [
             ("1", F::Day, "1 day"),

@@ -9,7 +9,7 @@ fn settings(zone: &str) -> FormatSettings {
 }
 
 /// What a text reads as and is written as again, or the SQLSTATE it is refused with.
-fn through(text: &str, ty: &Type, settings: &FormatSettings) -> Result<String, String> {
+fn round_trip(text: &str, ty: &Type, settings: &FormatSettings) -> Result<String, String> {
     let value = decode_text(text, ty, settings).map_err(|e| e.code.to_string())?;
     let mut out = BytesMut::new();
     encode_text(&value, ty, settings, &mut out);
@@ -19,14 +19,14 @@ fn through(text: &str, ty: &Type, settings: &FormatSettings) -> Result<String, S
 fn check(ty: &Type, cases: &[(&str, &str)]) {
     let settings = settings("UTC");
     for (input, expected) in cases {
-        assert_eq!(through(input, ty, &settings).as_deref(), Ok(*expected), "{input} as {ty}");
+        assert_eq!(round_trip(input, ty, &settings).as_deref(), Ok(*expected), "{input} as {ty}");
     }
 }
 
 fn refuse(ty: &Type, cases: &[(&str, &str)]) {
     let settings = settings("UTC");
     for (input, code) in cases {
-        assert_eq!(through(input, ty, &settings), Err((*code).to_owned()), "{input} as {ty}");
+        assert_eq!(round_trip(input, ty, &settings), Err((*code).to_owned()), "{input} as {ty}");
     }
 }
 
@@ -114,7 +114,7 @@ fn floats_are_shortest() {
 }
 
 #[test]
-fn strings_have_their_lengths() {
+fn string_length_modifiers_are_applied() {
     check(&Type::Char(Some(5)), &[("ab", "ab   "), ("abcde   ", "abcde")]);
     refuse(&Type::Char(Some(2)), &[("abc", "22001")]);
     check(&Type::Varchar(Some(3)), &[("abc", "abc"), ("abc  ", "abc"), ("äöü", "äöü")]);
@@ -131,7 +131,7 @@ fn bytes_and_uuids() {
     check(&Type::Bytea, &[("\\x0aFF", "\\x0aff"), ("a\\\\b\\001", "\\x615c6201"), ("", "\\x")]);
     refuse(&Type::Bytea, &[("\\xabc", "22023"), ("\\xzz", "22023"), ("a\\b", "22P02")]);
     let escape = FormatSettings { bytea_output: ByteaOutput::Escape, ..settings("UTC") };
-    assert_eq!(through("\\x615c01ff", &Type::Bytea, &escape).as_deref(), Ok("a\\\\\\001\\377"));
+    assert_eq!(round_trip("\\x615c01ff", &Type::Bytea, &escape).as_deref(), Ok("a\\\\\\001\\377"));
     let uuid = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11";
     check(
         &Type::Uuid,
@@ -197,7 +197,7 @@ fn dates() {
         ],
     );
     let european = FormatSettings { date_order: crate::format::DateOrder::Dmy, ..settings("UTC") };
-    assert_eq!(through("18/1/1999", &Type::Date, &european).as_deref(), Ok("1999-01-18"));
+    assert_eq!(round_trip("18/1/1999", &Type::Date, &european).as_deref(), Ok("1999-01-18"));
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn times_and_timestamps() {
         &[("2024-05-06 25:00", "22008"), ("294277-01-01", "22008"), ("2024-05-06 x", "22007")],
     );
     let berlin = settings("Europe/Berlin");
-    let zoned = |text: &str| through(text, &Type::TimestampTz(None), &berlin);
+    let zoned = |text: &str| round_trip(text, &Type::TimestampTz(None), &berlin);
     assert_eq!(zoned("2024-07-01 12:00").as_deref(), Ok("2024-07-01 12:00:00+02"));
     assert_eq!(zoned("2024-01-01 12:00+00").as_deref(), Ok("2024-01-01 13:00:00+01"));
     assert_eq!(zoned("2024-01-01 12:00:00 America/New_York").as_deref(), Ok("2024-01-01 18:00:00+01"));
@@ -247,7 +247,7 @@ fn times_and_timestamps() {
     assert_eq!(zoned("2024-01-01 12:00:00+99"), Err("22009".to_owned()));
     assert_eq!(zoned("2024-01-01 12:00:00 Mars/Olympus"), Err("22023".to_owned()));
     assert_eq!(
-        through("2024-01-01 12:00+05:45", &Type::TimestampTz(None), &settings("Asia/Kathmandu")).as_deref(),
+        round_trip("2024-01-01 12:00+05:45", &Type::TimestampTz(None), &settings("Asia/Kathmandu")).as_deref(),
         Ok("2024-01-01 12:00:00+05:45")
     );
 }
@@ -259,7 +259,7 @@ fn intervals_in_all_styles() {
     let shown = |text: &str| {
         styles
             .map(|interval_style| {
-                through(text, &Type::INTERVAL, &FormatSettings { interval_style, ..settings("UTC") }).expect("reads")
+                round_trip(text, &Type::INTERVAL, &FormatSettings { interval_style, ..settings("UTC") }).expect("reads")
             })
             .join("|")
     };

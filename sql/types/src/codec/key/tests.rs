@@ -101,7 +101,7 @@ fn encodings_order_as_values_do() {
 }
 
 #[test]
-fn edges_order_as_values_do() {
+fn boundary_value_keys_sort_like_the_values() {
     let sorted = [
         vec![
             Value::Int64(i64::MIN),
@@ -221,7 +221,7 @@ fn keys_decode_to_equal_values() {
 }
 
 #[test]
-fn a_prefix_ends_before_the_next() {
+fn prefix_range_ends_before_the_next_prefix() {
     assert_eq!(prefix_end(&[1, 2]).as_deref(), Some(&[1, 3][..]));
     assert_eq!(prefix_end(&[1, 0xFF, 0xFF]).as_deref(), Some(&[2][..]));
     assert_eq!(prefix_end(&[0xFF]), None);

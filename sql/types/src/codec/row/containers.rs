@@ -6,7 +6,7 @@
 
 use bytes::Buf;
 
-use super::{damaged, read_value, write_value};
+use super::{corrupt, read_value, write_value};
 use crate::error::Error;
 use crate::types::Type;
 use crate::value::{Array, Dimension, Record, Value};
@@ -33,9 +33,9 @@ pub fn write_item(ty: &Type, value: &Value, out: &mut Vec<u8>) -> Result<(), Err
 /// # Errors
 /// XX001 for corrupt bytes.
 pub fn read_item(ty: &Type, bytes: &mut &[u8]) -> Result<Value, Error> {
-    match bytes.try_get_u32_le().map_err(|_| damaged())? {
+    match bytes.try_get_u32_le().map_err(|_| corrupt())? {
         NULL => Ok(Value::Null),
-        length => read_value(ty, bytes.split_off(..length as usize).ok_or_else(damaged)?),
+        length => read_value(ty, bytes.split_off(..length as usize).ok_or_else(corrupt)?),
     }
 }
 
@@ -50,14 +50,14 @@ pub(super) fn write_array(element: &Type, array: &Array, out: &mut Vec<u8>) -> R
 }
 
 pub(super) fn read_array(element: &Type, mut bytes: &[u8]) -> Result<Value, Error> {
-    let count = bytes.try_get_u8().map_err(|_| damaged())?;
+    let count = bytes.try_get_u8().map_err(|_| corrupt())?;
     let dimension = |_| Some(Dimension { lower: bytes.try_get_i32_le().ok()?, length: bytes.try_get_u32_le().ok()? });
-    let dimensions: Vec<Dimension> = (0..count).map(dimension).collect::<Option<_>>().ok_or_else(damaged)?;
+    let dimensions: Vec<Dimension> = (0..count).map(dimension).collect::<Option<_>>().ok_or_else(corrupt)?;
     let mut values = Vec::new();
     while !bytes.is_empty() {
         values.push(read_item(element, &mut bytes)?);
     }
-    Ok(Array::with_dimensions(element.base(), values, dimensions).map_err(|_| damaged())?.into())
+    Ok(Array::with_dimensions(element.base(), values, dimensions).map_err(|_| corrupt())?.into())
 }
 
 pub(super) fn write_composite(ty: &Type, record: &Record, out: &mut Vec<u8>) -> Result<(), Error> {

@@ -10,7 +10,7 @@ use crate::value::Value;
 #[derive(Clone, Copy, Debug)]
 pub struct Location {
     ordinal: usize,
-    place: usize,
+    position: usize,
     /// 0 for a column of varying length.
     width: usize,
 }
@@ -33,7 +33,7 @@ impl RowCodec {
     /// The location of the column with this ordinal.
     pub fn locate(&self, ordinal: usize) -> Location {
         let column = &self.columns[ordinal];
-        Location { ordinal, place: column.place as usize, width: column.width.map_or(0, usize::from) }
+        Location { ordinal, position: column.position as usize, width: column.width.map_or(0, usize::from) }
     }
 
     /// Parses the header of a row.
@@ -50,8 +50,8 @@ impl RowCodec {
     /// # Errors
     /// XX001 for a damaged column.
     pub fn decode_into(&self, row: &RowView<'_>, wanted: &[(usize, usize)], out: &mut [Value]) -> Result<(), Error> {
-        for &(place, ordinal) in wanted {
-            out[place] = self.column(&row.0, ordinal)?;
+        for &(position, ordinal) in wanted {
+            out[position] = self.column(&row.0, ordinal)?;
         }
         Ok(())
     }
@@ -61,17 +61,17 @@ impl<'a> RowView<'a> {
     /// The column at a location from the same codec.
     #[inline]
     pub fn field(&self, location: Location) -> Field<'a> {
-        let (row, Location { ordinal, place, width }) = (&self.0, location);
+        let (row, Location { ordinal, position, width }) = (&self.0, location);
         if ordinal >= row.count {
             return Field::Unavailable;
         }
         if row.nulls[ordinal / 8] & (1 << (ordinal % 8)) != 0 {
             return Field::Null;
         }
-        let bytes = match (width, place) {
+        let bytes = match (width, position) {
             (0, 0) => row.data.get(..row.end(0)),
-            (0, _) => row.data.get(row.end(place - 1)..row.end(place)),
-            _ => row.fixed.get(place..place + width),
+            (0, _) => row.data.get(row.end(position - 1)..row.end(position)),
+            _ => row.fixed.get(position..position + width),
         };
         bytes.map_or(Field::Unavailable, Field::Stored)
     }

@@ -5,7 +5,7 @@ use crate::commands::command::Command;
 use crate::model::Outcome;
 use crate::model::lifecycle::Status;
 use crate::planning::desired_state::{Goal, directory, reconcile};
-use crate::testing::{self, THEN};
+use crate::testing::{self, FIXED_TIME};
 
 /// A grid at level 3 with the open database `demo`, number 1.
 fn grid() -> Model {
@@ -14,7 +14,7 @@ fn grid() -> Model {
 
 /// Applies a change as a follower does: from the log's bytes.
 fn apply(model: &mut Model, change: Change) -> Result<Reply, Refused> {
-    let bytes = Command::Databases { change, at_ms: THEN }.encode();
+    let bytes = Command::Databases { change, at_ms: FIXED_TIME }.encode();
     assert!(bytes.starts_with(br#"{"format":3,"#));
     let result = model.apply(&Command::decode(&bytes).expect("own bytes"));
     assert_eq!(Model::decode(&model.encode()).expect("own bytes"), *model);
@@ -41,7 +41,7 @@ fn a_database_is_hidden_until_it_is_complete_and_retries_change_nothing() {
     assert!(matches!(apply(&mut model, create(7, "shop", None)), Ok(Reply::Already { .. })));
     assert_eq!(apply(&mut model, create(8, "shop", None)), Err(Refused::DatabaseExists("shop".to_owned())));
     assert_eq!((model.creation_outcome(7), visible(&model)), (Outcome::Pending, vec!["demo".to_owned()]));
-    model.apply(&Command::OpenDatabase { name: "shop".to_owned(), at_ms: THEN }).expect_err("it is incomplete");
+    model.apply(&Command::OpenDatabase { name: "shop".to_owned(), at_ms: FIXED_TIME }).expect_err("it is incomplete");
 
     assert_eq!(model.is_ready_to_fill(&model.databases[&2]), Ok(false));
     testing::report(&mut model, 1, &[(10, Status::Loaded, "")]);
@@ -79,11 +79,11 @@ fn dropping_an_open_database_frees_its_name_and_destroys_its_elements() {
     apply(&mut model, drop_demo()).expect("accepted");
     apply(&mut model, create(7, "demo", None)).expect("the name is free");
     assert!(matches!(apply(&mut model, drop_demo()), Ok(Reply::Already { .. })));
-    testing::accept(&mut model, Command::InstanceUp { instance: 3, incarnation: 2, start: None, at_ms: THEN });
+    testing::accept(&mut model, Command::InstanceUp { instance: 3, incarnation: 2, start: None, at_ms: FIXED_TIME });
     for instance in 1..=3 {
-        for order in reconcile(&model, instance).into_iter().filter(|order| order.database == 1) {
-            assert_eq!(order.goal, Goal::Destroyed);
-            testing::report(&mut model, instance, &[(order.element, Status::Destroyed, "")]);
+        for desired in reconcile(&model, instance).into_iter().filter(|desired| desired.database == 1) {
+            assert_eq!(desired.goal, Goal::Destroyed);
+            testing::report(&mut model, instance, &[(desired.element, Status::Destroyed, "")]);
         }
     }
     assert_eq!(Vec::from_iter(model.databases.keys().copied()), [2]);
@@ -103,8 +103,9 @@ fn a_new_name_must_be_valid_and_free() {
 fn nothing_is_accepted_or_written_below_level_3() {
     let mut model = Model { level: 2, ..grid() };
     assert!(matches!(apply(&mut model, create(7, "shop", None)), Err(Refused::NeedsLevel { needed: 3, .. })));
-    let orders = serde_json::to_string(&crate::planning::desired_state::orders(&model, 1)).expect("serializable");
+    let desired_state =
+        serde_json::to_string(&crate::planning::desired_state::desired_state_for(&model, 1)).expect("serializable");
     for field in ["options", "request", "creation", "is_hidden"] {
-        assert!(!orders.contains(field), "{field}");
+        assert!(!desired_state.contains(field), "{field}");
     }
 }

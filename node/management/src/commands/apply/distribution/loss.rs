@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_levels::Feature;
 
-use super::deal_vacant;
+use super::assign_vacant_slots;
 use crate::commands::distribution::DistributionError;
 use crate::commands::refusal::Refused;
 use crate::model::distribution::{PendingChanges, Purpose};
@@ -25,16 +25,25 @@ fn next_generation(set: SetId) -> Result<SetId, DistributionError> {
 
 impl Model {
     /// The sets that these pending changes evict.
-    pub(crate) fn evicted_by(&self, number: DatabaseNumber, marks: &PendingChanges) -> Result<Vec<SetId>, Refused> {
+    pub(crate) fn evicted_by(
+        &self,
+        number: DatabaseNumber,
+        pending_changes: &PendingChanges,
+    ) -> Result<Vec<SetId>, Refused> {
         let database = &self.databases[&number];
-        if marks.evict.is_empty() {
+        if pending_changes.evict.is_empty() {
             return Ok(Vec::new());
         }
-        if !marks.add.is_empty() || !marks.remove.is_empty() || marks.sets.is_some() || !marks.slots.is_empty() {
+        if !pending_changes.add.is_empty()
+            || !pending_changes.remove.is_empty()
+            || pending_changes.sets.is_some()
+            || !pending_changes.slots.is_empty()
+        {
             return Err(DistributionError::Pending(database.name.clone()).into());
         }
-        let evicted = self.sets_on(database, &marks.evict.keys().copied().collect(), &marks.only)?;
-        if database.holders().iter().all(|set| evicted.contains(set)) {
+        let evicted =
+            self.sets_on(database, &pending_changes.evict.keys().copied().collect(), &pending_changes.only)?;
+        if database.slot_owners().iter().all(|set| evicted.contains(set)) {
             return Err(DistributionError::LastSet(database.name.clone()).into());
         }
         Ok(evicted)
@@ -43,17 +52,17 @@ impl Model {
     pub(super) fn evict(
         &mut self,
         number: DatabaseNumber,
-        marks: &PendingChanges,
+        pending_changes: &PendingChanges,
         at: Millis,
     ) -> Result<String, Refused> {
-        let evicted = self.evicted_by(number, marks)?;
-        let text = format!("replica set {} is evicted", self.numbers(number, &evicted));
+        let evicted = self.evicted_by(number, pending_changes)?;
+        let text = format!("replica set {} is evicted", self.set_numbers(number, &evicted));
         for id in evicted {
             let set = self.databases[&number].sets.iter().find(|set| set.id == id).expect("it was found above");
-            let places: Vec<_> = self.copies(set).map(|copy| marks.evict[&copy.instance]).collect();
+            let places: Vec<_> = self.copies(set).map(|copy| pending_changes.evict[&copy.instance]).collect();
             let new = match places.iter().copied().collect::<Option<Vec<_>>>() {
                 Some(copies) => {
-                    copies.iter().try_for_each(|copy| self.newcomer(*copy).map(drop))?;
+                    copies.iter().try_for_each(|copy| self.target_instance(*copy).map(drop))?;
                     Some(self.bootstrap_set(number, next_generation(id)?, &copies, at)?)
                 }
                 None if places.iter().all(Option::is_none) => None,
@@ -87,11 +96,11 @@ impl Model {
             revived.push(id);
         }
         self.recover(number);
-        Ok(format!("replica set {} is rebuilt from a surviving copy", self.numbers(number, &revived)))
+        Ok(format!("replica set {} is rebuilt from a surviving copy", self.set_numbers(number, &revived)))
     }
 
     /// Founds the sets of these copies anew from them, as they were at an epoch if there is one.
-    pub(crate) fn go_back(
+    pub(crate) fn rebootstrap_sets(
         &mut self,
         number: DatabaseNumber,
         seeds: &[ElementNumber],
@@ -111,7 +120,7 @@ impl Model {
         }
         self.recover(number);
         if let Some(goal) = self.database_mut(number).distribution.goal.as_mut().filter(|_| is_whole) {
-            goal.purpose = Purpose::GoBack;
+            goal.purpose = Purpose::EpochRollback;
         }
         Ok(())
     }
@@ -124,16 +133,16 @@ impl Model {
         at: Millis,
     ) -> Result<SetId, DistributionError> {
         let copy = &self.elements[&seed];
-        let (number, old, id, post) = (copy.database, copy.set, next_generation(copy.set)?, copy.post());
-        let first = self.new_element(number, id, post, false, at);
+        let (number, old, id, member_spec) = (copy.database, copy.set, next_generation(copy.set)?, copy.member_spec());
+        let first = self.new_element(number, id, member_spec, false, at);
         let element = self.elements.get_mut(&first).expect("it was just made");
-        (element.seed, element.back_to) = (Some(seed), back_to);
+        (element.seed, element.rollback_to) = (Some(seed), back_to);
         let new = ReplicaSet { id, members: vec![first], preferred_leader: first, moving: None };
         self.replace_set(number, old, Some(new), Some(id), at);
         Ok(id)
     }
 
-    fn numbers(&self, database: DatabaseNumber, sets: &[SetId]) -> String {
+    fn set_numbers(&self, database: DatabaseNumber, sets: &[SetId]) -> String {
         let numbers: BTreeSet<u32> = sets.iter().filter_map(|set| self.databases[&database].number_of(*set)).collect();
         numbers.iter().map(u32::to_string).collect::<Vec<_>>().join(", ")
     }
@@ -144,7 +153,7 @@ impl Model {
         number: DatabaseNumber,
         id: SetId,
         new: Option<ReplicaSet>,
-        successor: Option<SetId>,
+        replacement: Option<SetId>,
         at: Millis,
     ) {
         let database = self.database_mut(number);
@@ -158,19 +167,19 @@ impl Model {
             let times = &mut self.database_mut(number).distribution.history.loss_times;
             times.extend((times.last() != Some(&at)).then_some(at));
         }
-        let elements = self.end_set(number, &old, successor);
+        let elements = self.end_set(number, &old, replacement);
         self.evict_elements(&elements, at);
     }
 
     /// Gives the slots without a set to the others, and has sets that are short of copies get them as instances allow.
     fn recover(&mut self, number: DatabaseNumber) {
         let database = self.database_mut(number);
-        database.map.slots = deal_vacant(&database.map.slots, &database.holders());
+        database.map.slots = assign_vacant_slots(&database.map.slots, &database.slot_owners());
         database.abandon_goal();
         database.set_goal(database.map.slots.clone(), Purpose::Recover, BTreeMap::new());
         // There is no epoch to go back to with these sets. The sequence is that of this change already.
         let (since, durability) = (self.sequence, &mut self.database_mut(number).durability);
-        if !matches!(durability.phase, Phase::Synced | Phase::GoingBack) {
+        if !matches!(durability.phase, Phase::Synced | Phase::RollingBack) {
             (durability.phase, durability.since) = (Phase::ReadOnly, since);
         }
         let k = self.k();

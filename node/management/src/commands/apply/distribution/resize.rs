@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::deal;
+use super::assign_slots;
 use crate::commands::distribution::{DistributionError, check_count};
 use crate::commands::refusal::Refused;
 use crate::model::distribution::{PendingChanges, Purpose};
@@ -18,29 +18,31 @@ impl Model {
     pub(super) fn resize(
         &mut self,
         number: DatabaseNumber,
-        marks: &PendingChanges,
+        pending_changes: &PendingChanges,
         at: Millis,
     ) -> Result<String, Refused> {
         let database = &self.databases[&number];
-        let before = database.holders();
-        let replace: BTreeMap<_, _> = marks.remove.iter().filter_map(|(old, new)| Some((*old, (*new)?))).collect();
-        if !replace.is_empty() && !marks.only.is_empty() {
+        let before = database.slot_owners();
+        let replace: BTreeMap<_, _> =
+            pending_changes.remove.iter().filter_map(|(old, new)| Some((*old, (*new)?))).collect();
+        if !replace.is_empty() && !pending_changes.only.is_empty() {
             return Err(DistributionError::NoPlace(
                 "-remove with -replaceWith moves all elements, and cannot be combined with -only".into(),
             )
             .into());
         }
-        let going = marks.remove.keys().copied().filter(|old| !replace.contains_key(old)).collect();
-        let removed = self.sets_on(database, &going, &marks.only)?;
+        let leaving = pending_changes.remove.keys().copied().filter(|old| !replace.contains_key(old)).collect();
+        let removed = self.sets_on(database, &leaving, &pending_changes.only)?;
         self.check_replacements(database, &replace)?;
         let mut sets: Vec<SetId> = before.iter().copied().filter(|set| !removed.contains(set)).collect();
-        sets.extend(self.add_sets(number, &marks.add, at)?);
-        if let Some(wanted) = marks.sets {
+        sets.extend(self.add_sets(number, &pending_changes.add, at)?);
+        if let Some(wanted) = pending_changes.sets {
             check_count(wanted)?;
             sets.truncate(wanted as usize);
             while sets.len() < wanted as usize {
-                let hosts = self.staying().filter(|host| !marks.remove.contains_key(&host.number));
-                let copies = self.emptiest(number, hosts.filter(|host| host.up && host.spec.data).collect())?;
+                let hosts = self.staying().filter(|host| !pending_changes.remove.contains_key(&host.number));
+                let copies =
+                    self.least_loaded_hosts(number, hosts.filter(|host| host.up && host.spec.data).collect())?;
                 sets.push(self.add_set(number, &copies, at)?);
             }
         }
@@ -53,7 +55,7 @@ impl Model {
         }
         self.require_available(database)?;
         let purpose = if removed.is_empty() { Purpose::Resize } else { Purpose::Remove };
-        let slots = if sets == before { database.map.slots.clone() } else { deal(&database.map.slots, &sets) };
+        let slots = if sets == before { database.map.slots.clone() } else { assign_slots(&database.map.slots, &sets) };
         self.database_mut(number).set_goal(slots, purpose, replace);
         Ok(format!("its rows are distributed over {} replica sets instead of {}", sets.len(), before.len()))
     }
@@ -69,24 +71,27 @@ impl Model {
             if sets.clone().next().is_none() {
                 return Err(Refused::NoElement { name: database.name.clone(), instance });
             }
-            let target = self.newcomer(*new)?;
+            let target = self.target_instance(*new)?;
             if sets.clone().any(|set| self.members(set).any(|member| member.instance == *new)) {
                 return Err(DistributionError::InMap(database.name.clone(), target.full_name()).into());
             }
             // One after the other, so each has to fit beside those that are still there, too.
-            let fits = |set| self.members(set).all(|member| member.instance != *old || self.fits(set, member, target));
+            let fits =
+                |set| self.members(set).all(|member| member.instance != *old || self.can_move_to(set, member, target));
             sets.try_for_each(|set| {
                 let moved = |member: &Element| replace.get(&member.instance).copied().unwrap_or(member.instance);
-                let posts: Vec<_> =
-                    self.members(set).map(|member| MemberSpec { instance: moved(member), ..member.post() }).collect();
-                if fits(set) { self.check_apart(&posts) } else { Err(too_close(target)) }
+                let member_specs: Vec<_> = self
+                    .members(set)
+                    .map(|member| MemberSpec { instance: moved(member), ..member.member_spec() })
+                    .collect();
+                if fits(set) { self.check_apart(&member_specs) } else { Err(colocation_error(target)) }
             })?;
         }
         Ok(())
     }
 
     /// An instance that is to get elements.
-    pub(super) fn newcomer(&self, number: InstanceNumber) -> Result<&Instance, Refused> {
+    pub(super) fn target_instance(&self, number: InstanceNumber) -> Result<&Instance, Refused> {
         let instance = self.instances.get(&number).ok_or(Refused::NoInstanceNumber(number))?;
         let why = match instance {
             Instance { up: false, .. } => "is down",
@@ -97,13 +102,13 @@ impl Model {
         Err(DistributionError::NoPlace(format!("{} {why}", instance.full_name())).into())
     }
 
-    fn check_apart(&self, posts: &[MemberSpec]) -> Result<(), DistributionError> {
-        let unfit = (0..posts.len()).find(|at| !self.suits(posts[*at], &posts[..*at]));
-        unfit.map_or(Ok(()), |at| Err(too_close(&self.instances[&posts[at].instance])))
+    fn check_apart(&self, member_specs: &[MemberSpec]) -> Result<(), DistributionError> {
+        let unfit = (0..member_specs.len()).find(|at| !self.can_place(member_specs[*at], &member_specs[..*at]));
+        unfit.map_or(Ok(()), |at| Err(colocation_error(&self.instances[&member_specs[at].instance])))
     }
 
     pub(super) fn check_addition(&self, database: DatabaseNumber, instance: InstanceNumber) -> Result<(), Refused> {
-        let name = self.newcomer(instance)?.full_name();
+        let name = self.target_instance(instance)?.full_name();
         if self.is_in_map(database, instance) {
             return Err(DistributionError::InMap(self.databases[&database].name.clone(), name).into());
         }
@@ -120,7 +125,7 @@ impl Model {
         instances.iter().try_for_each(|instance| self.check_addition(number, *instance))?;
         let (mut left, mut sets) = (instances.clone(), Vec::new());
         while !left.is_empty() {
-            let copies = self.emptiest(number, left.iter().map(|host| &self.instances[host]).collect())?;
+            let copies = self.least_loaded_hosts(number, left.iter().map(|host| &self.instances[host]).collect())?;
             left.retain(|host| !copies.contains(host));
             sets.push(self.add_set(number, &copies, at)?);
         }
@@ -128,7 +133,7 @@ impl Model {
     }
 
     /// k of `hosts` that are apart from each other: those with the fewest copies of a database.
-    fn emptiest(
+    fn least_loaded_hosts(
         &self,
         database: DatabaseNumber,
         mut hosts: Vec<&Instance>,
@@ -160,7 +165,7 @@ impl Model {
         at: Millis,
     ) -> Result<SetId, DistributionError> {
         let Database { sets, distribution, .. } = &self.databases[&number];
-        let used = sets.iter().map(|set| set.id).chain(distribution.successions.iter().map(|ended| ended.set));
+        let used = sets.iter().map(|set| set.id).chain(distribution.set_replacements.iter().map(|ended| ended.set));
         let id = used.map(id_of).max().unwrap_or(0) + 1;
         if id >> ID_BITS != 0 || sets.len() >= SETS_MAX as usize {
             return Err(DistributionError::NoPlace(format!("a database has at most {SETS_MAX} replica sets")));
@@ -178,21 +183,22 @@ impl Model {
         copies: &[InstanceNumber],
         at: Millis,
     ) -> Result<ReplicaSet, DistributionError> {
-        let posts = self
+        let member_specs = self
             .initial_members(copies, id_of(id) as usize)
             .map_err(|missing| DistributionError::NoPlace(missing.why))?;
-        self.check_apart(&posts)?;
+        self.check_apart(&member_specs)?;
         let leaders = || self.databases[&number].sets.iter().map(|set| self.elements[&set.preferred_leader].instance);
         let led = |place: &usize| leaders().filter(|leader| *leader == copies[*place]).count();
         let preferred = (0..copies.len()).min_by_key(led).unwrap_or(0);
         // The record of what was evicted and destroyed there has told its story.
         self.elements.retain(|_, old| !(old.is_cleared_from(number) && copies.contains(&old.instance)));
-        let members: Vec<_> = posts.into_iter().map(|post| self.new_element(number, id, post, true, at)).collect();
+        let members: Vec<_> =
+            member_specs.into_iter().map(|member_spec| self.new_element(number, id, member_spec, true, at)).collect();
         Ok(ReplicaSet { id, preferred_leader: members[preferred], members, moving: None })
     }
 }
 
-fn too_close(instance: &Instance) -> DistributionError {
+fn colocation_error(instance: &Instance) -> DistributionError {
     DistributionError::NoPlace(format!(
         "{} shares a host or a data space group with another element of the replica set",
         instance.full_name()

@@ -3,32 +3,32 @@
 use super::*;
 use crate::commands::command::Command;
 use crate::planning::reports::InstanceReport;
-use crate::testing::{THEN, a1_open, accept, all_report, grid, instance_down, loaded, report, try_report};
+use crate::testing::{FIXED_TIME, a1_open, accept, all_report, grid, instance_down, loaded, report, try_report};
 
 fn up(instance: InstanceNumber, incarnation: u64) -> Command {
-    Command::InstanceUp { instance, incarnation, start: None, at_ms: THEN }
+    Command::InstanceUp { instance, incarnation, start: None, at_ms: FIXED_TIME }
 }
 
 fn down(instance: InstanceNumber, incarnation: u64) -> Command {
-    Command::InstanceDown { instance, incarnation, message: "connection refused".to_owned(), at_ms: THEN }
+    Command::InstanceDown { instance, incarnation, message: "connection refused".to_owned(), at_ms: FIXED_TIME }
 }
 
 fn statuses(model: &Model, instance: InstanceNumber) -> Vec<Status> {
     model.elements.values().filter(|element| element.instance == instance).map(|element| element.status).collect()
 }
 
-fn told(instance: InstanceNumber, incarnation: u64, elements: &[(ElementNumber, Status)]) -> InstanceReport {
+fn instance_report(instance: InstanceNumber, incarnation: u64, elements: &[(ElementNumber, Status)]) -> InstanceReport {
     let elements = elements
         .iter()
         .map(|(element, status)| ElementReport {
-            recollection: None,
+            recovery_state: None,
             element: *element,
             status: *status,
             message: String::new(),
             failed_at: None,
         })
         .collect();
-    InstanceReport { instance, incarnation, start: None, elements, is_short_of_room: false }
+    InstanceReport { instance, incarnation, start: None, elements, is_low_on_disk: false }
 }
 
 #[test]
@@ -36,32 +36,39 @@ fn a_full_disk_is_tolerated_while_a_majority_of_running_copies_has_space() {
     let mut model = a1_open();
     let tolerated =
         |model: &Model| crate::planning::desired_state::directory(model, 1)[0].sets[0].tolerated_full_disks.clone();
-    model.instances.get_mut(&2).unwrap().is_short_of_room = true;
+    model.instances.get_mut(&2).unwrap().is_low_on_disk = true;
     model.level = 2;
     assert!(tolerated(&model).is_empty(), "older gateways would still refuse");
     model.level = 3;
     assert_eq!(tolerated(&model), [2]);
-    model.instances.get_mut(&3).unwrap().is_short_of_room = true;
+    model.instances.get_mut(&3).unwrap().is_low_on_disk = true;
     assert!(tolerated(&model).is_empty());
     accept(&mut model, down(3, 1));
     assert!(tolerated(&model).is_empty());
 }
 
 #[test]
-fn sets_are_short_of_room_while_an_instance_of_theirs_is_up_and_says_so() {
+fn a_set_is_low_on_disk_while_a_running_member_reports_it() {
     let mut model = a1_open();
-    let short = InstanceReport { is_short_of_room: true, ..told(2, 1, &[]) };
-    let named = |model: &Model| crate::planning::desired_state::directory(model, 1)[0].sets[0].short_of_room.clone();
+    let short = InstanceReport { is_low_on_disk: true, ..instance_report(2, 1, &[]) };
+    let named = |model: &Model| crate::planning::desired_state::directory(model, 1)[0].sets[0].low_on_disk.clone();
     model.level = 1;
-    assert_eq!(model.news(&short, THEN), [], "released programs would not understand it");
+    assert_eq!(model.commands_for_report(&short, FIXED_TIME), [], "released programs would not understand it");
     model.level = 2;
     for goes_down in [false, true] {
-        for command in model.news(&short, THEN) {
+        for command in model.commands_for_report(&short, FIXED_TIME) {
             accept(&mut model, command);
         }
-        assert_eq!((named(&model), model.news(&short, THEN)), (Some(model.instances[&2].full_name()), vec![]));
-        assert!(crate::planning::desired_state::reconcile(&model, 1).iter().all(|order| order.is_short_of_room));
-        for command in if goes_down { vec![down(2, 1)] } else { model.news(&told(2, 1, &[]), THEN) } {
+        assert_eq!(
+            (named(&model), model.commands_for_report(&short, FIXED_TIME)),
+            (Some(model.instances[&2].full_name()), vec![])
+        );
+        assert!(crate::planning::desired_state::reconcile(&model, 1).iter().all(|desired| desired.is_low_on_disk));
+        for command in if goes_down {
+            vec![down(2, 1)]
+        } else {
+            model.commands_for_report(&instance_report(2, 1, &[]), FIXED_TIME)
+        } {
             accept(&mut model, command);
         }
         assert_eq!(named(&model), None);
@@ -85,7 +92,7 @@ fn a_dead_instance_takes_its_elements_down_and_brings_them_back_loading() {
 #[test]
 fn elements_of_an_unloaded_database_come_back_unloaded() {
     let mut model = loaded(3, 3, None);
-    accept(&mut model, Command::UnloadDatabase { name: "demo".to_owned(), force: false, at_ms: THEN });
+    accept(&mut model, Command::UnloadDatabase { name: "demo".to_owned(), force: false, at_ms: FIXED_TIME });
     report(&mut model, 1, &[(1, Status::Unloaded, "")]);
     instance_down(&mut model, 1);
     accept(&mut model, up(1, 2));
@@ -93,7 +100,7 @@ fn elements_of_an_unloaded_database_come_back_unloaded() {
 }
 
 #[test]
-fn an_element_that_was_never_made_is_made_after_the_return() {
+fn an_uncreated_element_is_created_when_its_instance_returns() {
     let mut model = grid(3, 3);
     accept(
         &mut model,
@@ -102,7 +109,7 @@ fn an_element_that_was_never_made_is_made_after_the_return() {
             replica_sets: Some(2),
             isolation: None,
             auto_placement: false,
-            at_ms: THEN,
+            at_ms: FIXED_TIME,
         },
     );
     report(&mut model, 1, &[(1, Status::Creating, "")]);
@@ -114,7 +121,7 @@ fn an_element_that_was_never_made_is_made_after_the_return() {
 }
 
 #[test]
-fn a_restart_that_nobody_noticed_is_recorded() {
+fn an_undetected_restart_is_recorded() {
     let mut model = a1_open();
     accept(&mut model, up(3, 2));
     assert_eq!(statuses(&model, 3), [Status::Loading; 3]);
@@ -126,18 +133,18 @@ fn a_restart_that_nobody_noticed_is_recorded() {
 }
 
 #[test]
-fn an_element_that_loaded_by_old_orders_and_was_taken_back_is_unloaded() {
+fn an_element_loaded_from_a_stale_desired_state_is_unloaded() {
     let mut model = a1_open();
-    accept(&mut model, Command::CloseDatabase { name: "demo".to_owned(), at_ms: THEN });
+    accept(&mut model, Command::CloseDatabase { name: "demo".to_owned(), at_ms: FIXED_TIME });
     all_report(&mut model, Status::Loaded);
-    accept(&mut model, Command::UnloadDatabase { name: "demo".to_owned(), force: false, at_ms: THEN });
+    accept(&mut model, Command::UnloadDatabase { name: "demo".to_owned(), force: false, at_ms: FIXED_TIME });
     instance_down(&mut model, 3);
     accept(&mut model, up(3, 2));
     assert_eq!(statuses(&model, 3), [Status::Unloaded; 3]);
     // It knows yet only what it was told before it stopped.
     for status in [Status::Loading, Status::Unloaded] {
         let reports = [(3, status), (6, status), (9, status)];
-        for command in model.news(&told(3, 2, &reports), 9) {
+        for command in model.commands_for_report(&instance_report(3, 2, &reports), 9) {
             accept(&mut model, command);
         }
         assert_eq!(statuses(&model, 3), [status; 3]);
@@ -145,12 +152,12 @@ fn an_element_that_loaded_by_old_orders_and_was_taken_back_is_unloaded() {
 }
 
 #[test]
-fn an_instance_that_is_restarted_while_a_database_is_destroyed_may_begin_anew() {
+fn an_instance_that_restarts_during_a_destroy_may_report_earlier_statuses() {
     for recorded in [Status::Destroying, Status::DestroyFailed, Status::Destroyed] {
         let mut model = loaded(3, 3, Some(1));
-        accept(&mut model, Command::UnloadDatabase { name: "demo".to_owned(), force: false, at_ms: THEN });
+        accept(&mut model, Command::UnloadDatabase { name: "demo".to_owned(), force: false, at_ms: FIXED_TIME });
         all_report(&mut model, Status::Unloaded);
-        accept(&mut model, Command::DestroyDatabase { name: "demo".to_owned(), at_ms: THEN });
+        accept(&mut model, Command::DestroyDatabase { name: "demo".to_owned(), at_ms: FIXED_TIME });
         report(&mut model, 1, &[(1, recorded, "")]);
         accept(&mut model, up(1, 2));
         for first in [Status::Uncreated, Status::Unloaded] {
@@ -165,19 +172,19 @@ fn an_instance_that_is_restarted_while_a_database_is_destroyed_may_begin_anew() 
 }
 
 #[test]
-fn the_past_is_not_believed() {
+fn reports_of_an_old_incarnation_are_refused() {
     let mut model = a1_open();
     accept(&mut model, up(3, 5));
     let before = model.clone();
     assert!(matches!(accept(&mut model, down(3, 4)), Reply::Already { .. }), "an older start ended, not this one");
     assert_eq!(model.apply(&up(3, 4)), Err(Refused::OldIncarnation { instance: 3, known: 5, given: 4 }));
-    let old = Command::ReportElements { instance: 3, incarnation: 4, elements: Vec::new(), at_ms: THEN };
+    let old = Command::ReportElements { instance: 3, incarnation: 4, elements: Vec::new(), at_ms: FIXED_TIME };
     assert_eq!(model.apply(&old), Err(Refused::OldIncarnation { instance: 3, known: 5, given: 4 }));
     assert_eq!(model, before);
 }
 
 #[test]
-fn reports_that_nothing_explains_are_refused_one_by_one() {
+fn invalid_transitions_in_a_report_are_refused_individually() {
     let mut model = a1_open();
     let refused = try_report(
         &mut model,
@@ -201,7 +208,7 @@ fn reports_that_nothing_explains_are_refused_one_by_one() {
 }
 
 #[test]
-fn every_step_is_an_event() {
+fn every_status_transition_is_an_event() {
     let mut model = grid(1, 1);
     accept(
         &mut model,
@@ -210,7 +217,7 @@ fn every_step_is_an_event() {
             replica_sets: None,
             isolation: None,
             auto_placement: false,
-            at_ms: THEN,
+            at_ms: FIXED_TIME,
         },
     );
     report(&mut model, 1, &[(1, Status::Loaded, "ready")]);
@@ -223,30 +230,30 @@ fn every_step_is_an_event() {
 }
 
 #[test]
-fn only_news_becomes_commands() {
+fn only_changes_in_a_report_become_commands() {
     let mut model = a1_open();
     let opened = [(2, Status::Opened), (5, Status::Opened), (8, Status::Opened)];
-    assert_eq!(model.news(&told(2, 1, &opened), 9), []);
-    assert_eq!(model.news(&told(9, 1, &opened), 9), [], "a stranger");
+    assert_eq!(model.commands_for_report(&instance_report(2, 1, &opened), 9), []);
+    assert_eq!(model.commands_for_report(&instance_report(9, 1, &opened), 9), [], "a stranger");
     assert_eq!(
-        model.news(&told(2, 2, &opened[..0]), 9),
+        model.commands_for_report(&instance_report(2, 2, &opened[..0]), 9),
         [Command::InstanceUp { instance: 2, incarnation: 2, start: None, at_ms: 9 }]
     );
-    let unloaded = model.news(&told(2, 1, &[(2, Status::Opened), (5, Status::Unloaded)]), 9);
+    let unloaded = model.commands_for_report(&instance_report(2, 1, &[(2, Status::Opened), (5, Status::Unloaded)]), 9);
     assert!(matches!(&unloaded[..], [Command::ReportElements { elements, .. }] if elements.len() == 1), "{unloaded:?}");
     // The instance is up again, and has not begun to load yet.
     instance_down(&mut model, 2);
     accept(&mut model, up(2, 2));
-    assert_eq!(model.news(&told(2, 2, &[(2, Status::Unloaded)]), 9), []);
+    assert_eq!(model.commands_for_report(&instance_report(2, 2, &[(2, Status::Unloaded)]), 9), []);
 }
 
 #[test]
-fn what_follows_from_news_is_accepted() {
+fn commands_derived_from_a_report_are_accepted() {
     // Whatever an instance says of itself, its news never stops the state machine.
     let mut model = a1_open();
     for status in Status::ALL {
         for element in [2, 5] {
-            for command in model.news(&told(2, 1, &[(element, status)]), THEN) {
+            for command in model.commands_for_report(&instance_report(2, 1, &[(element, status)]), FIXED_TIME) {
                 accept(&mut model, command);
                 model.check();
             }
@@ -255,7 +262,7 @@ fn what_follows_from_news_is_accepted() {
 }
 
 #[test]
-fn a_new_reason_is_news() {
+fn a_new_failure_message_counts_as_a_change() {
     let mut model = a1_open();
     report(&mut model, 2, &[(2, Status::LoadFailed, "first")]);
     report(&mut model, 2, &[(2, Status::LoadFailed, "second")]);
@@ -263,7 +270,7 @@ fn a_new_reason_is_news() {
 }
 
 #[test]
-fn an_element_that_was_never_made_need_not_be_made_to_be_unloaded() {
+fn an_uncreated_element_need_not_be_created_to_be_unloaded() {
     let mut model = grid(3, 3);
     accept(
         &mut model,
@@ -272,17 +279,17 @@ fn an_element_that_was_never_made_need_not_be_made_to_be_unloaded() {
             replica_sets: Some(1),
             isolation: None,
             auto_placement: false,
-            at_ms: THEN,
+            at_ms: FIXED_TIME,
         },
     );
     // One has not begun, one has and its instance returns without it, one was loaded.
     report(&mut model, 2, &[(2, Status::Creating, "")]);
     report(&mut model, 3, &[(3, Status::Loaded, "")]);
     instance_down(&mut model, 2);
-    accept(&mut model, Command::UnloadDatabase { name: "demo".to_owned(), force: false, at_ms: THEN });
+    accept(&mut model, Command::UnloadDatabase { name: "demo".to_owned(), force: false, at_ms: FIXED_TIME });
     accept(&mut model, up(2, 2));
-    let news = model.news(&told(2, 2, &[(2, Status::Uncreated)]), THEN);
-    for command in news {
+    let commands = model.commands_for_report(&instance_report(2, 2, &[(2, Status::Uncreated)]), FIXED_TIME);
+    for command in commands {
         accept(&mut model, command);
     }
     report(&mut model, 3, &[(3, Status::Unloaded, "")]);
@@ -293,7 +300,7 @@ fn an_element_that_was_never_made_need_not_be_made_to_be_unloaded() {
         model.elements
     );
     // Loading makes them after all.
-    accept(&mut model, Command::LoadDatabase { name: "demo".to_owned(), instance: None, at_ms: THEN });
+    accept(&mut model, Command::LoadDatabase { name: "demo".to_owned(), instance: None, at_ms: FIXED_TIME });
     report(&mut model, 1, &[(1, Status::Loaded, "")]);
     report(&mut model, 2, &[(2, Status::Loaded, "")]);
 }

@@ -9,25 +9,25 @@ use crate::model::lifecycle::Target;
 use crate::model::moves::Outcome;
 use crate::planning::desired_state::{DesiredElement, Goal, directory, reconcile};
 use crate::planning::planner::simulation::simulate;
-use crate::planning::planner::{Next, is_applied, next};
-use crate::testing::{self, THEN, accept, dice, instance_down, spec};
+use crate::planning::planner::{NextStep, is_applied, next};
+use crate::testing::{self, FIXED_TIME, accept, instance_down, seeded_rng, spec};
 
 fn grid(k: u32, sets: u32) -> Model {
     Model { level: 2, ..testing::loaded(3, k, Some(sets)) }
 }
 
 fn change(model: &mut Model, change: Change) {
-    accept(model, Command::Topology { change, at_ms: THEN });
+    accept(model, Command::Topology { change, at_ms: FIXED_TIME });
 }
 
 fn start(model: &mut Model, instance: InstanceNumber) {
     let incarnation = model.instances[&instance].incarnation + 1;
-    accept(model, Command::InstanceUp { instance, incarnation, start: None, at_ms: THEN });
+    accept(model, Command::InstanceUp { instance, incarnation, start: None, at_ms: FIXED_TIME });
 }
 
 fn join(model: &mut Model, spec: InstanceSpec) {
     let instance = model.next.instance;
-    accept(model, Command::RegisterInstance { spec, at_ms: THEN });
+    accept(model, Command::RegisterInstance { spec, at_ms: FIXED_TIME });
     start(model, instance);
 }
 
@@ -42,13 +42,13 @@ fn t64_no_plan_puts_two_copies_on_one_host_or_into_one_group() {
     join(&mut model, InstanceSpec { host: "host1".into(), name: "other".into(), ..spec(4) });
     join(&mut model, InstanceSpec { data_space_group: Some(2), ..spec(5) });
     delete(&mut model, 3);
-    assert!(simulate(&model).unwrap().obstacle.unwrap().contains("needs one more running data instance"));
+    assert!(simulate(&model).unwrap().blocker.unwrap().contains("needs one more running data instance"));
     let other = Command::CreateDatabase {
         name: "other".into(),
         replica_sets: None,
         isolation: None,
         auto_placement: false,
-        at_ms: THEN,
+        at_ms: FIXED_TIME,
     };
     assert_eq!(model.apply(&other).unwrap_err().number(), 7);
     join(&mut model, spec(6));
@@ -75,7 +75,7 @@ fn a_fourth_and_a_fifth_host_get_their_share_with_the_fewest_moves() {
             replica_sets: None,
             isolation: None,
             auto_placement: false,
-            at_ms: THEN,
+            at_ms: FIXED_TIME,
         },
     );
     assert!((1..=5).all(|instance| model.elements_of(2).filter(|element| element.instance == instance).count() == 3));
@@ -86,29 +86,32 @@ fn the_only_copy_is_not_deleted_with_its_instance_unless_its_database_is_destroy
     let mut model = grid(1, 3);
     instance_down(&mut model, 3);
     delete(&mut model, 3);
-    assert_eq!(simulate(&model).unwrap().obstacle.unwrap(), "replica set 3 of database demo has no majority");
+    assert_eq!(simulate(&model).unwrap().blocker.unwrap(), "replica set 3 of database demo has no majority");
     model.databases.get_mut(&1).unwrap().target = Target::Destroyed;
-    assert_eq!(simulate(&model).unwrap().obstacle, None);
+    assert_eq!(simulate(&model).unwrap().blocker, None);
 }
 
 #[test]
-fn copies_that_are_still_on_their_way_replace_no_instance() {
+fn incomplete_copies_do_not_allow_replacing_an_instance() {
     let mut world = World::new(grid(1, 1));
     join(&mut world.model, spec(4));
     set_k(&mut world.model, 3);
     world.manage();
     let model = &mut world.model;
     instance_down(model, 1);
-    assert!(matches!(model.may_go_back(spec(1).identity), Err(crate::planning::old_copy::OldCopyError::Moving(_))));
+    assert!(matches!(
+        model.may_use_old_copy(spec(1).identity),
+        Err(crate::planning::old_copy::OldCopyError::Moving(_))
+    ));
     delete(model, 1);
-    assert_eq!(simulate(model).unwrap().obstacle.unwrap(), "replica set 1 of database demo has no majority");
+    assert_eq!(simulate(model).unwrap().blocker.unwrap(), "replica set 1 of database demo has no majority");
 }
 
 /// Why `instanceReplace` would be refused.
-fn objection_to_replacing(model: &Model, instance: InstanceNumber) -> Option<String> {
+fn replacement_error(model: &Model, instance: InstanceNumber) -> Option<String> {
     let (mut model, expected) = (model.clone(), [("host99.instance1".to_owned(), spec(99))].into());
     change(&mut model, Change::Apply(DesiredTopology { expected, leaving: [instance].into(), k: None, hosts: None }));
-    simulate(&model).unwrap().obstacle
+    simulate(&model).unwrap().blocker
 }
 
 #[test]
@@ -120,12 +123,12 @@ fn the_target_of_a_move_is_not_replaced_before_it_is_known_not_to_have_the_only_
     world.manage();
     assert!(world.model.moves().all(|(_, moving)| moving.abandoned));
     assert_eq!(
-        objection_to_replacing(&world.model, 2).unwrap(),
+        replacement_error(&world.model, 2).unwrap(),
         "replica set 1 of database demo is changing its members, and may now have no majority without host2.instance1"
     );
     // The source leads on, and says that it still has the vote.
     (0..2).for_each(|_| world.round());
-    assert_eq!(objection_to_replacing(&world.model, 2), None);
+    assert_eq!(replacement_error(&world.model, 2), None);
 }
 
 #[test]
@@ -136,7 +139,7 @@ fn the_copy_that_stays_when_k_falls_is_not_replaced_while_the_others_may_have_lo
         world.manage();
         instance_down(&mut world.model, instance);
         world.manage();
-        assert_eq!(objection_to_replacing(&world.model, instance).is_some(), refused, "instance {instance}");
+        assert_eq!(replacement_error(&world.model, instance).is_some(), refused, "instance {instance}");
     }
 }
 
@@ -145,7 +148,7 @@ fn set_k(model: &mut Model, k: u32) {
 }
 
 #[test]
-fn two_copies_come_at_once_and_only_where_hosts_suffice() {
+fn two_copies_are_added_at_once_and_only_with_enough_hosts() {
     let mut model = grid(1, 1);
     set_k(&mut model, 3);
     assert_eq!(
@@ -153,7 +156,7 @@ fn two_copies_come_at_once_and_only_where_hosts_suffice() {
         ["change replica set 1 of database demo: add a copy on host2.instance1, add a copy on host3.instance1"]
     );
     set_k(&mut model, 5);
-    assert!(simulate(&model).unwrap().obstacle.unwrap().contains("one more running data instance"));
+    assert!(simulate(&model).unwrap().blocker.unwrap().contains("one more running data instance"));
     join(&mut model, InstanceSpec { data_space_group: Some(5), ..spec(4) });
     change(&mut model, Change::Cancel);
     assert!(simulate(&model).unwrap().steps.is_empty());
@@ -164,7 +167,7 @@ fn two_copies_come_at_once_and_only_where_hosts_suffice() {
             replica_sets: None,
             isolation: None,
             auto_placement: false,
-            at_ms: THEN,
+            at_ms: FIXED_TIME,
         },
     );
 }
@@ -173,7 +176,7 @@ fn two_copies_come_at_once_and_only_where_hosts_suffice() {
 fn a_witness_takes_the_place_of_a_copy_on_an_instance_of_its_own() {
     let mut model = grid(3, 3);
     set_k(&mut model, 2);
-    assert!(simulate(&model).unwrap().obstacle.unwrap().contains("for its witness"));
+    assert!(simulate(&model).unwrap().blocker.unwrap().contains("for its witness"));
     join(
         &mut model,
         InstanceSpec { host: "host3".into(), name: "small".into(), data: false, management: true, ..spec(4) },
@@ -185,11 +188,11 @@ fn a_witness_takes_the_place_of_a_copy_on_an_instance_of_its_own() {
             "change replica set {set} of database demo: add a witness on host3.small, drop the copy on host3.instance1"
         ))
     );
-    assert_eq!((plan.copies, plan.obstacle), (vec![], None));
+    assert_eq!((plan.copies, plan.blocker), (vec![], None));
 }
 
 #[test]
-fn no_copy_gives_way_to_a_witness_once_another_has_failed() {
+fn no_copy_is_replaced_by_a_witness_once_another_has_failed() {
     let mut world = World::new(grid(3, 1));
     join(&mut world.model, spec(4));
     set_k(&mut world.model, 2);
@@ -210,7 +213,7 @@ fn two_copies_and_a_witness() -> Model {
             replica_sets: Some(1),
             isolation: None,
             auto_placement: false,
-            at_ms: THEN,
+            at_ms: FIXED_TIME,
         },
     );
     testing::all_report(&mut model, Status::Loaded);
@@ -226,17 +229,17 @@ fn the_directory_names_the_witness_of_a_set() {
 }
 
 #[test]
-fn a_witness_makes_way_for_a_copy_while_both_copies_are_there() {
+fn a_witness_moves_to_free_a_host_for_a_copy_while_both_copies_exist() {
     let mut model = two_copies_and_a_witness();
     join(&mut model, spec(4));
-    let planned = |groups: [u32; 4], wish: &dyn Fn(&mut Model)| {
+    let planned = |groups: [u32; 4], edit: &dyn Fn(&mut Model)| {
         let mut model = model.clone();
         model.instances.values_mut().zip(groups).for_each(|(known, group)| known.spec.data_space_group = Some(group));
-        wish(&mut model);
+        edit(&mut model);
         simulate(&model).unwrap()
     };
     for plan in [planned([1, 2, 1, 2], &|model| delete(model, 1)), planned([1, 2, 3, 2], &|model| set_k(model, 3))] {
-        assert_eq!(plan.obstacle, None);
+        assert_eq!(plan.blocker, None);
         assert_eq!(
             plan.steps[0],
             "move the witness of replica set 1 of database demo from host3.instance1 to host4.instance1"
@@ -247,7 +250,7 @@ fn a_witness_makes_way_for_a_copy_while_both_copies_are_there() {
         model.topology.balancing = false;
         World::new(model.clone()).manage();
     });
-    assert_eq!(after_a_cancel.obstacle, None);
+    assert_eq!(after_a_cancel.blocker, None);
     let without_first = |k| {
         planned([1, 2, 1, 2], &|model| {
             instance_down(model, 1);
@@ -255,8 +258,8 @@ fn a_witness_makes_way_for_a_copy_while_both_copies_are_there() {
             set_k(model, k);
         })
     };
-    assert!(without_first(2).obstacle.unwrap().contains("cannot be moved without the copy on host1.instance1"));
-    assert_eq!(without_first(1).obstacle, None);
+    assert!(without_first(2).blocker.unwrap().contains("cannot be moved without the copy on host1.instance1"));
+    assert_eq!(without_first(1).blocker, None);
 }
 
 #[test]
@@ -265,13 +268,13 @@ fn an_instance_of_a_group_that_is_left_from_a_higher_k_is_replaced() {
     world.model.instances.get_mut(&3).unwrap().spec.data_space_group = Some(3);
     set_k(&mut world.model, 1);
     world.heal();
-    let successor = InstanceSpec { data_space_group: Some(3), ..spec(6) };
-    let expected = [("host6.instance1".to_owned(), successor.clone())].into();
+    let replacement = InstanceSpec { data_space_group: Some(3), ..spec(6) };
+    let expected = [("host6.instance1".to_owned(), replacement.clone())].into();
     change(&mut world.model, Change::Apply(DesiredTopology { expected, leaving: [3].into(), k: None, hosts: None }));
-    assert_eq!(simulate(&world.model).unwrap().obstacle, None);
-    join(&mut world.model, successor);
+    assert_eq!(simulate(&world.model).unwrap().blocker, None);
+    join(&mut world.model, replacement);
     world.heal();
-    assert!(world.model.topology.is_over(3));
+    assert!(world.model.topology.must_stop(3));
 }
 
 #[test]
@@ -282,36 +285,36 @@ fn a_change_beside_a_dead_host_is_applied_although_the_work_is_not_even() {
         join(model, spec(5));
         delete(model, 2);
     };
-    for wish in [fewer_copies, another_host] {
+    for edit in [fewer_copies, another_host] {
         let mut world = World::new(grid(3, 3));
         instance_down(&mut world.model, 1);
-        wish(&mut world.model);
+        edit(&mut world.model);
         for _ in 0..50 {
             let at_rest =
                 world.model.topology.wanted == DesiredTopology::default() && world.model.moves().next().is_none();
             assert!(at_rest || !is_applied(&world.model));
             world.round();
         }
-        assert!(is_applied(&world.model) && matches!(next(&world.model, THEN), Next::Wait(_)));
+        assert!(is_applied(&world.model) && matches!(next(&world.model, FIXED_TIME), NextStep::Wait(_)));
         start(&mut world.model, 1);
         assert!(!is_applied(&world.model), "the work can be spread now");
     }
 }
 
 #[test]
-fn a_witness_stands_in_for_no_copy() {
+fn a_witness_does_not_count_as_a_copy() {
     let mut world = World::new(grid(1, 1));
     set_k(&mut world.model, 2);
     world.heal();
-    let order = &reconcile(&world.model, 1)[0];
-    assert!(order.members.iter().map(|member| order.is_another_copy(member.element)).eq([false, true, false]));
+    let desired = &reconcile(&world.model, 1)[0];
+    assert!(desired.members.iter().map(|member| desired.is_another_copy(member.element)).eq([false, true, false]));
 }
 
 #[test]
-fn t142_a_host_goes_with_its_last_instance() {
+fn t142_a_host_is_removed_with_its_last_instance() {
     let mut model = grid(3, 1);
     delete(&mut model, 3);
-    assert!(simulate(&model).unwrap().obstacle.is_some(), "its copy has nowhere to go");
+    assert!(simulate(&model).unwrap().blocker.is_some(), "its copy has nowhere to go");
     let mut world = World::new(model);
     world.heal();
     assert!(world.model.instances_named("host3").is_empty());
@@ -320,7 +323,7 @@ fn t142_a_host_goes_with_its_last_instance() {
 /// The model, and what it only hears of: the orders that each instance has, and the voters in each set's own log.
 struct World {
     model: Model,
-    orders: BTreeMap<InstanceNumber, Vec<DesiredElement>>,
+    desired: BTreeMap<InstanceNumber, Vec<DesiredElement>>,
     /// Two sets of them during a joint change.
     voters: BTreeMap<u32, Vec<BTreeSet<ElementNumber>>>,
     /// Where each set is led, and whether that instance has had orders since.
@@ -337,7 +340,7 @@ impl World {
         Self {
             model,
             voters,
-            orders: BTreeMap::new(),
+            desired: BTreeMap::new(),
             leaders: BTreeMap::new(),
             destroyed: BTreeSet::new(),
             outcomes: Vec::new(),
@@ -345,22 +348,22 @@ impl World {
     }
 
     fn manage(&mut self) {
-        self.model.seats_taken(&self.model.seats(), THEN);
-        if let Next::Do(command) = next(&self.model, THEN) {
+        self.model.confirm_memberships(&self.model.memberships(), FIXED_TIME);
+        if let NextStep::Do(command) = next(&self.model, FIXED_TIME) {
             assert!(matches!(accept(&mut self.model, command), Reply::Changed { .. }), "a step leads on");
         }
     }
 
-    fn obey(&mut self, instance: InstanceNumber) {
-        let orders = reconcile(&self.model, instance);
-        for order in &orders {
-            let status = if order.goal == Goal::Destroyed { Status::Destroyed } else { Status::Loaded };
-            self.destroyed.extend((status == Status::Destroyed).then_some(order.element));
-            testing::report(&mut self.model, instance, &[(order.element, status, "")]);
+    fn apply_desired_state(&mut self, instance: InstanceNumber) {
+        let desired_elements = reconcile(&self.model, instance);
+        for desired in &desired_elements {
+            let status = if desired.goal == Goal::Destroyed { Status::Destroyed } else { Status::Loaded };
+            self.destroyed.extend((status == Status::Destroyed).then_some(desired.element));
+            testing::report(&mut self.model, instance, &[(desired.element, status, "")]);
         }
-        self.orders.insert(instance, orders);
+        self.desired.insert(instance, desired_elements);
         self.leaders.values_mut().for_each(|(leader, confirmed)| *confirmed |= *leader == instance);
-        if self.model.topology.is_over(instance) {
+        if self.model.topology.must_stop(instance) {
             instance_down(&mut self.model, instance);
         }
     }
@@ -370,19 +373,19 @@ impl World {
         let runs = |element: &ElementNumber| {
             self.model.elements.get(element).is_some_and(|element| element.status.is_loaded())
         };
-        for order in self.orders.get(&instance).into_iter().flatten() {
-            let voters = self.voters.get_mut(&order.set).unwrap();
+        for desired in self.desired.get(&instance).into_iter().flatten() {
+            let voters = self.voters.get_mut(&desired.set).unwrap();
             let decides = |half: &BTreeSet<_>| half.iter().filter(|voter| runs(voter)).count() * 2 > half.len();
-            if !voters.iter().any(|half| half.contains(&order.element)) || !voters.iter().all(decides) {
+            if !voters.iter().any(|half| half.contains(&desired.element)) || !voters.iter().all(decides) {
                 continue;
             }
-            let (leader, confirmed) = self.leaders.entry(order.set).or_default();
+            let (leader, confirmed) = self.leaders.entry(desired.set).or_default();
             *confirmed &= std::mem::replace(leader, instance) == instance;
-            if !*confirmed || order.witnesses().contains(&order.element) {
+            if !*confirmed || desired.witnesses().contains(&desired.element) {
                 continue;
             }
             let last = voters.last().unwrap().clone();
-            let (wanted, outcome) = order.aim(|element| last.contains(&element));
+            let (wanted, outcome) = desired.target_voters(|element| last.contains(&element));
             let wanted: BTreeSet<_> = wanted.iter().map(|place| place.element).collect();
             if voters.iter().eq([&wanted]) {
                 self.outcomes.extend(outcome);
@@ -392,7 +395,7 @@ impl World {
         }
     }
 
-    fn hear(&mut self) {
+    fn deliver_outcomes(&mut self) {
         for outcome in std::mem::take(&mut self.outcomes) {
             change(&mut self.model, Change::Moved(outcome));
         }
@@ -404,11 +407,11 @@ impl World {
         for instance in self.model.instances.keys().copied().collect::<Vec<_>>() {
             if self.model.instances[&instance].up {
                 self.lead(instance);
-                self.obey(instance);
+                self.apply_desired_state(instance);
                 self.lead(instance);
             }
         }
-        self.hear();
+        self.deliver_outcomes();
     }
 
     /// Operators empty the directory of an instance whose replacement was accepted, so it must be refused for all that
@@ -422,7 +425,7 @@ impl World {
             let halves = self.voters[&set.id].iter();
             for voters in halves.filter(|half| half.iter().filter(|voter| host(voter).up).count() * 2 <= half.len()) {
                 for needed in voters.iter().map(host).filter(|host| !host.up) {
-                    assert!(objection_to_replacing(model, needed.number).is_some(), "seed {seed}: {voters:?}");
+                    assert!(replacement_error(model, needed.number).is_some(), "seed {seed}: {voters:?}");
                     unreported += usize::from(*voters != set.members.iter().copied().collect());
                 }
             }
@@ -444,11 +447,11 @@ impl World {
                     start(&mut self.model, instance);
                 }
                 self.lead(instance);
-                self.obey(instance);
+                self.apply_desired_state(instance);
                 self.lead(instance);
             }
-            self.hear();
-            if next(&self.model, THEN) == Next::Done {
+            self.deliver_outcomes();
+            if next(&self.model, FIXED_TIME) == NextStep::Done {
                 return;
             }
         }
@@ -459,7 +462,7 @@ impl World {
 fn no_vote_is_destroyed_and_every_change_ends_whatever_is_interrupted() {
     let (mut moved, mut departed, mut unreported, mut reached) = (0, 0, 0, BTreeSet::new());
     for seed in 0..300 {
-        let (mut below, mut world) = (dice(seed), World::new(grid(if seed % 3 == 0 { 1 } else { 3 }, 3)));
+        let (mut below, mut world) = (seeded_rng(seed), World::new(grid(if seed % 3 == 0 { 1 } else { 3 }, 3)));
         for _ in 0..1500 {
             let model = &mut world.model;
             let Instance { number, up, .. } = *model.instances.values().nth(below(model.instances.len())).unwrap();
@@ -476,10 +479,10 @@ fn no_vote_is_destroyed_and_every_change_ends_whatever_is_interrupted() {
                     unreported += world.check_replacements(seed);
                 }
                 (5..15, _) => world.manage(),
-                (15..20, _) => world.hear(),
+                (15..20, _) => world.deliver_outcomes(),
                 (20, _) => world.outcomes.clear(),
                 (21, _) if below(3) == 0 => set_k(model, [1, 2, 3, 5][below(4)]),
-                (21..38, true) => world.obey(number),
+                (21..38, true) => world.apply_desired_state(number),
                 (38.., true) => world.lead(number),
                 (38.., false) => start(model, number),
                 _ => {}
@@ -492,7 +495,7 @@ fn no_vote_is_destroyed_and_every_change_ends_whatever_is_interrupted() {
         }
         world.heal();
         let model = &world.model;
-        assert_eq!(next(model, THEN), Next::Done, "seed {seed}");
+        assert_eq!(next(model, FIXED_TIME), NextStep::Done, "seed {seed}");
         for set in &model.databases[&1].sets {
             assert_eq!(world.voters[&set.id], [set.members.iter().copied().collect()], "seed {seed}");
         }

@@ -49,7 +49,7 @@ impl<'a> Parser<'a> {
         loop {
             self.count_atom()?;
             match self.bracket_item()? {
-                Item::Char(first) if self.sees_range() => {
+                Item::Char(first) if self.peek_range() => {
                     self.next_char();
                     match self.bracket_item()? {
                         Item::Char(last) if first <= last => set.add_range(first, last, self.folding())?,
@@ -59,7 +59,7 @@ impl<'a> Parser<'a> {
                 Item::Char(code) | Item::Equivalent(code) => set.add_char(code, self.folding()),
                 Item::Class(class, is_complemented) => set.add_class(class, is_complemented),
             }
-            if self.sees_range() {
+            if self.peek_range() {
                 return Err(invalid(BAD_RANGE));
             }
             if self.eat("]") {
@@ -68,7 +68,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn sees_range(&self) -> bool {
+    fn peek_range(&self) -> bool {
         self.rest.starts_with('-') && !self.rest.starts_with("-]")
     }
 

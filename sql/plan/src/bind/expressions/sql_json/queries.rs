@@ -1,6 +1,6 @@
 //! Binds `JSON_EXISTS`, `JSON_QUERY` and `JSON_VALUE`, which also compute the columns of `JSON_TABLE`.
 
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::expressions::domains::Declaration;
 use crate::bind::name_scope::Clause;
 use crate::cast::CastContext;
@@ -19,8 +19,8 @@ pub(crate) struct JsonOperands {
     pub variables: Expr,
 }
 
-pub(crate) fn literal(text: &str) -> Typed {
-    Typed::new(Expr::Constant(Value::text(text)), Type::Unknown)
+pub(crate) fn literal(text: &str) -> TypedExpr {
+    TypedExpr::new(Expr::Constant(Value::text(text)), Type::Unknown)
 }
 
 pub(crate) fn is_error(behavior: Option<JsonBehavior<'_>>) -> bool {
@@ -51,7 +51,7 @@ fn options(form: JsonForm, clauses: &JsonClauses<'_>) -> Result<Expr, Error> {
 }
 
 impl Binder<'_> {
-    pub(super) fn json_query(&mut self, form: JsonForm, clauses: &JsonClauses<'_>) -> Result<Typed, Error> {
+    pub(super) fn json_query(&mut self, form: JsonForm, clauses: &JsonClauses<'_>) -> Result<TypedExpr, Error> {
         let document = self.json_input(clauses.values[0], &Type::JSONB)?;
         let path = self.expression(clauses.values[1].value)?;
         let path = self.coerce(path, &Extended::JsonPath.ty(), CastContext::Explicit)?;
@@ -74,8 +74,8 @@ impl Binder<'_> {
         // Of two variables with one name the first counts, and of two members the last.
         for (input, name) in clauses.variables.iter().rev() {
             let value = match input.is_formatted {
-                true => Typed::new(self.json_input(*input, &Type::JSONB)?, Type::JSONB),
-                false => self.expression(input.value).and_then(|value| self.settle(value))?,
+                true => TypedExpr::new(self.json_input(*input, &Type::JSONB)?, Type::JSONB),
+                false => self.expression(input.value).and_then(|value| self.resolve_unknown(value))?,
             };
             if value.ty.category() == Category::DateTime {
                 return Err(Error::unsupported("a date or time after PASSING", "Cast it to text."));
@@ -99,7 +99,7 @@ impl Binder<'_> {
         JsonOperands { document, path, variables }: JsonOperands,
         clauses: &JsonClauses<'_>,
         (ty, domain): (Type, Option<u32>),
-    ) -> Result<Typed, Error> {
+    ) -> Result<TypedExpr, Error> {
         if ty == Type::RECORD || ty == Type::Unknown {
             return Err(Error::unsupported("returning a pseudo-type from an SQL/JSON function", ""));
         }
@@ -113,16 +113,16 @@ impl Binder<'_> {
         let default = (form == JsonForm::Exists).then_some(JsonBehavior::Words("FALSE"));
         let on_error = self.json_behavior(form, clauses.on_error.or(default), &own, "ON ERROR")?;
         let arguments = vec![document, path, variables, options(form, clauses)?, on_empty, on_error];
-        let mut value = Typed::new(Expr::Function(Box::new(json_query_function(&own)), arguments), own);
+        let mut value = TypedExpr::new(Expr::Function(Box::new(json_query_function(&own)), arguments), own);
         if value.ty != ty && ty != Type::Int32 {
-            value = Typed::new(self.coerce(value, &Type::Text, CastContext::Explicit)?, Type::Text);
+            value = TypedExpr::new(self.coerce(value, &Type::Text, CastContext::Explicit)?, Type::Text);
         }
         let value = self.coerce(value, &ty, context_for(&ty))?;
         let mut value = self.with_checked_fields(value, &ty)?;
         if let Some(id) = domain {
             value = self.checked_by_domain(value, &ty, id)?;
         }
-        Ok(Typed { declaration: Declaration::of(domain), ..Typed::new(value, ty) })
+        Ok(TypedExpr { declaration: Declaration::of(domain), ..TypedExpr::new(value, ty) })
     }
 
     /// The value that a behavior stands for. ERROR has none, and gives NULL.
@@ -152,11 +152,15 @@ impl Binder<'_> {
         self.coerce(value, ty, context_for(ty))
     }
 
-    fn json_default(&mut self, written: &sqlparser::ast::Expr) -> Result<Typed, Error> {
-        let slots = self.prerequisites.len();
-        let value = self.within(Clause::Default, |binder| binder.expression(written))?;
+    fn json_default(&mut self, written: &sqlparser::ast::Expr) -> Result<TypedExpr, Error> {
+        let init_plan_count = self.init_plans.len();
+        let value = self.in_scope(Clause::Default, |binder| binder.expression(written))?;
         let expr = &value.expr;
-        if expr.uses_columns() || expr.refers_out() || expr.is_relational() || self.prerequisites.len() > slots {
+        if expr.uses_columns()
+            || expr.has_outer_references()
+            || expr.is_relational()
+            || self.init_plans.len() > init_plan_count
+        {
             let message = "DEFAULT expression must not contain column references or subqueries";
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
         }

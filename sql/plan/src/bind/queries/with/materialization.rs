@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use sqlparser::ast::{self, CteAsMaterialized, SetExpr};
 
-use super::WithQuery;
-use crate::answer::Column;
+use super::CteBinding;
 use crate::bind::binder::Binder;
 use crate::logical::cte::{CteHeader, CteId, CteScan, LocalCte, MaterializedCte};
 use crate::logical::query::{BoundQuery, BoundSource};
 use crate::logical::relational::Node;
 use crate::parse::{Statement, fold};
+use crate::response::Column;
 
 /// A chain of inlined CTEs is cut where it nests more operators than this. Plans are copied and dropped recursively.
 const INLINED_DEPTH_MAX: usize = 80;
@@ -47,8 +47,8 @@ pub(super) struct BoundCte<'q> {
 }
 
 impl Binder<'_> {
-    pub(super) fn inline_or_materialize(&mut self, cte: BoundCte<'_>, owner: WithOwner<'_>) -> WithQuery {
-        let (name, position) = (fold(&cte.syntax.alias.name), self.place_of(&cte.syntax.alias.name));
+    pub(super) fn inline_or_materialize(&mut self, cte: BoundCte<'_>, owner: WithOwner<'_>) -> CteBinding {
+        let (name, position) = (fold(&cte.syntax.alias.name), self.position_of(&cte.syntax.alias.name));
         let (mut local, mut copied_bytes) = (None, 0);
         let source = if !self.is_materialized(&cte, &name, owner) {
             copied_bytes = self.inlined.bytes - cte.earlier.bytes;
@@ -56,11 +56,11 @@ impl Binder<'_> {
         } else if cte.plan.is_self_contained() {
             BoundSource::Cte(self.materialize(&name, cte.columns.as_slice().into(), cte.plan))
         } else {
-            self.recursions += 1;
-            let own = LocalCte { id: self.recursions, name: name.clone(), query: cte.plan.into_node() };
+            self.work_table_count += 1;
+            let own = LocalCte { id: self.work_table_count, name: name.clone(), query: cte.plan.into_node() };
             BoundSource::Relational(Box::new(local.insert(own).reference()))
         };
-        WithQuery { position, local, copied_bytes, ..self.named_rows(name, cte.columns, source) }
+        CteBinding { position, local, copied_bytes, ..self.named_rows(name, cte.columns, source) }
     }
 
     fn is_materialized(&self, cte: &BoundCte<'_>, name: &str, owner: WithOwner<'_>) -> bool {
@@ -84,7 +84,10 @@ impl Binder<'_> {
         // A subquery that calls routines fills its slots only when it is reached, and its CTEs may need them.
         let can_run = |id: CteId| {
             (self.routines.is_empty() && !self.has_lazy_subquery)
-                || self.with.iter().any(|cte| matches!(&cte.source, BoundSource::Cte(scan) if scan.header.id == id))
+                || self
+                    .visible_ctes
+                    .iter()
+                    .any(|cte| matches!(&cte.source, BoundSource::Cte(scan) if scan.header.id == id))
         };
         let may_lock = |index: &usize| self.locking > 0 && self.ctes[*index].plan.is_volatile();
         (0..self.ctes.len()).filter(may_lock).filter(|index| can_run(CteId::Statement(*index))).collect()
@@ -92,7 +95,7 @@ impl Binder<'_> {
 
     /// Ends the scope of all CTEs but the first `visible`. Returns their query with the local ones attached.
     pub(crate) fn end_with(&mut self, visible: usize, query: BoundQuery) -> BoundQuery {
-        let ctes = Vec::from_iter(self.with.drain(visible..).filter_map(|cte| cte.local));
+        let ctes = Vec::from_iter(self.visible_ctes.drain(visible..).filter_map(|cte| cte.local));
         if ctes.is_empty() {
             return query;
         }

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::bind::binder::Typed;
+use crate::bind::binder::TypedExpr;
 use crate::bind::expressions::arrays::{element_subscripts, slice_bounds};
 use crate::cancel::check_interrupt;
 use crate::context::EvalContext;
@@ -38,17 +38,17 @@ impl Step {
     const ALL: [Step; 5] = [Step::Store, Step::Field, Step::Element, Step::Slice, Step::Jsonb];
 
     /// The arguments that encode this step.
-    pub(super) fn with(self, operands: Vec<Typed>) -> impl Iterator<Item = Typed> {
+    pub(super) fn with(self, operands: Vec<TypedExpr>) -> impl Iterator<Item = TypedExpr> {
         [integer(self as usize), integer(operands.len())].into_iter().chain(operands)
     }
 }
 
-pub(super) fn integer(number: usize) -> Typed {
-    Typed::new(Expr::Constant(Value::Int32(number as i32)), Type::Int32)
+pub(super) fn integer(number: usize) -> TypedExpr {
+    TypedExpr::new(Expr::Constant(Value::Int32(number as i32)), Type::Int32)
 }
 
 /// Adds an assignment to `whole`, which is the old value of type `ty` or the result of earlier calls.
-pub(super) fn append(whole: &mut Expr, ty: &Type, steps: impl Iterator<Item = Typed>) {
+pub(super) fn append(whole: &mut Expr, ty: &Type, steps: impl Iterator<Item = TypedExpr>) {
     let (mut function, mut arguments) = match std::mem::replace(whole, Expr::Constant(Value::Null)) {
         Expr::Function(function, arguments) if function.name == FUNCTION_NAME => (function, arguments),
         old => {
@@ -56,7 +56,7 @@ pub(super) fn append(whole: &mut Expr, ty: &Type, steps: impl Iterator<Item = Ty
             (Box::new(FunctionSig { strict: false, ..function }), vec![old])
         }
     };
-    for Typed { expr, ty, .. } in steps {
+    for TypedExpr { expr, ty, .. } in steps {
         arguments.push(expr);
         function.arguments.push(ty);
     }

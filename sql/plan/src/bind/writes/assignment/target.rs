@@ -3,7 +3,7 @@
 use sqlparser::ast;
 
 use super::parts::{self, Step};
-use crate::bind::binder::{Binder, Typed};
+use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::expressions::arrays::not_subscriptable;
 use crate::bind::name_scope::Clause;
 use crate::cast::{CastContext, resolve_cast};
@@ -27,7 +27,7 @@ pub(crate) struct AssignmentTarget {
     /// The position of the column's name in the statement.
     pub position: Option<u32>,
     /// The encoded steps from the column to the part.
-    steps: Vec<Typed>,
+    steps: Vec<TypedExpr>,
     last_step: Option<Step>,
 }
 
@@ -52,12 +52,12 @@ impl AssignmentTarget {
         if self.is_whole_column() {
             *column = value;
         } else {
-            let store = Step::Store.with(vec![Typed::new(value, self.ty.clone())]);
+            let store = Step::Store.with(vec![TypedExpr::new(value, self.ty.clone())]);
             parts::append(column, &table.columns[self.column].ty, self.steps.iter().cloned().chain(store));
         }
     }
 
-    fn descend(&mut self, step: Step, operands: Vec<Typed>, ty: Type) {
+    fn descend(&mut self, step: Step, operands: Vec<TypedExpr>, ty: Type) {
         self.steps.extend(step.with(operands));
         (self.last_step, self.ty) = (Some(step), ty);
     }
@@ -95,9 +95,9 @@ impl Binder<'_> {
             let message = format!("the target of an assignment has more than {MAX_PARTS} subscripts and field names");
             return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message));
         }
-        let position = self.place_of(name);
+        let position = self.position_of(name);
         let located = |error: Error| if error.position.is_some() { error } else { error.located(position) };
-        let name = self.present_column(table, &fold(name)).map_err(located)?;
+        let name = self.current_column_name(table, &fold(name)).map_err(located)?;
         let column = match self.written_view(table) {
             Some(view) => view.assigned_column(&name, self.level.scope.clause == Clause::Set),
             None => table.find_column(&name),
@@ -124,7 +124,7 @@ impl Binder<'_> {
         let container = target.ty.clone();
         if container == Type::JSONB {
             let (path, starts_with_index) = self.jsonb_path(&written)?;
-            let starts_with_index = Typed::new(Expr::boolean(starts_with_index), Type::Bool);
+            let starts_with_index = TypedExpr::new(Expr::boolean(starts_with_index), Type::Bool);
             target.descend(Step::Jsonb, vec![path, starts_with_index], container);
             return Ok(());
         }
@@ -172,7 +172,7 @@ impl Binder<'_> {
     }
 
     /// Converts a value to the target's type.
-    pub(crate) fn assign_to(&mut self, value: Typed, target: &AssignmentTarget) -> Result<Expr, Error> {
+    pub(crate) fn assign_to(&mut self, value: TypedExpr, target: &AssignmentTarget) -> Result<Expr, Error> {
         let AssignmentTarget { name, ty, .. } = target;
         let subject = match target.last_step {
             Some(_) if resolve_cast(&value.ty, ty, CastContext::Assignment).is_ok() => None,

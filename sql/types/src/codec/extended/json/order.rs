@@ -153,11 +153,11 @@ pub(super) fn read_key(bytes: &[u8]) -> Result<Jsonb, Error> {
     }
     let mut reader = KeyReader(bytes);
     let document = Builder::build(|out| reader.document(out))?;
-    if reader.0.is_empty() { Ok(document) } else { Err(damaged()) }
+    if reader.0.is_empty() { Ok(document) } else { Err(corrupt()) }
 }
 
 #[cold]
-fn damaged() -> Error {
+fn corrupt() -> Error {
     Error::corrupted("a jsonb key is damaged")
 }
 
@@ -166,7 +166,7 @@ struct KeyReader<'a>(&'a [u8]);
 
 impl<'a> KeyReader<'a> {
     fn byte(&mut self) -> Result<u8, Error> {
-        self.0.split_off_first().copied().ok_or_else(damaged)
+        self.0.split_off_first().copied().ok_or_else(corrupt)
     }
 
     fn count(&mut self, mask: u8) -> Result<usize, Error> {
@@ -177,7 +177,7 @@ impl<'a> KeyReader<'a> {
     }
 
     fn terminated(&mut self, mask: u8) -> Result<&'a [u8], Error> {
-        let (bytes, rest) = self.0.split_at(self.0.iter().position(|byte| *byte == mask).ok_or_else(damaged)?);
+        let (bytes, rest) = self.0.split_at(self.0.iter().position(|byte| *byte == mask).ok_or_else(corrupt)?);
         self.0 = &rest[1..];
         Ok(bytes)
     }
@@ -187,7 +187,7 @@ impl<'a> KeyReader<'a> {
         let count = self.count(mask)?;
         let digits: Vec<u8> = self.terminated(mask)?.iter().map(|byte| byte ^ mask).collect();
         if count == 0 || count > digits.len() || !digits.iter().all(u8::is_ascii_digit) {
-            return Err(damaged());
+            return Err(corrupt());
         }
         let (whole, fraction) = utf8(&digits)?.split_at(count);
         Ok(format!("{sign}{whole}.{fraction}"))
@@ -207,7 +207,7 @@ impl<'a> KeyReader<'a> {
                     out.open(kind)?;
                     open.push((kind, self.count(0)?));
                 }
-                _ => return Err(damaged()),
+                _ => return Err(corrupt()),
             }
             while open.pop_if(|(_, unread)| *unread == 0).is_some() {
                 out.close()?;

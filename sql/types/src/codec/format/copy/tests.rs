@@ -36,7 +36,7 @@ fn row(fields: &[Option<&str>]) -> Vec<Option<String>> {
 }
 
 #[test]
-fn text_escapes_are_undone() {
+fn text_escapes_are_decoded() {
     let data = "1\ta\\tb\\\\\\n\t\\N\n\t\\101\\x41\\q\\\n!\t\\\\N\n\\.\nrest\n";
     let expected = vec![row(&[Some("1"), Some("a\tb\\\n"), None]), row(&[Some(""), Some("AAq\n!"), Some("\\N")])];
     assert_eq!(both(&CopyOptions::text(), data), expected);
@@ -124,7 +124,7 @@ fn any_line_end_reads_back_in_any_pieces_and_a_mixture_is_refused() {
 }
 
 #[test]
-fn what_is_written_reads_back() {
+fn written_records_round_trip() {
     let records = [
         vec![Some("plain"), None, Some("")],
         vec![Some("tab\there"), Some("line\nfeed\r"), Some("back\\slash")],
@@ -149,7 +149,7 @@ fn what_is_written_reads_back() {
 }
 
 #[test]
-fn bytes_that_are_no_text_are_refused() {
+fn invalid_text_bytes_are_rejected() {
     for data in [&b"a\xff\n"[..], b"a\\000\n", b"\\xc3\t\\xa4\n"] {
         assert_eq!(
             read(&CopyOptions::text(), data, 100).map_err(|e| e.code),
@@ -159,7 +159,7 @@ fn bytes_that_are_no_text_are_refused() {
 }
 
 #[test]
-fn options_that_contradict_are_refused() {
+fn conflicting_options_are_rejected() {
     assert!(CopyOptions::text().check().is_ok());
     assert!(CopyOptions::csv().check().is_ok());
     assert!(CopyOptions { delimiter: b'\n', ..CopyOptions::text() }.check().is_err());

@@ -1,0 +1,14 @@
+//! The work that a gateway does for a database besides its clients' statements: opening it, background tasks, backups,
+//! restores and slot moves.
+
+pub(crate) mod backup;
+mod change_feed;
+mod create_database;
+mod distribution;
+mod dropped_rows;
+mod indexes;
+mod open;
+mod outdated_objects;
+mod placement_advisor;
+mod sequence_bounds;
+pub(crate) mod statistics;

@@ -1,0 +1,97 @@
+//! Index work without a client: resumes backfills whose sessions have ended, and verifies indexes against their tables.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use quorate_sql::error::Error;
+use quorate_sql::exec::{Build, IndexReport};
+use quorate_txn::clock::Timestamp;
+use quorate_txn::protocol::SetId;
+
+use super::outdated_objects::OutdatedObjects;
+use super::placement_advisor::leads_home;
+use crate::database::state::{Access, DatabaseState};
+use crate::sql::database::{Database, internal_session};
+
+/// A build that made no progress between two checks is resumed. If its session was only slow, that takes over again.
+const POLL_INTERVAL: Duration = Duration::from_millis(4800);
+/// How long the sets may take to report their last writes.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+const VERIFY_ATTEMPTS: usize = 3;
+
+impl Database {
+    /// Compares all indexes with their tables.
+    pub fn verify_indexes(&self) -> BoxFuture<'_, Result<Vec<IndexReport>, Error>> {
+        Box::pin(async move { verify(&self.inner).await })
+    }
+}
+
+async fn verify(database: &Arc<DatabaseState>) -> Result<Vec<IndexReport>, Error> {
+    // After rows have moved, the first attempt may only find out that this gateway's map is outdated.
+    for _ in 1..VERIFY_ATTEMPTS {
+        match internal_session(database, Access::Open)?.verify_indexes().await {
+            Err(error) if error.is_retryable() => database.refresh_from_any_set().await?,
+            result => return result,
+        }
+    }
+    internal_session(database, Access::Open)?.verify_indexes().await
+}
+
+/// Resumes stalled index builds. Never returns.
+pub(crate) async fn resume_stalled_builds(database: Arc<DatabaseState>) {
+    let (mut seen, mut checked_writes, mut outdated) = (Vec::new(), None, OutdatedObjects::default());
+    loop {
+        // With jitter, usually one instance resumes a build and the others see its progress.
+        tokio::time::sleep(POLL_INTERVAL.mul_f64(1.0 + rand::random::<f64>() / 2.0)).await;
+        quorate_raft::aligned_tick(quorate_raft::IDLE_TICK).await;
+        if !database.is_loaded_at_level_2() {
+            continue;
+        }
+        // Reads make a leader advance its horizon through the log, so polling would keep an idle database busy.
+        let written = last_writes(&database).await;
+        if written.is_some() && written == checked_writes && seen.is_empty() && !outdated.is_due(&database) {
+            continue;
+        }
+        match check_builds(&database, &mut seen, &mut outdated).await {
+            Ok(()) => checked_writes = written,
+            Err(error) => {
+                tracing::debug!(database = database.name, %error, "cannot check for stalled index builds yet; will \
+                     retry");
+            }
+        }
+    }
+}
+
+/// When each set was last written; `None` unless all respond in time.
+async fn last_writes(database: &DatabaseState) -> Option<Vec<(SetId, Timestamp)>> {
+    let sets: Vec<SetId> = database.catalog_for_new_transaction().await.sets_from(0).collect();
+    let statuses =
+        tokio::time::timeout(RESPONSE_TIMEOUT, database.coordinator.epoch_statuses(&sets)).await.ok()?.ok()?;
+    Some(sets.into_iter().zip(statuses.iter().map(|status| status.last_write)).collect())
+}
+
+async fn check_builds(
+    database: &Arc<DatabaseState>,
+    seen: &mut Vec<Build>,
+    outdated: &mut OutdatedObjects,
+) -> Result<(), Error> {
+    // No transaction validates statistics or unannounced map changes, so a gateway learns of them here.
+    database.refresh_from_any_set().await?;
+    let mut session = internal_session(database, Access::Open)?;
+    let before = std::mem::replace(seen, session.index_builds().await?);
+    // Each attempt to end an automatic move holds up writers, so only the instance that starts such moves makes one.
+    let (catalog_snapshot, is_in_charge) = (database.catalog_snapshot(), leads_home(database));
+    let is_due =
+        |build: &Build| seen.contains(build) && (is_in_charge || !build.is_automatic(&catalog_snapshot.catalog));
+    for build in before.into_iter().filter(is_due) {
+        match session.resume_build(build).await {
+            Ok(false) => {}
+            Ok(true) => tracing::info!(database = database.name, "completed a stalled index build"),
+            Err(error) => {
+                tracing::info!(database = database.name, error = ?error.message, "could not complete a stalled index build")
+            }
+        }
+    }
+    outdated.review(database, &mut session).await
+}

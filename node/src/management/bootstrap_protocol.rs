@@ -1,0 +1,502 @@
+//! How instances come to a grid: they are gathered by `gridCreate` ([`super::bootstrap_check`]), or join one that exists.
+//!
+//! Until then an instance waits, says so, and answers only these messages, to anybody who reaches it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use quorate_levels::{FIRST_LEVEL, Feature, FeatureLevel, NEWEST_LEVEL};
+use quorate_management::planning::desired_state::{DesiredState, desired_state_for};
+use quorate_management::planning::old_copy::OldCopyError;
+use quorate_management::{Command, InstanceSpec, Refused, Reply};
+use quorate_raft::FIRST_FREE_SERVICE;
+use quorate_raft::peers::{Identity, Peers, Service};
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::bootstrap_check;
+use super::bootstrap_mark::BootstrapMark;
+use super::group::{ManagementGroup, now_ms};
+use super::membership::ManagementMembership;
+use crate::instance::directory::GridMembership;
+
+/// Gathering and joining.
+pub const SERVICE: u8 = FIRST_FREE_SERVICE + 2;
+
+/// How long an instance may take to answer; to let one in takes a round of consensus.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A management instance says again and again that it waits with this one; after so long without that it does not any more, as when its
+/// configuration was corrected.
+const WAITING_TTL: Duration = Duration::from_secs(15);
+
+/// So many of them are remembered; a grid has at most five.
+const WAITING_MAX: usize = 64;
+
+/// How the refusal of a question begins that an instance does not know.
+const DECODE_ERROR_PREFIX: &str = "decode a message";
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Request {
+    /// Who are you?
+    Hello,
+    /// The same, of a management instance that waits to be gathered with this one. Older instances do not know it.
+    Waiting(InstanceSpec),
+    /// You are in this grid now.
+    #[serde(rename = "Found")]
+    Bootstrap(GridMembership),
+    /// Let me in.
+    Join(JoinRequest),
+    /// Which instance of which grid are you? Older instances refuse the question.
+    #[serde(rename = "Place")]
+    Identify,
+    /// May the instance with this data directory go on with an old copy of it? Only the active manager answers.
+    #[serde(rename = "GoBack")]
+    UseOldCopy(Uuid),
+}
+
+/// An instance that wants to be let in.
+#[derive(Debug, Serialize, Deserialize)]
+struct JoinRequest {
+    #[serde(flatten)]
+    spec: InstanceSpec,
+    /// The newest feature level that its program knows.
+    #[serde(default = "first_level")]
+    level: FeatureLevel,
+}
+
+fn first_level() -> FeatureLevel {
+    FIRST_LEVEL
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Response {
+    Hello {
+        spec: InstanceSpec,
+        grid: Option<String>,
+        #[serde(rename = "wants")]
+        configured_grid: Option<String>,
+        #[serde(default = "first_level")]
+        level: FeatureLevel,
+        /// Older instances do not say.
+        #[serde(default)]
+        management_peers: Option<Vec<String>>,
+        #[serde(default)]
+        has_mark: bool,
+        #[serde(default)]
+        mark_error: Option<String>,
+    },
+    Done,
+    Joined(GridMembership),
+    #[serde(rename = "Place")]
+    Identity {
+        grid: Uuid,
+        instance: u32,
+    },
+    /// The active manager, who lets instances in, has this address. Not said to programs of feature level 1.
+    #[serde(rename = "Elsewhere")]
+    Redirect(String),
+    /// The newest orders for an old copy.
+    #[serde(rename = "GoBack")]
+    OldCopy(Result<Box<DesiredState>, OldCopyError>),
+    /// The grid does not take this instance as it is.
+    Refused(Refused),
+}
+
+/// Who waits at an address.
+#[derive(Clone, Debug)]
+pub struct PeerInfo {
+    /// What it says of itself.
+    pub spec: InstanceSpec,
+    /// The grid it is in already.
+    pub grid: Option<String>,
+    /// The only grid that its configuration lets it into.
+    pub configured_grid: Option<String>,
+    /// The newest feature level that its program knows.
+    pub level: FeatureLevel,
+    /// Those whom it names, itself included, if it says so.
+    pub management_peers: Option<Vec<String>>,
+    /// Its bootstrap mark shows that it has belonged to the grid that it `configured_grid`.
+    pub has_mark: bool,
+    /// Why it cannot check for that mark.
+    pub mark_error: Option<String>,
+}
+
+/// The instances that can create a grid together.
+pub struct InitialInstances {
+    /// In the order of `management_peers`.
+    pub instances: Vec<InstanceSpec>,
+    /// The newest feature level that all their binaries know.
+    pub level: FeatureLevel,
+    /// The names of those that have belonged to an earlier grid of this name.
+    pub former_members: Vec<String>,
+    /// An error for each that cannot check whether it has.
+    pub mark_errors: Vec<String>,
+}
+
+/// This instance's part.
+pub struct BootstrapService {
+    spec: InstanceSpec,
+    configured_grid: Option<String>,
+    management_peers: Vec<String>,
+    mark: Arc<BootstrapMark>,
+    state: Mutex<State>,
+    /// The addresses of management instances that wait for a grid with this one, by their identity, and when they last said so.
+    waiting: Mutex<BTreeMap<Uuid, (String, Instant)>>,
+}
+
+enum State {
+    /// In no grid; whoever waits for one is told through the sender.
+    Waiting(Option<oneshot::Sender<GridMembership>>),
+    /// In a grid, perhaps with a management member.
+    Member(GridMembership, Weak<ManagementMembership>),
+}
+
+impl BootstrapService {
+    /// An instance that waits, perhaps for a grid of this name only; the receiver resolves when it is taken into a grid.
+    pub fn waiting(
+        spec: InstanceSpec,
+        configured_grid: Option<String>,
+        management_peers: Vec<String>,
+        mark: Arc<BootstrapMark>,
+    ) -> (Arc<Self>, oneshot::Receiver<GridMembership>) {
+        let (sender, on_bootstrap) = oneshot::channel();
+        let (state, waiting) = (Mutex::new(State::Waiting(Some(sender))), Mutex::default());
+        (Arc::new(Self { spec, configured_grid, management_peers, mark, state, waiting }), on_bootstrap)
+    }
+
+    /// The instance is a member now.
+    pub fn joined(&self, membership: GridMembership, management: &Arc<ManagementMembership>) {
+        *self.state.lock() = State::Member(membership, Arc::downgrade(management));
+    }
+
+    /// What this instance says of itself.
+    pub fn spec(&self) -> &InstanceSpec {
+        &self.spec
+    }
+
+    /// This instance's bootstrap mark.
+    pub fn mark(&self) -> &Arc<BootstrapMark> {
+        &self.mark
+    }
+
+    /// What this instance says to whoever asks.
+    fn peer_info(&self) -> PeerInfo {
+        let grid = match &*self.state.lock() {
+            State::Waiting(_) => None,
+            State::Member(membership, _) => Some(membership.name.clone()),
+        };
+        let (management_peers, has_mark) = (Some(self.management_peers.clone()), self.mark.path().is_some());
+        PeerInfo {
+            spec: self.spec.clone(),
+            grid,
+            configured_grid: self.configured_grid.clone(),
+            level: NEWEST_LEVEL,
+            management_peers,
+            has_mark,
+            mark_error: self.mark.read_error(),
+        }
+    }
+
+    /// The instances that are to create a grid of this name, this one included.
+    ///
+    /// # Errors
+    /// Who cannot, and what to do: nobody is bound to anything yet.
+    pub async fn check_peers(&self, peers: &Peers, name: &str) -> Result<InitialInstances, String> {
+        let ask = |address: String| async move {
+            // It need not reach itself.
+            let peer_info =
+                if address == self.spec.peer_address { Ok(self.peer_info()) } else { hello(peers, &address).await };
+            (address, peer_info)
+        };
+        let named = self.management_peers.iter().cloned();
+        let others: Vec<String> = {
+            let mut waiting = self.waiting.lock();
+            waiting.retain(|_, (_, last_seen)| last_seen.elapsed() < WAITING_TTL);
+            waiting.values().map(|(address, _)| address.clone()).collect()
+        };
+        let others = others.into_iter().filter(|address| !self.management_peers.contains(address));
+        let (responses, others) = tokio::join!(join_all(named.map(ask)), join_all(others.map(ask)));
+        // Of those who named this instance, only they count who still wait.
+        let waiting = others.into_iter().filter_map(|(address, peer_info)| Some((address, peer_info.ok()?))).collect();
+        let peer_infos = || responses.iter().filter_map(|(_, peer_info)| peer_info.as_ref().ok());
+        let level = peer_infos().map(|peer_info| peer_info.level).min();
+        let marked = peer_infos().filter(|peer_info| peer_info.has_mark);
+        let former_members = marked.map(|peer_info| bootstrap_check::full_name(&peer_info.spec)).collect();
+        let mark_error = |peer_info: &PeerInfo| {
+            Some(format!("{} {}", bootstrap_check::full_name(&peer_info.spec), peer_info.mark_error.as_ref()?))
+        };
+        let mark_errors = peer_infos().filter_map(mark_error).collect();
+        let instances = bootstrap_check::initial_instances(name, &self.spec, responses, waiting)?;
+        let level_max =
+            if quorate_txn::failpoint::should_pause("grid.level") { NEWEST_LEVEL - 1 } else { NEWEST_LEVEL };
+        Ok(InitialInstances {
+            instances,
+            level: level.unwrap_or(FIRST_LEVEL).min(level_max),
+            former_members,
+            mark_errors,
+        })
+    }
+
+    /// Whether this instance is in a grid.
+    pub fn is_member(&self) -> bool {
+        matches!(&*self.state.lock(), State::Member(..))
+    }
+
+    /// Takes this instance into a grid.
+    pub fn accept_membership(&self, membership: GridMembership) -> Result<(), String> {
+        match &mut *self.state.lock() {
+            State::Waiting(sender) => match sender.take() {
+                Some(sender) => drop(sender.send(membership)),
+                None => return Err("this instance is joining a grid".into()),
+            },
+            State::Member(known, _) if known.uuid == membership.uuid => {}
+            State::Member(known, _) => return Err(format!("this instance belongs to grid {}", known.name)),
+        }
+        Ok(())
+    }
+
+    async fn handle(&self, ask: Request) -> Result<Response, String> {
+        let hello = |PeerInfo { spec, grid, configured_grid, level, management_peers, has_mark, mark_error }| {
+            Response::Hello { spec, grid, configured_grid, level, management_peers, has_mark, mark_error }
+        };
+        match ask {
+            Request::Hello => Ok(hello(self.peer_info())),
+            Request::Waiting(spec) => {
+                if !self.is_member() {
+                    let mut waiting = self.waiting.lock();
+                    waiting.retain(|_, (_, last_seen)| last_seen.elapsed() < WAITING_TTL);
+                    if waiting.len() < WAITING_MAX {
+                        waiting.insert(spec.identity, (spec.peer_address, Instant::now()));
+                    }
+                }
+                Ok(hello(self.peer_info()))
+            }
+            Request::Identify => match &*self.state.lock() {
+                State::Member(known, _) => Ok(Response::Identity { grid: known.uuid, instance: known.instance }),
+                State::Waiting(_) => Err("this instance belongs to no grid yet".into()),
+            },
+            Request::UseOldCopy(directory) => {
+                let management = match &*self.state.lock() {
+                    State::Member(_, management) => management.upgrade(),
+                    State::Waiting(_) => None,
+                };
+                let management = management.ok_or("this instance is not running in a grid")?;
+                if let Some(active) = management.remote_active_address() {
+                    return Ok(Response::Redirect(active));
+                }
+                let group = management.member().ok_or("this instance is not a management instance")?;
+                let model = group.read().await.map_err(|error| error.to_string())?;
+                let instance = model.may_use_old_copy(directory);
+                Ok(Response::OldCopy(
+                    instance.and_then(|own| desired_state_for(&model, own).map(Box::new).ok_or(OldCopyError::Unknown)),
+                ))
+            }
+            Request::Bootstrap(membership) => self.accept_membership(membership).map(|()| Response::Done),
+            Request::Join(JoinRequest { spec, level }) => {
+                let (mut membership, management) = match &*self.state.lock() {
+                    State::Member(membership, management) => (membership.clone(), management.upgrade()),
+                    State::Waiting(_) => return Err("this instance manages no grid yet".into()),
+                };
+                let management = management.ok_or("this instance is stopping")?;
+                // Managers change, and configurations that name them do not.
+                if let Some(active) =
+                    management.remote_active_address().filter(|_| level >= Feature::ManagementGenerations.level())
+                {
+                    return Ok(Response::Redirect(active));
+                }
+                let group = management.member().ok_or("this instance is not a management instance")?;
+                let model = group.last_known();
+                let later = model.management().filter(|manager| {
+                    !membership.initial_managers().any(|first| first == (manager.number, &manager.spec.peer_address))
+                });
+                membership.later_managers =
+                    later.map(|manager| (manager.number, manager.spec.peer_address.clone())).collect();
+                let required = model.level;
+                if level < required {
+                    let why =
+                        format!("it supports feature level {level}, but the grid is at level {required}: upgrade it");
+                    return Ok(Response::Refused(Refused::UnfitInstance {
+                        name: format!("{}.{}", spec.host, spec.name),
+                        why,
+                    }));
+                }
+                let is_initial = membership.initial_instances.iter().any(|initial| initial.identity == spec.identity);
+                if spec.management && (is_initial || required < Feature::ManagementGenerations.level()) {
+                    return initial_membership(membership, &spec, &group).map(Response::Joined);
+                }
+                let outcome = group.propose(Command::RegisterInstance { spec, at_ms: now_ms() }).await;
+                join_response(outcome.map_err(|error| error.to_string())?, membership)
+            }
+        }
+    }
+}
+
+/// The place of a management instance that was gathered and never heard of it.
+fn initial_membership(
+    membership: GridMembership,
+    spec: &InstanceSpec,
+    group: &ManagementGroup,
+) -> Result<GridMembership, String> {
+    let place = (1..).zip(&membership.initial_instances).find(|(_, initial)| initial.identity == spec.identity);
+    let instance = place
+        .map(|(number, _)| number)
+        .ok_or("only the instances that created the grid can join it as management instances")?;
+    // One that has run in the grid and knows nothing of it has lost its votes.
+    let known = group.last_known().instances.get(&instance).map_or(0, |known| known.incarnation);
+    if known > 0 {
+        return Err("this instance has already run in the grid".into());
+    }
+    Ok(GridMembership { instance, ..membership })
+}
+
+/// What an instance is told that asked to be let in. An error means that it asks again.
+fn join_response(outcome: Result<Reply, Refused>, membership: GridMembership) -> Result<Response, String> {
+    match outcome {
+        Ok(Reply::Registered { instance, .. }) => Ok(Response::Joined(GridMembership { instance, ..membership })),
+        Ok(reply) => Err(format!("unexpected reply: {reply:?}")),
+        // The managers have found each other; that there is a grid is the first thing that they record.
+        Err(Refused::NoGrid) => Err("the grid is being created".into()),
+        Err(refused) => Ok(Response::Refused(refused)),
+    }
+}
+
+/// The service over it.
+pub struct Receiver(pub Arc<BootstrapService>);
+
+impl Service for Receiver {
+    fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let bootstrap_service = self.0.clone();
+        Box::pin(async move {
+            let ask = serde_json::from_slice(&message).map_err(|e| format!("{DECODE_ERROR_PREFIX}: {e}"))?;
+            let response = bootstrap_service.handle(ask).await?;
+            serde_json::to_vec(&response).map(Bytes::from).map_err(|e| e.to_string())
+        })
+    }
+
+    fn allows_non_members(&self) -> bool {
+        true
+    }
+}
+
+async fn send(peers: &Peers, address: &str, ask: &Request) -> anyhow::Result<Response> {
+    let message = serde_json::to_vec(ask).context("encode a message")?;
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, peers.call_address(address, SERVICE, message.into()));
+    let bytes = response.await.with_context(|| format!("wait for the instance at {address}"))?;
+    let bytes = bytes.with_context(|| format!("ask the instance at {address}"))?;
+    serde_json::from_slice(&bytes).with_context(|| format!("decode the response of the instance at {address}"))
+}
+
+async fn send_to_active(peers: &Peers, address: &str, request: &Request) -> anyhow::Result<Response> {
+    match send(peers, address, request).await? {
+        Response::Redirect(active) => send(peers, &active, request).await,
+        response => Ok(response),
+    }
+}
+
+async fn request_peer_info(peers: &Peers, address: &str, with: &Request) -> anyhow::Result<PeerInfo> {
+    match send(peers, address, with).await? {
+        Response::Hello { spec, grid, configured_grid, level, management_peers, has_mark, mark_error } => {
+            Ok(PeerInfo { spec, grid, configured_grid, level, management_peers, has_mark, mark_error })
+        }
+        response => anyhow::bail!("unexpected answer of the instance at {address}: {response:?}"),
+    }
+}
+
+/// Asks who waits at an address.
+pub async fn hello(peers: &Peers, address: &str) -> anyhow::Result<PeerInfo> {
+    request_peer_info(peers, address, &Request::Hello).await
+}
+
+/// The same, and tells that this management instance waits to be gathered with that one.
+pub async fn announce_waiting(peers: &Peers, address: &str, own: &InstanceSpec) -> anyhow::Result<PeerInfo> {
+    match request_peer_info(peers, address, &Request::Waiting(own.clone())).await {
+        // An older instance answers, and does not know the question.
+        Err(error) if format!("{error:#}").contains(DECODE_ERROR_PREFIX) => hello(peers, address).await,
+        peer_info => peer_info,
+    }
+}
+
+/// The number of the instance at an address, if one of this grid answers there.
+pub async fn member_at(peers: &Peers, address: &str) -> Option<u32> {
+    match send(peers, address, &Request::Identify).await {
+        Ok(Response::Identity { grid, instance }) if grid == peers.identity().grid => Some(instance),
+        _ => None,
+    }
+}
+
+/// The orders with which an old copy of a data directory may go on; `None` if no active manager is reached by this address.
+pub async fn request_old_copy(
+    peers: &Peers,
+    address: &str,
+    directory: Uuid,
+) -> Option<Result<Box<DesiredState>, OldCopyError>> {
+    match send_to_active(peers, address, &Request::UseOldCopy(directory)).await {
+        Ok(Response::OldCopy(verdict)) => Some(verdict),
+        _ => None,
+    }
+}
+
+/// Takes the instance at an address into a grid.
+pub async fn send_membership(peers: &Peers, address: &str, membership: GridMembership) -> anyhow::Result<()> {
+    match send(peers, address, &Request::Bootstrap(membership)).await? {
+        Response::Done => Ok(()),
+        response => anyhow::bail!("unexpected answer of the instance at {address}: {response:?}"),
+    }
+}
+
+/// Asks the instance at an address to be let into its grid; the inner error is the grid's final word.
+pub async fn join(
+    peers: &Peers,
+    address: &str,
+    spec: &InstanceSpec,
+) -> anyhow::Result<Result<GridMembership, Refused>> {
+    let request = Request::Join(JoinRequest { spec: spec.clone(), level: NEWEST_LEVEL });
+    match send_to_active(peers, address, &request).await? {
+        Response::Joined(membership) => Ok(Ok(membership)),
+        Response::Refused(refused) => Ok(Err(refused)),
+        response => anyhow::bail!("unexpected answer of the instance at {address}: {response:?}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_compatible_with_older_instances() {
+        let spec = serde_json::json!({
+            "host": "a", "name": "b", "identity": Uuid::nil(), "sql_address": "a:1", "peer_address": "a:2",
+            "data_space_group": null, "data": true, "management": true, "single_host": false,
+        });
+        let old = serde_json::json!({ "Hello": { "spec": spec, "grid": null, "wants": null } });
+        let response = serde_json::from_value(old).expect("an older answer");
+        assert!(matches!(response, Response::Hello { management_peers: None, has_mark: false, .. }), "{response:?}");
+        assert_eq!(serde_json::to_value(Request::Hello).expect("encodes"), "Hello");
+    }
+
+    #[test]
+    fn a_join_before_the_grid_is_recorded_is_retried() {
+        let membership = || GridMembership {
+            uuid: Uuid::nil(),
+            name: "g".into(),
+            k: 3,
+            instance: 1,
+            initial_instances: Vec::new(),
+            level: 1,
+            later_managers: Vec::new(),
+            replaces_lost_grid: false,
+        };
+        let early = join_response(Err(Refused::NoGrid), membership());
+        assert_eq!(early.unwrap_err(), "the grid is being created");
+        let refused = join_response(Err(Refused::NoInstance("a.b".into())), membership());
+        assert!(matches!(refused, Ok(Response::Refused(Refused::NoInstance(_)))), "{refused:?}");
+    }
+}

@@ -1,0 +1,115 @@
+//! What the reports of instances say beyond the model: who leads, what is being loaded, whose disk hangs. The active manager and the console see it alike.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use quorate_management::service::{LiveView, Unreachable};
+use quorate_management::{ElementNumber, InstanceNumber, Model, Status};
+use tokio::time::Instant;
+
+use super::agent::Report;
+use super::group::now_ms;
+
+/// An instance that has said nothing for so long is down, although its connection stands.
+pub const REPORT_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// What an instance said last.
+pub struct ReceivedReport {
+    /// When.
+    pub at: Instant,
+    /// What.
+    pub report: Report,
+}
+
+/// Without who is active, and without feature levels.
+pub fn live_view(
+    model: &Model,
+    received: &HashMap<InstanceNumber, ReceivedReport>,
+    unreachable: BTreeMap<InstanceNumber, Unreachable>,
+) -> LiveView {
+    let mut leaders = BTreeMap::new();
+    for (_, received) in received.iter().filter(|(instance, _)| !unreachable.contains_key(instance)) {
+        for (database, set, element) in &received.report.leading {
+            // Two may claim a set around a change of leaders; the one that was heard last is right more often.
+            let newer = leaders.get(&(*database, *set)).is_none_or(|(at, _)| *at < received.at);
+            if newer {
+                leaders.insert((*database, *set), (received.at, *element));
+            }
+        }
+    }
+    let leaders: BTreeMap<_, ElementNumber> = leaders.into_iter().map(|(key, (_, element))| (key, element)).collect();
+    let reports = received.values().flat_map(|received| &received.report.elements.elements);
+    let loading = reports.filter(|element| element.status == Status::Loading && !element.message.is_empty());
+    let notes = loading.map(|element| (element.element, element.message.clone())).collect();
+    let mut sessions: BTreeMap<String, u32> = BTreeMap::new();
+    for (database, count) in received
+        .iter()
+        .filter(|(instance, received)| !unreachable.contains_key(instance) && received.at.elapsed() < REPORT_TIMEOUT)
+        .flat_map(|(_, received)| &received.report.sessions)
+    {
+        *sessions.entry(database.clone()).or_default() += count;
+    }
+    let up = model.instances.values().filter(|instance| instance.up && !unreachable.contains_key(&instance.number));
+    let acknowledged_sequence =
+        up.map(|instance| received.get(&instance.number).map_or(0, |received| received.report.known_sequence)).min();
+    let recent = || received.iter().filter(|(_, received)| received.at.elapsed() < REPORT_TIMEOUT);
+    LiveView {
+        lossy_links: recent()
+            .flat_map(|(own, received)| {
+                received.report.lossy_peers.iter().map(move |peer| (*own.min(peer), *own.max(peer)))
+            })
+            .collect(),
+        slow_disks: recent()
+            .filter(|(_, received)| received.report.is_disk_slow)
+            .map(|(instance, _)| *instance)
+            .collect(),
+        poor_links: recent()
+            .filter(|(_, received)| received.report.has_poor_links)
+            .map(|(instance, _)| *instance)
+            .collect(),
+        starved: recent().filter(|(_, received)| received.report.is_starved).map(|(instance, _)| *instance).collect(),
+        bootstrap_alone: received
+            .iter()
+            .filter(|(_, received)| received.report.bootstraps_alone)
+            .map(|(instance, _)| *instance)
+            .collect(),
+        mark_warnings: recent()
+            .filter_map(|(instance, received)| Some((*instance, received.report.mark_warning.clone()?)))
+            .collect(),
+        now_ms: now_ms(),
+        active: None,
+        unreachable,
+        leaders,
+        notes,
+        sessions,
+        acknowledged_sequence: acknowledged_sequence.unwrap_or(0),
+        levels: BTreeMap::new(),
+        certificates: received
+            .iter()
+            .filter_map(|(instance, received)| {
+                Some((*instance, (received.report.certificate_ends_ms?, received.report.certificate_notes.clone())))
+            })
+            .collect(),
+        failed_epochs: received
+            .iter()
+            .flat_map(|(instance, received)| {
+                received.report.epoch_attempts.iter().map(move |attempt| (instance, attempt))
+            })
+            .filter_map(|(instance, (database, attempt))| (!attempt.succeeded).then_some((*database, *instance)))
+            .collect(),
+        slots: received
+            .values()
+            .filter(|received| received.at.elapsed() < REPORT_TIMEOUT)
+            .flat_map(|received| received.report.slots.clone())
+            .collect(),
+        behind_witness: received
+            .values()
+            .filter(|received| received.at.elapsed() < REPORT_TIMEOUT)
+            .flat_map(|received| received.report.behind_witness.clone())
+            .collect(),
+        hanging_disks: recent()
+            .filter(|(_, received)| received.report.disk_hangs)
+            .map(|(instance, _)| *instance)
+            .collect(),
+    }
+}

@@ -1,0 +1,253 @@
+//! This instance's seat in the management group: runs a member for as long as the orders give it one.
+//!
+//! When seat or era change, the old member is stopped, struck from the identity file, and removed with its log and state; only then is the new one
+//! recorded. So after a crash at any step a member either has all its votes or never runs again. A disk that fails meanwhile ends the process.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_data::ElementPaths as _;
+use quorate_files::file_context;
+use quorate_levels::Feature;
+use quorate_management::InstanceNumber;
+use quorate_management::model::Location;
+use quorate_management::model::generation::Generation;
+use quorate_raft::{Group, GroupId, GroupOptions, Member, RaftHost};
+use tokio_util::sync::CancellationToken;
+
+use super::desired_state_store::DesiredStateStore;
+use super::group::ManagementGroup;
+use super::machine::ManagementMachine;
+use crate::instance::directory::{DataDirectory, GridMembership, MembershipRecord};
+
+/// How long each management instance leaves it to the one before to found their group.
+const BOOTSTRAP_STAGGER: Duration = Duration::from_secs(2);
+
+/// What a member needs of its instance.
+pub struct Dependencies {
+    /// The instance's place in the grid.
+    pub membership: GridMembership,
+    /// Where the state lives.
+    pub directory: Arc<DataDirectory>,
+    /// Groups run here.
+    pub raft: RaftHost,
+    /// The runtime on which they are started.
+    pub consensus: tokio::runtime::Handle,
+    /// What says who manages.
+    pub desired_state: Arc<DesiredStateStore>,
+    /// Where the instance is, if it has ever moved.
+    pub moved_to: Option<Location>,
+}
+
+/// What one instance has to do with management; most have no member.
+pub struct ManagementMembership {
+    pub(super) dependencies: Dependencies,
+    record: Mutex<MembershipRecord>,
+    member: Mutex<Option<Arc<ManagementGroup>>>,
+    /// The manager that took this instance's last report.
+    pub(super) reports_to: Mutex<Option<InstanceNumber>>,
+    pub(super) last_report: Mutex<Option<super::agent::Report>>,
+}
+
+fn group_of(era: Generation) -> GroupId {
+    GroupId { set: era.group(), ..GroupId::MANAGEMENT }
+}
+
+impl ManagementMembership {
+    /// The seat that the identity file records, or else that of the grid's founding. Nothing runs before [`ManagementMembership::reconcile`].
+    pub fn new(dependencies: Dependencies, recorded: Option<MembershipRecord>) -> Arc<Self> {
+        let own = dependencies.membership.instance;
+        let is_initial_manager = dependencies.membership.initial_managers().any(|(number, _)| number == own);
+        let record = recorded.unwrap_or(MembershipRecord {
+            member: is_initial_manager.then_some(own.into()),
+            ..MembershipRecord::default()
+        });
+        Arc::new(Self {
+            dependencies,
+            record: Mutex::new(record),
+            member: Mutex::default(),
+            reports_to: Mutex::default(),
+            last_report: Mutex::default(),
+        })
+    }
+
+    /// The member that runs here. One whose era is over is asked nothing any more, even before it has stopped.
+    pub fn member(&self) -> Option<Arc<ManagementGroup>> {
+        let era = self.dependencies.desired_state.position().generation;
+        self.member.lock().clone().filter(|member| member.generation() >= era)
+    }
+
+    /// Where this instance is, as long as its orders say otherwise.
+    pub(super) fn unrecorded_move(&self) -> Option<Location> {
+        let (here, desired_state) = (self.dependencies.moved_to.as_ref()?, self.dependencies.desired_state.newest()?);
+        let known = desired_state.model.as_ref()?.instances.get(&self.dependencies.membership.instance)?;
+        (known.spec.location() != *here).then(|| here.clone())
+    }
+
+    /// The manager that took this instance's last report.
+    pub fn active(&self) -> Option<InstanceNumber> {
+        *self.reports_to.lock()
+    }
+
+    /// What this instance has last reported, or tried to.
+    pub fn last_report(&self) -> Option<super::agent::Report> {
+        self.last_report.lock().clone()
+    }
+
+    /// The newest orders at hand.
+    pub fn desired_state(&self) -> Option<Arc<quorate_management::planning::desired_state::DesiredState>> {
+        self.dependencies.desired_state.newest()
+    }
+
+    /// The orders in effect, with changes.
+    pub fn watch_desired_state(
+        &self,
+    ) -> tokio::sync::watch::Receiver<Option<Arc<quorate_management::planning::desired_state::DesiredState>>> {
+        self.dependencies.desired_state.watch()
+    }
+
+    /// Who may be active.
+    pub(super) fn managers(&self) -> Vec<InstanceNumber> {
+        match self.dependencies.desired_state.newest() {
+            Some(desired_state) => {
+                desired_state.instances.iter().filter(|known| known.management).map(|known| known.number).collect()
+            }
+            None => self.dependencies.membership.contacts().map(|(number, _)| number).collect(),
+        }
+    }
+
+    /// The address of the active manager, if that is known and another instance.
+    pub(super) fn remote_active_address(&self) -> Option<String> {
+        let active = self.reports_to.lock().filter(|active| *active != self.dependencies.membership.instance)?;
+        self.dependencies.raft.peers().addresses().remove(&active)
+    }
+
+    /// Where an instance without a member sends operators' requests.
+    pub fn manager_address(&self) -> Option<String> {
+        let (peers, own) = (self.dependencies.raft.peers(), self.dependencies.membership.instance);
+        let active = *self.reports_to.lock();
+        let reachable =
+            self.managers().into_iter().filter(|other| *other != own && peers.unreachable(*other) != Some(true));
+        peers.addresses().remove(&reachable.min_by_key(|other| Some(*other) != active)?)
+    }
+
+    /// What the orders want, if that is not what is.
+    fn pending_change(&self) -> Option<MembershipRecord> {
+        let (desired_state, record) = (self.dependencies.desired_state.newest()?, *self.record.lock());
+        let model = desired_state.model.as_ref().filter(|model| model.position() >= record.since)?;
+        let member =
+            model.memberships().get(&self.dependencies.membership.instance).map(|membership| membership.member);
+        ((model.generation, member) != (record.generation, record.member)).then(|| MembershipRecord {
+            since: model.position(),
+            generation: model.generation,
+            member,
+        })
+    }
+
+    /// Starts the member that the orders want, in place of any other. Called once before [`ManagementMembership::run`].
+    pub async fn reconcile(&self) -> anyhow::Result<()> {
+        self.shut_down().await;
+        if let Some(wanted) = self.pending_change() {
+            quorate_budget::run_blocking(|| self.change_to(wanted))?;
+        }
+        let MembershipRecord { generation: era, member: Some(element), .. } = *self.record.lock() else {
+            return Ok(());
+        };
+        let Dependencies { membership, directory, raft, consensus, desired_state, .. } = &self.dependencies;
+        let machine = Arc::new(ManagementMachine::open(&directory.management())?);
+        let options =
+            GroupOptions { id: group_of(era), element, scratch: directory.scratch(0), machine: machine.clone() };
+        let host = raft.clone();
+        let group = consensus.spawn(async move { host.start_group(options).await }).await??;
+        *self.member.lock() = Some(ManagementGroup::new(
+            group,
+            machine,
+            raft.peers().clone(),
+            membership.clone(),
+            era,
+            desired_state.clone(),
+        ));
+        Ok(())
+    }
+
+    fn change_to(&self, wanted: MembershipRecord) -> anyhow::Result<()> {
+        let Dependencies { directory, raft, .. } = &self.dependencies;
+        let old = *self.record.lock();
+        directory.change_identity(|identity| {
+            identity.raise_level(Feature::ManagementGenerations.level());
+            identity.management =
+                Some(MembershipRecord { since: wanted.since, generation: old.generation, member: None });
+        })?;
+        raft.log().remove_group(group_of(old.generation))?;
+        let state = directory.management();
+        match std::fs::remove_dir_all(&state) {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                return Err(file_context("remove", &state)(error));
+            }
+            _ => {}
+        }
+        directory.change_identity(|identity| identity.management = Some(wanted))?;
+        *self.record.lock() = wanted;
+        match (old.member, wanted.member) {
+            (_, Some(member)) => {
+                tracing::info!(era = %wanted.generation, member, "this instance is a management instance now")
+            }
+            (Some(_), None) => {
+                tracing::info!(era = %wanted.generation, "this instance is no longer a management instance")
+            }
+            (None, None) => {}
+        }
+        Ok(())
+    }
+
+    /// Does the member's work, and follows the orders, until `stop`; then stops the member.
+    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
+        let mut desired_state = self.dependencies.desired_state.watch();
+        loop {
+            let member = self.member.lock().clone();
+            let work = async {
+                let Some(member) = &member else { return std::future::pending().await };
+                tokio::join!(
+                    self.bootstrap_group(member.group(), member.generation()),
+                    member.clone().run(),
+                    member.reconcile_voters()
+                );
+            };
+            let change = async { while self.pending_change().is_none() && desired_state.changed().await.is_ok() {} };
+            tokio::select! {
+                () = work => {}
+                () = change => {}
+                () = stop.cancelled() => break,
+            }
+            if let Err(error) = self.reconcile().await {
+                quorate_raft::fatal(&format!("cannot change this instance's management role: {error:#}"));
+            }
+        }
+        self.shut_down().await;
+    }
+
+    /// Makes the first membership of an era's group, which is nothing to do once there is one. Each founder does it in its turn, since those before it
+    /// may not have heard of the grid.
+    async fn bootstrap_group(&self, group: &Group, era: Generation) {
+        let initial_instances = match era.is_first() {
+            true => self.dependencies.membership.initial_managers().map(|(number, _)| number).collect(),
+            false => vec![era.bootstrapped_by],
+        };
+        let members: BTreeMap<u64, Member> =
+            initial_instances.into_iter().map(|instance| (instance.into(), Member { instance })).collect();
+        let Some((turn, _)) = (0..).zip(members.keys()).find(|(_, member)| **member == group.element()) else { return };
+        tokio::time::sleep(BOOTSTRAP_STAGGER * turn).await;
+        if let Err(error) = group.initialize(members).await {
+            tracing::warn!(%error, "cannot bootstrap the management group");
+        }
+    }
+
+    async fn shut_down(&self) {
+        let member = self.member.lock().take();
+        if let Some(member) = member {
+            member.shut_down().await;
+        }
+    }
+}

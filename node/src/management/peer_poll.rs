@@ -1,0 +1,293 @@
+//! Instances ask each other about management, past the managers: for operators, and to find orders that no manager brings.
+//!
+//! An instance asks when it starts and while nobody takes its reports; the active manager asks those who do not report to it. Whoever finds a newer
+//! state takes it over. So a new era reaches all that reach anybody who knows it, the managers of the old one too, and an instance that was away finds
+//! managers that were none when it left. Only what was applied is passed on, which a majority has agreed to.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::{BoxFuture, join_all};
+use quorate_levels::Feature;
+use quorate_management::model::generation::Position;
+use quorate_management::model::managers::Stage;
+use quorate_management::service::PortError;
+use quorate_management::service::peer_poll::{ManagementState, PeerPoll, PollResponse, PolledInstance};
+use quorate_management::{InstanceNumber, Model};
+use quorate_raft::QUORUM_WAIT;
+use quorate_raft::peers::{CallError, Class, Identity, Service};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::bootstrap_protocol;
+use super::group::now_ms;
+use super::membership::ManagementMembership;
+
+/// Questions about management.
+pub const SERVICE: u8 = 48;
+
+/// How long an instance may take to answer; and how long a start waits for that.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Between two looks for a newer state, and how many instances are asked in each.
+const POLL_INTERVAL: Duration = quorate_raft::IDLE_TICK.saturating_mul(2);
+const PEERS_PER_POLL: usize = 8;
+
+/// A connection that failed is tried again within this time: an instance that has just come back is not to be taken for lost.
+const REDIAL: Duration = Duration::from_millis(300);
+
+/// Between two looks whether a new era has begun to decide.
+const GENERATION_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+#[derive(Debug, Serialize, Deserialize)]
+enum Request {
+    /// Answered by a [`ManagementState`].
+    #[serde(rename = "Standing")]
+    State,
+    /// Answered by the model, if there is a newer one.
+    NewerThan(Position),
+    /// An era begins with this.
+    #[serde(rename = "Take")]
+    BeginGeneration(Box<Model>),
+    /// Who asks is at this address now. Management may need it there for the majority that records that.
+    Moved(String),
+}
+
+/// Answers other instances.
+pub struct Receiver {
+    /// Who answers.
+    pub management: Weak<ManagementMembership>,
+    /// Where: not beside consensus.
+    pub runtime: tokio::runtime::Handle,
+}
+
+impl Service for Receiver {
+    fn call(&self, from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
+        let membership = self.management.clone();
+        let response = self.runtime.spawn(async move {
+            let membership = membership.upgrade().ok_or("the instance is stopping")?;
+            let response =
+                match serde_json::from_slice(&message).map_err(|error| format!("decode a question: {error}"))? {
+                    Request::State => serde_json::to_vec(&membership.management_state().await),
+                    Request::NewerThan(known) => serde_json::to_vec(&membership.model_after(known)),
+                    Request::Moved(address) => {
+                        membership.dependencies.raft.peers().set_address(from.instance, &address);
+                        serde_json::to_vec(&())
+                    }
+                    Request::BeginGeneration(model) => {
+                        membership.dependencies.desired_state.update_from_model(&model);
+                        serde_json::to_vec(&())
+                    }
+                };
+            response.map(Bytes::from).map_err(|error| error.to_string())
+        });
+        Box::pin(async move { response.await.unwrap_or_else(|error| Err(format!("the answer failed: {error}"))) })
+    }
+}
+
+impl ManagementMembership {
+    async fn management_state(&self) -> ManagementState {
+        let mut position = self.dependencies.desired_state.position();
+        let mut member = None;
+        if let Some(running) = self.member() {
+            member = Some(running.member_state().await);
+            position = position.max(running.last_known().position());
+        }
+        let is_manager = self.managers().contains(&self.dependencies.membership.instance);
+        ManagementState {
+            position,
+            is_manager,
+            disk_space: self.dependencies.directory.disk_space(),
+            stopping: self.dependencies.raft.is_draining(),
+            reports_to: *self.reports_to.lock(),
+            member,
+        }
+    }
+
+    /// The newest model here, if it is newer than `known`.
+    fn model_after(&self, known: Position) -> Option<Model> {
+        let (desired_state, applied) =
+            (self.dependencies.desired_state.newest(), self.member().map(|member| member.last_known()));
+        let ordered = desired_state.as_ref().and_then(|desired_state| desired_state.model.as_deref());
+        let newest = ordered.into_iter().chain(applied.as_deref()).max_by_key(|model| model.position())?;
+        (newest.level >= Feature::ManagementGenerations.level() && newest.position() > known).then(|| newest.clone())
+    }
+
+    /// The answer of another instance, or what can be told without.
+    async fn send<T: DeserializeOwned>(&self, to: InstanceNumber, request: &Request) -> Result<T, PollResponse> {
+        let message = Bytes::from(serde_json::to_vec(request).expect("a question has no unserialisable parts"));
+        match tokio::time::timeout(
+            RESPONSE_TIMEOUT,
+            self.dependencies.raft.peers().call(to, Class::Bulk, SERVICE, message),
+        )
+        .await
+        {
+            Ok(Ok(bytes)) => serde_json::from_slice(&bytes).map_err(|_| PollResponse::Alive),
+            Ok(Err(CallError::Refused { .. })) => Err(PollResponse::Alive),
+            Ok(Err(_)) | Err(_) => Err(PollResponse::Unreachable),
+        }
+    }
+
+    /// Takes over the state of an instance, which may be this one, if it is newer than `known`.
+    async fn fetch_model_from(&self, instance: InstanceNumber, known: Position) {
+        let model = match instance == self.dependencies.membership.instance {
+            true => self.model_after(known),
+            false => self.send(instance, &Request::NewerThan(known)).await.unwrap_or(None),
+        };
+        if let Some(model) = model {
+            self.dependencies.desired_state.update_from_model(&model);
+        }
+    }
+
+    /// The other instances whose programs may be able to pass orders on.
+    fn peers_with_model(&self) -> Vec<InstanceNumber> {
+        let levels = self.dependencies.raft.peers().levels();
+        let mut others: Vec<_> = self.dependencies.raft.peers().addresses().into_keys().collect();
+        // The upgrade may have been finalised while this instance was away.
+        others.retain(|other| {
+            *other != self.dependencies.membership.instance
+                && levels.get(other).is_none_or(|level| *level >= Feature::ManagementGenerations.level())
+        });
+        others.sort_unstable();
+        others
+    }
+
+    /// Before a member or an element is started: instances that come back together must not go on with an era, or a replica set, that is over.
+    pub async fn fetch_newer_model(&self) {
+        if self.dependencies.desired_state.newest().is_none() {
+            return;
+        }
+        let known = self.dependencies.desired_state.position();
+        // Those who did not answer the introduction a moment ago are not waited for again.
+        let met = self.dependencies.raft.peers().levels();
+        let asked = self.peers_with_model().into_iter().filter(|other| met.contains_key(other));
+        drop(
+            tokio::time::timeout(STARTUP_TIMEOUT, join_all(asked.map(|other| self.fetch_model_from(other, known))))
+                .await,
+        );
+    }
+
+    /// Looks for a newer state wherever there may be one, and says where this instance has moved; runs until it is dropped.
+    pub async fn watch_for_newer_model(self: Arc<Self>) {
+        for round in 0.. {
+            quorate_raft::aligned_tick(POLL_INTERVAL).await;
+            if let Some(here) = self.unrecorded_move() {
+                let request = Request::Moved(here.peer_address);
+                join_all(self.peers_with_model().into_iter().map(|other| self.send::<()>(other, &request))).await;
+            }
+            let reports_to = *self.reports_to.lock();
+            let mut asked = self.peers_with_model();
+            match (reports_to, self.member()) {
+                (None, _) => {}
+                (Some(_), Some(member)) if member.group().term().is_some() => {
+                    asked.retain(|other| !member.has_recent_report(*other))
+                }
+                (Some(_), _) => continue,
+            }
+            let known = self.dependencies.desired_state.position();
+            let some = asked.chunks(PEERS_PER_POLL).nth(round % asked.len().div_ceil(PEERS_PER_POLL).max(1));
+            join_all(some.into_iter().flatten().map(|other| self.fetch_model_from(*other, known))).await;
+        }
+    }
+
+    /// While no manager answers, finds out who is at the `configured` addresses: all that the orders name may have been replaced, or have moved.
+    /// Whatever level is known here, since the upgrade may have been finalised meanwhile. Runs until it is dropped.
+    pub async fn discover_peers(self: Arc<Self>, configured: Vec<String>) {
+        let peers = self.dependencies.raft.peers();
+        let watch = async |address: String| loop {
+            quorate_raft::aligned_tick(POLL_INTERVAL).await;
+            if self.reports_to.lock().is_none()
+                && let Some(instance) = bootstrap_protocol::member_at(peers, &address).await
+                && (!peers.addresses().contains_key(&instance) || peers.unreachable(instance) == Some(true))
+            {
+                peers.set_address(instance, &address);
+            }
+        };
+        join_all(configured.into_iter().map(watch)).await;
+    }
+
+    async fn poll_instance(&self, instance: InstanceNumber) -> PollResponse {
+        if instance == self.dependencies.membership.instance {
+            return PollResponse::State(self.management_state().await);
+        }
+        if self.dependencies.raft.peers().unreachable(instance) == Some(true) {
+            tokio::time::sleep(REDIAL).await;
+        }
+        self.send(instance, &Request::State).await.map_or_else(|polled| polled, PollResponse::State)
+    }
+
+    /// Asks all instances, also those that only a newer state names, which is taken over.
+    pub async fn poll_peers(&self) -> Result<PeerPoll, PortError> {
+        let kept = &self.dependencies.desired_state;
+        let mut polled = BTreeMap::new();
+        let desired_state = loop {
+            let desired_state = kept.newest().ok_or_else(|| {
+                PortError::NoMajority("this instance has not received any state from management yet".into())
+            })?;
+            let unasked: Vec<_> = desired_state
+                .instances
+                .iter()
+                .map(|known| known.number)
+                .filter(|number| !polled.contains_key(number))
+                .collect();
+            if unasked.is_empty() {
+                break desired_state;
+            }
+            polled.extend(
+                join_all(unasked.into_iter().map(|number| async move { (number, self.poll_instance(number).await) }))
+                    .await,
+            );
+            for (number, polled) in &polled {
+                if matches!(polled, PollResponse::State(state) if state.position > kept.position()) {
+                    self.fetch_model_from(*number, kept.position()).await;
+                }
+            }
+        };
+        let model = desired_state.model.as_deref();
+        let memberships = model.map(Model::memberships).unwrap_or_default();
+        let instances = desired_state.instances.iter().map(|known| PolledInstance {
+            number: known.number,
+            name: known.name.clone(),
+            address: known.peer_address.clone(),
+            membership: known
+                .management
+                .then(|| memberships.get(&known.number).map_or(Stage::Voting, |membership| membership.stage)),
+            has_management_role: model
+                .and_then(|model| model.instances.get(&known.number))
+                .is_some_and(|known| known.spec.management),
+            leaving: model.is_some_and(|model| model.topology.wanted.leaving.contains(&known.number)),
+            response: polled.remove(&known.number).unwrap_or(PollResponse::Unreachable),
+        });
+        Ok(PeerPoll { position: desired_state.position(), level: desired_state.level, instances: instances.collect() })
+    }
+
+    /// Begins the era after that of `newest`, and waits until this instance decides in it. Once it is in the orders it goes on by itself.
+    pub async fn begin_generation(&self, newest: Position) -> Result<(), PortError> {
+        let model = self
+            .model_after(Position::default())
+            .filter(|model| model.generation == newest.generation && model.sequence >= newest.sequence);
+        let mut model = model.ok_or_else(|| {
+            PortError::Failed("the newest state changed, or could not be fetched; repeat the command".into())
+        })?;
+        if let Some(member) = self.member() {
+            model.events.clone_from(&member.last_known().events);
+        }
+        let first = model.with_next_generation(self.dependencies.membership.instance, now_ms())?;
+        self.dependencies.desired_state.begin_generation(&first)?;
+        let (generation, request) = (first.generation, Request::BeginGeneration(Box::new(first)));
+        join_all(self.peers_with_model().into_iter().map(|other| self.send::<()>(other, &request))).await;
+        let begun = async {
+            while self.member().is_none_or(|member| member.last_known().generation != generation) {
+                tokio::time::sleep(GENERATION_POLL_INTERVAL).await;
+            }
+        };
+        tokio::time::timeout(QUORUM_WAIT, begun).await.map_err(|_| {
+            PortError::Unknown(format!(
+                "era {generation} is recorded but not active yet, or a higher era has superseded it"
+            ))
+        })
+    }
+}

@@ -1,0 +1,124 @@
+//! Snapshot requests of all sessions, joined: at most one message per lane and replica set is on its way, and the next
+//! one takes everybody who came meanwhile. A request never joins a message that has already left, so a snapshot shows
+//! everything acknowledged before it was asked for.
+//!
+//! Whoever finds the lane free sends for itself, without a task switch; whoever comes meanwhile is served by the lane's
+//! task ([`SnapshotBatcher::serve`]).
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+
+use super::error::TxnError;
+use super::link::SetLink;
+use super::shared::CoordinatorState;
+use crate::clock::Timestamp;
+use crate::protocol::LogIndex;
+
+/// What is wanted of a leader, see [`Operation::Snapshot`](crate::protocol::Operation::Snapshot).
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SnapshotRequest {
+    pub(crate) at: Option<Timestamp>,
+    pub(crate) quorum_check: bool,
+}
+
+/// A safe snapshot and what a replica must have applied to read at it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SnapshotResponse {
+    pub(crate) snapshot: Timestamp,
+    pub(crate) index: LogIndex,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotBatcher {
+    state: Mutex<State>,
+    wake: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Somebody is sending, or the lane's task has been woken to.
+    busy: bool,
+    waiting: Vec<Waiter>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    request: SnapshotRequest,
+    sender: oneshot::Sender<Result<SnapshotResponse, TxnError>>,
+}
+
+/// The right to send; handed to the lane's task when somebody waits, also if its holder is cancelled.
+struct SendPermit<'a>(&'a SnapshotBatcher);
+
+impl Drop for SendPermit<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        if state.waiting.is_empty() {
+            state.busy = false;
+        } else {
+            self.0.wake.notify_one();
+        }
+    }
+}
+
+impl SnapshotBatcher {
+    pub(crate) async fn request(
+        &self,
+        shared: &CoordinatorState,
+        link: &SetLink,
+        request: SnapshotRequest,
+    ) -> Result<SnapshotResponse, TxnError> {
+        let reply = {
+            let mut state = self.state.lock();
+            if state.busy {
+                let (reply, receiver) = oneshot::channel();
+                state.waiting.push(Waiter { request, sender: reply });
+                Some(receiver)
+            } else {
+                state.busy = true;
+                None
+            }
+        };
+        match reply {
+            Some(reply) => {
+                quorate_budget::Charge::current().add_requests(1);
+                reply.await.unwrap_or(Err(TxnError::Cancelled))
+            }
+            None => {
+                let _turn = SendPermit(self);
+                // Boxed, or every future above this one would hold it, and copy it.
+                Box::pin(shared.snapshot(link, request)).await
+            }
+        }
+    }
+
+    /// Serves those who came while somebody was sending; runs until it is aborted.
+    pub(crate) async fn serve(&self, shared: &CoordinatorState, link: &SetLink) {
+        loop {
+            self.wake.notified().await;
+            loop {
+                let waiting = {
+                    let mut state = self.state.lock();
+                    assert!(state.busy, "the task was woken with the right to send");
+                    if state.waiting.is_empty() {
+                        state.busy = false;
+                        break;
+                    }
+                    std::mem::take(&mut state.waiting)
+                };
+                // What makes the highest of several snapshots safe makes all of them safe.
+                let at = waiting.iter().filter_map(|w| w.request.at).max();
+                let quorum_check = waiting.iter().any(|w| w.request.quorum_check);
+                let granted = shared.snapshot(link, SnapshotRequest { at, quorum_check }).await;
+                for waiter in waiting {
+                    let own = |g: &SnapshotResponse| SnapshotResponse {
+                        snapshot: waiter.request.at.unwrap_or(g.snapshot),
+                        index: g.index,
+                    };
+                    // Whoever has stopped waiting needs no answer.
+                    let _ = waiter.sender.send(granted.as_ref().map(own).map_err(Clone::clone));
+                }
+            }
+        }
+    }
+}

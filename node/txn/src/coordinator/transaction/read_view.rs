@@ -1,0 +1,173 @@
+//! Views: what the client of a transaction reads at an isolation level below serializable (rule 22).
+//!
+//! A view is a reader of its own, with the transaction's writes laid over what it reads. It shows one moment of the database as a transaction that
+//! only reads does: by a leader's proof, at a cut, or once it is validated. The commit knows nothing of it, so it holds nobody up, and its failure
+//! leaves the transaction whole.
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+
+use super::{Options, Page, ReadCounters, ScanRange, Transaction};
+use crate::clock::Timestamp;
+use crate::coordinator::error::TxnError;
+use crate::protocol::{LockedRow, LogIndex, Operation, SetId};
+
+/// One moment of the database, which lies between its first read and the end of [`ReadView::validate`].
+#[derive(Debug)]
+pub struct ReadView(Box<Transaction>);
+
+impl ReadView {
+    /// As [`Transaction::take_global_snapshot`].
+    pub async fn take_global_snapshot(&mut self, sets: &[SetId]) -> Result<bool, TxnError> {
+        self.0.take_global_snapshot(sets).await
+    }
+
+    /// As [`Transaction::take_partial_snapshot`].
+    pub async fn take_partial_snapshot(&mut self, sets: &[SetId]) -> Result<bool, TxnError> {
+        self.0.take_partial_snapshot(sets).await
+    }
+
+    /// As [`Transaction::validate`]: to be called before what was read is given out.
+    pub async fn validate(&mut self) -> Result<(), TxnError> {
+        if self.0.shared.config.faults.skip_view_validation { Ok(()) } else { self.0.validate().await }
+    }
+
+    /// As [`Transaction::take_read_counters`].
+    pub fn take_read_counters(&mut self) -> ReadCounters {
+        self.0.take_read_counters()
+    }
+
+    /// Whether it has read, or taken a cut.
+    pub fn has_begun(&self) -> bool {
+        self.0.snapshot.is_some()
+    }
+
+    /// The snapshot that it reads at, once it has one.
+    pub(super) fn snapshot(&self) -> Option<Timestamp> {
+        self.0.snapshot
+    }
+
+    /// Whether it sees another version of the row than this one, or may.
+    pub(super) fn is_older_than(&self, row: &LockedRow) -> bool {
+        let visible_from = if self.0.global_snapshot.is_some() { row.committed_at } else { row.changed_at };
+        self.0.snapshot.is_some_and(|snapshot| snapshot < visible_from) && !self.0.shared.config.faults.lock_newer_rows
+    }
+
+    /// To be called when rows of a set were locked that are not [after](Self::is_before) the view. Unless it is a cut
+    /// through the set or has read there, the set knows nothing of its snapshot, and may have committed below that
+    /// since. Then the rows belong to its moment only if all that it has read still holds.
+    pub(super) async fn validate_for_locks_in(&self, set: SetId) -> Result<(), TxnError> {
+        let reader = &*self.0;
+        let read = || reader.parts.iter().filter(|part| !part.read_set.is_empty());
+        // Without an index, commits below the snapshot may have been in flight there (rule 5).
+        let knows =
+            reader.global_snapshot.as_ref().is_some_and(|global_snapshot| global_snapshot.indexes.contains_key(&set))
+                || read().any(|part| part.link.set == set && part.index.is_some());
+        let Some(snapshot) = reader.snapshot.filter(|_| !knows && !reader.shared.config.faults.skip_view_validation)
+        else {
+            return Ok(());
+        };
+        let validations = read().map(|part| {
+            let (txn, spans) = (reader.txn(), part.read_set.clone().finalize());
+            reader.shared.request_with_retry(
+                &part.link,
+                txn,
+                Operation::Validate { txn, snapshot, spans, advance_to: None, quorum_check: true },
+            )
+        });
+        Box::pin(try_join_all(validations)).await.map(drop)
+    }
+}
+
+impl Transaction {
+    /// A new view. Costs nothing until it is read.
+    pub fn read_view(&mut self) -> ReadView {
+        let options = Options { inherited_age: Some(self.age()), batches: self.options.batches, ..Options::default() };
+        ReadView(Box::new(Transaction::new(self.shared.clone(), options)))
+    }
+
+    /// The snapshot of a view, or else of the transaction, if it is a global read snapshot, which never moves.
+    pub fn global_snapshot(&self, view: Option<&ReadView>) -> Option<Timestamp> {
+        let reader = view.map_or(self, |view| &view.0);
+        reader.snapshot.filter(|_| reader.global_snapshot.is_some())
+    }
+
+    /// Gives a view, or else the transaction, the cut of another view, unless it has begun to read.
+    pub fn share_global_snapshot(&mut self, view: Option<&mut ReadView>, ReadView(from): &ReadView) {
+        let reader = view.map_or(self, |view| &mut view.0);
+        if let Some(global_snapshot) = from.global_snapshot.clone().filter(|_| reader.may_take_global_snapshot()) {
+            reader.begin_at_global_snapshot(global_snapshot);
+        }
+    }
+
+    /// `set`, unless a view, or else the transaction, has a cut that leaves it out. Then a set of that cut.
+    pub fn set_in_global_snapshot(&self, view: Option<&ReadView>, set: SetId) -> SetId {
+        let global_snapshot = view
+            .map_or(self, |view| &view.0)
+            .global_snapshot
+            .as_ref()
+            .filter(|global_snapshot| !global_snapshot.indexes.contains_key(&set));
+        global_snapshot.and_then(|global_snapshot| global_snapshot.indexes.keys().next().copied()).unwrap_or(set)
+    }
+
+    /// The log index of the last change to a set's system rows, as of the last lock response from there.
+    pub fn system_index(&self, set: SetId) -> Option<LogIndex> {
+        Some(self.parts.iter().find(|part| part.link.set == set)?.system_index?.1)
+    }
+
+    /// [`Transaction::system_index`], if that response shows all changes up to the transaction's snapshot.
+    pub fn system_index_at_snapshot(&self, set: SetId) -> Option<LogIndex> {
+        let (up_to, index) = self.parts.iter().find(|part| part.link.set == set)?.system_index?;
+        (self.snapshot? <= up_to && !self.options.shared_locks).then_some(index)
+    }
+
+    /// Has the commit validate system rows without reading them. The caller must know their values as of
+    /// [`Transaction::system_index_at_snapshot`] or later. A change since the snapshot is a conflict as usual.
+    pub fn rely_on_system_rows(&mut self, set: SetId, keys: Vec<Bytes>) {
+        let at = self.part(set);
+        keys.into_iter().for_each(|key| self.record_key(at, key, false));
+        self.validated = false;
+    }
+
+    /// A view for system rows only, which checks no leadership until it is validated. With `locked_in`, it reads that
+    /// set as of the last lock response from there, which takes no message if this instance has an element of the set.
+    pub fn system_read_view(&mut self, locked_in: Option<SetId>) -> ReadView {
+        let ReadView(mut reader) = self.read_view();
+        reader.has_unconfirmed_reads = true;
+        if let Some(part) = self.parts.iter().find(|part| Some(part.link.set) == locked_in)
+            && let Some((snapshot, index)) = part.system_index
+        {
+            let at = reader.part(part.link.set);
+            reader.set_snapshot(snapshot);
+            (reader.snapshot_origin, reader.parts[at].index) = (locked_in, Some(index));
+        }
+        ReadView(reader)
+    }
+
+    /// [`Transaction::get`] in one of its views.
+    pub async fn get_in(
+        &mut self,
+        view: &mut ReadView,
+        set: SetId,
+        keys: &[Bytes],
+    ) -> Result<Vec<Option<Bytes>>, TxnError> {
+        self.get_with_view(Some(view), set, keys, false).await
+    }
+
+    /// [`Transaction::scan`] in one of its views.
+    pub async fn scan_in(&mut self, view: &mut ReadView, set: SetId, range: &ScanRange) -> Result<Page, TxnError> {
+        self.scan_with_view(Some(view), set, range).await
+    }
+
+    /// Who reads for the part at `at`, and where that one keeps the same set.
+    pub(super) fn reader<'a>(&'a mut self, view: Option<&'a mut ReadView>, at: usize) -> (&'a mut Transaction, usize) {
+        let Some(ReadView(reader)) = view else { return (self, at) };
+        let part = &self.parts[at];
+        let reader_part = reader.part(part.link.set);
+        if part.staged_keys.is_some() {
+            reader.id.clone_from(&self.id);
+            reader.parts[reader_part].staged_keys.clone_from(&part.staged_keys);
+        }
+        (reader, reader_part)
+    }
+}

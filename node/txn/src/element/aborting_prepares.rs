@@ -1,0 +1,66 @@
+//! Validation for whoever holds others back: who has locked a system key ([`crate::protocol::is_system_key`]), and a large transaction at its prepare,
+//! which would else lose all its work to any short one that has just read one of its rows.
+//!
+//! Those others read such a key in one of their sets only. They are refused there, but prepare in the rest, and are in the holder's way until their
+//! abort has come: *stragglers*. The holder would lose against transactions that never commit, so it alone waits for their outcomes, and is then
+//! validated anew: nothing that is promised rests on the waiting. It is refused after [`OUTCOME_TIMEOUT`], or earlier if its other participants
+//! take it for a transaction in doubt.
+
+use std::time::Duration;
+
+use super::ReplicaSet;
+use super::locks::OUTCOME_TIMEOUT;
+use super::state::{State, Wait, WaitResult};
+use super::validate::ValidationRequest;
+use crate::protocol::{Failure, Refusal, Term, TxnId};
+
+impl ReplicaSet {
+    /// [`ReplicaSet::validate_then`], after stragglers have ended.
+    pub(super) async fn validate_past_aborting_prepares<T>(
+        &self,
+        term: Option<Term>,
+        validation: &ValidationRequest<'_>,
+        mut then: impl FnMut(&mut State) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let (mut since, mut ended) = (None, None);
+        loop {
+            let refusal = match self.validate_past_backfills(term, validation, &mut then).await {
+                Err(Failure::Refused(refusal)) => refusal,
+                result => return result,
+            };
+            let (Refusal::Conflict { with: Some(other), .. }, Some(txn)) = (refusal.clone(), validation.txn) else {
+                return Err(Failure::Refused(refusal));
+            };
+            if ended == Some(other) || !self.outranks(txn, other)? {
+                return Err(Failure::Refused(refusal));
+            }
+            let until = *since.get_or_insert_with(|| self.now()) + OUTCOME_TIMEOUT;
+            // Boxed, since every commit would carry the room for it.
+            if self.now() >= until || Box::pin(self.await_outcome(txn, other, until)).await? == WaitResult::TimedOut {
+                return Err(Failure::Refused(refusal));
+            }
+            ended = Some(other);
+        }
+    }
+
+    /// Whether the first holds others back, and ranks higher: two of one rank would wait for each other.
+    fn outranks(&self, txn: TxnId, other: TxnId) -> Result<bool, Failure> {
+        let state = self.lock_leader_state()?;
+        let leader = state.leader.as_ref().expect("checked by leading_state");
+        Ok(match (leader.locks.holds_system_key(txn), leader.locks.holds_system_key(other)) {
+            (false, false) => leader.validating_staged.contains(&txn) && !state.staged.contains_key(&other),
+            (holds, other_holds) => holds && !other_holds,
+        })
+    }
+
+    /// Waits until `other` is neither in flight nor prepared.
+    pub(super) async fn await_outcome(&self, txn: TxnId, other: TxnId, until: Duration) -> Result<WaitResult, Failure> {
+        let proposed = self.lock_leader()?.in_flight_intents.timestamp_of(other);
+        if let Some(at) = proposed
+            && self.wait(Wait::ProposalsDone(at), until).await? == WaitResult::TimedOut
+        {
+            return Ok(WaitResult::TimedOut);
+        }
+        self.wait_as(Some(txn), Wait::Ended(other), until).await
+    }
+}

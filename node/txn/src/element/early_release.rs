@@ -1,0 +1,162 @@
+//! Commits whose outcome is proposed and not applied yet. The locks on what they write are handed on at once, so that the next holder's client works while the entry is
+//! replicated (rule 28).
+//!
+//! Their intents stay. A next holder that has waited since before the prepare is given the intent's value, at a promised snapshot that is not below the outcome, and is validated only
+//! when the outcome is no longer in flight. If that was lost, it is logged again above the snapshot, and validation refuses. The loss of a participant may
+//! even turn it into an abort, which leaves no version to be found: so that refuses all older snapshots ([`State::last_orphan_abort`]).
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::ReplicaSet;
+use super::read::{LOG_TIMEOUT, SafeSnapshot, leader};
+use super::state::{State, Wait, WaitResult};
+use super::validate::ValidationRequest;
+use crate::clock::Timestamp;
+use crate::protocol::{Failure, LockMode, LockRequest, LockedRow, NO_INDEX, TxnId, is_system_key};
+use crate::store::record::PrepareRecord;
+
+/// Each next holder has the prepare record decoded, on a thread of consensus: at most so many keys and spans, and bytes written.
+const KEYS_MAX: usize = 256;
+const BYTES_MAX: usize = 64 << 10;
+
+/// Whether a transaction hands its locks on before its outcome is applied. DDL holds others back by them.
+pub(super) fn may_release_early(record: &PrepareRecord) -> bool {
+    let bytes = record.writes.iter().map(|write| write.key.len() + write.value.as_ref().map_or(0, Bytes::len));
+    record.staged == 0
+        && record.reads.len() + record.writes.len() <= KEYS_MAX
+        && bytes.sum::<usize>() <= BYTES_MAX
+        && !record.writes.iter().any(|write| is_system_key(&write.key))
+}
+
+/// The timestamps of such a commit.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct OutcomeTimestamps {
+    pub(super) commit: Timestamp,
+    /// That of the proposal.
+    pub(super) outcome: Timestamp,
+}
+
+impl State {
+    /// Of a transaction that has handed its locks on, while its outcome is in flight.
+    pub(super) fn early_release(&self, txn: TxnId) -> Option<OutcomeTimestamps> {
+        let leader = self.leader.as_ref()?;
+        leader.released_early.get(&txn).copied().filter(|timestamps| leader.in_flight.contains_key(&timestamps.outcome))
+    }
+
+    /// An outcome in flight that a claim has read, or writes behind.
+    fn blocking_outcome(&self, validation: &ValidationRequest<'_>) -> Option<Timestamp> {
+        let txn =
+            validation.txn.filter(|_| self.leader.as_ref().is_some_and(|leader| !leader.released_early.is_empty()))?;
+        let read = validation.reads.iter().flat_map(|span| self.intents.writers_in(span));
+        let read =
+            read.filter_map(|key_intent| self.early_release(key_intent.txn)).map(|timestamps| timestamps.outcome).max();
+        if read > Some(validation.snapshot) {
+            // It has read what is overwritten, and is refused at once.
+            return None;
+        }
+        let written = validation.writes.iter().filter_map(|write| {
+            self.intents.writer_of(&write.key, txn).or_else(|| self.intents.reader_of(&write.key, Some(txn)))
+        });
+        written
+            .filter_map(|key_intent| self.early_release(key_intent.txn))
+            .map(|timestamps| timestamps.outcome)
+            .max()
+            .max(read)
+    }
+}
+
+impl ReplicaSet {
+    /// To be called under the mutex under which a commit's outcome was proposed. Keys that it has only locked stay so: nothing would move
+    /// their next holder's snapshot past this commit.
+    pub(super) fn release_locks_early(&self, state: &mut State, txn: TxnId, timestamps: OutcomeTimestamps) {
+        if state.prepared.get(&txn).is_some_and(|prepared| prepared.may_release_early)
+            && state.early_release(txn).is_none()
+            && let Some(leader) = &mut state.leader
+        {
+            leader.released_early.insert(txn, timestamps);
+            leader.locks.release_keys(self.now(), txn, state.intents.written_by(txn));
+        }
+    }
+
+    /// The answer to a request that has locked one key, if that is about to be written by such a commit and nothing else has to be waited for.
+    ///
+    /// Only if it has waited `since` before that commit was prepared. A later one may come from the commit's own client, which contends with nobody
+    /// and must not be refused because the outcome is lost in a change of leader.
+    pub(super) fn read_early_released(
+        &self,
+        txn: TxnId,
+        request: &LockRequest,
+        since: Duration,
+    ) -> Result<Option<(SafeSnapshot, LockedRow)>, Failure> {
+        let ([key], true) = (&request.keys[..], request.mode.is_exclusive() || request.mode == LockMode::Shared) else {
+            return Ok(None);
+        };
+        let (safe, by, timestamps) = {
+            let mut state = self.lock_leader_state()?;
+            let writer =
+                state.intents.writer_of(key, txn).map(|key_intent| key_intent.txn).filter(|by| !state.is_orphan(*by));
+            let writer = writer.filter(|by| state.prepared.get(by).is_some_and(|prepared| since < prepared.since));
+            let Some((by, timestamps)) = writer.and_then(|by| Some((by, state.early_release(by)?))) else {
+                return Ok(None);
+            };
+            let snapshot = timestamps.outcome.max(request.at.unwrap_or_default());
+            // Promised, and within the horizon: whatever else may end this intent is stamped above it.
+            if !self.have_no_pending_writes(&state, &[])
+                || self.adopt_snapshot(&mut state, snapshot)? != Err(Wait::ProposalsDone(snapshot))
+            {
+                return Ok(None);
+            }
+            (SafeSnapshot { snapshot, index: NO_INDEX, term: leader(&mut state).term }, by, timestamps)
+        };
+        if self.options.faults.stale_early_release {
+            return self.store.newest(key).map(|row| Some((safe, row))).map_err(|error| self.fatal(error));
+        }
+        // The record is gone if the outcome was applied meanwhile.
+        let record = self.store.prepared(by).map_err(|error| self.fatal(error))?;
+        let write = record.and_then(|record| record.writes.into_iter().find(|write| write.key == key));
+        // An absent row may stay out of the read set, so nothing would notice if this outcome were revoked.
+        Ok(write.filter(|write| write.value.is_some()).map(|write| {
+            let value = write.value.map(|value| Bytes::copy_from_slice(&value));
+            (
+                safe,
+                LockedRow { value, changed_at: timestamps.outcome, committed_at: timestamps.commit, writer: Some(by) },
+            )
+        }))
+    }
+
+    /// Before a validation, which would refuse over the intents of such commits. It waits for nothing but the log, and so is part of no circle.
+    pub(super) async fn wait_for_early_releases(&self, validation: &ValidationRequest<'_>) -> Result<(), Failure> {
+        let mut since = None;
+        loop {
+            let Some(outcome) = self.state.lock().blocking_outcome(validation) else { return Ok(()) };
+            let until = *since.get_or_insert_with(|| self.now()) + LOG_TIMEOUT;
+            if self.now() >= until
+                || self.wait_as(validation.txn, Wait::ProposalsDone(outcome), until).await? == WaitResult::TimedOut
+            {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Before a transaction in doubt is refused: a prepare that only waits for the log goes first, as it would if it were in the log's queue.
+    pub(super) async fn wait_for_queued_prepare(&self, txn: TxnId) {
+        let (sender, answered) = tokio::sync::oneshot::channel();
+        {
+            let mut state = self.state.lock();
+            let waits = state
+                .waiters
+                .iter()
+                .any(|waiter| waiter.by == Some(txn) && matches!(waiter.wait, Wait::ProposalsDone(_)));
+            let Some(others) =
+                state.leader.as_mut().filter(|_| waits).and_then(|leader| leader.executing.get_mut(&txn))
+            else {
+                return;
+            };
+            others.push(sender);
+        }
+        // The log says what came of it.
+        drop(answered.await);
+    }
+}

@@ -1,0 +1,41 @@
+//! Emptying the table of locks before the lead is handed over. Locks die with a leader, and whoever loses one that another wants has to repeat
+//! its transaction: a move that nothing forces should cost nobody that.
+//!
+//! Newcomers are answered as by an element that does not lead, so they look for the leader until there is another or the time is over. Nothing that is
+//! promised rests on any of this.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::ReplicaSet;
+use super::read::leader;
+use crate::protocol::{GatewayId, TxnId};
+
+/// Who still gets locks.
+#[derive(Debug, Default)]
+pub(crate) struct LockAdmission {
+    /// Everybody does from then on, by the monotonic clock.
+    until: Duration,
+    /// Before, each gateway's transactions up to its youngest with a lock here. Those that hold one may be waiting elsewhere for any of them.
+    youngest: BTreeMap<GatewayId, TxnId>,
+}
+
+impl LockAdmission {
+    pub(super) fn admits(&self, txn: TxnId, now: Duration) -> bool {
+        now >= self.until || self.youngest.get(&txn.gateway()).is_some_and(|youngest| txn <= *youngest)
+    }
+}
+
+impl ReplicaSet {
+    /// Gives no locks to newcomers for so long, and says whether nobody holds any or has staged writes: then nobody gets any within that time. To be called
+    /// again and again until it says so, and with zero to give up. False unless this element leads.
+    pub fn drain_locks(&self, time: Duration) -> bool {
+        let Ok(mut state) = self.lock_leader_state() else { return false };
+        let has_staged = !state.staged.is_empty();
+        let leader = leader(&mut state);
+        let youngest: BTreeMap<_, _> = leader.locks.owners().map(|txn| (txn.gateway(), txn)).collect();
+        let is_drained = youngest.is_empty() && !has_staged && leader.in_flight_batches.is_empty();
+        leader.admission = LockAdmission { until: self.now() + time, youngest };
+        is_drained
+    }
+}

@@ -1,0 +1,43 @@
+//! Prepared transactions whose locks were lost with an earlier leader (rule 33, explicit locks).
+//!
+//! The prepare has checked the transaction's tenure, so it may commit, while its writes in other sets are still on
+//! their way. A next holder of its lock would not see them. The prepare record does not say which of its reads were
+//! locked, or in which mode. Until the outcome, all of them therefore count as locked against every mode.
+
+use super::ReplicaSet;
+use super::read::KeyConflict;
+use super::state::State;
+use crate::protocol::{Failure, Span, TxnId, WaitPolicy};
+
+impl State {
+    /// Such a transaction, other than `txn`, that may have locked a key of the span.
+    pub(super) fn lost_lock_holder(&self, txn: TxnId, span: &Span) -> Option<TxnId> {
+        let lost_locks = &self.leader.as_ref().filter(|leader| !leader.lost_locks.is_empty())?.lost_locks;
+        self.intents.readers_in(span).find(|reader| *reader != txn && lost_locks.contains(reader))
+    }
+}
+
+impl ReplicaSet {
+    /// Waits until no such transaction may hold a key of the spans. No further ones can appear in this term.
+    pub(super) async fn wait_for_lost_locks(
+        &self,
+        txn: TxnId,
+        spans: &[Span],
+        wait_policy: &WaitPolicy,
+    ) -> Result<(), Failure> {
+        let since = self.now();
+        loop {
+            let conflict = {
+                let state = self.lock_leader_state()?;
+                let held = |span: &Span| {
+                    state.lost_lock_holder(txn, span).map(|txn| KeyConflict { key: span.start.clone(), txn })
+                };
+                spans.iter().find_map(held)
+            };
+            match conflict {
+                Some(conflict) => Box::pin(self.wait_for_conflict(&conflict, since, wait_policy)).await?,
+                None => return Ok(()),
+            }
+        }
+    }
+}

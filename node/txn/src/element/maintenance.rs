@@ -1,0 +1,242 @@
+//! Background duties, driven by a timer: ends waits that last too long, drops what silent gateways hold, keeps the horizon ahead,
+//! raises thresholds and the feature level through the log, works off the backlog, and has transactions in doubt resolved.
+//!
+//! A set on which nothing happens writes nothing to its log.
+
+use std::ops::RangeBounds;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::ReplicaSet;
+use super::state::State;
+use crate::clock::Timestamp;
+use crate::command::{Command, Maintenance};
+use crate::protocol::{GatewayId, TxnId};
+use crate::traits::ReplicaLog;
+
+/// How long the horizon is kept ahead after somebody last needed it.
+const HORIZON_IDLE_AFTER: Duration = Duration::from_secs(10);
+
+/// Gateways that were silent for so long no longer hold back garbage collection, and are forgotten.
+const GATEWAY_FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
+
+/// After such a gap between two ticks, the messages of gateways may still be waiting to be read.
+const STALL_MIN: Duration = Duration::from_secs(1);
+
+/// A chunk of the usual size delays other applies for about so long. See [`super::install_pacing`] for larger ones.
+const INSTALL_TIME: Duration = Duration::from_millis(5);
+
+/// However slow the machine is, a chunk has so many writes.
+const INSTALL_WRITES_MIN: u32 = 128;
+
+impl ReplicaSet {
+    /// Does what is due. To be called every 50 ms or so from within a tokio runtime; never blocks for long.
+    pub fn tick(self: &Arc<Self>) {
+        let now = self.now();
+        let in_doubt = match self.lock_leader_state() {
+            Err(_) => {
+                let mut state = self.state.lock();
+                state.expire(now);
+                self.end_abandoned_pause(&mut state, now);
+                return;
+            }
+            Ok(mut state) => {
+                state.expire(now);
+                let log = self.log.get().expect("an element that leads is attached");
+                self.expire_waits(&mut state, .., now);
+                self.expire_silent_gateways(&mut state, log, now);
+                self.propose_maintenance(&mut state, log, now);
+                self.propose_level(&mut state, log, now);
+                self.propose_install(&mut state, log, now);
+                // Until the log knows of a loss, the answers of the others may be taken for more than they say.
+                if self.propose_set_replacements(&mut state, log, now) {
+                    Vec::new()
+                } else {
+                    self.in_doubt(&state, now)
+                }
+            }
+        };
+        for txn in in_doubt {
+            self.start_resolution(txn);
+        }
+    }
+
+    /// Ends the waits for locks whose time is over.
+    pub(super) fn expire_waits(&self, state: &mut State, keys: impl RangeBounds<Bytes>, now: Duration) {
+        let State { leader: Some(leader), prepared, .. } = state else { return };
+        let decided = |txn| prepared.contains_key(&txn) || leader.in_flight_intents.contains(txn);
+        leader.locks.expire_within(keys, now, self.options.deadlock_timeout, &decided);
+    }
+
+    /// Drops locks and staged writes of gateways that are silent or have ended; prepared transactions keep theirs.
+    fn expire_silent_gateways(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
+        let State { leader: Some(leader), prepared, staged, incarnations, .. } = state else { return };
+        leader.fences.expire(now);
+        // Not twice in a row, or a leader whose ticks are always late would never drop a lock.
+        let checked = std::mem::replace(&mut leader.silence_checked_at, now);
+        if now >= checked + STALL_MIN && leader.resumed_at != Some(checked) {
+            leader.resumed_at = Some(now);
+        }
+        let has_listened = leader.resumed_at.is_none_or(|resumed| now >= resumed + self.options.gateway_silence_max);
+        let silent_for = |gateway: GatewayId| {
+            // What was only heard counts too: a leader may be deposed before it has logged that.
+            let is_successor = |heard: &GatewayId| {
+                heard.instance() == gateway.instance() && heard.incarnation() > gateway.incarnation()
+            };
+            if incarnations.get(&gateway.instance()).is_some_and(|running| gateway.incarnation() < *running)
+                || leader.gateways.keys().any(is_successor)
+            {
+                return Duration::MAX;
+            }
+            now.saturating_sub(
+                leader.gateways.get(&gateway).map_or(leader.since, |heard| heard.last_seen.max(leader.since)),
+            )
+        };
+        let loses_locks = |gateway: GatewayId| {
+            let silence = silent_for(gateway);
+            let is_gone = || self.router.get().is_some_and(|sets| sets.is_process_gone(gateway.instance()));
+            silence == Duration::MAX
+                || (silence > self.options.lock_silence_max && has_listened)
+                || (silence > self.options.gateway_silence_max && is_gone())
+        };
+        let silent: Vec<TxnId> = leader
+            .locks
+            .owners()
+            .filter(|txn| loses_locks(txn.gateway()))
+            .filter(|txn| !prepared.contains_key(txn) && !leader.in_flight_intents.contains(*txn))
+            .collect();
+        let abandoned: Vec<TxnId> = staged
+            .keys()
+            .copied()
+            .filter(|txn| silent_for(txn.gateway()) > self.options.staged_silence_max)
+            .filter(|txn| !prepared.contains_key(txn) && leader.resolving.get(txn).is_none_or(|again| now >= *again))
+            .collect();
+        for txn in silent {
+            leader.locks.release(now, txn);
+        }
+        for txn in abandoned {
+            leader.resolving.insert(txn, now + self.options.staged_silence_max);
+            self.propose_refusal(leader, log, txn);
+        }
+    }
+
+    fn propose_maintenance(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
+        let (horizon, written, gc_threshold) = (state.horizon, state.last_write, state.gc_threshold);
+        let due = state.leader.as_ref().is_some_and(|leader| {
+            now >= leader.gc_advanced_at + self.options.gc_interval && now >= leader.since + self.options.gc_age
+        });
+        let frees_any = due && gc_threshold < written.max(state.ledger.unpin_threshold(self.clock.now()));
+        let retained_from = frees_any.then(|| self.retained_from(state));
+        let State { leader: Some(leader), watermarks, incarnations, .. } = state else { return };
+        if leader.horizon_proposed > horizon && !leader.in_flight.contains_key(&leader.horizon_proposal) {
+            // It was lost, and somebody may wait for it.
+            let needed = leader.horizon_proposed.minus(self.options.horizon_ahead);
+            leader.horizon_proposed = horizon;
+            leader.extend_horizon(log, &self.clock, &self.options, needed);
+        }
+        if now < leader.last_used + HORIZON_IDLE_AFTER {
+            let needed = leader.last_timestamp.max(self.clock.now()).plus(self.options.horizon_ahead / 2);
+            leader.extend_horizon(log, &self.clock, &self.options, needed);
+        }
+        leader.gateways.retain(|_, heard| now < heard.last_seen + GATEWAY_FORGOTTEN_AFTER);
+        let mut maintenance = Maintenance::default();
+        if now >= leader.watermarks_logged_at + self.options.watermark_interval {
+            for (gateway, heard) in &leader.gateways {
+                let known = watermarks.get(gateway).copied().unwrap_or(TxnId::new(*gateway, 0));
+                if heard.watermark > known {
+                    maintenance.watermarks.push((*gateway, heard.watermark));
+                }
+                if incarnations.get(&gateway.instance()).is_none_or(|running| *running < gateway.incarnation()) {
+                    maintenance.incarnations.push(*gateway);
+                }
+            }
+        }
+        leader.record_timestamp(now, self.clock.last(), self.options.gc_age);
+        if let Some(retained_from) = retained_from {
+            let open = leader.gateways.values().filter_map(|heard| heard.oldest_snapshot).min();
+            let old = leader.last_timestamp.max(self.clock.last()).minus(self.options.gc_age);
+            // Behind a clock that was far ahead for a moment timestamps stand nearly still: then only their own past tells their age.
+            let old = leader
+                .timestamp_history
+                .front()
+                .filter(|(at, _)| now >= *at + self.options.gc_age)
+                .map_or(old, |(_, at)| old.max(*at));
+            let threshold = open.map_or(old, |open| open.min(old));
+            if threshold > gc_threshold {
+                leader.gc_advanced_at = now;
+            }
+            if threshold.min(retained_from) > gc_threshold {
+                maintenance.gc_threshold = threshold.min(retained_from);
+            }
+        }
+        if maintenance == Maintenance::default() && !leader.may_have_lost_proposal(now) {
+            return;
+        }
+        // Above the threshold, so that snapshots given out from its application on are above it too.
+        let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
+        if !(maintenance.watermarks.is_empty() && maintenance.incarnations.is_empty()) {
+            leader.watermarks_logged_at = now;
+        }
+        // Its effect is awaited, not its reply; what is lost is due again.
+        drop(leader.propose(log, at, Command::Maintenance(maintenance), None));
+    }
+
+    fn propose_level(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
+        let level = self.target_level.load(Ordering::Acquire);
+        let known = state.level;
+        let Some(leader) = &mut state.leader else { return };
+        if level <= known || leader.level_proposed_at.is_some_and(|at| now < at + self.options.watermark_interval) {
+            return;
+        }
+        leader.level_proposed_at = Some(now);
+        let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
+        // As above: what is lost is due again.
+        drop(leader.propose(log, at, Command::RaiseLevel { level }, None));
+    }
+
+    /// One chunk at a time, so that nobody waits behind more; a larger one when the backlog grows or the set is idle.
+    fn propose_install(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
+        let Some(leader) = &mut state.leader else { return };
+        leader.install_pacing.observe(now, state.ended_count);
+        let Some(backlog) = self.store.backlog() else { return };
+        if backlog.len() == 1 && now < state.backlog_grew_at + self.options.install_delay {
+            return;
+        }
+        let pace = self.install_pace.load(Ordering::Relaxed).max(INSTALL_WRITES_MIN);
+        let size = leader.install_pacing.next_chunk(now, leader.last_used, backlog.len());
+        let writes = pace.saturating_mul(size as u32).min(self.options.install_writes);
+        // Without room for the older versions of its rows, a transaction waits until nobody can ask for them.
+        let is_low_on_disk = self.is_low_on_disk.load(Ordering::Relaxed);
+        let next = backlog
+            .iter()
+            .find(|(_, left)| !is_low_on_disk || left.needs_no_history(state.ledger.readable_from(state.gc_threshold)));
+        if let Some((&txn, _)) = next.filter(|_| writes > 0 && !leader.in_flight.contains_key(&leader.install_proposal))
+        {
+            let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
+            leader.install_proposal = at;
+            // As above: what is lost is due again.
+            drop(leader.propose(log, at, Command::Install { txn, writes }, None));
+        }
+    }
+
+    /// Notes how long a chunk has taken, with whatever else kept the processor busy.
+    pub(super) fn record_install_pace(&self, writes: usize, took: Duration) {
+        let pace = INSTALL_TIME.as_micros() * writes as u128 / took.as_micros().max(1);
+        self.install_pace.store(u32::try_from(pace).unwrap_or(u32::MAX), Ordering::Relaxed);
+    }
+
+    /// Prepared transactions whose outcome should have come.
+    fn in_doubt(&self, state: &State, now: Duration) -> Vec<TxnId> {
+        let Some(leader) = &state.leader else { return Vec::new() };
+        let waited = |since: Duration| now.saturating_sub(since.max(leader.since));
+        let in_doubt = state.prepared.iter().filter(|(txn, prepared)| {
+            let ended = state.is_gateway_dead(txn.gateway());
+            (ended || waited(prepared.since) >= self.options.in_doubt_timeout)
+                && leader.resolving.get(txn).is_none_or(|again| now >= *again)
+        });
+        in_doubt.map(|(txn, _)| *txn).collect()
+    }
+}

@@ -1,0 +1,145 @@
+//! Searches at the leader (rule 25): whether one still holds, a page at a time, and the fences that let its transaction commit in a range that others write all
+//! the time.
+//!
+//! Commits and prepares know no conditions. The gateway moves its snapshot past the changes that do not matter, and then has its searches validated as plain spans.
+//! A fence only makes it likely that nothing comes in between: nothing that is promised rests on it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::ReplicaSet;
+use super::read::{KeyConflict, check_timestamp, leader};
+use super::read_index::QuorumCheck;
+use super::state::WaitResult;
+use super::validate::conflict;
+use crate::clock::Timestamp;
+use crate::protocol::{Failure, Refusal, Reply, Span, TxnId, ValidatePredicate, WaitPolicy};
+use crate::store::predicates::{CHANGED_MAX, ChangedKeys};
+
+/// When a fence ends by itself. Its transaction needs three rounds of messages.
+const FENCE_MAX: Duration = Duration::from_millis(500);
+
+/// The ranges in which others' commits are refused for a moment.
+#[derive(Debug, Default)]
+pub(crate) struct Fences(BTreeMap<TxnId, Fence>);
+
+#[derive(Debug)]
+struct Fence {
+    spans: Vec<Span>,
+    age: u64,
+    until: Duration,
+}
+
+impl Fences {
+    /// Whose fence keeps a transaction from writing a key. Of two that have fences the older passes, else neither would.
+    pub(super) fn write_blocker(&self, key: &[u8], txn: TxnId) -> Option<TxnId> {
+        let is_older =
+            |other: TxnId, fence: &Fence| self.0.get(&txn).is_none_or(|own| (fence.age, other) < (own.age, txn));
+        let mut fences = self.0.iter().filter(|(other, fence)| is_older(**other, fence));
+        fences.find(|(_, fence)| fence.spans.iter().any(|span| span.contains(key))).map(|(other, _)| *other)
+    }
+
+    pub(super) fn remove(&mut self, txn: TxnId) {
+        self.0.remove(&txn);
+    }
+
+    pub(super) fn expire(&mut self, now: Duration) {
+        self.0.retain(|_, fence| now < fence.until);
+    }
+}
+
+impl ReplicaSet {
+    /// See [`crate::protocol::Operation::ValidatePredicate`].
+    pub(super) async fn validate_predicate(
+        &self,
+        request: &ValidatePredicate,
+        quorum_check: QuorumCheck,
+    ) -> Result<Reply, Failure> {
+        check_timestamp(request.snapshot)?;
+        let (safe, since) = (self.safe_snapshot(request.advance_to).await?, self.now());
+        let span = request.predicate_read.span();
+        while let Some(intent) = self.intent_in(&span, safe.snapshot, request.wait_policy.txn) {
+            self.wait_for_conflict(&intent, since, &request.wait_policy).await?;
+        }
+        let remembered = self.lock_leader_state()?.recent_commits.keys_since(&span, request.snapshot);
+        let changed = match remembered {
+            Some(mut keys) => {
+                keys.sort_unstable();
+                keys.dedup();
+                let resume = keys.get(CHANGED_MAX).cloned();
+                keys.truncate(CHANGED_MAX);
+                ChangedKeys { keys, resume }
+            }
+            None => {
+                self.store.changed_keys(&request.predicate_read, request.snapshot).map_err(|error| self.fatal(error))?
+            }
+        };
+        self.check_changed_rows(request, &changed)?;
+        // Only now: compaction may have dropped versions while they were read.
+        if request.snapshot < self.state.lock().gc_threshold && !self.options.faults.ignore_gc_threshold {
+            return Err(Failure::Refused(Refusal::SnapshotTooOld));
+        }
+        self.check_quorum_if_required(quorum_check, safe.term).await?;
+        let index = self.state.lock().index_for_snapshot(request.advance_to.unwrap_or(request.snapshot));
+        Ok(Reply::PredicateValid { index, has_changes: !changed.keys.is_empty(), resume: changed.resume })
+    }
+
+    /// Another transaction that is prepared at or below the snapshot, and may write in the span.
+    fn intent_in(&self, span: &Span, snapshot: Timestamp, own: Option<TxnId>) -> Option<KeyConflict> {
+        if self.options.faults.skip_predicate_intents {
+            return None;
+        }
+        let state = self.state.lock();
+        let intent =
+            state.intents.writers_in(span).find(|key_intent| key_intent.at <= snapshot && Some(key_intent.txn) != own);
+        let staged = || state.staged_intents(span, snapshot, own).pop().map(|txn| (span.start.clone(), txn));
+        intent
+            .map(|key_intent| (key_intent.key, key_intent.txn))
+            .or_else(staged)
+            .map(|(key, txn)| KeyConflict { key, txn })
+    }
+
+    /// Refuses if one of the rows meets the condition, or has met it. One that cannot be asked does.
+    fn check_changed_rows(&self, request: &ValidatePredicate, changed: &ChangedKeys) -> Result<(), Failure> {
+        if changed.keys.is_empty() {
+            return Ok(());
+        }
+        let mut program = self.options.pushdown.begin(&request.predicate_read.predicate).ok();
+        let mut matches_predicate = |value: &[u8]| program.as_mut().is_none_or(|program| program.matches(value));
+        let since = if self.options.faults.skip_predicate_history { Timestamp(u64::MAX) } else { request.snapshot };
+        for key in &changed.keys {
+            if let Some(writer) = self
+                .store
+                .writer_if_any_version_matches(key, since, &mut matches_predicate)
+                .map_err(|error| self.fatal(error))?
+            {
+                return Err(Failure::Refused(conflict(key.clone(), writer)));
+            }
+        }
+        Ok(())
+    }
+
+    /// See [`crate::protocol::Operation::Fence`].
+    pub(super) async fn fence(&self, wait_policy: &WaitPolicy, spans: Vec<Span>) -> Result<Reply, Failure> {
+        let (txn, until) = (super::locking::owner(wait_policy)?, self.now() + FENCE_MAX);
+        {
+            let mut state = self.lock_leader_state()?;
+            super::locking::check_may_lock(&mut state, txn, self.now())?;
+            leader(&mut state).fences.0.insert(txn, Fence { spans: spans.clone(), age: wait_policy.age, until });
+        }
+        loop {
+            let writer = {
+                let mut state = self.lock_leader_state()?;
+                let intent = spans.iter().find_map(|span| state.intents.writer_in(span, Some(txn)));
+                let flight = &leader(&mut state).in_flight_intents;
+                intent.or_else(|| spans.iter().find_map(|span| flight.writer_in(span, Some(txn))))
+            };
+            match writer {
+                Some(writer)
+                    if self.now() < until && self.await_outcome(txn, writer.txn, until).await? == WaitResult::Ready => {
+                }
+                _ => return self.snapshot(None, QuorumCheck::Skip).await,
+            }
+        }
+    }
+}

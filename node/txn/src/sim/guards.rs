@@ -1,0 +1,97 @@
+//! Clients that rely on locks instead of validation (rule 31), and leadership transfers that pass the locks on.
+//!
+//! One key is a parent and another its child. Unvalidated reads are recorded as reads of their transaction, so the
+//! history is serializable only if every guard and key share has held, or its loss was noticed.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::history::Key;
+use super::log::SimSet;
+use super::workload::{Session, place};
+use super::world::{Feature, KEYS_PER_SET, World, writer_of};
+use crate::coordinator::{LockParams, LockResult, Options, TxnError};
+use crate::protocol::LockMode;
+
+const PARENT: Key = 1;
+const CHILD: Key = KEYS_PER_SET + 1;
+/// Written by clients that have only seen the parent.
+const OTHER: Key = KEYS_PER_SET;
+
+/// No other kind of client may run beside these, since it would write the keys without their locks.
+pub(super) async fn transaction(world: &Arc<World>, gateway: usize) {
+    let mut session = Session::begin(world, gateway, Options { detects_deadlocks: true, ..Options::default() });
+    if world.has(Feature::NewIds) {
+        session.txn.allow_new_id();
+    }
+    let ended = match world.rng.below(3) {
+        0 => change_parent(&mut session).await,
+        1 => change_child(&mut session).await,
+        _ => share_parent(&mut session).await,
+    };
+    session.end(ended).await;
+}
+
+async fn pause(session: &Session) {
+    tokio::time::sleep(session.world.rng.ms(0, 60)).await;
+}
+
+async fn lock_parent(session: &mut Session, mode: LockMode) -> Result<(), TxnError> {
+    let (set, key) = place(PARENT);
+    let params = LockParams { mode, is_explicit: mode == LockMode::KeyShare, ..LockParams::default() };
+    if let Some(LockResult::Value(row)) = session.txn.lock(set, &[key], params).await?.pop() {
+        session.record_read(PARENT, writer_of(row.as_ref()));
+    }
+    Ok(())
+}
+
+async fn change_parent(session: &mut Session) -> Result<(), TxnError> {
+    let ((parents, parent), (children, child)) = (place(PARENT), place(CHILD));
+    // The guard comes first, so that the lock on the row belongs to its tenure.
+    session.txn.guard(&[(parents, vec![parent])]).await?;
+    lock_parent(session, LockMode::Removal).await?;
+    let mut view = session.txn.read_view();
+    let rows = session.txn.get_in(&mut view, children, &[child]).await?;
+    view.validate().await?;
+    session.record_read(CHILD, writer_of(rows[0].as_ref()));
+    pause(session).await;
+    session.write(PARENT, false).await
+}
+
+async fn change_child(session: &mut Session) -> Result<(), TxnError> {
+    session.read(PARENT).await?;
+    session.write(CHILD, false).await
+}
+
+async fn share_parent(session: &mut Session) -> Result<(), TxnError> {
+    lock_parent(session, LockMode::KeyShare).await?;
+    pause(session).await;
+    // Moves the snapshot past changes of the parent, which is not in the read set.
+    session.txn.advance_to_latest(place(OTHER).0).await?;
+    session.write(OTHER, false).await
+}
+
+/// Transfers the leadership of a set again and again. An export may be lost, and a transfer late or abandoned.
+pub(super) async fn transfer(world: Arc<World>, set: Arc<SimSet>) {
+    let rng = &world.rng;
+    let is_healed = || world.network.healed.load(Ordering::Relaxed);
+    while !is_healed() {
+        tokio::time::sleep(rng.ms(5, 120)).await;
+        if is_healed() {
+            break;
+        }
+        let from = set.leader();
+        let (old, to) = (set.process(from), (from + rng.within(1, set.replicas() - 1)) % set.replicas());
+        let export = old.run(old.element.export_locks()).await.flatten();
+        tokio::time::sleep(if rng.chance(80) { rng.ms(0, 5) } else { rng.ms(0, 200) }).await;
+        if let Some(export) = export.filter(|_| rng.chance(90)) {
+            set.element(to).receive_locks(&export);
+        }
+        if !set.stalled() && (is_healed() || rng.chance(97)) {
+            set.change_leader(to, rng.below(set.in_flight() + 1));
+            if is_healed() {
+                world.heal();
+            }
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! What must hold of all that was not declared lost.
+//!
+//! Declared lost are: what a slot of a lost set had until it was mended; whatever a lost set has said; and transactions that a lost set took part in,
+//! if they ended after it failed or had to be settled without it. Even those end alike in all sets that are left.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{DUPLICATED_KEY, Grid, TABLE, key_of};
+use crate::command::{ApplyResult, Command, LoggedCommand};
+use crate::coordinator::{Coordinator, Options, TxnError};
+use crate::distribution::{Map, Slot};
+use crate::protocol::{Outcome, TxnId};
+use crate::sim::history::{ClientResult, Key, Record, strictly_serializable};
+use crate::sim::world::{new_record, writer_of};
+
+/// How many sets had ended when a version of the catalog was last recovered.
+fn generation(version: u64) -> u64 {
+    version >> 32
+}
+
+impl Grid {
+    /// Notes what closed slots begin anew with.
+    pub(super) async fn record_lost_slots(
+        &self,
+        coordinator: &Coordinator,
+        lost: &BTreeSet<Slot>,
+    ) -> Result<(), TxnError> {
+        let mut newest = None;
+        let living = self.model.lock().live_sets.clone();
+        for set in living {
+            let catalog = self.read_catalog(coordinator, set).await?;
+            newest = newest.into_iter().chain([catalog]).max_by_key(|catalog| catalog.version);
+        }
+        let is_ready = |map: &Map| map.closed == *lost && map.slots().all(|(_, set)| map.members.contains_key(&set));
+        let catalog = newest.filter(|catalog| is_ready(&catalog.map)).ok_or_else(TxnError::conflict)?;
+        for slot in lost {
+            let (owner, mut txn) = (catalog.map.owner(*slot), coordinator.begin(Options::default()));
+            let rows = txn.get(owner, &[TABLE, key_of(usize::from(*slot))]).await?;
+            txn.commit().await?;
+            let (model, value) = (&mut *self.model.lock(), writer_of(rows[1].as_ref()));
+            if rows[0] != catalog.table || model.lost.contains_key(&owner) {
+                return Err(TxnError::conflict());
+            }
+            if !model.lost.keys().any(|set| model.assigned.contains(&(*slot, *set))) {
+                self.world.report_failure(format!("slot {slot} is closed, and no lost set ever had it"));
+            }
+            if value.is_some() && !model.inherited.contains_key(&owner) {
+                self.world.report_failure(format!("slot {slot} has come to set {owner} with an old row"));
+            }
+            model.repaired.insert(*slot, (generation(catalog.version), value));
+        }
+        Ok(())
+    }
+
+    /// Fails unless all sets that are left agree on every outcome. Gives the transactions that any set has settled after a loss.
+    fn resolved_orphans(&self) -> Result<BTreeSet<TxnId>, String> {
+        let (model, mut outcomes, mut settled) = (self.model.lock(), BTreeMap::new(), BTreeSet::new());
+        for set in self.world.sets.iter().chain(&self.world.spares[..model.spares_used]) {
+            let (is_left, inherited) =
+                (!model.lost.contains_key(&set.set), model.inherited.get(&set.set).copied().unwrap_or(0));
+            if is_left && model.live_sets.contains(&set.set) && set.violations() > 0 {
+                return Err(format!("set {} was told another outcome than it has", set.set));
+            }
+            for (number, (command, applied)) in set.applied().into_iter().enumerate() {
+                let command = LoggedCommand::decode(command).expect("the log holds commands").command;
+                let (Command::Resolve { txn, .. } | Command::ResolveOrphan { txn, .. }) = command else { continue };
+                let Ok(ApplyResult::Ended(outcome)) = ApplyResult::decode(applied) else { continue };
+                // A successor may begin with a refusal that its predecessor never committed.
+                let counts = is_left && (number >= inherited || outcome != Outcome::Aborted);
+                if counts
+                    && (model.live_sets.contains(&set.set) || model.lost.is_empty())
+                    && *outcomes.entry(txn).or_insert(outcome) != outcome
+                {
+                    return Err(format!("{txn:?} has two outcomes"));
+                }
+                settled.extend(matches!(command, Command::ResolveOrphan { .. }).then_some(txn));
+            }
+        }
+        Ok(settled)
+    }
+
+    pub(super) fn check_history(&self) -> Result<(), String> {
+        let settled: BTreeSet<u32> =
+            self.resolved_orphans()?.iter().filter_map(|txn| self.world.ids.lock().get(txn).copied()).collect();
+        if let Some(failure) = self.world.failures.lock().first() {
+            return Err(failure.clone());
+        }
+        let (model, traces) = (self.model.lock(), self.traces.lock());
+        let mut judged: Vec<Record> = self.world.history.lock().clone();
+        for record in &mut judged {
+            let access_trace = &traces[&record.txn];
+            let counts = |key: &Key| match *key {
+                DUPLICATED_KEY => model.lost.is_empty() || !model.stable_sets.is_empty(),
+                key => model
+                    .repaired
+                    .get(&(key as Slot))
+                    .is_none_or(|(since, _)| generation(access_trace.version) >= *since),
+            };
+            record.reads.retain(|key, _| counts(key) && !model.lost.contains_key(&access_trace.read_at[key]));
+            record.writes.retain(|key, _| counts(key));
+            let failed_at = access_trace.sets.iter().filter_map(|set| model.lost.get(set)).min();
+            if failed_at.is_some_and(|at| record.respond > *at || settled.contains(&record.txn)) {
+                record.result = ClientResult::Unknown;
+            }
+        }
+        let writes = model.repaired.iter().map(|(slot, (_, value))| (usize::from(*slot), *value)).collect();
+        judged.iter_mut().for_each(|record| record.invoke += 1);
+        judged.iter_mut().for_each(|record| record.respond = record.respond.saturating_add(1));
+        judged.push(Record { respond: 0, result: ClientResult::Committed, writes, ..new_record(0, 0) });
+        if strictly_serializable(&judged, DUPLICATED_KEY + 1) {
+            return Ok(());
+        }
+        let lines: Vec<String> = judged
+            .iter()
+            .filter(|record| record.result != ClientResult::Refused)
+            .map(|record| format!("{record:?}"))
+            .collect();
+        Err(format!("the history is not strictly serializable; judged were\n{}", lines.join("\n")))
+    }
+}

@@ -1,0 +1,91 @@
+//! Whether rows have changed that meet a condition (rule 25). Every version counts, from the one that a snapshot sees to the newest: so it does not matter which
+//! of them a later snapshot sees, or finds uncertain.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::kv::{Family, KeyRange};
+use super::record::{self, VersionHead};
+use super::{Store, StoreError};
+use crate::clock::Timestamp;
+use crate::protocol::{PredicateRead, TxnId};
+
+/// One look goes through so many entries, and finds so many changed keys.
+const ENTRIES_MAX: usize = 16_384;
+pub(crate) const CHANGED_MAX: usize = 1024;
+
+/// Keys that have changed, in order.
+#[derive(Debug, Default)]
+pub(crate) struct ChangedKeys {
+    pub(crate) keys: Vec<Bytes>,
+    /// From where on there may be more.
+    pub(crate) resume: Option<Bytes>,
+}
+
+impl Store {
+    /// The first keys of a search's range that have versions newer than the snapshot.
+    pub(crate) fn changed_keys(
+        &self,
+        predicate_read: &PredicateRead,
+        snapshot: Timestamp,
+    ) -> Result<ChangedKeys, StoreError> {
+        let (mut changed, mut visited) = (ChangedKeys::default(), 0);
+        let range = KeyRange { start: Some(&predicate_read.start), end: Some(&predicate_read.end), reverse: false };
+        self.scan_newest(self.backlog().as_deref(), range, snapshot, &mut |key, version| {
+            if visited == ENTRIES_MAX || changed.keys.len() == CHANGED_MAX {
+                changed.resume = Some(Bytes::copy_from_slice(key));
+                return Ok(ControlFlow::Break(()));
+            }
+            visited += 1;
+            if VersionHead::decode(version).ok_or_else(|| self.malformed(Family::Rows))?.changed_at() > snapshot {
+                changed.keys.push(Bytes::copy_from_slice(key));
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(changed)
+    }
+
+    /// Who has last written a key that has changed, if the test applies to its value at the snapshot or to any since.
+    pub(crate) fn writer_if_any_version_matches(
+        &self,
+        key: &[u8],
+        snapshot: Timestamp,
+        matches_predicate: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<Option<TxnId>, StoreError> {
+        let (mut writer, mut has_matched) = (None, false);
+        let mut look = |version: &[u8]| {
+            let (head, value) = VersionHead::split(version).ok_or_else(|| self.malformed(Family::Rows))?;
+            writer.get_or_insert(head.txn);
+            has_matched = !head.deleted && matches_predicate(value);
+            Ok(if has_matched || head.changed_at() <= snapshot {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            })
+        };
+        // The way that versions go (rule 24). One that moves meanwhile is met twice.
+        let mut flow = ControlFlow::Continue(());
+        if let Some(backlog) = self.backlog()
+            && let Some(version) = self.backlog_version(&backlog, key)?
+        {
+            flow = look(&version)?;
+        }
+        if flow.is_continue()
+            && let Some(version) = self.get(Family::Rows, key)?
+            && look(&version)?.is_continue()
+        {
+            let installed = VersionHead::decode(&version).ok_or_else(|| self.malformed(Family::Rows))?;
+            let start = record::history_key(key, installed.prepare);
+            let range = KeyRange { start: Some(&start), end: None, reverse: false };
+            self.kv.scan(Family::History, range, &mut |entry, value| {
+                let is_over = record::superseded_at(value).is_some_and(|superseded| superseded <= snapshot);
+                if is_over || !entry.starts_with(record::prefix_of_history_key(&start)) {
+                    return Ok(ControlFlow::Break(()));
+                }
+                look(record::history_version(value).ok_or_else(|| self.malformed(Family::History))?)
+            })?;
+        }
+        Ok(writer.filter(|_| has_matched))
+    }
+}

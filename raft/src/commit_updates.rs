@@ -1,0 +1,183 @@
+//! When a follower is told that entries are committed.
+//!
+//! openraft follows every commit with an append without entries to each follower: half of all its messages, each of which wakes a thread at both
+//! ends. Nobody waits for most of them, and the next append or heartbeat says the same. So a notice is kept back until a reader beside the follower
+//! needs it ([`crate::Group::request_commit_update`]).
+//!
+//! Where nobody uses the follower, appends say it only now and then: it applies many small entries in one batch, for much less than one by one.
+//!
+//! This decides only when a follower applies, never what: to Raft, a notice that is kept back is a message that is late or lost.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::Context;
+
+use futures::task::AtomicWaker;
+use openraft::EntryPayload;
+use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
+
+use crate::codec::entry_size;
+use crate::types::{InstanceId, RaftLogId, Types};
+
+/// An unused follower hears of commits when they are so many, or when so many bytes were sent since: it has little to do if it is needed.
+const BATCHED_ENTRIES_MAX: u64 = 16;
+const BATCHED_BYTES_MAX: usize = 32 << 10;
+/// For so many appends a follower counts as used.
+const EAGER_APPENDS: u32 = 64;
+
+/// What the readers of one group wait for, by instance.
+#[derive(Default)]
+pub(crate) struct CommitUpdateRequests(Mutex<HashMap<InstanceId, Arc<CommitUpdateRequest>>>);
+
+impl CommitUpdateRequests {
+    pub(crate) fn of(&self, instance: InstanceId) -> Arc<CommitUpdateRequest> {
+        self.0.lock().entry(instance).or_default().clone()
+    }
+}
+
+/// Up to which entry one follower has to hear of commits without delay.
+#[derive(Default)]
+pub(crate) struct CommitUpdateRequest {
+    index: AtomicU64,
+    /// Since the last append.
+    is_used: AtomicBool,
+    /// Of the stream that keeps a notice back.
+    sender: AtomicWaker,
+}
+
+impl CommitUpdateRequest {
+    pub(crate) fn note_use(&self) {
+        self.is_used.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn raise(&self, index: u64) {
+        self.note_use();
+        if self.index.fetch_max(index, Ordering::SeqCst) < index {
+            self.sender.wake();
+        }
+    }
+}
+
+/// Stands in one stream of appends.
+pub(crate) struct CommitUpdates {
+    request: Arc<CommitUpdateRequest>,
+    /// The commit that was sent last. Before the first, nothing is kept back: heartbeats and probes are streams of one request.
+    sent_commit: Option<RaftLogId>,
+    /// Of the entries that were sent since.
+    bytes: usize,
+    deferred: Option<AppendEntriesRequest<Types>>,
+    /// For how many more appends the follower counts as used; `None` if it may be read without a word, by a lease.
+    eager_appends_left: Option<u32>,
+}
+
+impl CommitUpdates {
+    pub(crate) fn new(commit_request: Arc<CommitUpdateRequest>, has_leases: bool) -> Self {
+        Self {
+            request: commit_request,
+            sent_commit: None,
+            bytes: 0,
+            deferred: None,
+            eager_appends_left: (!has_leases).then_some(0),
+        }
+    }
+
+    /// The request, if it is to be sent now. It takes the place of an earlier notice.
+    pub(crate) fn filter(&mut self, request: AppendEntriesRequest<Types>) -> Option<AppendEntriesRequest<Types>> {
+        // Elections and changes of membership wait until followers have applied their entries.
+        if let Some(entry) = request.entries.iter().rfind(|entry| !matches!(entry.payload, EntryPayload::Normal(_))) {
+            self.request.index.fetch_max(entry.log_id.index, Ordering::SeqCst);
+        }
+        if let Some(last) = request.entries.last()
+            && self.defers_commit(&request)
+        {
+            // No other notice comes if these entries are committed already.
+            self.deferred =
+                Some(AppendEntriesRequest { prev_log_id: Some(last.log_id), entries: Vec::new(), ..request });
+            return Some(AppendEntriesRequest { leader_commit: self.sent_commit, ..request });
+        }
+        let waits = request.entries.is_empty() && self.sent_commit.is_some();
+        self.deferred = Some(request);
+        if waits { None } else { self.release() }
+    }
+
+    /// Counts an append, and says whether it goes without its news of commits.
+    fn defers_commit(&mut self, request: &AppendEntriesRequest<Types>) -> bool {
+        let is_used = self.request.is_used.swap(false, Ordering::Relaxed);
+        self.eager_appends_left =
+            self.eager_appends_left.map(|left| if is_used { EAGER_APPENDS } else { left.saturating_sub(1) });
+        self.bytes += request.entries.iter().map(entry_size).sum::<usize>();
+        let are_few = self
+            .sent_commit
+            .zip(request.leader_commit)
+            .is_some_and(|(sent, now)| now.index < sent.index + BATCHED_ENTRIES_MAX);
+        self.eager_appends_left == Some(0) && are_few && self.bytes < BATCHED_BYTES_MAX && !self.is_awaited()
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.sent_commit.is_none_or(|sent| sent.index < self.request.index.load(Ordering::SeqCst))
+    }
+
+    /// The notice that was kept back, if it is needed by now; else the task is woken when it is.
+    pub(crate) fn poll_needed(&mut self, context: &Context<'_>) -> Option<AppendEntriesRequest<Types>> {
+        self.deferred.as_ref()?;
+        self.request.sender.register(context.waker());
+        if self.is_awaited() { self.release() } else { None }
+    }
+
+    /// The notice that was kept back, needed or not.
+    pub(crate) fn release(&mut self) -> Option<AppendEntriesRequest<Types>> {
+        let request = self.deferred.take()?;
+        (self.sent_commit, self.bytes) = (request.leader_commit, 0);
+        Some(request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::RangeInclusive;
+    use std::task::Waker;
+
+    use openraft::vote::RaftLeaderIdExt;
+
+    use super::*;
+    use crate::types::{Batch, LeaderId, RaftEntry, RaftVote};
+
+    /// Sends entries of a size, each when the one before is committed. Gives the commits that the follower hears of.
+    fn send(updates: &mut CommitUpdates, indexes: RangeInclusive<u64>, bytes: usize) -> Vec<u64> {
+        let id = |index| RaftLogId::new(LeaderId::new_committed(1, 1), index);
+        let requests = indexes.map(|index| AppendEntriesRequest::<Types> {
+            vote: RaftVote::new_committed(1, 1),
+            prev_log_id: Some(id(index - 1)),
+            entries: vec![RaftEntry {
+                log_id: id(index),
+                payload: EntryPayload::Normal(Batch { commands: vec![vec![0; bytes].into()] }),
+            }],
+            leader_commit: Some(id(index - 1)),
+        });
+        let sent = requests.map(|request| updates.filter(request).expect("entries are never kept back"));
+        let mut heard: Vec<u64> = sent.filter_map(|request| Some(request.leader_commit?.index)).collect();
+        heard.dedup();
+        heard
+    }
+
+    #[test]
+    fn commit_updates_are_batched_only_for_small_entries_without_leases() {
+        assert_eq!(send(&mut CommitUpdates::new(Arc::default(), false), 1..=40, 100), [0, 16, 32]);
+        assert_eq!(send(&mut CommitUpdates::new(Arc::default(), false), 1..=3, BATCHED_BYTES_MAX), [0, 1, 2]);
+        assert_eq!(send(&mut CommitUpdates::new(Arc::default(), true), 1..=3, 100), [0, 1, 2]);
+    }
+
+    #[test]
+    fn a_reader_releases_the_deferred_commit_update_and_pauses_batching() {
+        let (commit_request, context) = (Arc::<CommitUpdateRequest>::default(), Context::from_waker(Waker::noop()));
+        let mut updates = CommitUpdates::new(commit_request.clone(), false);
+        assert_eq!(send(&mut updates, 1..=5, 100), [0]);
+        assert!(updates.poll_needed(&context).is_none());
+        commit_request.raise(3);
+        let update = updates.poll_needed(&context).expect("a notice");
+        assert_eq!([update.prev_log_id, update.leader_commit].map(|id| id.map(|id| id.index)), [Some(5), Some(4)]);
+        assert_eq!(send(&mut updates, 6..=90, 100), (5..=68).chain([84]).collect::<Vec<_>>());
+    }
+}

@@ -1,0 +1,151 @@
+//! Leaders that are no use to anybody are replaced without waiting for an election: those whose
+//! process has ended, and those that nobody can call.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+
+use crate::group::Group;
+use crate::host::Groups;
+use crate::peers::Peers;
+use crate::types::{ElementId, GroupId, InstanceId};
+
+/// How long one succession may take; an election as after silence comes soon then.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The pause before a voter that still has a connection from the leader is asked again.
+const RECHECK_PAUSE: Duration = Duration::from_millis(20);
+
+/// How often an instance that nobody calls asks whether anybody can.
+const REACHABILITY_INTERVAL: Duration = crate::IDLE_TICK.saturating_mul(3);
+
+/// After so many answers that nobody can, it gives up leading. Connections that broke are made again much sooner.
+const UNREACHABLE_CHECKS_MAX: u32 = 3;
+
+/// Replaces leaders whose process has ended, without waiting for their silence to become suspicious.
+pub(crate) async fn replace_exited_leaders(peers: Peers, groups: Arc<Groups>) {
+    let (mut gone, mut incoming) = (peers.watch_exited(), peers.incoming());
+    let (mut connected, mut ended) = (BTreeSet::new(), Arc::<BTreeSet<InstanceId>>::default());
+    // They run concurrently, so that a group without a quorum delays no other.
+    let mut failovers = FuturesUnordered::new();
+    // The groups of those, and whether the connections have changed since each began.
+    let mut running = BTreeMap::<GroupId, bool>::new();
+    let attempt = |group: Group, ended: Arc<BTreeSet<InstanceId>>| async move {
+        drop(tokio::time::timeout(FAILOVER_TIMEOUT, group.campaign_after_leader_exit(&ended)).await);
+        group
+    };
+    let has_dead_leader =
+        |group: &Group, ended: &BTreeSet<_>| group.leader_hint().is_some_and(|(_, at)| ended.contains(&at));
+    loop {
+        tokio::select! {
+            changed = gone.changed() => if changed.is_err() { return },
+            changed = incoming.changed() => if changed.is_err() { return },
+            Some(group) = failovers.next() => {
+                let group: Group = group;
+                if running.remove(&group.id()) == Some(true) && has_dead_leader(&group, &ended) {
+                    running.insert(group.id(), false);
+                    failovers.push(attempt(group, ended.clone()));
+                }
+                continue;
+            }
+        }
+        // A leader calls its followers, who need not have called it: whether somebody still listens there, only a call tells.
+        let now: BTreeSet<InstanceId> = incoming.borrow_and_update().keys().copied().collect();
+        connected.difference(&now).for_each(|lost| peers.dial(*lost));
+        connected = now;
+        // Who has a connection to us lives, whatever answers at its address.
+        ended = Arc::new(gone.borrow_and_update().difference(&connected).copied().collect());
+        for group in groups.read().values().filter(|group| has_dead_leader(group, &ended)) {
+            let is_running = running.contains_key(&group.id());
+            running.insert(group.id(), is_running);
+            failovers.extend((!is_running).then(|| attempt(group.clone(), ended.clone())));
+        }
+    }
+}
+
+/// Waits until the voters without a connection from the instance `leader` are a quorum, which may be never.
+///
+/// A firewall can refuse connections just as a host without the process does. A succession skips the pre-vote, so one
+/// voter behind such a firewall would depose a sound leader.
+pub(crate) async fn await_quorum_disconnected(peers: &Peers, group: &Group, leader: InstanceId) {
+    let (voters, own) = (group.voters(), group.element());
+    let has_lost = async |(voter, instance): (ElementId, InstanceId)| {
+        while voter != own && peers.has_connection_from(instance, leader).await != Some(false) {
+            tokio::time::sleep(RECHECK_PAUSE).await;
+        }
+        voter
+    };
+    let mut responses = FuturesUnordered::new();
+    for (voter, instance) in voters.iter() {
+        responses.extend((instance != leader).then(|| has_lost((voter, instance))));
+    }
+    let mut agreed = BTreeSet::new();
+    while let Some(voter) = responses.next().await {
+        agreed.insert(voter);
+        if voters.is_quorum(&agreed) {
+            return;
+        }
+    }
+    std::future::pending().await
+}
+
+/// Hands over what is led here as long as this instance can call others but none can call it: behind a firewall that lets nothing in, or with a
+/// wrong address. Its followers hear it and would follow it for ever, and all other instances would be without a leader that they can reach.
+pub(crate) async fn step_down_if_unreachable(peers: Peers, groups: Arc<Groups>) {
+    let incoming = peers.incoming();
+    let own = peers.identity().instance;
+    let mut unreachable_checks = 0;
+    loop {
+        crate::aligned_tick(REACHABILITY_INTERVAL).await;
+        let led: Vec<Group> = match incoming.borrow().is_empty() {
+            true => groups.read().values().filter(|group| group.term().is_some()).cloned().collect(),
+            false => Vec::new(),
+        };
+        let others: BTreeSet<InstanceId> =
+            led.iter().flat_map(|group| group.voters().instances.values().copied().collect::<Vec<_>>()).collect();
+        let responses =
+            join_all(others.iter().filter(|other| **other != own).map(|other| peers.reaches(*other, own))).await;
+        let alone = responses.contains(&Some(false)) && !responses.contains(&Some(true));
+        unreachable_checks = if alone { unreachable_checks + 1 } else { 0 };
+        if unreachable_checks < UNREACHABLE_CHECKS_MAX {
+            continue;
+        }
+        for group in led {
+            for successor in electable_voters(&peers, &group).await {
+                match group.transfer_leader(successor).await {
+                    Ok(()) => {
+                        tracing::warn!(group = %group.id(), to = successor, "transferring leadership because no other instance can connect to this one: check peer_address and firewalls");
+                        break;
+                    }
+                    Err(error) => tracing::debug!(group = %group.id(), %error, "cannot hand over leadership"),
+                }
+            }
+        }
+    }
+}
+
+/// The voters that would be elected without this element's vote, which they cannot ask for.
+async fn electable_voters(peers: &Peers, group: &Group) -> Vec<ElementId> {
+    let (voters, mut successors) = (group.voters(), Vec::new());
+    for candidate in voters.iter().filter(|(voter, _)| *voter != group.element()) {
+        successors.extend(has_quorum_without_us(peers, group, candidate).await.then_some(candidate.0));
+    }
+    successors
+}
+
+/// Whether a candidate reaches a quorum that does not include this element.
+pub(crate) async fn has_quorum_without_us(
+    peers: &Peers,
+    group: &Group,
+    (candidate, from): (ElementId, InstanceId),
+) -> bool {
+    let (voters, mut reached) = (group.voters(), BTreeSet::from([candidate]));
+    for (voter, at) in voters.iter().filter(|(voter, _)| ![candidate, group.element()].contains(voter)) {
+        reached.extend((peers.reaches(from, at).await == Some(true)).then_some(voter));
+    }
+    voters.is_quorum(&reached)
+}

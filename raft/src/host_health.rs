@@ -1,0 +1,142 @@
+//! An instance on a half-broken host hands over its leaderships. Its heartbeats still pass, so no election would
+//! replace it.
+//!
+//! Leadership goes only to hosts that are sound themselves, and ever more rarely if it keeps coming back. A wrong
+//! finding costs a transfer, which restarts large transactions. Safety does not depend on any of this.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use crate::fast_failover::has_quorum_without_us;
+use crate::group::Group;
+use crate::host::{Groups, RaftHost};
+use crate::leadership_drain::{Precheck, Readiness, ReadinessFlags, TransferOutcome, query_readiness};
+use crate::types::{ElementId, GroupId, InstanceId};
+use crate::{IDLE_TICK, aligned_tick};
+
+/// After a write of the log has waited for so long, reads of the stores will soon wait too.
+const HUNG_DISK: Duration = Duration::from_secs(3);
+
+/// One write that takes so long shows a slow disk. The log's own verdict needs several, which can take seconds.
+const SLOW_WRITE: Duration = Duration::from_millis(500);
+
+/// The pause between two transfers of one group doubles up to this.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// Why an instance should not lead.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum HealthProblem {
+    HungDisk,
+    LargePacketLoss,
+    Flapping,
+    Slow,
+    /// The disk is slow or full, which matters only where the followers cannot commit without it.
+    DegradedDisk,
+}
+
+impl HealthProblem {
+    fn of(host: &RaftHost) -> Option<HealthProblem> {
+        let (peers, writing) = (host.peers(), host.log().current_write_duration());
+        let is_weak = writing >= Some(SLOW_WRITE) || host.log().is_disk_slow() || host.is_unhealthy();
+        if writing >= Some(HUNG_DISK) {
+            Some(HealthProblem::HungDisk)
+        } else if peers.is_impaired() {
+            Some(HealthProblem::LargePacketLoss)
+        } else if peers.is_flapping() {
+            Some(HealthProblem::Flapping)
+        } else if host.is_slow() {
+            Some(HealthProblem::Slow)
+        } else {
+            let misses_peer = || peers.addresses().keys().any(|peer| peers.unreachable(*peer) == Some(true));
+            (is_weak && misses_peer()).then_some(HealthProblem::DegradedDisk)
+        }
+    }
+
+    fn reason(self) -> &'static str {
+        match self {
+            HealthProblem::HungDisk => "its disk does not respond",
+            HealthProblem::LargePacketLoss => "its host loses large packets",
+            HealthProblem::Flapping => "its connections to several instances keep stalling",
+            HealthProblem::Slow => "round trips to most instances take longer than the heartbeat interval",
+            HealthProblem::DegradedDisk => "its disk is slow or nearly full, and another instance is unreachable",
+        }
+    }
+
+    fn affects(self, group: &Group) -> bool {
+        let is_missed = |(_, instance)| group.inner.host.peers().unreachable(instance) == Some(true);
+        // The active manager records those that it misses as down, and then tolerates no full disk in their sets.
+        let misjudges = group.id() == GroupId::MANAGEMENT && group.inner.host.is_unhealthy();
+        self != HealthProblem::DegradedDisk || misjudges || group.voters().iter().any(is_missed)
+    }
+
+    /// The instances of the groups' voters that would do better. Each is asked once, and no idle group is woken.
+    async fn healthier_instances(self, groups: &[Group]) -> BTreeSet<InstanceId> {
+        let Some(peers) = groups.first().map(|any| any.inner.host.peers()) else { return BTreeSet::new() };
+        let mut instances = BTreeSet::new();
+        groups.iter().for_each(|group| instances.extend(group.voters().iter().map(|(_, instance)| instance)));
+        instances.remove(&peers.identity().instance);
+        let if_better = async |instance| match query_readiness(peers, instance).await? {
+            Readiness::Ready => Some(instance),
+            Readiness::Slow => (self != HealthProblem::Slow).then_some(instance),
+            Readiness::Draining | Readiness::Unhealthy => None,
+        };
+        join_all(instances.into_iter().map(if_better)).await.into_iter().flatten().collect()
+    }
+
+    /// Offers the leadership to the voters on the `better` instances.
+    async fn transfer_leadership(self, group: &Group, better: &BTreeSet<InstanceId>) -> TransferOutcome {
+        let (peers, voters) = (group.inner.host.peers(), group.voters());
+        // A slow leader still serves, which a witness does not.
+        let is_candidate = |(voter, instance): &(ElementId, InstanceId)| {
+            better.contains(instance) && (self != HealthProblem::Slow || !group.is_known_witness(*voter))
+        };
+        let if_helpful = async |(voter, instance): (ElementId, InstanceId)| {
+            // A successor that needs this disk for its quorum would be no better off, and a witness would hand back.
+            let needs_others =
+                matches!(self, HealthProblem::HungDisk | HealthProblem::DegradedDisk) || group.is_known_witness(voter);
+            (!needs_others || has_quorum_without_us(peers, group, (voter, instance)).await).then_some(voter)
+        };
+        let helpful = join_all(voters.iter().filter(is_candidate).map(if_helpful)).await;
+        group.offer_leadership_with(|voter| helpful.contains(&Some(voter)), Precheck::Done).await
+    }
+}
+
+/// Watches this instance, and hands over what it leads while it is impaired. Never returns.
+pub(crate) async fn watch(groups: Arc<Groups>, readiness: Arc<ReadinessFlags>) {
+    // When each group was last handed over for a reason, and the pause before the next such transfer.
+    let mut transfers = HashMap::<(GroupId, HealthProblem), (Instant, Duration)>::new();
+    let (mut last, mut is_reported) = (None, false);
+    loop {
+        aligned_tick(IDLE_TICK).await;
+        let problem = groups.read().values().next().and_then(|any| HealthProblem::of(&any.inner.host));
+        readiness.is_only_slow.store(problem == Some(HealthProblem::Slow), Ordering::Relaxed);
+        readiness.is_impaired.store(problem.is_some(), Ordering::Relaxed);
+        transfers.retain(|_, (at, pause)| at.elapsed() < *pause + PAUSE_MAX);
+        if std::mem::replace(&mut last, problem) != problem {
+            tracing::debug!(reason = problem.map(HealthProblem::reason), "the impairment of this host has changed");
+            is_reported = false;
+        }
+        let Some(problem) = problem else { continue };
+        let is_due = |group: &&Group| {
+            group.term().is_some()
+                && problem.affects(group)
+                && transfers.get(&(group.id(), problem)).is_none_or(|(at, pause)| at.elapsed() >= *pause)
+        };
+        let due: Vec<Group> = groups.read().values().filter(is_due).cloned().collect();
+        let better = problem.healthier_instances(&due).await;
+        let offers = join_all(due.iter().map(|group| problem.transfer_leadership(group, &better))).await;
+        for (group, _) in due.iter().zip(offers).filter(|(_, offer)| *offer == TransferOutcome::Accepted) {
+            let key = (group.id(), problem);
+            let pause = transfers.get(&key).map_or(IDLE_TICK, |(_, pause)| (*pause * 2).min(PAUSE_MAX));
+            transfers.insert(key, (Instant::now(), pause));
+            if !std::mem::replace(&mut is_reported, true) {
+                tracing::warn!("this instance gives up its leaderships because {}", problem.reason());
+            }
+        }
+    }
+}

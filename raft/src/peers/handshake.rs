@@ -1,0 +1,503 @@
+//! Introductions: what two instances tell each other first on every connection between them.
+//!
+//! Handshake and frames stay as they are, so that programs of different ages understand each other. Whatever is newer is said here, in JSON
+//! whose unknown fields are ignored. Whoever answers that there is no such service, or begins with another request, runs a program of
+//! [`FIRST_LEVEL`] and is spoken with all the same.
+//!
+//! Two things rest on it. The grid may have been upgraded to a *feature level* at which older programs cannot work. And a process may run on
+//! an old copy of its data directory, in which votes and entries are missing that the others count on. An instance counts its starts, but a
+//! copy goes on counting from where it was made; so each start also draws a random number. Everybody remembers the newest start of each other,
+//! and says it. A process that is told of a start that its own directory has not seen is *overtaken*, and ends before anything else is exchanged.
+//! So is one whose log has gone back within a start (see the `marks` module).
+//!
+//! A start is remembered only when its process goes on after it was told what is known of it, and a process asks everybody before it does
+//! anything else ([`Peers::check_startup`](super::Peers::enter)). Else a copy that ends in a moment would be remembered, and the right directory refused in its place.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::sync::{Arc, atomic};
+
+use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
+use quorate_levels::{FIRST_LEVEL, Feature, NEWEST_LEVEL};
+use quorate_tls::Stream;
+use serde::{Deserialize, Serialize};
+use tokio::io::AsyncWriteExt as _;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use super::frame::{Frame, Kind, fill};
+use super::log_marks::{LogMark, LogMarks};
+use super::{Identity, SILENCE_MAX, ServiceId, Shared};
+use crate::types::InstanceId;
+
+/// The number of this service; members of a grid have it without registering it.
+pub(super) const SERVICE: ServiceId = 14;
+
+/// Largest introduction in bytes.
+const BYTES_MAX: usize = 64 << 10;
+
+/// How an older program says that it knows no introductions.
+const NO_SERVICE: &str = "there is no service";
+
+/// One start of an instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProcessStart {
+    /// How many starts the data directory counts, with this one.
+    pub incarnation: u32,
+    /// Drawn at random for this start; `None` where nobody has said it.
+    #[serde(default)]
+    pub number: Option<u64>,
+}
+
+/// Draws the number of a start.
+#[must_use]
+pub fn random_start_number() -> u64 {
+    // The lower half has two fixed bits.
+    Uuid::new_v4().as_u64_pair().1
+}
+
+/// What is said, by the caller and in the answer.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(default)]
+struct Handshake {
+    /// Version of the program, for people.
+    #[serde(rename = "program")]
+    version: String,
+    /// The highest feature level at which the program can work.
+    level: u32,
+    /// The start of who speaks.
+    incarnation: u32,
+    start: Option<u64>,
+    /// The newest start of the other that is known here.
+    #[serde(rename = "knows")]
+    known_start: Option<ProcessStart>,
+    /// How far the log of the other is known to have been written.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mark: Option<LogMark>,
+    /// Who speaks still asks around whether it may start at all: nothing is served yet.
+    #[serde(rename = "asks")]
+    is_starting: bool,
+    /// Why nothing else will be served.
+    refusal: Option<String>,
+}
+
+impl Default for Handshake {
+    fn default() -> Self {
+        Self {
+            version: String::new(),
+            level: FIRST_LEVEL,
+            incarnation: 0,
+            start: None,
+            known_start: None,
+            mark: None,
+            is_starting: false,
+            refusal: None,
+        }
+    }
+}
+
+impl Handshake {
+    fn frame(&self, kind: Kind, call: u64) -> BytesMut {
+        let message = Bytes::from(serde_json::to_vec(self).expect("an introduction has no unserialisable parts"));
+        let mut out = BytesMut::new();
+        Frame { kind, service: SERVICE, call, message }.put(&mut out);
+        out
+    }
+
+    fn decode(message: &[u8]) -> Result<Self, io::Error> {
+        let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, format!("decode an introduction: {error}"));
+        serde_json::from_slice(message).map_err(invalid)
+    }
+}
+
+/// Who is at the other end of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Peer {
+    pub(super) instance: InstanceId,
+    /// Its start; callers without introductions say the incarnation alone, and whom we call nothing.
+    start: Option<ProcessStart>,
+    level: u32,
+}
+
+impl Peer {
+    fn without_handshake(from: Identity) -> Self {
+        let start = ProcessStart { incarnation: from.incarnation, number: None };
+        Self { instance: from.instance, start: Some(start), level: FIRST_LEVEL }
+    }
+}
+
+/// Why two instances do not speak with each other.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HandshakeError {
+    /// There is no connection, or nothing is served yet.
+    #[error(transparent)]
+    Disconnected(#[from] io::Error),
+    /// The peer refuses us.
+    #[error("{0}")]
+    RefusedByPeer(String),
+    /// We refuse the peer.
+    #[error("{0}")]
+    RefusedLocally(String),
+}
+
+/// What is known of the other instances, and of the starts of this one.
+pub(super) struct PeerRegistry {
+    own: ProcessStart,
+    /// Numbers of the starts of this data directory, by incarnation; those of old ones may be missing.
+    starts: BTreeMap<u32, u64>,
+    state: Mutex<State>,
+    is_stale_copy: watch::Sender<bool>,
+    pub(super) marks: Arc<LogMarks>,
+}
+
+#[derive(Default)]
+struct State {
+    peers: HashMap<InstanceId, PeerRecord>,
+    required: u32,
+    is_starting: bool,
+}
+
+#[derive(Clone, Copy, Default)]
+struct PeerRecord {
+    newest: Option<ProcessStart>,
+    level: Option<u32>,
+    /// The incarnation of a caller that did not introduce itself: it is refused in the handshake, which is where such programs hear of it.
+    incarnation_without_handshake: Option<u32>,
+}
+
+impl State {
+    fn record_start(&mut self, instance: InstanceId, start: ProcessStart) -> bool {
+        let newest = &mut self.peers.entry(instance).or_default().newest;
+        let before = newest.replace(newer(*newest, start));
+        *newest != before
+    }
+}
+
+impl PeerRegistry {
+    /// The number of the current start is drawn if `starts` has none.
+    pub(super) fn new(incarnation: u32, mut starts: BTreeMap<u32, u64>) -> Self {
+        let number = *starts.entry(incarnation).or_insert_with(random_start_number);
+        Self {
+            own: ProcessStart { incarnation, number: Some(number) },
+            starts,
+            state: Mutex::default(),
+            marks: Arc::default(),
+            is_stale_copy: watch::channel(false).0,
+        }
+    }
+
+    pub(super) fn own_start(&self) -> ProcessStart {
+        self.own
+    }
+
+    pub(super) fn watch_stale_copy(&self) -> watch::Receiver<bool> {
+        self.is_stale_copy.subscribe()
+    }
+
+    /// While this instance asks around, others hear what is known here and nothing else.
+    pub(super) fn set_starting(&self, is_starting: bool) {
+        self.state.lock().is_starting = is_starting;
+    }
+
+    pub(super) fn require_level(&self, level: u32) {
+        let mut state = self.state.lock();
+        state.required = state.required.max(level);
+        self.marks.are_sent.store(state.required >= Feature::LogMarks.level(), atomic::Ordering::Relaxed);
+    }
+
+    pub(super) fn levels(&self) -> HashMap<InstanceId, u32> {
+        self.state.lock().peers.iter().filter_map(|(peer, known)| Some((*peer, known.level?))).collect()
+    }
+
+    /// Takes note of what others know of this instance; `false` if it is overtaken.
+    pub(super) fn check_own_start(&self, newest: Option<ProcessStart>, mark: Option<LogMark>) -> bool {
+        if mark.is_some_and(|mark| self.marks.is_rolled_back(mark))
+            || newest.is_some_and(|newest| is_stale_copy(self.own.incarnation, &self.starts, newest))
+        {
+            self.is_stale_copy.send_replace(true);
+        }
+        !*self.is_stale_copy.borrow()
+    }
+
+    /// Takes note of an instance's newest start. Of two with the same incarnation this one counts. Says whether it is news.
+    pub(super) fn record_start(&self, instance: InstanceId, start: ProcessStart) -> bool {
+        self.state.lock().record_start(instance, start)
+    }
+
+    /// Takes note of a peer that goes on although it knows what is known of it here, or says why it may not. Says whether that is news.
+    pub(super) fn admit(&self, peer: &Peer) -> Result<bool, String> {
+        let mut state = self.state.lock();
+        match self.refusal_in(&state, peer) {
+            Some(reason) => Err(reason),
+            None => Ok(peer.start.is_some_and(|start| state.record_start(peer.instance, start))),
+        }
+    }
+
+    /// Why nothing may be exchanged with a peer.
+    pub(super) fn refusal(&self, peer: &Peer) -> Option<String> {
+        self.refusal_in(&self.state.lock(), peer)
+    }
+
+    fn refusal_in(&self, state: &State, peer: &Peer) -> Option<String> {
+        let Peer { instance, start, level } = *peer;
+        if *self.is_stale_copy.borrow() {
+            return Some("this instance was started on an old copy of its data directory and is shutting down".into());
+        }
+        let newest = state.peers.get(&instance).and_then(|known| known.newest);
+        if let (Some(start), Some(newest)) = (start, newest)
+            && is_superseded(start, newest)
+        {
+            return Some(format!(
+                "instance {instance} runs on an old copy of its data directory: start it on the most recent copy"
+            ));
+        }
+        (level < state.required).then(|| {
+            format!(
+                "instance {instance} supports only feature level {level}, but this grid has been upgraded to level {}: \
+                 install the newer version there",
+                state.required
+            )
+        })
+    }
+
+    /// Why a caller is refused that has not introduced itself before, and would not do so now.
+    pub(super) fn refusal_without_handshake(&self, from: Identity) -> Option<String> {
+        let silent = self.state.lock().peers.get(&from.instance).and_then(|known| known.incarnation_without_handshake);
+        (silent == Some(from.incarnation)).then(|| self.refusal(&Peer::without_handshake(from))).flatten()
+    }
+
+    fn handshake_for(&self, to: InstanceId, refusal: Option<String>) -> Handshake {
+        let state = self.state.lock();
+        Handshake {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            level: NEWEST_LEVEL,
+            incarnation: self.own.incarnation,
+            start: self.own.number,
+            known_start: state.peers.get(&to).and_then(|known| known.newest),
+            mark: self.marks.of(to),
+            is_starting: state.is_starting,
+            refusal,
+        }
+    }
+
+    /// Takes note of the level that a peer says, whether it may go on or not.
+    fn note_level(&self, peer: &Peer) {
+        let mut state = self.state.lock();
+        let known = state.peers.entry(peer.instance).or_default();
+        if let (Some(start), Some(newest)) = (peer.start, known.newest)
+            && is_superseded(start, newest)
+        {
+            return;
+        }
+        known.level = Some(peer.level);
+        if let Some(ProcessStart { incarnation, number: None }) = peer.start {
+            known.incarnation_without_handshake = Some(incarnation);
+        }
+    }
+}
+
+/// The newer one of two starts of an instance.
+fn newer(known: Option<ProcessStart>, received: ProcessStart) -> ProcessStart {
+    let Some(known) = known else { return received };
+    match received.incarnation.cmp(&known.incarnation) {
+        Ordering::Greater => received,
+        Ordering::Equal if received.number.is_some() => received,
+        _ => known,
+    }
+}
+
+/// Whether a start is not the newest one of its instance. The newest one is known with its number if it introduced itself, which it always does then.
+fn is_superseded(start: ProcessStart, newest: ProcessStart) -> bool {
+    match start.incarnation.cmp(&newest.incarnation) {
+        Ordering::Less => true,
+        Ordering::Equal => newest.number.is_some() && newest.number != start.number,
+        Ordering::Greater => false,
+    }
+}
+
+/// Whether a directory with these starts lacks the newest one that others know. What older programs have written has no numbers.
+fn is_stale_copy(incarnation: u32, starts: &BTreeMap<u32, u64>, newest: ProcessStart) -> bool {
+    let differs = |number| starts.get(&newest.incarnation).is_some_and(|own| *own != number);
+    newest.incarnation > incarnation || newest.number.is_some_and(differs)
+}
+
+/// Introduces us to the peer that we have connected to.
+pub(super) async fn initiate(
+    shared: &Shared,
+    stream: &mut Stream,
+    buffer: &mut BytesMut,
+    to: InstanceId,
+) -> Result<Peer, HandshakeError> {
+    let known = &shared.registry;
+    stream.write_all(&known.handshake_for(to, None).frame(Kind::Request, 0)).await?;
+    let response = Frame::read(stream, buffer, BYTES_MAX).await?;
+    let peer = if response.kind == Kind::Response {
+        let received = Handshake::decode(&response.message)?;
+        shared.check_own_start(received.known_start, received.mark);
+        if let Some(refusal) = received.refusal {
+            return Err(HandshakeError::RefusedByPeer(refusal));
+        }
+        if received.is_starting {
+            return Err(io::Error::new(io::ErrorKind::NotConnected, "it is being started").into());
+        }
+        let start = ProcessStart { incarnation: received.incarnation, number: received.start };
+        Peer { instance: to, start: Some(start), level: received.level }
+    } else {
+        let refusal = String::from_utf8_lossy(&response.message).into_owned();
+        if !refusal.starts_with(NO_SERVICE) {
+            return Err(HandshakeError::RefusedByPeer(refusal));
+        }
+        Peer { instance: to, start: None, level: FIRST_LEVEL }
+    };
+    known.note_level(&peer);
+    known.refusal(&peer).map_or(Ok(peer), |reason| Err(HandshakeError::RefusedLocally(reason)))
+}
+
+/// Lets a caller introduce itself. What follows in `buffer` is for others.
+pub(super) async fn accept(
+    shared: &Shared,
+    stream: &mut Stream,
+    buffer: &mut BytesMut,
+    from: Identity,
+) -> Result<Peer, HandshakeError> {
+    let meeting = tokio::time::timeout(SILENCE_MAX, respond(shared, stream, buffer, from));
+    meeting.await.map_err(io::Error::from)?
+}
+
+async fn respond(
+    shared: &Shared,
+    stream: &mut Stream,
+    buffer: &mut BytesMut,
+    from: Identity,
+) -> Result<Peer, HandshakeError> {
+    let known = &shared.registry;
+    let begins = loop {
+        match Frame::begins_request(buffer, SERVICE) {
+            Some(begins) => break begins,
+            None => fill(stream, buffer).await?,
+        }
+    };
+    if !begins {
+        let peer = Peer::without_handshake(from);
+        known.note_level(&peer);
+        return known.refusal(&peer).map_or(Ok(peer), |reason| Err(HandshakeError::RefusedLocally(reason)));
+    }
+    let request = Frame::read(stream, buffer, BYTES_MAX).await?;
+    let received = Handshake::decode(&request.message)?;
+    shared.check_own_start(received.known_start, received.mark);
+    let start = ProcessStart { incarnation: from.incarnation, number: received.start };
+    let peer = Peer { instance: from.instance, start: Some(start), level: received.level };
+    known.note_level(&peer);
+    let response = known.handshake_for(from.instance, known.refusal(&peer));
+    stream.write_all(&response.frame(Kind::Response, request.call)).await?;
+    if let Some(refusal) = response.refusal {
+        return Err(HandshakeError::RefusedLocally(refusal));
+    }
+    if response.is_starting {
+        return Err(io::Error::new(io::ErrorKind::NotConnected, "this instance is being started").into());
+    }
+    // Callers that go on say something at once; one that was overtaken, or only asked, has gone.
+    while buffer.is_empty() {
+        fill(stream, buffer).await?;
+    }
+    Ok(peer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn start(incarnation: u32, number: u64) -> ProcessStart {
+        ProcessStart { incarnation, number: Some(number) }
+    }
+
+    fn unnumbered(incarnation: u32) -> ProcessStart {
+        ProcessStart { incarnation, number: None }
+    }
+
+    /// A start whose directory has these starts meets peers that know another one as the newest: whether it finds itself overtaken, and whether they
+    /// take it for over.
+    fn detect_stale_copy(starts: &[(u32, u64)], newest: Option<ProcessStart>) -> (bool, bool) {
+        let own = PeerRegistry::new(starts.last().unwrap().0, starts.iter().copied().collect());
+        let others = PeerRegistry::new(1, BTreeMap::new());
+        if let Some(newest) = newest {
+            others.record_start(3, newest);
+        }
+        let peer = Peer { instance: 3, start: Some(own.own_start()), level: NEWEST_LEVEL };
+        (!own.check_own_start(newest, None), others.refusal(&peer).is_some())
+    }
+
+    #[test]
+    fn only_the_newest_copy_of_a_directory_is_accepted() {
+        let starts = [(4, 40), (5, 50), (6, 60)];
+        for (what, starts, newest, expected) in [
+            ("first contact", &starts[..], None, (false, false)),
+            ("the same start", &starts[..], Some(start(6, 60)), (false, false)),
+            ("restarted", &starts[..], Some(start(5, 50)), (false, false)),
+            ("restarted several times", &starts[..], Some(start(4, 40)), (false, false)),
+            ("a copy made before the last start", &[(4, 40), (5, 51)], Some(start(5, 50)), (true, true)),
+            ("a copy that is two starts old", &[(4, 40), (5, 51)], Some(start(6, 60)), (true, true)),
+            // Its incarnation looks like that of a later start.
+            ("a copy started twice while cut off", &[(4, 40), (5, 51), (6, 61)], Some(start(5, 50)), (true, false)),
+            ("a peer that knows the incarnation alone", &starts[..], Some(unnumbered(6)), (false, false)),
+            ("the same, and there was a later start", &starts[..], Some(unnumbered(7)), (true, true)),
+            ("a directory that an older program has used last", &[(7, 70)], Some(start(5, 50)), (false, false)),
+        ] {
+            assert_eq!(detect_stale_copy(starts, newest), expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn a_peer_without_a_handshake_is_checked_by_its_incarnation() {
+        let known = PeerRegistry::new(1, BTreeMap::new());
+        let silent = |incarnation| Peer::without_handshake(Identity { grid: Uuid::nil(), instance: 3, incarnation });
+        assert_eq!(known.admit(&silent(5)), Ok(true));
+        assert_eq!(known.admit(&silent(5)), Ok(false), "it has another connection");
+        assert!(known.admit(&silent(4)).unwrap_err().contains("old copy of its data directory"));
+        assert_eq!(known.admit(&Peer { start: Some(start(6, 60)), ..silent(6) }), Ok(true), "the newer program");
+        assert!(known.admit(&silent(6)).is_err(), "the newer program would have said its number");
+        assert_eq!(known.admit(&silent(7)), Ok(true), "the older one again");
+        assert_eq!(known.admit(&Peer { start: None, ..silent(7) }), Ok(false), "called, it says nothing at all");
+    }
+
+    #[test]
+    fn the_start_recorded_by_the_grid_takes_precedence() {
+        let known = PeerRegistry::new(1, BTreeMap::new());
+        assert!(known.record_start(3, unnumbered(5)));
+        assert!(known.record_start(3, start(5, 51)), "whoever came first");
+        assert!(!known.record_start(3, unnumbered(5)));
+        assert!(known.record_start(3, start(5, 50)));
+        let peer = |number| Peer { instance: 3, start: Some(start(5, number)), level: NEWEST_LEVEL };
+        assert_eq!((known.refusal(&peer(50)), known.refusal(&peer(51)).is_some()), (None, true));
+    }
+
+    #[test]
+    fn a_peer_below_the_required_feature_level_is_refused() {
+        let known = PeerRegistry::new(1, BTreeMap::new());
+        let peer = Peer { instance: 3, start: None, level: 1 };
+        assert_eq!(known.refusal(&peer), None);
+        known.require_level(2);
+        known.require_level(1);
+        let refusal = "instance 3 supports only feature level 1, but this grid has been upgraded to level 2: \
+                       install the newer version there";
+        assert_eq!(known.refusal(&peer).as_deref(), Some(refusal));
+        assert_eq!(known.refusal(&Peer { level: 2, ..peer }), None);
+        assert_eq!(known.refusal(&Peer { level: 3, ..peer }), None);
+    }
+
+    #[test]
+    fn a_handshake_may_have_unknown_or_missing_fields() {
+        let received =
+            Handshake::decode(br#"{"level":7,"start":9,"knows":{"incarnation":4,"since":1},"hobby":"chess"}"#);
+        let received = received.unwrap();
+        assert_eq!((received.level, received.start, received.known_start), (7, Some(9), Some(unnumbered(4))));
+        let received = Handshake::decode(b"{}").unwrap();
+        assert_eq!(
+            (received.level, received.start, received.known_start, received.refusal),
+            (FIRST_LEVEL, None, None, None)
+        );
+        assert!(Handshake::decode(b"hello").is_err());
+    }
+}

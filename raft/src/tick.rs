@@ -1,0 +1,82 @@
+//! Regular work at common moments, so that an idle instance sleeps: waking a thread costs more than most of what is done then.
+//!
+//! Whatever waits by [`aligned_tick`] wakes together with all else that is due, and messages to one peer share a write.
+//! openraft's heartbeat timer would fire at other moments for each group, so heartbeats are sent from here.
+
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, UNIX_EPOCH};
+
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::{Instant, Sleep};
+
+use crate::group::Inner;
+use crate::quiescence::IDLE_AFTER;
+
+/// The period of what an instance looks at while nothing happens: two heartbeats by default, so that it is awake then anyway.
+pub const IDLE_TICK: Duration = Duration::from_millis(300);
+
+/// Sleeps until the next multiple of `period` since 1970, so that instances whose clocks agree hear from each other while they are awake anyway.
+/// The date is read once: a clock that is wrong, or is set later, changes no interval.
+pub fn aligned_tick(period: Duration) -> Sleep {
+    static ORIGIN: LazyLock<(Instant, Duration)> =
+        LazyLock::new(|| (Instant::now(), UNIX_EPOCH.elapsed().unwrap_or_default()));
+    tokio::time::sleep_until(next_multiple(period, *ORIGIN, Instant::now()))
+}
+
+fn next_multiple(period: Duration, (origin, date): (Instant, Duration), now: Instant) -> Instant {
+    now + period - Duration::from_nanos_u128((date + now.duration_since(origin)).as_nanos() % period.as_nanos())
+}
+
+/// Sends the heartbeats of an element while it leads and is not [quiescent](crate::quiescence).
+pub(crate) async fn send_heartbeats(inner: Arc<Inner>, heartbeat: Duration) {
+    let mut server = inner.raft.server_metrics();
+    // The end of the log, and since when it has been there.
+    let mut last = None;
+    loop {
+        aligned_tick(heartbeat).await;
+        if server.borrow_watched().state != ServerState::Leader {
+            last = None;
+            if server.changed().await.is_err() {
+                return;
+            }
+            continue;
+        }
+        let index = inner.log.last_index();
+        last.take_if(|(known, _)| *known != index);
+        if last.get_or_insert_with(|| (index, Instant::now())).1.elapsed() >= IDLE_AFTER && inner.try_quiesce() {
+            inner.quiescence.awake().await;
+            last = None;
+        }
+        if inner.raft.trigger().heartbeat().await.is_err() {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn instances_that_were_started_at_different_times_wake_together() {
+        let (start, date, ms) = (Instant::now(), IDLE_TICK * 1_000_000, Duration::from_millis);
+        for later in [ms(0), ms(77), ms(512)] {
+            assert_eq!(
+                next_multiple(IDLE_TICK, (start + later, date + later), start + IDLE_TICK * 5 / 2),
+                start + IDLE_TICK * 3
+            );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn ticks_started_at_different_times_fire_together() {
+        let (short, long) = (Duration::from_millis(50), Duration::from_millis(250));
+        aligned_tick(long).await;
+        let together = aligned_tick(long).deadline();
+        tokio::time::advance(Duration::from_millis(220)).await;
+        assert_eq!([aligned_tick(short).deadline(), aligned_tick(long).deadline()], [together; 2]);
+        aligned_tick(short).await;
+        assert_eq!(aligned_tick(long).deadline(), together + long, "no moment comes twice");
+    }
+}

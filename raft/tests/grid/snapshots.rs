@@ -1,0 +1,352 @@
+//! New and stale elements: copies of the store, membership, and what the log is kept for.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use quorate_raft::{GroupId, Member};
+
+use crate::simulate;
+use crate::support::{Grid, Mode, SET, SNAPSHOT, command, element, eventually, until};
+
+/// Applies `count` commands of `bytes` bytes each, with numbers from `first`.
+async fn fill(grid: &Grid, id: GroupId, first: u64, count: u64, bytes: usize) {
+    let (leader, term) = grid.leader(id).await;
+    let group = grid.group(leader, id);
+    let replies = (first..first + count).map(|n| group.propose(term, command(n, &vec![n as u8; bytes])));
+    assert!(join_all(replies.collect::<Vec<_>>()).await.iter().all(Result::is_ok));
+}
+
+async fn purge(grid: &Grid, instance: u32, id: GroupId) {
+    let group = grid.group(instance, id);
+    let log = grid.running(instance).raft.log().group(id).unwrap();
+    eventually("the log is purged", async || {
+        group.flush_and_purge(0).await.unwrap();
+        log.purged_index().is_some_and(|purged| purged + 3 >= group.last_index()).then_some(())
+    })
+    .await;
+}
+
+#[test]
+fn a_leftover_checkpoint_does_not_cause_repeated_snapshots_for_another_member() {
+    simulate(async || {
+        let mut grid = Grid::with_sets(1).await;
+        grid.move_leader(SET, 1).await;
+        grid.kill(2).await;
+        fill(&grid, SET, 1000, 200, 64 << 10).await;
+        purge(&grid, 1, SET).await;
+        purge(&grid, 3, SET).await;
+        grid.links[&(1, 2)].cut_at(SNAPSHOT, 5);
+        grid.restart(2, &[(SET, element(1, 2))]).await;
+        until("the transfer has broken", || grid.links[&(1, 2)].has_cut()).await;
+        grid.links[&(1, 2)].set(Mode::Cut);
+        grid.move_leader(SET, 3).await;
+        until("another leader has sent a copy", || grid.machine(2, SET).installs() == 1).await;
+        grid.links[&(1, 2)].set(Mode::Open);
+        grid.move_leader(SET, 1).await;
+
+        grid.kill(3).await;
+        fill(&grid, SET, 2000, 200, 10).await;
+        purge(&grid, 1, SET).await;
+        grid.restart(3, &[(SET, element(1, 3))]).await;
+        until("it has its copy", || grid.machine(3, SET).installs() > 0).await;
+        assert_eq!((grid.converged_commands(SET).await.len(), grid.machine(3, SET).installs()), (401, 1));
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn a_stale_element_gets_a_snapshot_and_an_interrupted_transfer_resumes() {
+    simulate(async || {
+        let mut grid = Grid::with_sets(1).await;
+        let (leader, _) = grid.leader(SET).await;
+        let away = leader % 3 + 1;
+        grid.propose(SET, 1).await;
+        grid.kill(away).await;
+        // 12 MiB: 24 pieces of half a megabyte, and more in smaller files.
+        fill(&grid, SET, 1000, 200, 64 << 10).await;
+        for instance in (1..=3).filter(|i| *i != away) {
+            purge(&grid, instance, SET).await;
+        }
+        let (leader, _) = grid.leader(SET).await;
+        let link = &grid.links[&(leader, away)];
+        let before = link.requests(SNAPSHOT);
+        // The question whether it runs, the offer, then the pieces: this is the 15th or so. The next one breaks the
+        // connection while the answer is under way.
+        link.cut_at(SNAPSHOT, 16);
+        grid.restart(away, &[(SET, element(1, away))]).await;
+        let link = &grid.links[&(leader, away)];
+        until("the connection was cut", || link.has_cut()).await;
+        // It has applied all that its own log holds, and knows that this is not everything.
+        assert_ne!(grid.group(away, SET).left_to_apply(), Some(0));
+        // More is applied meanwhile: the kept copy is now behind what openraft would like to send.
+        fill(&grid, SET, 2000, 20, 10).await;
+        let applied = grid.converged_commands(SET).await;
+        assert_eq!(applied.len(), 222);
+        let machine = grid.machine(away, SET);
+        assert_eq!(machine.installs(), 1);
+        assert!(machine.payload() == grid.machine(leader, SET).payload());
+        let sent = link.requests(SNAPSHOT) - before;
+        assert!((27..=39).contains(&sent), "{sent} messages: the transfer went on where it was cut");
+        let scratch = grid.host(away).directory.join(format!("element{}/scratch", element(1, away)));
+        eventually("copies are cleared away", async || {
+            let left = |d: &str| std::fs::read_dir(scratch.join(d)).map_or(0, Iterator::count);
+            (left("incoming") == 0).then_some(())
+        })
+        .await;
+        let outgoing = grid.host(leader).directory.join(format!("element{}/scratch/outgoing", element(1, leader)));
+        until("the checkpoint is gone", || std::fs::read_dir(&outgoing).map_or(0, Iterator::count) == 0).await;
+
+        // It is a full member again: with the third one away it makes the quorum, and after a restart it has
+        // everything.
+        let third = (1..=3).find(|i| *i != leader && *i != away).unwrap();
+        grid.kill(third).await;
+        grid.propose(SET, 3000).await;
+        grid.kill(away).await;
+        grid.restart(away, &[(SET, element(1, away))]).await;
+        assert!(grid.machine(away, SET).commands().len() >= 201, "the copy was installed durably");
+        let applied = grid.converged_commands(SET).await;
+        assert!(applied.contains(&3000));
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn an_absent_member_pins_no_log_and_causes_no_checkpoints() {
+    simulate(async || {
+        let mut grid = Grid::with_sets(1).await;
+        let (leader, _) = grid.leader(SET).await;
+        let away = leader % 3 + 1;
+        let staying: Vec<u32> = (1..=3).filter(|i| *i != away).collect();
+        grid.propose(SET, 0).await;
+        grid.kill(away).await;
+        fill(&grid, SET, 100, 100, 10).await;
+        for instance in &staying {
+            purge(&grid, *instance, SET).await;
+        }
+        // Its host is back, its element is not.
+        grid.restart(away, &[]).await;
+        let (leader, _) = grid.leader(SET).await;
+        let link = &grid.links[&(leader, away)];
+        until("a copy was offered, again and again", || link.requests(SNAPSHOT) > 5).await;
+        assert_eq!(grid.machine(leader, SET).checkpoints(), 0, "nobody is there to take one");
+        // Then the host is away too, and the others go on and let go of their logs.
+        grid.kill(away).await;
+        for round in 2..6 {
+            fill(&grid, SET, 100 * round, 100, 10).await;
+            for instance in &staying {
+                purge(&grid, *instance, SET).await;
+            }
+        }
+        grid.restart(away, &[(SET, element(1, away))]).await;
+        assert_eq!(grid.converged_commands(SET).await.len(), 502);
+        assert_eq!(grid.machine(away, SET).installs(), 1);
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn a_snapshot_sent_during_proposals_misses_no_command() {
+    simulate(async || {
+        let mut grid = Grid::with_sets(1).await;
+        let (leader, _) = grid.leader(SET).await;
+        let away = leader % 3 + 1;
+        grid.kill(away).await;
+        fill(&grid, SET, 0, 100, 50_000).await;
+        for round in 0..3 {
+            for instance in (1..=3).filter(|i| *i != away) {
+                purge(&grid, instance, SET).await;
+            }
+            let (leader, _) = grid.leader(SET).await;
+            grid.links[&(leader, away)].cut_at(SNAPSHOT, 3);
+            grid.restart(away, &[(SET, element(1, away))]).await;
+            let mut number = 10_000 * (round + 1);
+            let machine = grid.machine(away, SET);
+            // Purging goes on as well, as it would in life.
+            while machine.installs() == 0 || number % 100 != 0 {
+                grid.propose(SET, number).await;
+                number += 1;
+                if number % 20 == 0 {
+                    for instance in (1..=3).filter(|i| *i != away) {
+                        grid.group(instance, SET).flush_and_purge(5).await.unwrap();
+                    }
+                }
+            }
+            grid.converged_commands(SET).await;
+            assert!(machine.payload() == grid.machine(leader, SET).payload());
+            grid.kill(away).await;
+            std::fs::remove_dir_all(grid.host(away).directory.join(format!("element{}/store", element(1, away)))).ok();
+            // Its log must be gone with its store: an element without memory would vote.
+            std::fs::remove_dir_all(grid.host(away).directory.join("log")).unwrap();
+            fill(&grid, SET, 10_000 * (round + 1) + 5000, 30, 100).await;
+        }
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn one_snapshot_is_enough_despite_concurrent_writes() {
+    simulate(async || {
+        let mut grid = Grid::with_sets(1).await;
+        let (leader, _) = grid.leader(SET).await;
+        let away = leader % 3 + 1;
+        grid.kill(away).await;
+        fill(&grid, SET, 0, 200, 64 << 10).await;
+        let staying: Vec<u32> = (1..=3).filter(|i| *i != away).collect();
+        for instance in &staying {
+            purge(&grid, *instance, SET).await;
+        }
+        grid.restart(away, &[(SET, element(1, away))]).await;
+        let machine = grid.machine(away, SET);
+        let mut number = 1000;
+        // On for a while after the copy is there: the log behind it is needed until the element has caught up.
+        let mut left = 100;
+        while left > 0 {
+            grid.propose(SET, number).await;
+            number += 1;
+            left -= u64::from(machine.installs() > 0);
+            if number % 5 == 0 {
+                for instance in &staying {
+                    grid.group(*instance, SET).flush_and_purge(0).await.unwrap();
+                }
+            }
+        }
+        grid.converged_commands(SET).await;
+        assert_eq!(machine.installs(), 1);
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn a_new_element_replaces_one_that_is_gone() {
+    simulate(async || {
+        let mut grid = Grid::start(4).await;
+        for instance in 1..=3 {
+            grid.start_element(instance, SET, element(1, instance)).await;
+        }
+        let members: BTreeMap<_, _> = (1..=3).map(|i| (element(1, i), Member { instance: i })).collect();
+        grid.group(1, SET).initialize(members.clone()).await.unwrap();
+        grid.group(1, SET).initialize(members).await.expect("once more is fine");
+        let (leader, _) = grid.leader(SET).await;
+        let gone = leader % 3 + 1;
+        fill(&grid, SET, 0, 300, 20_000).await;
+        grid.kill(gone).await;
+        for instance in (1..=3).filter(|i| *i != gone) {
+            purge(&grid, instance, SET).await;
+        }
+        grid.start_element(4, SET, 99).await;
+        let (leader, _) = grid.leader(SET).await;
+        grid.group(leader, SET).replace_member(element(1, gone), 99, Member { instance: 4 }).await.unwrap();
+        let members = grid.group(leader, SET).members();
+        assert!(members.contains_key(&99) && !members.contains_key(&element(1, gone)), "{members:?}");
+        assert_eq!(grid.machine(4, SET).installs(), 1);
+        grid.converged_commands(SET).await;
+        // The new one counts: with another one away there still is a quorum, proofs and leadership included.
+        let other = (1..=3).find(|i| *i != leader && *i != gone).unwrap();
+        grid.kill(other).await;
+        grid.propose(SET, 1000).await;
+        let (leader, term) = grid.leader(SET).await;
+        assert!(grid.group(leader, SET).confirm_leadership(term).await);
+        grid.move_leader(SET, 4).await;
+        grid.propose(SET, 1001).await;
+        // The replaced one comes back and belongs nowhere: it disturbs nobody.
+        let (leader, term) = grid.leader(SET).await;
+        grid.restart(gone, &[(SET, element(1, gone))]).await;
+        grid.propose(SET, 1002).await;
+        assert_eq!(grid.leader(SET).await, (leader, term));
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn a_replacement_waits_until_the_new_element_has_caught_up() {
+    simulate(async || {
+        let mut grid = Grid::start(4).await;
+        for instance in 1..=3 {
+            grid.start_element(instance, SET, element(1, instance)).await;
+        }
+        let members = (1..=3).map(|i| (element(1, i), Member { instance: i }));
+        grid.group(1, SET).initialize(members.collect()).await.unwrap();
+        fill(&grid, SET, 0, 3000, 10).await;
+        let (leader, _) = grid.leader(SET).await;
+        purge(&grid, leader, SET).await;
+        grid.start_element(4, SET, 99).await;
+        grid.links[&(leader, 4)].set(Mode::Frozen);
+        let group = grid.group(leader, SET);
+        let old = element(1, leader % 3 + 1);
+        let changing = tokio::spawn({
+            let group = group.clone();
+            async move { group.replace_member(old, 99, Member { instance: 4 }).await }
+        });
+        until("it is a learner", || group.members().contains_key(&99)).await;
+        grid.propose(SET, 5000).await;
+        assert!(!changing.is_finished(), "it has nothing yet");
+        grid.links[&(leader, 4)].set(Mode::Open);
+        changing.await.unwrap().unwrap();
+        assert!(grid.machine(4, SET).contains(2999));
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn a_new_element_that_is_lost_before_it_caught_up_is_replaced_too() {
+    simulate(async || {
+        let mut grid = Grid::start(5).await;
+        for instance in 1..=3 {
+            grid.start_element(instance, SET, element(1, instance)).await;
+        }
+        let members = (1..=3).map(|i| (element(1, i), Member { instance: i }));
+        grid.group(1, SET).initialize(members.collect()).await.unwrap();
+        fill(&grid, SET, 0, 100, 10).await;
+        let (leader, _) = grid.leader(SET).await;
+        let group = grid.group(leader, SET);
+        let old = element(1, leader % 3 + 1);
+        // Nothing runs there, so this one never catches up.
+        let waiting = tokio::spawn({
+            let group = group.clone();
+            async move { group.replace_member(old, 98, Member { instance: 4 }).await }
+        });
+        until("it is a learner", || group.members().contains_key(&98)).await;
+        waiting.abort();
+        // One change after the other: this one is committed once something behind it is.
+        grid.propose(SET, 5000).await;
+        grid.start_element(5, SET, 99).await;
+        group.replace_member(old, 99, Member { instance: 5 }).await.unwrap();
+        // Its leader finds it among the members still, as it would after a change of leader.
+        group.replace_member(98, 99, Member { instance: 5 }).await.unwrap();
+        let left: Vec<_> = group.members().into_keys().collect();
+        let mut expected: Vec<_> = (1..=3).map(|i| element(1, i)).filter(|id| *id != old).chain([99]).collect();
+        expected.sort_unstable();
+        assert_eq!(left, expected);
+        assert!(grid.machine(5, SET).contains(99));
+        grid.stop().await;
+    });
+}
+
+#[test]
+fn a_purge_keeps_unflushed_entries_and_the_requested_retention() {
+    simulate(async || {
+        let mut grid = Grid::with_sets(1).await;
+        fill(&grid, SET, 0, 50, 10).await;
+        let (leader, _) = grid.leader(SET).await;
+        for number in 100..400 {
+            grid.propose(SET, number).await;
+        }
+        let group = grid.group(leader, SET);
+        let log = grid.running(leader).raft.log().group(SET).unwrap();
+        assert_eq!(log.purged_index(), None, "nothing goes by itself");
+        let last = group.last_index();
+        group.flush_and_purge(100).await.unwrap();
+        until("it is purged", || log.purged_index() == Some(last - 100)).await;
+        group.flush_and_purge(100).await.expect("with nothing to do it is fine");
+        group.flush_and_purge(10_000).await.expect("as with less than is to be kept");
+        assert_eq!(log.purged_index(), Some(last - 100));
+        drop(log);
+        drop(group);
+        grid.kill(leader).await;
+        grid.restart(leader, &[(SET, element(1, leader))]).await;
+        let machine = grid.machine(leader, SET);
+        assert_eq!(machine.commands().len(), 350, "what is not in the log any more is in the store");
+        grid.converged_commands(SET).await;
+        grid.stop().await;
+    });
+}

@@ -1,0 +1,72 @@
+//! The past of a database: its epochs, and what it was at one of them.
+
+use std::sync::Arc;
+
+use super::Transaction;
+use crate::catalog::Catalog;
+use crate::error::{Error, SqlState};
+
+/// A moment at which all replica sets agree.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Epoch {
+    /// From 1; a later one has a higher number.
+    pub number: u64,
+    /// When it was made, as a `timestamptz`.
+    pub time: i64,
+}
+
+/// What becomes of a commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Durability {
+    /// It stays once it is acknowledged.
+    Synced,
+    /// It stays once an epoch has it; until then the database may go back to an earlier one.
+    Relaxed,
+    /// It is refused, since the database may have to go back.
+    ReadOnly,
+}
+
+impl Durability {
+    /// 25006 for what cannot be done in [`Durability::ReadOnly`].
+    #[must_use]
+    pub fn read_only_error(what: &str) -> Error {
+        Error::new(
+            SqlState::READ_ONLY_SQL_TRANSACTION,
+            format!("cannot execute {what} while the database is read-only"),
+        )
+        .with_detail("The database has durability 0, and cannot create an epoch while a replica set is down.")
+        .with_hint("Roll back the transaction. Run quorate-admin dbStatus for the recovery options.")
+    }
+}
+
+/// What AS OF SYSTEM TIME asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AsOfTarget {
+    /// The epoch with this number.
+    Epoch(u64),
+    /// The last epoch at or before this `timestamptz`.
+    Time(i64),
+}
+
+impl AsOfTarget {
+    /// 72000: no epoch that can be read is the one meant.
+    #[must_use]
+    pub fn not_retained_error(self) -> Error {
+        let message = match self {
+            AsOfTarget::Epoch(number) => format!("epoch {number} does not exist, or is no longer kept"),
+            AsOfTarget::Time(_) => "no retained epoch exists at or before that time".to_owned(),
+        };
+        Error::new(SqlState::SNAPSHOT_TOO_OLD, message)
+            .with_hint("Query quorate_epochs for the readable epochs. To read older data, restore a backup.")
+    }
+}
+
+/// A database as it was at an epoch, which stays readable as long as this is kept.
+pub trait HistoricalSnapshot: Send + Sync + std::fmt::Debug {
+    /// The number of its epoch.
+    fn epoch(&self) -> u64;
+    /// Its tables.
+    fn catalog(&self) -> Arc<Catalog>;
+    /// A transaction that reads it, and loses to no writer. It must not be written to.
+    fn begin(&self) -> Box<dyn Transaction>;
+}

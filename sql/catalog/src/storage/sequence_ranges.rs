@@ -1,0 +1,69 @@
+//! The numbers of sequences that one gateway has taken and not given out yet. They are lost with its process, which leaves a gap and nothing else.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use crate::catalog::SequenceParams;
+
+/// Beyond so many counters those not in use are forgotten: nobody says when one is dropped.
+const COUNTERS_MAX: usize = 1 << 16;
+
+/// The blocks of one gateway in one database.
+#[derive(Default)]
+pub struct SequenceRanges(Mutex<HashMap<u128, Arc<RangeCache>>>);
+
+/// What a gateway has of one counter.
+#[derive(Default)]
+pub struct RangeCache {
+    range: Mutex<Option<SequenceRange>>,
+    /// Held by the session that goes to the counter.
+    pub refill_lock: futures::lock::Mutex<()>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct SequenceRange {
+    pub steps: SequenceParams,
+    pub epoch: u64,
+    /// Which write of the counter took it.
+    pub serial: u64,
+    pub first: i64,
+    pub size: i64,
+    pub used: i64,
+    pub reserved_at: Instant,
+}
+
+impl SequenceRange {
+    /// Its `n`th number, from 0.
+    pub fn value(&self, n: i64) -> i64 {
+        // The sum is within the sequence's bounds, though the product may not be.
+        self.first.wrapping_add(n.wrapping_mul(self.steps.increment))
+    }
+}
+
+/// A request to raise the bound of a counter. Storage only compares bounds: a greater number is a later position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BoundRequest {
+    /// The caller waits for the replica sets whose bound is below this.
+    pub needed: u128,
+    /// A bound below this is raised.
+    pub threshold: u128,
+    /// The value that it is raised to.
+    pub target: u128,
+}
+
+impl SequenceRanges {
+    pub fn for_counter(&self, counter: u128) -> Arc<RangeCache> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if all.len() > COUNTERS_MAX {
+            all.retain(|_, stock| Arc::strong_count(stock) > 1);
+        }
+        all.entry(counter).or_default().clone()
+    }
+}
+
+impl RangeCache {
+    pub fn range(&self) -> MutexGuard<'_, Option<SequenceRange>> {
+        self.range.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,254 @@
+//! What can be seen from the tokens alone, before any grammar looks at them.
+
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
+
+use crate::error::{Error, SqlState};
+
+/// How many operators may follow one another between two commas: each is a level of the syntax tree, which is walked by recursion.
+pub(super) const MAX_OPERATORS: usize = 1000;
+
+/// How often the library may read a subquery because of the joins that it is in, and how many tokens it may read in all for that.
+const MAX_REPARSES: usize = 1000;
+const MAX_REPARSED_TOKENS: usize = 10_000_000;
+
+/// Refuses chains like `1 + 1 + 1 + ...` of any length: they would make a tree that is too deep to walk.
+///
+/// # Errors
+/// 54001.
+pub(super) fn refuse_long_chains(tokens: &[TokenWithSpan]) -> Result<(), Error> {
+    // Operators so far at each level of parentheses; a comma begins anew.
+    let mut chains = vec![Chain::default()];
+    let mut total = 0;
+    // The binder reads the operands of AND and OR in a loop, so only the limit in `depth` applies to them. But earlier
+    // releases, which count them, must be able to read every stored definition.
+    let is_definition = matches!(tokens.first().map(super::compat::keyword), Some(Keyword::CREATE | Keyword::ALTER));
+    for token in tokens {
+        let chain = chains.last_mut().expect("the outermost level stays");
+        let before = chain.depth();
+        match &token.token {
+            Token::LParen | Token::LBracket => {
+                chains.push(Chain::default());
+                continue;
+            }
+            Token::RParen | Token::RBracket => {
+                if chains.len() > 1 {
+                    total -= before;
+                    chains.pop();
+                }
+                continue;
+            }
+            Token::Comma => *chain = Chain::default(),
+            Token::Number(..)
+            | Token::SingleQuotedString(_)
+            | Token::EscapedStringLiteral(_)
+            | Token::Placeholder(_)
+            | Token::Period => {}
+            Token::Word(_) if super::dialect::is_isnull(token) => chain.operators += 1,
+            Token::Word(word) => match word.keyword {
+                Keyword::AND | Keyword::OR => {
+                    chain.connectives += usize::from(is_definition);
+                    chain.operators = 0;
+                }
+                Keyword::UNION | Keyword::EXCEPT | Keyword::INTERSECT => chain.connectives += 1,
+                Keyword::IS
+                | Keyword::NOT
+                | Keyword::LIKE
+                | Keyword::ILIKE
+                | Keyword::IN
+                | Keyword::BETWEEN
+                | Keyword::COLLATE
+                | Keyword::AT
+                | Keyword::NOTNULL => chain.operators += 1,
+                _ => {}
+            },
+            _ => chain.operators += 1,
+        }
+        total = total + chain.depth() - before;
+        if total > MAX_OPERATORS {
+            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "the statement is nested too deeply")
+                .with_detail(format!("An expression has more than {MAX_OPERATORS} operators.")));
+        }
+    }
+    Ok(())
+}
+
+/// Operators of one level of parentheses since the last comma.
+#[derive(Default)]
+struct Chain {
+    /// Set operations, and AND and OR where they count.
+    connectives: usize,
+    /// The others, since the last AND or OR.
+    operators: usize,
+}
+
+impl Chain {
+    /// How many levels of the syntax tree it can make.
+    fn depth(&self) -> usize {
+        self.connectives + self.operators
+    }
+}
+
+/// Parentheses, and how often the library reads what is in them when it reads them once.
+struct Group {
+    /// They may be a relation, or begin one.
+    relation: bool,
+    /// They are the first in others, and a query begins in them.
+    first: bool,
+    /// Of the query that they begin with, if that stands in parentheses of its own; else 1.
+    parse_count: usize,
+    /// Of the most read part of that query, when that is read once.
+    max_in_query: usize,
+    /// Of the most read part of everything else.
+    max_elsewhere: usize,
+}
+
+impl Group {
+    fn new(relation: bool, first: bool) -> Group {
+        Group { relation, first, parse_count: 1, max_in_query: 1, max_elsewhere: 1 }
+    }
+
+    /// Of the most read part of all.
+    fn max_parse_count(&self) -> usize {
+        self.parse_count.saturating_mul(self.max_in_query).max(self.max_elsewhere)
+    }
+
+    /// Takes over what is known of parentheses in these.
+    fn add_inner(&mut self, inner: &Group) {
+        if !(inner.first && inner.relation) {
+            self.max_elsewhere = self.max_elsewhere.max(inner.max_parse_count());
+            return;
+        }
+        self.parse_count = inner.parse_count + 1;
+        if inner.parse_count == 1 {
+            self.max_in_query = inner.max_elsewhere;
+        } else {
+            self.max_in_query = inner.max_in_query;
+            self.max_elsewhere = self.max_elsewhere.max(inner.max_elsewhere);
+        }
+    }
+}
+
+/// Refuses [`MAX_REPARSES`] exceeded. Parentheses may be a subquery or joins; the library tries the one, and if that does not fit the other. So in
+/// `(((SELECT …) a JOIN b) JOIN c)` the subquery is read three times, and what is nested in it in the same way nine times.
+///
+/// # Errors
+/// 54001.
+pub(super) fn refuse_excessive_reparsing(tokens: &[TokenWithSpan]) -> Result<(), Error> {
+    let keyword = |index: usize| match &tokens[index].token {
+        Token::Word(word) => word.keyword,
+        _ => Keyword::NoKeyword,
+    };
+    // Where a query begins, parentheses in front of it included.
+    let mut query = vec![false; tokens.len() + 1];
+    for (index, token) in tokens.iter().enumerate().rev() {
+        query[index] = match token.token {
+            Token::LParen => query[index + 1],
+            _ => matches!(
+                keyword(index),
+                Keyword::SELECT
+                    | Keyword::WITH
+                    | Keyword::VALUES
+                    | Keyword::TABLE
+                    | Keyword::INSERT
+                    | Keyword::UPDATE
+                    | Keyword::DELETE
+                    | Keyword::MERGE
+            ),
+        };
+    }
+    let allowed = MAX_REPARSES.min(4 + MAX_REPARSED_TOKENS / tokens.len().max(1));
+    let mut groups = vec![Group::new(false, false)];
+    let close = |groups: &mut Vec<Group>| {
+        let Some(group) = groups.pop() else { return Ok(()) };
+        if group.max_parse_count() > allowed {
+            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "the statement is nested too deeply")
+                .with_detail("Too many nested parenthesized joins begin with a subquery.")
+                .with_hint("Move the subqueries into a WITH clause."));
+        }
+        if let Some(around) = groups.last_mut() {
+            around.add_inner(&group);
+        }
+        Ok(())
+    };
+    for (index, token) in tokens.iter().enumerate() {
+        match token.token {
+            Token::LParen => {
+                let before = index.checked_sub(1).map(|before| &tokens[before].token);
+                let first = before == Some(&Token::LParen);
+                let relation = match before {
+                    Some(Token::LParen) => groups.last().is_some_and(|around| around.relation),
+                    Some(Token::Comma) => true,
+                    Some(Token::Word(word)) => matches!(
+                        word.keyword,
+                        Keyword::FROM
+                            | Keyword::JOIN
+                            | Keyword::APPLY
+                            | Keyword::STRAIGHT_JOIN
+                            | Keyword::USING
+                            | Keyword::UPDATE
+                            | Keyword::INTO
+                            | Keyword::MERGE
+                    ),
+                    _ => false,
+                };
+                groups.push(Group::new(relation, first && query[index]));
+            }
+            Token::RParen if groups.len() > 1 => close(&mut groups)?,
+            _ => {}
+        }
+    }
+    // What is not closed is read all the same.
+    while !groups.is_empty() {
+        close(&mut groups)?;
+    }
+    Ok(())
+}
+
+/// What the library would take for something else: the word of a clause where an operand must stand (`SELECT 1 + FROM t`), and a table's name
+/// behind INSERT without INTO.
+pub(super) fn misplaced_word(tokens: &[TokenWithSpan]) -> Option<&TokenWithSpan> {
+    let keyword = |token: &TokenWithSpan| match &token.token {
+        Token::Word(word) => word.keyword,
+        _ => Keyword::NoKeyword,
+    };
+    if let [first, second, ..] = tokens
+        && keyword(first) == Keyword::INSERT
+        && keyword(second) != Keyword::INTO
+    {
+        return Some(second);
+    }
+    let (_, pair) = tokens.windows(2).enumerate().find(|(at, pair)| {
+        // No `*`, which may be all columns.
+        let wants_operand = matches!(
+            pair[0].token,
+            Token::Plus
+                | Token::Minus
+                | Token::Div
+                | Token::Mod
+                | Token::Eq
+                | Token::Neq
+                | Token::Lt
+                | Token::Gt
+                | Token::LtEq
+                | Token::GtEq
+        ) || matches!(pair[0].token, Token::StringConcat | Token::Comma);
+        let clause = match &pair[1].token {
+            Token::Word(word) if word.quote_style.is_none() => matches!(
+                word.keyword,
+                Keyword::FROM
+                    | Keyword::WHERE
+                    | Keyword::GROUP
+                    | Keyword::ORDER
+                    | Keyword::HAVING
+                    | Keyword::LIMIT
+                    | Keyword::OFFSET
+                    | Keyword::UNION
+            ),
+            _ => false,
+        };
+        // `ORDER BY a USING <` ends with an operator.
+        wants_operand && clause && at.checked_sub(1).is_none_or(|before| keyword(&tokens[before]) != Keyword::USING)
+    })?;
+    Some(&pair[1])
+}

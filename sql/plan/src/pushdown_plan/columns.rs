@@ -1,0 +1,70 @@
+//! The columns of the current row that expressions without a kernel need, decoded on demand.
+
+use super::kernel::Compiler;
+use crate::error::Error;
+use crate::logical::expression::{Expr, Scope};
+use crate::row::{RowCodec, RowView};
+use crate::value::Value;
+
+/// Pairs of a place in the row that expressions see, and the ordinal of its column.
+pub(super) type Columns = Vec<(usize, usize)>;
+
+/// Tracks which columns are decoded for every row that gets to a step of a program.
+pub(super) struct DecodedColumns<'a> {
+    pub compiler: &'a Compiler<'a>,
+    is_decoded: Vec<bool>,
+}
+
+impl<'a> DecodedColumns<'a> {
+    pub(super) fn new(compiler: &'a Compiler<'a>) -> DecodedColumns<'a> {
+        DecodedColumns { compiler, is_decoded: vec![false; compiler.stored_ordinals.len()] }
+    }
+
+    /// The columns of `exprs` that are not decoded yet.
+    pub(super) fn missing<'e>(&self, exprs: impl IntoIterator<Item = &'e Expr>) -> Result<Columns, Error> {
+        let mut ordinals = used_ordinals(exprs);
+        if ordinals.last().is_some_and(|ordinal| *ordinal >= self.is_decoded.len()) {
+            return Err(Error::internal("a pushdown plan refers to a column that its rows do not have"));
+        }
+        ordinals.retain(|ordinal| !self.is_decoded[*ordinal]);
+        Ok(ordinals.into_iter().map(|ordinal| (ordinal, self.compiler.stored_ordinals[ordinal])).collect())
+    }
+
+    /// The same, for a step that decodes them for every row.
+    pub(super) fn add<'e>(&mut self, exprs: impl IntoIterator<Item = &'e Expr>) -> Result<Columns, Error> {
+        let columns = self.missing(exprs)?;
+        columns.iter().for_each(|(ordinal, _)| self.is_decoded[*ordinal] = true);
+        Ok(columns)
+    }
+}
+
+/// The places of the columns in `exprs`, sorted.
+pub(super) fn used_ordinals<'e>(exprs: impl IntoIterator<Item = &'e Expr>) -> Vec<usize> {
+    let mut ordinals = Vec::new();
+    for expr in exprs {
+        expr.walk(&mut |part| {
+            if let Expr::Column(ordinal) = part {
+                ordinals.push(*ordinal);
+            }
+        });
+    }
+    ordinals.sort_unstable();
+    ordinals.dedup();
+    ordinals
+}
+
+/// The row that a program is working on.
+pub(super) struct CurrentRow<'a> {
+    pub stored: RowView<'a>,
+    pub codec: &'a RowCodec,
+    /// Only the columns that were decoded for this row are valid.
+    pub values: &'a mut [Value],
+    pub scope: Scope<'a>,
+}
+
+impl CurrentRow<'_> {
+    #[inline]
+    pub(super) fn decode(&mut self, columns: &Columns) -> Result<(), Error> {
+        if columns.is_empty() { Ok(()) } else { self.codec.decode_into(&self.stored, columns, self.values) }
+    }
+}

@@ -1,0 +1,295 @@
+//! Running a program over the rows of a page.
+
+use bytes::Bytes;
+
+use super::columns::{Columns, CurrentRow, DecodedColumns};
+use super::grouping::Groups;
+use super::kernel::{Compiler, Miss, Predicate};
+use super::key_filter::ColumnFilter;
+use super::top_n::TopN;
+use super::wire::{Raw, malformed, put, take};
+use super::{LOCALES, Output, PushdownPlan};
+use crate::context::EvalContext;
+use crate::corrections::Semantics;
+use crate::databases::{Ctype, Stemmers};
+use crate::error::Error;
+use crate::format::FormatSettings;
+use crate::logical::conditions::conjuncts;
+use crate::logical::expression::{Expr, Scope};
+use crate::logical::query::SortKey;
+use crate::row::RowCodec;
+use crate::value::{Row, Value};
+
+/// Ends a page once so many bytes have come out.
+const OUTPUT_BYTES: usize = 1 << 20;
+/// Ends a page once so many rows have come out, for they are larger once decoded.
+const OUTPUT_ROWS: u64 = 8192;
+
+/// A program at work on one page.
+pub struct Runner {
+    codec: RowCodec,
+    filter: Filter,
+    limit: u64,
+    output_state: OutputState,
+    /// The row at hand.
+    row: Row,
+    session: PushdownContext,
+    /// The semantics of the gateway. One of an earlier release cannot decode a number of more than 38 digits, and
+    /// expects the same results from all replicas.
+    semantics: Semantics,
+    /// Rows that have passed.
+    passed: u64,
+}
+
+struct Filter {
+    join_keys: Vec<ColumnFilter>,
+    /// A row is not tested further once one of them is not true, which row-level security relies on.
+    conditions: Vec<Condition>,
+}
+
+struct Condition {
+    expr: Expr,
+    kernel: Option<Predicate>,
+    /// Decoded before `expr` is evaluated.
+    columns: Columns,
+}
+
+enum OutputState {
+    Rows { projection: Vec<usize>, columns: Columns, keyed: bool, out: Vec<u8>, scratch: Vec<u8> },
+    Groups(Box<Groups>),
+    TopN(Box<TopN>),
+}
+
+impl Filter {
+    #[inline]
+    fn passes(&self, row: &mut CurrentRow<'_>) -> Result<bool, Error> {
+        if !self.join_keys.iter().all(|filter| filter.passes(&row.stored)) {
+            return Ok(false);
+        }
+        for Condition { expr, kernel, columns } in &self.conditions {
+            let holds = match kernel.as_ref().map_or(Err(Miss::Fallback), |kernel| kernel.eval(&row.stored)) {
+                Ok(holds) => holds,
+                Err(Miss::Null) => false,
+                Err(Miss::Fallback) => {
+                    row.decode(columns)?;
+                    expr.holds(&row.scope, row.values)?
+                }
+            };
+            if !holds {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl Runner {
+    /// A program at the beginning of a page.
+    ///
+    /// # Errors
+    /// XX000 for bytes that are no program of this version.
+    pub fn new(encoded_plan: &[u8]) -> Result<Runner, Error> {
+        let mut rest = encoded_plan;
+        let PushdownPlan { layout, stored_ordinals, filter, output, limit } = take(&mut rest)?;
+        let mut session = PushdownContext::default();
+        if !rest.is_empty() {
+            session.0.time_zone = take::<super::Zone>(&mut rest)?.time_zone()?;
+        }
+        let mut semantics = Semantics::of_level(2);
+        if !rest.is_empty() {
+            (session.1, session.2) =
+                *LOCALES.get(take::<usize>(&mut rest)?).ok_or_else(|| malformed("unknown locale"))?;
+            semantics = Semantics::CURRENT;
+        }
+        let mut codec = RowCodec::new(layout.iter().map(|(ty, _)| ty.clone()));
+        for (ordinal, (_, missing)) in layout.into_iter().enumerate() {
+            codec = codec.with_missing(ordinal, missing);
+        }
+        let width = stored_ordinals.len();
+        if stored_ordinals.iter().any(|ordinal| *ordinal >= codec.len()) {
+            return Err(Error::internal("a program names a column that its table does not have"));
+        }
+        let compiler = Compiler { codec: &codec, stored_ordinals: &stored_ordinals };
+        let (mut decoded, mut conditions) = (DecodedColumns::new(&compiler), Vec::new());
+        for expr in conjuncts(filter.map(|form| form.expr()).transpose()?) {
+            let kernel = compiler.predicate(&expr);
+            let columns = if kernel.is_some() { decoded.missing([&expr]) } else { decoded.add([&expr]) }?;
+            conditions.push(Condition { expr, kernel, columns });
+        }
+        let output_state = match output {
+            Output::Rows { projection, keyed } => {
+                let columns = decoded.add(&projection.iter().copied().map(Expr::Column).collect::<Vec<_>>())?;
+                OutputState::Rows { projection, columns, keyed, out: Vec::new(), scratch: Vec::new() }
+            }
+            Output::TopN { projection, keys, count } => {
+                let keys = keys.into_iter().enumerate().map(|(index, (form, descending, nulls_first))| {
+                    Ok((form.expr()?, SortKey { ordinal: index, descending, nulls_first }))
+                });
+                OutputState::TopN(Box::new(TopN::new(
+                    keys.collect::<Result<_, Error>>()?,
+                    count,
+                    projection,
+                    &mut decoded,
+                )?))
+            }
+            Output::Groups { keys, calls } => {
+                let keys = keys.into_iter().map(|form| form.expr()).collect::<Result<_, _>>()?;
+                let calls = calls.into_iter().map(|call| call.call()).collect::<Result<_, _>>()?;
+                OutputState::Groups(Box::new(Groups::new(keys, calls, &mut decoded)?))
+            }
+        };
+        Ok(Runner {
+            filter: Filter { join_keys: ColumnFilter::decode_all(rest, &compiler)?, conditions },
+            codec,
+            limit: limit.unwrap_or(u64::MAX),
+            output_state,
+            row: vec![Value::Null; width],
+            session,
+            semantics,
+            passed: 0,
+        })
+    }
+
+    /// Whether a row passes the filter.
+    ///
+    /// # Errors
+    /// What the gateway would report for this row.
+    #[inline]
+    pub fn passes(&mut self, value: &[u8]) -> Result<bool, Error> {
+        let Runner { codec, filter, row, session, semantics, .. } = self;
+        let mut row = CurrentRow { stored: codec.view(value)?, codec, values: row, scope: Scope::of(session) };
+        semantics.apply(|| filter.passes(&mut row))
+    }
+
+    /// Takes a row in, and says whether the page has to end with it.
+    ///
+    /// # Errors
+    /// What the gateway would report for this row. What came before it stays as it is.
+    pub fn push_row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Error> {
+        self.semantics.apply(|| self.process_row(key, value))
+    }
+
+    #[inline]
+    fn process_row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Error> {
+        let Runner { codec, filter, limit, output_state, row, session, passed, .. } = self;
+        let mut row = CurrentRow { stored: codec.view(value)?, codec, values: row, scope: Scope::of(session) };
+        if !filter.passes(&mut row)? {
+            return Ok(false);
+        }
+        let full = match output_state {
+            OutputState::Rows { projection, columns, keyed: true, out, scratch } => {
+                row.decode(columns)?;
+                scratch.clear();
+                for ordinal in projection.iter() {
+                    put(&row.values[*ordinal], scratch)?;
+                }
+                put(&Raw(key), out)?;
+                put(&Raw(scratch), out)?;
+                out.len() >= OUTPUT_BYTES || *passed >= OUTPUT_ROWS
+            }
+            OutputState::Rows { projection, columns, out, .. } => {
+                row.decode(columns)?;
+                for ordinal in projection.iter() {
+                    put(&row.values[*ordinal], out)?;
+                }
+                // Of rows without columns their number comes out.
+                out.len() >= OUTPUT_BYTES || (*passed >= OUTPUT_ROWS && !projection.is_empty())
+            }
+            OutputState::Groups(groups) => groups.add_row(&mut row)?,
+            OutputState::TopN(best) => best.add_row(&mut row)? >= OUTPUT_BYTES,
+        };
+        *passed += 1;
+        Ok(full || *passed >= *limit)
+    }
+
+    /// What comes out.
+    ///
+    /// # Errors
+    /// 22003 for sums that no value holds.
+    pub fn finish(self) -> Result<Bytes, Error> {
+        match self.output_state {
+            OutputState::Rows { projection, keyed: false, mut out, .. } if projection.is_empty() => {
+                put(&self.passed, &mut out)?;
+                Ok(out.into())
+            }
+            OutputState::Rows { out, .. } => Ok(out.into()),
+            OutputState::TopN(best) => Ok(best.finish()?.into()),
+            // A page without rows has no groups, even without GROUP BY.
+            OutputState::Groups(_) if self.passed == 0 => Ok(Bytes::new()),
+            OutputState::Groups(groups) => groups.finish().map(Bytes::from),
+        }
+    }
+}
+
+/// Where a program stopped: the row that failed it, and why. What came before that row is done.
+#[derive(Debug)]
+pub struct RowFailure {
+    /// The row's place among those given.
+    pub at: usize,
+    /// What is wrong with it.
+    pub error: Error,
+}
+
+/// Runs a program over rows that are here already; what comes out, and where it stopped if it did not come to the end.
+///
+/// # Errors
+/// As [`Runner::new`] and [`Runner::finish`].
+pub fn run_on_rows(encoded_plan: &[u8], rows: &[(Bytes, Bytes)]) -> Result<(Bytes, Option<RowFailure>), Error> {
+    let mut runner = Runner::new(encoded_plan)?;
+    // All of them are done, however many come out.
+    runner.limit = u64::MAX;
+    let mut stopped = None;
+    for (at, (key, value)) in rows.iter().enumerate() {
+        if let Err(error) = runner.push_row(key, value) {
+            stopped = Some(RowFailure { at, error });
+            break;
+        }
+    }
+    Ok((runner.finish()?, stopped))
+}
+
+/// The evaluation context of a pushdown plan: no session, only the time zone and locale that the plan carries.
+#[derive(Default)]
+struct PushdownContext(FormatSettings, Ctype, Stemmers);
+
+impl EvalContext for PushdownContext {
+    fn transaction_timestamp(&self) -> i64 {
+        0
+    }
+
+    fn statement_timestamp(&self) -> i64 {
+        0
+    }
+
+    fn format(&self) -> &FormatSettings {
+        &self.0
+    }
+
+    fn ctype(&self) -> Ctype {
+        self.1
+    }
+
+    fn stemmers(&self) -> Stemmers {
+        self.2
+    }
+
+    fn setting(&self, _: &str) -> Option<String> {
+        None
+    }
+
+    fn change_setting(&self, name: &str, _: &str, _: bool) -> Result<String, Error> {
+        Err(Error::internal(format!("setting {name} changed where there is no session")))
+    }
+
+    fn database(&self) -> &str {
+        ""
+    }
+
+    fn user(&self) -> &str {
+        ""
+    }
+
+    fn backend_pid(&self) -> i32 {
+        0
+    }
+}

@@ -1,0 +1,97 @@
+//! Encoding of pushdown plans, their results and their errors for messages between instances.
+
+use serde::{Deserialize, Serialize, Serializer};
+
+use crate::error::{Error, ErrorFields, SqlState};
+
+/// Bytes that are not what they should be.
+#[cold]
+pub(super) fn malformed<E>(_: E) -> Error {
+    Error::internal("could not decode a scan message from another instance")
+}
+
+/// Appends something to bytes.
+pub(super) fn put<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), Error> {
+    postcard::serialize_with_flavor(value, Append(out)).map_err(malformed)
+}
+
+struct Append<'a>(&'a mut Vec<u8>);
+
+impl postcard::ser_flavors::Flavor for Append<'_> {
+    type Output = ();
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
+    }
+}
+
+/// Bytes, which are written as what they are and not one by one.
+pub(super) struct Raw<'a>(pub(super) &'a [u8]);
+
+impl Serialize for Raw<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0)
+    }
+}
+
+/// Takes something from the front of bytes.
+pub(super) fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T, Error> {
+    let (value, rest) = postcard::take_from_bytes(bytes).map_err(malformed)?;
+    *bytes = rest;
+    Ok(value)
+}
+
+#[derive(Serialize, Deserialize)]
+struct WireError {
+    code: String,
+    message: String,
+    position: Option<u32>,
+    /// Detail, hint, context, schema, table, column, data type, constraint.
+    rest: [Option<String>; 8],
+}
+
+/// An error as bytes.
+pub fn encode_error(error: &Error) -> Vec<u8> {
+    let ErrorFields {
+        code,
+        message,
+        detail,
+        hint,
+        position,
+        context,
+        schema,
+        table,
+        column,
+        data_type,
+        constraint,
+        ..
+    } = &**error;
+    let rest = [detail, hint, context, schema, table, column, data_type, constraint].map(Clone::clone);
+    let wire = WireError { code: code.as_str().to_owned(), message: message.clone(), position: *position, rest };
+    // What cannot be encoded reads as damage at the other end, which is an error too.
+    postcard::to_allocvec(&wire).unwrap_or_default()
+}
+
+/// The error that [`encode_error`] was given; XX000 for other bytes.
+pub fn decode_error(bytes: &[u8]) -> Error {
+    let Ok(wire) = postcard::from_bytes::<WireError>(bytes) else { return malformed(()) };
+    let code = SqlState::parse(&wire.code).unwrap_or(SqlState::INTERNAL_ERROR);
+    let mut error = Error::new(code, wire.message);
+    let [detail, hint, context, schema, table, column, data_type, constraint] = wire.rest;
+    (error.detail, error.hint, error.context, error.position) = (detail, hint, context, wire.position);
+    (error.schema, error.table, error.column) = (schema, table, column);
+    (error.data_type, error.constraint) = (data_type, constraint);
+    error
+}

@@ -1,0 +1,111 @@
+//! Which sessions wait for which, for rows, tables or advisory locks, as far as gateways and replica sets answer.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::join_all;
+
+use super::Coordination;
+use crate::session_registry::{Lock, LockTarget, RegistryRequest, RegistryResponse, SessionLocks, SessionToken};
+use crate::storage::system_rows::{decode, encode};
+use crate::storage::{Gateways, LockWait, TableLockInfo};
+
+pub(super) struct WaitGraph {
+    sessions: BTreeMap<SessionToken, SessionLocks>,
+    lock_waits: Vec<LockWait>,
+}
+
+async fn all_sessions(gateways: &dyn Gateways) -> BTreeMap<SessionToken, SessionLocks> {
+    let asked = gateways
+        .all_numbers()
+        .into_iter()
+        .map(|gateway| gateways.send_request(gateway, encode(&RegistryRequest::Locks)));
+    let sessions = join_all(asked).await.into_iter().flatten().flat_map(|response| match decode(&response) {
+        Ok(RegistryResponse::Locks(sessions)) => sessions,
+        _ => Vec::new(),
+    });
+    sessions.map(|session| (session.token, session)).collect()
+}
+
+/// The id of each transaction that waits for an advisory lock, with each that it waits for, however indirectly.
+pub async fn advisory_waits(gateways: &dyn Gateways) -> Vec<(u64, u64)> {
+    let (graph, mut waits) = (WaitGraph { sessions: all_sessions(gateways).await, lock_waits: Vec::new() }, Vec::new());
+    for waiter in graph.sessions.values().filter(|it| it.transaction != 0 && it.waiting_for.is_some()) {
+        // The sessions in between may have no transaction.
+        let (mut next, mut seen) = (vec![waiter], BTreeSet::new());
+        while let Some(session) = next.pop() {
+            for holder in graph.blockers(session).filter(|holder| seen.insert(holder.token)) {
+                waits.extend((holder.transaction != 0).then_some((waiter.transaction, holder.transaction)));
+                next.push(holder);
+            }
+        }
+    }
+    waits
+}
+
+impl Coordination {
+    pub(super) async fn wait_graph(&self) -> WaitGraph {
+        if self.database.require_feature("a look at those who wait").is_err() {
+            return WaitGraph { sessions: BTreeMap::new(), lock_waits: Vec::new() };
+        }
+        let lock_waits = self.database.gateways().lock_waits().await;
+        WaitGraph { sessions: all_sessions(self.database.gateways()).await, lock_waits }
+    }
+}
+
+impl WaitGraph {
+    fn blockers<'a>(&'a self, waiter: &'a SessionLocks) -> impl Iterator<Item = &'a SessionLocks> {
+        let holders: Vec<u64> =
+            self.lock_waits.iter().filter(|wait| wait.waiter == waiter.transaction).map(|wait| wait.blocker).collect();
+        self.sessions.values().filter(move |other| {
+            let has_lock =
+                waiter.waiting_for.is_some_and(|wanted| other.held.iter().any(|held| held.conflicts_with(wanted)));
+            other.token != waiter.token && (has_lock || holders.contains(&other.transaction))
+        })
+    }
+
+    /// What all sessions hold and wait for.
+    pub(super) fn locks(&self, tables: &[TableLockInfo]) -> Vec<Lock> {
+        let mut locks = Vec::new();
+        for session in self.sessions.values() {
+            let own = Some(session.transaction).filter(|id| *id != 0);
+            let held = session.held.iter().copied().map(LockTarget::Advisory).chain(own.map(LockTarget::Transaction));
+            let tables = tables.iter().filter(|table| Some(table.transaction) == own);
+            let waits_for_row = tables.clone().all(|table| table.is_granted);
+            let waits = self.lock_waits.iter().filter(|wait| waits_for_row && Some(wait.waiter) == own);
+            let holders = waits.map(|wait| wait.blocker);
+            let holders = BTreeSet::from_iter(holders).into_iter().map(LockTarget::Transaction);
+            let wanted = session.waiting_for.map(LockTarget::Advisory).into_iter().chain(holders);
+            let all = held.map(|target| (target, true)).chain(wanted.map(|target| (target, false)));
+            let all = all.chain(tables.map(|it| (LockTarget::Relation(it.relation, it.mode), it.is_granted)));
+            locks.extend(all.map(|(target, is_granted)| Lock { process_id: session.process_id, target, is_granted }));
+        }
+        locks.sort_by_key(|lock| lock.process_id);
+        locks
+    }
+
+    /// The process ids of the sessions that one waits for, ascending.
+    pub(super) fn blockers_of(&self, process_id: i32) -> BTreeSet<i32> {
+        let waiter = self.sessions.values().filter(|session| session.process_id == process_id);
+        waiter.flat_map(|waiter| self.blockers(waiter)).map(|blocker| blocker.process_id).collect()
+    }
+
+    /// The process id of the next session in a cycle whose victim is this one. Of the sessions in a cycle that want
+    /// advisory locks, the victim has the highest token. A cycle through a table's queue needs none.
+    pub(super) fn find_deadlock(mut self, token: SessionToken) -> Option<i32> {
+        self.lock_waits.retain(|wait| !wait.is_queued);
+        let mut seen = BTreeSet::new();
+        let found = self.blockers(self.sessions.get(&token)?).find(|first| {
+            let mut next = vec![*first];
+            while let Some(session) = next.pop() {
+                if session.token == token {
+                    return true;
+                }
+                if (session.waiting_for.is_none() || session.token < token) && seen.insert(session.token) {
+                    next.extend(self.blockers(session));
+                }
+            }
+            false
+        });
+        found.map(|session| session.process_id)
+    }
+}
