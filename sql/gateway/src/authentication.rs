@@ -1,6 +1,8 @@
-//! Who a client is: by its certificate or by SCRAM once the grid is secured, and before that by its word, if it comes from where that is believed.
+//! Client authentication. A secured grid requires a client certificate or SCRAM. Until the grid is secured, the user
+//! name is trusted if the client is local or the configuration allows it.
 //!
-//! A role that does not exist, or has no password, goes through the same exchange as any other, with a made-up salt that is the same at every instance.
+//! A role that does not exist or has no password goes through the normal exchange, with a mock salt that is the same on
+//! every instance.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -22,12 +24,12 @@ use crate::scram::{self, Exchange};
 use crate::startup::{Client, StartupError};
 use crate::{Config, reply};
 
-/// What a wrong password costs all later attempts for the same role from the same address, and how long one waits at most.
+/// The delay that a wrong password adds to later attempts for the same role from the same address, and its upper limit.
 const PENALTY: Duration = Duration::from_millis(250);
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// Above so many entries those are forgotten that are over.
+/// Expired entries are removed when there are more than this many.
 const TRACKED_FAILURES_MAX: usize = 1000;
-/// As real verifiers have them.
+/// The same parameters as in real verifiers.
 const ITERATIONS: u32 = 4096;
 const SALT_BYTES: usize = 16;
 
@@ -39,7 +41,8 @@ pub(crate) struct Authenticated {
     pub system_user: String,
 }
 
-/// When each role is next answered at each address. A right password waits too: else it would be told by its speed.
+/// The earliest time of the next response, by address and role. A correct password is delayed too, because a fast
+/// response would reveal it.
 #[derive(Default)]
 pub(crate) struct Failures(Mutex<HashMap<(IpAddr, String), Instant>>);
 
@@ -59,13 +62,13 @@ impl Failures {
     }
 }
 
-/// For a role that has no password: it takes the same time, and fits none.
+/// A verifier for a role without a password. It matches no password, and takes as long to check as a real one.
 fn mock_verifier(seed: &[u8], user: &str) -> Verifier {
     let salt = scram::sign(seed, user.as_bytes())[..SALT_BYTES].to_vec();
     Verifier { iterations: ITERATIONS, salt, stored_key: rand::random(), server_key: rand::random() }
 }
 
-/// Whether a role may log in with a password that was given as it is.
+/// Whether a role may log in with this cleartext password.
 pub(crate) async fn has_password(roles: &Roles, user: &str, password: &str, from: IpAddr, failures: &Failures) -> bool {
     let Some(seed) = &roles.seed else { return false };
     let (role, now) = (roles.all.get(user), timestamp_from_system(SystemTime::now()));
@@ -85,7 +88,7 @@ fn authentication_failed(message: impl Into<String>, hint: &str) -> Error {
 }
 
 impl Client {
-    /// 28000 for a connection without TLS where that is needed.
+    /// Fails with 28000 if the connection requires TLS and does not use it.
     pub(crate) fn require_tls(&self, config: &Config) -> Result<(), Error> {
         if self.is_encrypted() || self.is_local() || config.without_tls {
             return Ok(());
@@ -93,7 +96,7 @@ impl Client {
         Err(authentication_failed("connections from other machines require TLS", "Connect with sslmode=verify-full."))
     }
 
-    /// The role that it has proved to be; `None` where it need not.
+    /// Authenticates the client as `user`. Returns `None` if the client is trusted without authentication.
     pub(crate) async fn authenticate(
         &mut self,
         user: &str,
@@ -110,7 +113,7 @@ impl Client {
             return Err(authentication_failed(message, "quorate-admin gridSecure").into());
         };
         let role = roles.all.get(user);
-        // Only now: whoever knows the roles knows the keys too.
+        // Revocation is checked only now, because the revoked keys become known together with the roles.
         let certificate =
             self.certificate.take().filter(|shown| config.credentials.iter().all(|own| !own.is_revoked(&shown.key)));
         let has_certificate = certificate.is_some_and(|shown| shown.kind == Some(Kind::Client) && shown.name == user);
@@ -124,7 +127,7 @@ impl Client {
                 tokio::time::sleep_until(at).await;
             }
             let Some(server_final) = server_final else {
-                // A name that is no role may be a password in the wrong field.
+                // Do not log an unknown user name: it may be a password typed into the wrong field.
                 tracing::info!(client = %self.address, role = ?role.map(|_| user), "wrong password");
                 let message = format!("password authentication failed for user \"{user}\"");
                 return Err(Error::new(SqlState::INVALID_PASSWORD, message).into());
@@ -145,7 +148,7 @@ impl Client {
         let offer = self.end_point.iter().map(|_| scram::BOUND).chain([scram::PLAIN, ""]);
         self.send_challenge(reply::SASL, offer.flat_map(|mechanism| [mechanism, "\0"]).collect::<String>().as_bytes())
             .await?;
-        // The mechanism, a zero, the length of the rest, and the rest.
+        // The mechanism name, a zero byte, the length of the data, and the data.
         let first = self.read_response().await?;
         let end = first.iter().position(|byte| *byte == 0).unwrap_or(first.len());
         let first = (text(&first[..end])?, text(first.get(end + 5..).unwrap_or_default())?);
@@ -164,7 +167,7 @@ impl Client {
 
     async fn read_response(&mut self) -> Result<Bytes, StartupError> {
         loop {
-            // Before room is made for it.
+            // Check the type before buffer space is reserved for the message.
             if self.input.first().is_some_and(|kind| *kind != b'p') {
                 return Err(violation("expected SASL response").into());
             }
@@ -172,7 +175,7 @@ impl Client {
                 return Ok(frame.body);
             }
             if self.stream.read_buf(&mut self.input).await? == 0 {
-                // As psql does before it asks its user for the password.
+                // psql disconnects here before it prompts for the password.
                 return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into());
             }
         }

@@ -1,8 +1,8 @@
-//! The life of a session: messages in, calls of the session, answers out.
+//! The main loop of a connection: reads messages, calls the session and writes the responses.
 //!
-//! Every error fails the transaction, those that the session does not see too (a parameter that cannot be read, a portal that does not exist). After
-//! an error in the extended protocol everything up to the next Sync is skipped. Portals live until the transaction ends, or goes back to a savepoint
-//! made before them.
+//! Every error fails the transaction, including errors that the session does not see, such as an invalid parameter or
+//! an unknown portal. After an error in the extended protocol, all messages up to the next Sync are skipped. A portal
+//! lives until the transaction ends or rolls back to a savepoint that is older than the portal.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -21,12 +21,12 @@ use crate::registry::SessionHandle;
 use crate::reply::{self, Severity};
 use crate::{response_batching, values};
 
-/// How long ReadyForQuery waits for notifications that are known of.
+/// How long ReadyForQuery waits for pending notifications to be read.
 const NOTIFICATIONS_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// What stops the work on a message.
+/// An error that ends the processing of a message.
 pub(crate) enum ConnectionError {
-    /// The statement failed; the session goes on.
+    /// The statement failed; the session continues.
     Statement(Error),
     /// The session ends.
     Close(Close),
@@ -44,21 +44,21 @@ impl From<Close> for ConnectionError {
     }
 }
 
-/// How far the rows of a portal were sent.
+/// The result of sending a portal's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// All of them.
+    /// All rows were sent.
     Complete,
-    /// The limit came first.
+    /// The row limit was reached.
     Suspended,
 }
 
-/// A session with its client.
+/// A session and its client connection.
 pub struct Connection {
     pub(crate) io: Io,
     pub(crate) session: Session,
     pub(crate) portals: Portals,
-    /// The number of coming statements that [`Connection::look_ahead`] has returned already.
+    /// The number of upcoming statements that [`Connection::look_ahead`] has already returned.
     pub(crate) looked_ahead: usize,
     pub(crate) handle: Arc<SessionHandle>,
     metrics: Arc<Metrics>,
@@ -67,14 +67,14 @@ pub struct Connection {
     replicates: bool,
     /// An error was sent: skip to the next Sync.
     skipping: bool,
-    /// ReadyForQuery was the last that the client was told: it is its turn.
+    /// The last message sent was ReadyForQuery, so the client is expected to send next.
     idle: bool,
-    /// There was a query since the ReadyForQuery before that.
+    /// A query has run since the previous ReadyForQuery.
     has_queried: bool,
 }
 
 impl Connection {
-    /// A session whose greeting is in the output buffer.
+    /// Creates a connection whose startup response is already in the output buffer.
     pub(crate) fn new(
         mut io: Io,
         session: Session,
@@ -99,12 +99,12 @@ impl Connection {
         }
     }
 
-    /// Runs the session to its end. `farewell` bounds the time for the last message.
+    /// Runs the session until it ends. `farewell` is the timeout for sending the final message.
     pub async fn run(mut self, farewell: Duration) {
         let close = loop {
             match self.next().await {
                 Ok(frame) => {
-                    // What is left of a COPY that failed begins nothing.
+                    // Leftover messages of a failed COPY do not begin a transaction.
                     if !matches!(frame.kind, b'd' | b'c' | b'f') {
                         self.idle = false;
                         self.handle.note_message();
@@ -128,7 +128,8 @@ impl Connection {
                 Err(close) => break close,
             }
         };
-        // What is open is rolled back before the client hears of its end, so that its next session finds no lock of this one.
+        // Roll back before the client learns that the session has ended, so that its next session is not blocked by
+        // this one's locks.
         let charset = self.charset();
         let Connection { mut io, session, .. } = self;
         session.close().await;
@@ -137,7 +138,7 @@ impl Connection {
             reply::error(&error, Severity::Fatal, charset, &mut io.output);
             let last_words = async {
                 io.flush_at_end().await?;
-                // A client that is still sending what is too long reads nothing yet.
+                // A client that is still sending an oversized message does not read until it has finished.
                 if [SqlState::PROGRAM_LIMIT_EXCEEDED, SqlState::OUT_OF_MEMORY].contains(&error.code) {
                     io.drain().await
                 } else {
@@ -150,7 +151,7 @@ impl Connection {
         }
     }
 
-    /// The next message, unless the client takes longer than the session's settings allow.
+    /// Returns the next message, or ends the session when its idle timeout expires.
     async fn next(&mut self) -> Result<Frame, Close> {
         self.io.keep_alive(self.session.keep_alive())?;
         let in_transaction = self.session.status() != TransactionStatus::Idle;
@@ -158,7 +159,7 @@ impl Connection {
             response_batching::yield_if_busy(Instant::now()).await;
         }
         let Some(limit) = self.session.idle_timeout().filter(|_| self.idle) else { return self.message().await };
-        // A client that is still taking its results is not idle.
+        // A client that is still reading its results is not idle.
         self.io.flush().await?;
         tokio::time::timeout(limit, self.message()).await.unwrap_or_else(|_| {
             let (code, what) = match in_transaction {
@@ -169,7 +170,7 @@ impl Connection {
         })
     }
 
-    /// The next message; meanwhile a client that listens gets its notifications.
+    /// Waits for the next message, and meanwhile delivers notifications to a listening client.
     async fn message(&mut self) -> Result<Frame, Close> {
         while self.idle && self.session.is_listening() {
             let notifications = tokio::select! {
@@ -182,10 +183,10 @@ impl Connection {
         self.io.next().await
     }
 
-    /// [`Connection::ready`], behind the notifications that are known of.
+    /// Sends the pending notifications, then calls [`Connection::ready`].
     async fn ready_when_notified(&mut self) -> Result<(), Close> {
         if self.session.is_notified() {
-            // While their replica set is down, statements that need others are not held up.
+            // If the replica set that stores notifications is down, statements on other sets must not be blocked.
             let read = tokio::time::timeout(NOTIFICATIONS_TIMEOUT, Box::pin(self.session.notifications()));
             if let Ok(notifications) = self.io.drive(read).await {
                 self.notify(notifications).await?;
@@ -199,11 +200,11 @@ impl Connection {
         for notification in notifications.map_err(Close::Fatal)? {
             reply::notification(notification, self.charset(), &mut self.io.output);
         }
-        // A client that does not read gets no more.
+        // Backpressure: fetch no more notifications until the client has read these.
         self.io.flush().await
     }
 
-    /// Answers the messages that wait for nothing; `None` for the others.
+    /// Handles the messages that never block. Returns `None` for all others.
     fn handle_immediate(&mut self, frame: &Frame) -> Option<Result<(), ConnectionError>> {
         if self.skipping && !matches!(frame.kind, b'S' | b'X') {
             return Some(Ok(()));
@@ -221,7 +222,7 @@ impl Connection {
                 self.ready();
                 Ok(())
             }
-            // What a client had under way when its COPY failed.
+            // Messages that the client had in flight when its COPY failed.
             b'd' | b'c' | b'f' => Ok(()),
             _ => return None,
         })
@@ -250,7 +251,7 @@ impl Connection {
                 return Ok(());
             }
             b'X' => {
-                // It may have said so right behind a statement, and still read what became of that.
+                // A client may send Terminate right after a statement and still read that statement's result.
                 self.io.flush().await?;
                 return Err(Close::Disconnected);
             }
@@ -259,7 +260,7 @@ impl Connection {
         self.finish(result).await
     }
 
-    /// The end of a message of the extended protocol: after an error the others up to Sync are skipped.
+    /// Completes a message of the extended protocol. After an error, messages up to the next Sync are skipped.
     async fn finish(&mut self, result: Result<(), ConnectionError>) -> Result<(), Close> {
         if !self.report_error(result).await? {
             self.skipping = true;
@@ -272,13 +273,13 @@ impl Connection {
         self.session.format_settings().client_encoding
     }
 
-    /// A query begins, or goes on.
+    /// Marks the start or resumption of a query.
     pub(crate) fn begin_query(&mut self) {
         self.has_queried = true;
         self.priority.begin_query();
     }
 
-    /// Sends the error that a message ended with, if any; false then.
+    /// Sends the error in `result`, if there is one. Returns whether the message succeeded.
     async fn report_error(&mut self, result: Result<(), ConnectionError>) -> Result<bool, Close> {
         self.priority.end_query().await;
         let mut error = match result {
@@ -289,9 +290,9 @@ impl Connection {
         self.session.redact_error(&mut error);
         self.metrics.note_error(error.code);
         self.end_statement(None);
-        // The session has done so for its own errors, and does it once.
+        // Idempotent: the session has already done this for errors that it raised itself.
         self.io.drive(self.session.fail(&error)).await;
-        // A statement that was cancelled because the session has to end: say that, not that it was cancelled.
+        // If the statement was cancelled because the session must end, report the termination, not the cancellation.
         self.handle.check()?;
         self.report_notices();
         reply::error(&error, Severity::Error, self.charset(), &mut self.io.output);
@@ -299,7 +300,7 @@ impl Connection {
         Ok(false)
     }
 
-    /// ReadyForQuery, and what goes with it.
+    /// Sends changed parameters and ReadyForQuery, and drops the portals of an ended transaction.
     fn ready(&mut self) {
         let status = self.session.status();
         self.handle.set_status(status);
@@ -330,7 +331,8 @@ impl Connection {
         }
         let mut script = self.session.script(sql)?;
         loop {
-            // Not for all statements at once: one of them may end the transaction that the portals belong to, or take it out of its failure.
+            // Checked per statement, because an earlier one may end the portals' transaction or recover it from the
+            // failed state.
             if script.next_may_change() {
                 self.spool_portals().await?;
             }
@@ -354,7 +356,7 @@ impl Connection {
         }
     }
 
-    /// Sends rows, `limit` at most.
+    /// Sends at most `limit` rows.
     pub(crate) async fn send_rows(
         &mut self,
         rows: &mut RowStream,
@@ -387,7 +389,7 @@ impl Connection {
         Ok(Progress::Suspended)
     }
 
-    /// CommandComplete, after the notices of the statement.
+    /// Sends the statement's notices, then CommandComplete.
     pub(crate) fn complete(&mut self, tag: &CommandTag) {
         self.end_statement(Some(tag.rows.unwrap_or(0)));
         self.report_notices();
@@ -397,7 +399,7 @@ impl Connection {
         reply::complete(tag, &mut self.io.output);
     }
 
-    /// Counts the statement, and tells of it if it was slow. Without `rows` it has failed.
+    /// Records the end of a statement, and logs it if it was slow. `rows` is `None` if it failed.
     pub(crate) fn end_statement(&self, rows: Option<u64>) {
         if let Some(statement) = self.session.end_statement(rows, self.metrics.slow_threshold) {
             let (user, database, process_id) = self.session.user_database_pid();

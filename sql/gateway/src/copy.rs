@@ -1,4 +1,4 @@
-//! COPY FROM STDIN and COPY TO STDOUT. Data goes through piece by piece; nothing is collected here.
+//! COPY FROM STDIN and COPY TO STDOUT. Data is streamed in chunks and never accumulated here.
 
 use quorate_sql::session::{CopyIn, CopyOut};
 
@@ -8,9 +8,9 @@ use crate::message::{self, violation};
 use crate::reply;
 
 impl Connection {
-    /// Takes data until CopyDone or CopyFail.
+    /// Receives data until CopyDone or CopyFail.
     ///
-    /// After an error the client may still send data that it had under way; the session's loop ignores it.
+    /// After an error, data that the client had in flight may still arrive. The main loop ignores it.
     pub(crate) async fn copy_in(&mut self, mut copy: CopyIn) -> Result<(), ConnectionError> {
         reply::copy_in(copy.format(), copy.columns(), &mut self.io.output);
         self.io.flush_wanted = true;
@@ -27,7 +27,7 @@ impl Connection {
                         .unwrap_or("the client's error message is unreadable");
                     return Err(self.io.drive(copy.fail(&mut self.session, reason)).await.into());
                 }
-                // The protocol wants both ignored here.
+                // The protocol requires Flush and Sync to be ignored here.
                 b'H' | b'S' => {}
                 b'X' => return Err(Close::Disconnected.into()),
                 kind => {
@@ -41,7 +41,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends data to its end, each row in a message of its own, as the protocol promises.
+    /// Sends all data, one row per message, as the protocol guarantees.
     pub(crate) async fn copy_out(&mut self, mut copy: CopyOut) -> Result<(), ConnectionError> {
         reply::copy_out(copy.format(), copy.columns(), &mut self.io.output);
         while let Some(lines) = self.io.drive(copy.next(&mut self.session)).await? {

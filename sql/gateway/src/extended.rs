@@ -1,8 +1,9 @@
 //! The extended protocol: Parse, Bind, Describe, Execute, Close.
 //!
-//! Statements are kept by the session, where SQL's PREPARE keeps its own too; portals are kept here. A portal's statement starts with its first Execute. If a
-//! Sync is right behind that in what was received, the session is told: the implicit transaction can then commit with the statement. A portal shows
-//! what was there when it was started: what is left of it is read before its own transaction changes anything.
+//! The session stores prepared statements, together with those of SQL's PREPARE. Portals are stored here. A portal's
+//! statement starts with its first Execute. If the next buffered message is a Sync, the session is informed, so that
+//! the implicit transaction can commit together with the statement. A portal returns the data as of its start: its
+//! remaining rows are spooled before its own transaction writes anything.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use crate::connection::{Connection, ConnectionError, Progress};
 use crate::message::{self, Bind, Formats, Parse, Target, violation};
 use crate::{reply, values};
 
-/// Portals of one session. More than this many named ones are refused (53400).
+/// The limit on named portals per session. Exceeding it fails with 53400.
 const NAMED_PORTALS_MAX: usize = 1000;
 
 /// A statement with its parameters.
@@ -25,22 +26,22 @@ pub(crate) struct Portal {
     statement: Arc<Prepared>,
     formats: Formats,
     state: PortalState,
-    /// Savepoints that the session had made when it was bound.
+    /// The number of savepoints that the session had created when the portal was bound.
     savepoints: u64,
 }
 
 enum PortalState {
     /// Not started.
     Bound(Vec<Value>),
-    /// Some rows are sent.
+    /// Some rows have been sent.
     Rows(RowStream),
-    /// All rows of a command are sent.
+    /// All rows have been sent. Holds the command name for the tag.
     Exhausted(&'static str),
-    /// A statement without rows, which runs once, or one that failed.
+    /// Cannot run again: the statement returns no rows and has run, or it failed.
     Done,
 }
 
-/// The portals there are.
+/// The open portals of a session.
 #[derive(Default)]
 pub(crate) struct Portals {
     unnamed: Option<Portal>,
@@ -53,7 +54,7 @@ impl Portals {
         portal.ok_or_else(|| missing(name))
     }
 
-    /// Takes a portal out, to run it.
+    /// Removes a portal and returns it for execution.
     fn take(&mut self, name: &str) -> Result<Portal, Error> {
         let portal = if name.is_empty() { self.unnamed.take() } else { self.named.remove(name) };
         portal.ok_or_else(|| missing(name))
@@ -67,7 +68,7 @@ impl Portals {
         }
     }
 
-    /// Forgets a portal.
+    /// Closes a portal.
     pub(crate) fn close(&mut self, name: &str) {
         if name.is_empty() {
             self.unnamed = None;
@@ -76,13 +77,13 @@ impl Portals {
         }
     }
 
-    /// Forgets portals bound when so many savepoints, or more, had been made.
+    /// Closes the portals that were bound when the savepoint count was at least `savepoints`.
     pub(crate) fn close_since(&mut self, savepoints: u64) {
         self.unnamed.take_if(|portal| portal.savepoints >= savepoints);
         self.named.retain(|_, portal| portal.savepoints < savepoints);
     }
 
-    /// Forgets all portals.
+    /// Closes all portals.
     pub(crate) fn clear(&mut self) {
         self.unnamed = None;
         self.named.clear();
@@ -148,7 +149,7 @@ impl Connection {
                     Some(columns) => reply::row_description(columns, &portal.formats, charset, output)?,
                     None => reply::no_data(output),
                 },
-                // Drivers describe what they have declared.
+                // Drivers also send Describe for cursors that they created with DECLARE.
                 Err(missing) => {
                     let columns = self.session.cursor_columns(name).map_err(|_| missing)?;
                     reply::row_description(&columns, &Formats::Text, charset, output)?;
@@ -163,13 +164,15 @@ impl Connection {
         let (name, limit) = message::decode_execute(&body)?;
         let began = matches!(self.portals.get(name)?.state, PortalState::Rows(_) | PortalState::Exhausted(_));
         if began && self.session.status() == TransactionStatus::Failed {
-            // With a savepoint the transaction is still there; nothing is to be seen of it until the block has gone back.
+            // A savepoint keeps a failed transaction alive, but its rows must not be read until it has rolled back to
+            // the savepoint.
             return Err(Error::in_failed_transaction().into());
         }
         let mut portal = self.portals.take(name)?;
-        // On an error the portal is gone, like everything else of the failed transaction.
+        // An error drops the portal, like all other state of the failed transaction.
         let state = std::mem::replace(&mut portal.state, PortalState::Done);
-        // Exclusive, since a shared reference may cross an await only if rows under way could be shared between threads.
+        // The portal is passed as `&mut`, because holding a shared reference across an await would require the row
+        // stream to be `Sync`.
         if portal.statement.is_query() {
             self.begin_query();
         }
@@ -191,7 +194,8 @@ impl Connection {
                     self.session.clear_cancel();
                     self.spool_portals().await?;
                 }
-                // A client that wants no rows may say so by a limit; what gives none is complete all the same.
+                // A client that expects no rows may still set a limit. A statement without a result runs to completion
+                // regardless.
                 let complete = limit.is_none() || portal.statement.columns().is_none();
                 let then_sync = complete && self.io.sync_follows();
                 let (statement, following) = (&portal.statement, self.look_ahead(&portal.statement));
@@ -254,7 +258,7 @@ impl Connection {
         }
     }
 
-    /// Reads what is left of all portals under way.
+    /// Buffers the remaining rows of all suspended portals.
     pub(crate) async fn spool_portals(&mut self) -> Result<(), ConnectionError> {
         if self.session.status() == TransactionStatus::Failed {
             return Ok(());
@@ -263,7 +267,7 @@ impl Connection {
             let PortalState::Rows(rows) = &mut portal.state else { continue };
             let read = self.io.drive(rows.spool_remaining(&mut self.session)).await;
             if let Err(error) = read {
-                // What it would still give has a gap.
+                // The portal's remaining rows would have a gap.
                 portal.state = PortalState::Done;
                 return Err(error.into());
             }
@@ -281,7 +285,7 @@ impl Connection {
     }
 }
 
-/// Reads the parameters of a Bind.
+/// Decodes the parameters of a Bind.
 pub(crate) fn decode_parameters(
     bind: &mut Bind<'_>,
     statement: &Prepared,
@@ -308,7 +312,7 @@ pub(crate) fn decode_parameters(
     Ok(parameters)
 }
 
-/// Says which parameter could not be read.
+/// Adds the number of the invalid parameter to the error's context.
 #[cold]
 fn in_parameter(mut error: Error, at: usize) -> Error {
     if error.context.is_none() {

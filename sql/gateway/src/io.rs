@@ -1,9 +1,11 @@
-//! One client's socket with its two buffers.
+//! A client's socket with its input and output buffers.
 //!
-//! Answers collect in one buffer and go out in one write, when all messages that the client has sent so far are dealt with, or above
-//! [`OUTPUT_BYTES_MAX`], which is also the backpressure of large results. A statement that has to wait lets the finished answers before it go first.
+//! Responses accumulate in one buffer. It is flushed in one write when all received messages have been processed, or
+//! when it exceeds [`OUTPUT_BYTES_MAX`], which also provides backpressure for large results. When a statement blocks,
+//! the completed responses before it are sent first.
 //!
-//! The stream is shared with the gateway's watch over clients that hang up while their statement runs; all reading and writing is here, that through TLS too.
+//! The socket is shared with the registry, which detects clients that disconnect during a statement. All reads and
+//! writes, including those through TLS, happen here.
 
 use std::future::Future;
 use std::io::{self, BufRead as _, Write as _};
@@ -20,19 +22,19 @@ use quorate_tls::Encryption;
 use crate::message::{self, Frame};
 use crate::registry::{EndReason, SessionHandle};
 
-/// Answers are written out above this size even while more are made.
+/// The output buffer is flushed at this size, even in the middle of a result.
 pub const OUTPUT_BYTES_MAX: usize = 64 * 1024;
-/// Room made for one read.
+/// The buffer space reserved for one read.
 const READ_BYTES: usize = 8 * 1024;
-/// A buffer that has grown beyond this is given back when it is empty.
+/// A buffer that has grown beyond this size is freed once it is empty.
 const RETAINED_BYTES_MAX: usize = 256 * 1024;
 
 /// Why a session ends.
 #[derive(Debug)]
 pub enum Close {
-    /// The client left: Terminate, the end of its stream, or an error of the socket.
+    /// The client disconnected: Terminate, end of stream or a socket error.
     Disconnected,
-    /// The gateway ends it; the client is told why.
+    /// The gateway ends the session and sends this error.
     Fatal(Error),
 }
 
@@ -49,7 +51,7 @@ impl From<EndReason> for Close {
     }
 }
 
-/// By default a client whose host has died is noticed within two minutes.
+/// Configures TCP keepalive. The defaults detect a dead client host within two minutes.
 pub(crate) fn set_keep_alive(stream: &Socket, wanted: KeepAlive) -> io::Result<()> {
     let or = |value: u32, default: u32| if value == 0 { default } else { value };
     let keep_alive = socket2::TcpKeepalive::new()
@@ -65,16 +67,16 @@ pub struct Io {
     encryption: Option<Box<Encryption>>,
     handle: Arc<SessionHandle>,
     input: BytesMut,
-    /// Where answers are written.
+    /// The buffer for responses.
     pub output: BytesMut,
-    /// The client waits for what is in `output`.
+    /// The client is waiting for the contents of `output`.
     pub flush_wanted: bool,
     message_bytes_max: usize,
     keep_alive: KeepAlive,
 }
 
 impl Io {
-    /// Wraps a socket; `input` is what was already read from it.
+    /// Wraps a socket. `input` holds the bytes already read from it.
     pub fn new(
         (stream, encryption): (Arc<Socket>, Option<Box<Encryption>>),
         handle: Arc<SessionHandle>,
@@ -93,7 +95,7 @@ impl Io {
         }
     }
 
-    /// Brings the socket in line with the session's settings.
+    /// Applies the session's keepalive settings to the socket if they have changed.
     pub fn keep_alive(&mut self, wanted: KeepAlive) -> io::Result<()> {
         if std::mem::replace(&mut self.keep_alive, wanted) == wanted {
             Ok(())
@@ -102,12 +104,12 @@ impl Io {
         }
     }
 
-    /// The next message that is already here.
+    /// Returns the next message if it is completely buffered.
     pub fn next_buffered(&mut self) -> Result<Option<Frame>, Close> {
         message::next_frame(&mut self.input, self.message_bytes_max).map_err(Close::Fatal)
     }
 
-    /// The next message. Before it waits for the client, everything it waits for is written. May be dropped at any point.
+    /// Returns the next message. Flushes the responses that the client is waiting for before it blocks. Cancel-safe.
     pub async fn next(&mut self) -> Result<Frame, Close> {
         loop {
             self.handle.check()?;
@@ -122,31 +124,32 @@ impl Io {
         }
     }
 
-    /// The client has sent more without waiting for answers.
+    /// Whether the client has sent more input without waiting for responses.
     pub(crate) fn has_input(&self) -> bool {
         !self.input.is_empty()
     }
 
-    /// The bytes that were received and not yet taken as messages.
+    /// The received bytes that have not been consumed as messages yet.
     pub(crate) fn unread(&self) -> &[u8] {
         &self.input
     }
 
-    /// A Sync has been received already and is next.
+    /// Whether the next buffered message is a Sync.
     pub fn sync_follows(&self) -> bool {
         message::sync_follows(&self.input)
     }
 
-    /// Runs a statement. If it has to wait while the client waits for finished answers, those go out first.
+    /// Runs a statement. If it blocks while the client is waiting for completed responses, those are sent first.
     ///
-    /// The work is boxed: it takes kilobytes, which every future around it would hold, and copy for every message.
+    /// `work` is boxed because it is kilobytes large. Every enclosing future would otherwise contain it and copy it for
+    /// each message.
     pub fn drive<'a, F: Future + 'a>(&'a mut self, work: F) -> impl Future<Output = F::Output> + 'a {
         let mut work = Box::pin(work);
         let mut flushed = !self.flush_wanted;
         std::future::poll_fn(move |context| match work.as_mut().poll(context) {
             Poll::Pending if !flushed => {
                 flushed = true;
-                // A full socket or an error of it shows again when the rest is written.
+                // A full socket or a socket error recurs when the rest is written.
                 let _ = self.write_some();
                 Poll::Pending
             }
@@ -154,17 +157,17 @@ impl Io {
         })
     }
 
-    /// Writes all answers out.
+    /// Writes all buffered responses.
     pub async fn flush(&mut self) -> Result<(), Close> {
         std::future::poll_fn(|context| self.poll_flush(context)).await
     }
 
-    /// Writes the answers out if they have become too many to hold.
+    /// Flushes if the output buffer has reached [`OUTPUT_BYTES_MAX`].
     pub async fn flush_if_large(&mut self) -> Result<(), Close> {
         if self.output.len() >= OUTPUT_BYTES_MAX { self.flush().await } else { Ok(()) }
     }
 
-    /// [`Io::flush`] without looking at the session's end: for the last words.
+    /// Like [`Io::flush`], but ignores that the session must end. Used for the final message.
     pub async fn flush_at_end(&mut self) -> io::Result<()> {
         while !self.write_some()? {
             self.stream.writable().await?;
@@ -173,8 +176,8 @@ impl Io {
         self.write_some().map(drop)
     }
 
-    /// Says that nothing more comes, and forgets what the client sends until it hangs up. Closing a socket with something unread takes back what was
-    /// written.
+    /// Shuts down the write side, and discards input until the client disconnects. Closing a socket with unread input
+    /// resets the connection, so the client could lose the output.
     pub async fn drain(&mut self) -> io::Result<()> {
         self.stream.shut_down(std::net::Shutdown::Write)?;
         loop {
@@ -204,7 +207,7 @@ impl Io {
         }
     }
 
-    /// Writes what the socket takes; true when nothing is left.
+    /// Writes as much as the socket accepts. Returns whether the buffer is now empty.
     fn write_some(&mut self) -> io::Result<bool> {
         if let Some(encryption) = &mut self.encryption {
             return write_encrypted(encryption, &self.stream, &mut self.output);
@@ -227,7 +230,7 @@ impl Io {
             self.input = BytesMut::new();
         }
         self.input.reserve(READ_BYTES);
-        /// The wait may also be dropped, for a notification.
+        /// A guard, because the wait is cancelled when a notification arrives.
         struct Waiting<'a>(&'a mut Io);
         impl Drop for Waiting<'_> {
             fn drop(&mut self) {
@@ -244,7 +247,7 @@ impl Io {
             if let Poll::Ready(end_reason) = self.handle.poll_end_reason(context) {
                 return Poll::Ready(Err(end_reason.into()));
             }
-            // What TLS has decrypted does not make the socket ready.
+            // Data that TLS has already buffered does not make the socket readable.
             if let Some(encryption) = &mut self.encryption
                 && take_decrypted(encryption, &mut self.input)?
             {
@@ -266,7 +269,7 @@ impl Io {
     }
 }
 
-/// A socket as TLS reads and writes it: nothing waits.
+/// Adapts a socket to the non-blocking `Read` and `Write` that TLS uses.
 struct NonBlocking<'a>(&'a Socket);
 
 impl io::Read for NonBlocking<'_> {
@@ -289,7 +292,7 @@ impl io::Write for NonBlocking<'_> {
     }
 }
 
-/// As [`Io::write_some`].
+/// [`Io::write_some`] for a TLS connection.
 fn write_encrypted(encryption: &mut Encryption, stream: &Socket, output: &mut BytesMut) -> io::Result<bool> {
     loop {
         while encryption.wants_write() {
@@ -311,7 +314,7 @@ fn write_encrypted(encryption: &mut Encryption, stream: &Socket, output: &mut By
     }
 }
 
-/// Adds to `input` what can be decrypted of all that was read; whether there was any.
+/// Decrypts the received data and appends it to `input`. Returns whether there was any.
 fn take_decrypted(encryption: &mut Encryption, input: &mut BytesMut) -> io::Result<bool> {
     let state = encryption.process_new_packets().map_err(io::Error::other)?;
     let (mut reader, mut left) = (encryption.reader(), state.plaintext_bytes_to_read());

@@ -1,20 +1,22 @@
 //! The gateway: a PostgreSQL wire server over [`quorate_sql::session::Session`].
 //!
-//! - [`Gateway`] accepts connections, keeps their number in bounds and ends them
-//! - [`startup`] reads the first messages of a connection, [`message`] all later ones, [`reply`] writes the answers
-//! - `authentication` finds out who a client is, with `scram`; `operators` lends it to `quorate-admin`
-//! - [`io`] holds a socket with its buffers: one write per answer, backpressure, hanging up
-//! - [`conversation`] is the life of a session: simple queries, errors, ReadyForQuery; `extended` adds Parse to Sync with portals, `copy` COPY
-//! - `giving_way` charges a session for its work, and keeps its long queries out of the way of others; `bunching` runs short ones back to back
-//! - [`registry`] knows the sessions: cancel requests, limits, disconnecting
+//! - [`Gateway`] accepts connections, limits their number and ends them
+//! - [`startup`] reads the first messages of a connection, [`message`] all later ones, and [`reply`] writes responses
+//! - `authentication` authenticates clients, using `scram`; `operators` does the same for `quorate-admin`
+//! - [`io`] holds a socket and its buffers: one write per response, backpressure, disconnection
+//! - [`connection`] is a session's main loop: simple queries, errors, ReadyForQuery; `extended` adds the extended
+//!   protocol and portals, and `copy` adds COPY
+//! - `priority_demotion` accounts for a session's work and moves long queries to low-priority threads;
+//!   `response_batching` runs short queries back to back
+//! - [`registry`] tracks the sessions: cancel requests, limits, disconnection
 //!
-//! Nothing here decides about SQL: the gateway decodes, calls the session and encodes.
+//! The gateway has no SQL logic: it decodes messages, calls the session and encodes the results.
 //!
-//! Failures: an error of a statement is an ErrorResponse and the session goes on; a message that breaks the protocol's framing, a limit, or the
-//! end of the instance is a FATAL ErrorResponse and the connection closes; a client that leaves takes its open transaction with it. One task runs
-//! one session, so a panic in it ends that session only.
+//! A statement error produces an ErrorResponse, and the session continues. A framing error, an exceeded limit or an
+//! instance shutdown produces a FATAL ErrorResponse and closes the connection. When a client disconnects, its open
+//! transaction is rolled back. Each session runs in its own task, so a panic ends only that session.
 //!
-//! Left out: physical replication, the function-call protocol, binary COPY, other passwords than SCRAM.
+//! Not supported: physical replication, the function call protocol, and password methods other than SCRAM.
 
 use crate::authentication::Authenticated;
 use std::collections::HashSet;
@@ -68,42 +70,44 @@ use startup::{Client, Parameters, StartupError, StartupRequest};
 
 pub use registry::{ConnectionInfo, TransactionInfo};
 
-/// How often abandoned statements are looked for.
+/// How often to check for running statements whose clients have disconnected.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long [`Gateway::disconnect_all`] waits for sessions before it cancels their statements again.
 const CANCEL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long the last message to a client may take.
 const FINAL_MESSAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A session is not drained before it is so old: who connects for one piece of work gets it done, and leaves by itself.
+/// Younger sessions are not drained, so that a short-lived client can finish its work and disconnect by itself.
 const DRAIN_MIN_AGE: Duration = Duration::from_secs(1);
 
-/// Limits of a gateway.
+/// The configuration of a gateway.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Sessions at a time; one more is refused with 53300.
+    /// The limit on concurrent sessions. Further ones are refused with 53300.
     pub max_connections: usize,
-    /// What bounds them, as those who are refused are told.
+    /// The origin of that limit, for the error that refused clients receive.
     pub connections_bound: String,
-    /// Connections beyond `max_connections` that may be in their opening (cancel requests among them); for each further one another has to go.
+    /// How many connections beyond `max_connections` may be in startup, including cancel requests. Each further one
+    /// evicts another pending connection.
     pub opening_connections_max: usize,
-    /// Bytes of one message from a client: a statement's text, its parameters, a piece of COPY data (54000 beyond it).
+    /// The size limit of a client message, such as statement text, parameters or COPY data. Larger ones fail with
+    /// 54000.
     pub message_bytes_max: usize,
-    /// How long a new connection may take until it is known who it is.
+    /// The time limit for startup and authentication.
     pub startup_timeout: Duration,
-    /// How long sessions get to end when the gateway stops, before they are dropped.
+    /// How long sessions may take to end at shutdown before they are dropped.
     pub shutdown_grace: Duration,
-    /// Bytes that one statement may hold for sorting, grouping and held-back results.
+    /// The memory that one statement may use for sorting, grouping and buffered results, in bytes.
     pub work_memory: usize,
-    /// A statement that takes so long is logged.
+    /// Statements that take at least this long are logged.
     pub slow_statement: Duration,
-    /// Threads of a lower priority, for long queries.
+    /// A runtime with low-priority threads, for long queries.
     pub background: Option<tokio::runtime::Handle>,
-    /// For TLS.
+    /// The TLS credentials.
     pub credentials: Option<Arc<Credentials>>,
-    /// Clients on other machines may do without TLS.
+    /// Remote clients may connect without TLS.
     pub without_tls: bool,
-    /// They are believed, as those on this one are, until the grid is secured.
+    /// Remote clients are trusted like local ones until the grid is secured.
     pub without_passwords: bool,
 }
 
@@ -128,19 +132,19 @@ impl Default for Config {
 
 /// The databases that this instance serves; the server implements it.
 pub trait Databases: Send + Sync {
-    /// The database that a client names.
+    /// Opens a database by name.
     ///
     /// # Errors
     /// 3D000 when there is none of that name, 57P03 while it is not open.
     fn open(&self, name: &str) -> Result<Arc<dyn Database>, Error>;
 
-    /// The roles that clients may be.
+    /// The roles that clients can log in as.
     ///
     /// # Errors
     /// 57P03 as long as they are not known.
     fn roles(&self) -> Result<Arc<Roles>, Error>;
 
-    /// The number of this gateway among those of the same databases, below 2048.
+    /// The number of this gateway in its grid, below 2048.
     fn gateway_number(&self) -> u32 {
         0
     }
@@ -154,12 +158,12 @@ pub trait Databases: Send + Sync {
     }
 }
 
-/// What the clients of ended sessions hear.
+/// How the clients of terminated sessions are informed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TerminationReason {
-    /// 57P01.
+    /// They receive 57P01.
     AdminShutdown,
-    /// Nothing: the connection is cut.
+    /// The connection is closed without a message.
     ConnectionCut,
 }
 
@@ -167,18 +171,18 @@ pub enum TerminationReason {
 pub struct Gateway {
     config: Config,
     databases: Arc<dyn Databases>,
-    /// Runs the queries over several relations of all sessions.
+    /// Runs the multi-relation queries of all sessions.
     scratch: Arc<Scratch>,
     registry: Arc<Registry>,
     timer: Arc<dyn Timer>,
     failures: Failures,
     metrics: Arc<Metrics>,
-    /// As a `timestamptz`.
+    /// The start time, as a `timestamptz`.
     started: i64,
 }
 
 impl Gateway {
-    /// A gateway without connections yet.
+    /// Creates a gateway without connections.
     pub fn new(config: Config, databases: Arc<dyn Databases>, scratch: Arc<Scratch>) -> Gateway {
         let (registry, failures) = Default::default();
         let metrics = Arc::new(Metrics::new(config.slow_statement));
@@ -187,18 +191,18 @@ impl Gateway {
         Gateway { config, databases, scratch, registry, timer, failures, metrics, started }
     }
 
-    /// What it has counted.
+    /// The gateway's counters.
     pub fn metrics(&self) -> &Metrics {
         &self.metrics
     }
 
-    /// Has all sessions end with 57P01, and does not wait for that.
+    /// Ends all sessions with 57P01, without waiting for them.
     pub fn end_all(&self) {
         self.registry.end(EndReason::Disconnected, |_| true);
     }
 
-    /// Accepts connections until `shutdown`, then tells all sessions 57P01, waits for them up to the grace, and drops the rest. All tasks
-    /// have ended when it returns. A gateway serves once: it is closed afterwards.
+    /// Accepts connections until `shutdown`. Then ends all sessions with 57P01, waits for them for the grace period,
+    /// and drops the rest. All tasks have ended when it returns. A gateway cannot serve again afterwards.
     pub fn serve(self: Arc<Self>, listener: Listener, shutdown: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(self.accept_until(listener, shutdown))
     }
@@ -222,7 +226,7 @@ impl Gateway {
                         sessions.spawn(priority_demotion::run(connection, priority, self.config.background.clone()));
                     }
                     Err(error) => {
-                        // Out of file descriptors, most likely: without a pause this would spin.
+                        // Probably out of file descriptors. Without a pause, the loop would spin.
                         tracing::error!(%error, "accept connection");
                         tokio::time::sleep(Duration::from_millis(50)).await;
                     }
@@ -244,13 +248,13 @@ impl Gateway {
         }
     }
 
-    /// Sends new clients away with 57P03, and has sessions end with 57P01 once they are in no transaction. To be repeated until it says that none
-    /// is left.
+    /// Refuses new clients with 57P03, and ends each session with 57P01 once it is outside a transaction. Call it
+    /// repeatedly until it returns true, which means that no session is left.
     pub fn drain(&self) -> bool {
         self.registry.drain(DRAIN_MIN_AGE) == 0
     }
 
-    /// The sessions there are, by number.
+    /// All sessions, ordered by process id.
     pub fn connections(&self) -> Vec<ConnectionInfo> {
         self.registry.connections()
     }
@@ -260,46 +264,46 @@ impl Gateway {
         self.registry.statement_of(process_id)
     }
 
-    /// How many sessions there may be.
+    /// The limit on sessions.
     pub fn connections_max(&self) -> usize {
         self.config.max_connections
     }
 
-    /// How many sessions there are.
+    /// The current number of sessions.
     pub fn connection_count(&self) -> usize {
         self.registry.count()
     }
 
-    /// Ends all sessions of a database and waits until they are gone; returns how many there were. New ones are not hindered: close the
-    /// database first, so that [`Databases::open`] refuses them.
+    /// Ends all sessions of a database, waits until they are gone, and returns their number. It does not block new
+    /// sessions: close the database first, so that [`Databases::open`] refuses them.
     pub async fn disconnect_all(&self, database: &str, farewell: TerminationReason) -> usize {
         let connections = self.registry.connections();
         let present: HashSet<i32> =
             connections.iter().filter(|info| info.database == database).map(|info| info.process_id).collect();
-        // Numbers are given anew only after a million others.
+        // A process id is reused only after a million others.
         let chosen = |info: &ConnectionInfo| present.contains(&info.process_id);
         let end = || match farewell {
             TerminationReason::AdminShutdown => self.registry.end(EndReason::Disconnected, chosen),
             TerminationReason::ConnectionCut => self.registry.force_disconnect(chosen),
         };
         let count = end();
-        // A statement that was just beginning may have missed the first request to cancel it.
+        // A statement that was just starting may have missed the first cancellation.
         while tokio::time::timeout(CANCEL_RETRY_INTERVAL, self.registry.wait_until_gone(chosen)).await.is_err() {
             end();
         }
         count
     }
 
-    /// Ends the sessions of a database whose transactions are open, each with its transaction, and waits until they are gone; sessions without
-    /// a transaction stay. Returns how many it ended. There is no limit to the time that a client may take for its transaction.
+    /// Ends each session of a database that has an open transaction when that transaction ends, and waits until they
+    /// are gone. Sessions outside a transaction stay. Returns the number of ended sessions. There is no timeout.
     pub async fn disconnect_after_transactions(&self, database: &str) -> usize {
         let count = self.registry.end_after_transactions(|info| info.database == database);
         self.registry.wait_until_gone(|info| info.database == database && info.leaving).await;
         count
     }
 
-    /// Ends the session with this number if it is in its `transaction`th transaction, and waits until it is gone. That rolls the transaction back, unless
-    /// its commit was under way. False when it is not in that transaction.
+    /// Ends a session if it is in its `transaction`th transaction, and waits until it is gone. That rolls the
+    /// transaction back, unless its commit was in progress. Returns false if the session is not in that transaction.
     pub async fn end_transaction(&self, database: &str, process_id: i32, transaction: u64) -> bool {
         let chosen = |info: &ConnectionInfo| {
             info.process_id == process_id
@@ -309,7 +313,7 @@ impl Gateway {
         if self.registry.end(EndReason::TransactionEnded, chosen) == 0 {
             return false;
         }
-        // Its next statement may have begun meanwhile, and missed the request to cancel it.
+        // The session's next statement may have started in the meantime and missed the cancellation.
         let same = |info: &ConnectionInfo| info.process_id == process_id;
         while tokio::time::timeout(CANCEL_RETRY_INTERVAL, self.registry.wait_until_gone(same)).await.is_err() {
             self.registry.end(EndReason::TransactionEnded, same);
@@ -317,7 +321,7 @@ impl Gateway {
         true
     }
 
-    /// One connection, from its first byte to its last.
+    /// Serves one connection from accept to close.
     async fn connection(
         self: Arc<Self>,
         socket: Socket,
@@ -357,7 +361,8 @@ impl Gateway {
             application_name: parameters.setting("application_name").unwrap_or("").to_string(),
             client: address,
         };
-        // Entered before the database is asked for: whoever closes a database and then disconnects its sessions misses none.
+        // Register before opening the database, so that closing a database and then disconnecting its sessions misses
+        // none.
         let entered = self.registry.register(new_session, &socket, self.config.max_connections);
         let registration = entered.and_then(|registration| registration.ok_or_else(|| self.too_many()));
         let handle = registration
@@ -388,8 +393,8 @@ impl Gateway {
         }
     }
 
-    /// The parameters of the session that a client wants, and the role that it has proved to be; `None` if it wants
-    /// no session. The client is away during its handshake.
+    /// Performs startup and authentication. Returns the session's parameters and authenticated role, or `None` if the
+    /// client requests no session. `client` is `None` during the TLS handshake.
     async fn open(
         &self,
         client: &mut Option<Client>,
@@ -411,7 +416,7 @@ impl Gateway {
                 }
                 StartupRequest::Cancel { process_id, secret } => {
                     self.registry.cancel(process_id, secret);
-                    // Its client waits for the end, and takes one without TLS's last word for a failure.
+                    // The client waits for the close, and treats a close without TLS's close_notify as a failure.
                     opening.stream.shutdown().await?;
                     break;
                 }
@@ -421,7 +426,7 @@ impl Gateway {
         Ok(None)
     }
 
-    /// What a client is told that gets no session.
+    /// Counts a refused connection and encodes its ErrorResponse.
     fn rejection_error(&self, error: &Error) -> BytesMut {
         tracing::debug!(code = %error.code, "connection refused");
         self.metrics.note_refusal(error.code);
@@ -445,7 +450,7 @@ impl Gateway {
             .with_hint("Connect to another instance, or end sessions that are not needed.")
     }
 
-    /// Opens the database and makes the session, with what the client is told about it.
+    /// Opens the database and creates the session. Also returns the startup response for the client.
     async fn session(
         &self,
         parameters: Parameters,
@@ -482,20 +487,20 @@ impl Gateway {
     }
 }
 
-/// Answers are single writes already, so waiting for more to send only costs time.
+/// Disables Nagle's algorithm, which would only add latency because each response is already a single write.
 fn prepare_socket(stream: &Socket) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     io::set_keep_alive(stream, quorate_sql::settings::KeepAlive::default())
 }
 
-/// Waits a moment for last words to be sent.
+/// Sends the final message, giving up after [`FINAL_MESSAGE_TIMEOUT`].
 async fn send_final_message(sending: impl Future<Output = std::io::Result<()>>) {
     if let Ok(Err(error)) = tokio::time::timeout(FINAL_MESSAGE_TIMEOUT, sending).await {
         tracing::debug!(%error, "refusal not sent");
     }
 }
 
-/// Looks at how a session's task ended.
+/// Logs the panic of a session's task, if any.
 fn report(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended
         && error.is_panic()

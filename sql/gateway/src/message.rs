@@ -2,7 +2,7 @@
 //!
 //! Every read is checked against the end of its message, and names and texts are borrowed from it.
 //!
-//! A malformed message is 08P01: inside a well-framed message the session can go on, a broken frame ends it.
+//! A malformed message is 08P01. The session can continue after a malformed body, but a framing error ends it.
 
 use std::borrow::Cow;
 
@@ -10,10 +10,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use quorate_sql::error::{Error, SqlState};
 use quorate_sql::format::Charset;
 
-/// Limit of messages that carry no text or data, type byte left aside.
+/// The size limit of messages that carry no text or data, excluding the type byte.
 const SMALL_MESSAGE_BYTES_MAX: usize = 10_000;
 
-/// One message: its type byte, and what follows the length.
+/// One message: its type byte and its body.
 #[derive(Debug)]
 pub struct Frame {
     /// Type byte.
@@ -22,7 +22,8 @@ pub struct Frame {
     pub body: Bytes,
 }
 
-/// Cuts the next whole message off `input`; `None` if more bytes are needed. `bytes_max` bounds messages with texts or data.
+/// Removes the next complete message from `input`. Returns `None` if more bytes are needed. `bytes_max` limits messages
+/// that carry text or data.
 ///
 /// # Errors
 /// An unknown type or an impossible length: the stream cannot be followed any further.
@@ -50,7 +51,7 @@ pub fn next_frame(input: &mut BytesMut, bytes_max: usize) -> Result<Option<Frame
         .with_hint("Send the data in several statements, or use COPY."));
     }
     if input.len() < length + 1 {
-        // Room for the rest at once, instead of doubling towards it.
+        // Reserve space for the whole message at once, instead of doubling the buffer repeatedly.
         if length >= quorate_budget::SMALL && input.capacity() <= length {
             quorate_budget::admit(length)?;
         }
@@ -62,7 +63,7 @@ pub fn next_frame(input: &mut BytesMut, bytes_max: usize) -> Result<Option<Frame
     Ok(Some(Frame { kind, body: frame.freeze() }))
 }
 
-/// A Sync is the next message and wholly there.
+/// Whether `input` starts with a complete Sync message.
 pub fn sync_follows(input: &[u8]) -> bool {
     input.starts_with(&[b'S', 0, 0, 0, 4])
 }
@@ -108,20 +109,20 @@ impl<'a> Fields<'a> {
         Ok(i32::from_be_bytes(self.bytes(4)?.try_into().expect("four bytes")))
     }
 
-    /// A string with its closing zero byte.
+    /// A zero-terminated string.
     pub fn text(&mut self) -> Result<&'a str, Error> {
         let end = self.rest.iter().position(|&byte| byte == 0).ok_or_else(|| violation("invalid string in message"))?;
         let text = self.bytes(end + 1)?;
         utf8(&text[..end])
     }
 
-    /// Asserts that nothing is left.
+    /// Fails if unread bytes remain.
     pub fn end(&self) -> Result<(), Error> {
         if self.rest.is_empty() { Ok(()) } else { Err(violation("invalid message format")) }
     }
 }
 
-/// The characters in `bytes` (22021 if they are no UTF-8).
+/// Decodes UTF-8. Fails with 22021 if it is invalid.
 pub fn utf8(bytes: &[u8]) -> Result<&str, Error> {
     std::str::from_utf8(bytes).map_err(|error| {
         let wrong = &bytes[error.valid_up_to()..];
@@ -153,9 +154,9 @@ pub fn in_utf8(body: &[u8], strings: usize, charset: Charset) -> Result<Cow<'_, 
 pub struct Parse<'a> {
     /// Name of the statement, empty for the unnamed one.
     pub name: &'a str,
-    /// Its text.
+    /// The statement's text.
     pub sql: &'a str,
-    /// Types of the first parameters; 0 leaves one open.
+    /// The types of the leading parameters; 0 means unspecified.
     pub type_oids: Vec<u32>,
 }
 
@@ -175,26 +176,28 @@ impl<'a> Parse<'a> {
     }
 }
 
-/// How values are laid out: all as text, all in one way, or each in its own.
+/// The wire formats of a list of values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Formats {
-    /// Text.
+    /// All are text.
     #[default]
     Text,
-    /// Binary.
+    /// All are binary.
     Binary,
-    /// One for each; true is binary.
+    /// One format per value; true is binary.
     Each(Box<[bool]>),
 }
 
-/// Format codes as Bind lists them, two bytes each: none is text for all, one is for all, else there is one for each value.
+/// Reads the format codes of a Bind, two bytes each. No code means text for all values, and a single code applies to
+/// all. Otherwise there is one per value.
 fn format_codes<'a>(fields: &mut Fields<'a>) -> Result<&'a [u8], Error> {
     let count = usize::from(fields.u16()?);
     fields.bytes(count * 2)
 }
 
 impl Formats {
-    /// The layout of `count` values; `None` if the codes are for another number. Codes that no value has are not looked at.
+    /// The formats of `count` values, or `None` if the number of codes does not match. A code that applies to no value
+    /// is not validated.
     fn new(codes: &[u8], count: usize) -> Result<Option<Formats>, Error> {
         let binary = |code: &[u8]| match i16::from_be_bytes([code[0], code[1]]) {
             0 => Ok(false),
@@ -222,14 +225,14 @@ impl Formats {
     }
 }
 
-/// `Bind`, read in order: the parameters' number is known before their bytes are looked at.
+/// A `Bind` message, decoded incrementally so that the parameter count can be checked before the values are read.
 #[derive(Debug)]
 pub struct Bind<'a> {
     /// Name of the portal, empty for the unnamed one.
     pub portal: &'a str,
     /// Name of the statement.
     pub statement: &'a str,
-    /// Layout of the parameters.
+    /// The formats of the parameters.
     pub parameter_formats: Formats,
     /// Number of parameters.
     pub parameter_count: usize,
@@ -237,7 +240,7 @@ pub struct Bind<'a> {
 }
 
 impl<'a> Bind<'a> {
-    /// Decodes what comes before the parameters.
+    /// Decodes the fields that precede the parameter values.
     pub fn decode(body: &'a [u8]) -> Result<Bind<'a>, Error> {
         let mut fields = Fields::new(body);
         let (portal, statement) = (fields.text()?, fields.text()?);
@@ -250,7 +253,7 @@ impl<'a> Bind<'a> {
         Ok(Bind { portal, statement, parameter_formats, parameter_count, fields })
     }
 
-    /// The next parameter's bytes; `None` for NULL. To be called `parameter_count` times.
+    /// The next parameter's bytes, or `None` for NULL. Must be called `parameter_count` times.
     pub fn parameter(&mut self) -> Result<Option<&'a [u8]>, Error> {
         match self.fields.i32()? {
             -1 => Ok(None),
@@ -261,7 +264,8 @@ impl<'a> Bind<'a> {
         }
     }
 
-    /// After the parameters: the layout of the results, of which the statement has so many columns. One that gives no rows takes any.
+    /// Reads the result formats, which follow the parameters. `columns` is `None` for a statement that returns no rows,
+    /// which accepts any formats.
     pub fn result_formats(mut self, columns: Option<usize>) -> Result<Formats, Error> {
         let codes = format_codes(&mut self.fields)?;
         self.fields.end()?;
@@ -272,7 +276,7 @@ impl<'a> Bind<'a> {
     }
 }
 
-/// What Describe and Close name.
+/// The target of a Describe or Close message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target<'a> {
     /// A prepared statement.
@@ -296,7 +300,7 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Decodes Execute: the portal's name, and the most rows to send if there is a limit.
+/// Decodes Execute into the portal's name and the row limit, if any.
 pub fn decode_execute(body: &[u8]) -> Result<(&str, Option<usize>), Error> {
     let mut fields = Fields::new(body);
     let name = fields.text()?;
@@ -380,7 +384,8 @@ mod tests {
         }
     }
 
-    /// As PostgreSQL takes them: none, one for all or one for each; without values, one too many does no harm, and more do.
+    /// As in PostgreSQL: no code, one for all values, or one per value. Without values, one code is accepted but two
+    /// are not.
     #[test]
     fn formats_are_for_all_values_or_for_each() {
         let formats = |codes: &[u8], values| {

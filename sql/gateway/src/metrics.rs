@@ -1,4 +1,4 @@
-//! What a gateway counts, for whoever watches it. Counters only rise.
+//! The gateway's counters for monitoring. They never decrease.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,27 +8,27 @@ use parking_lot::Mutex;
 use quorate_sql::error::SqlState;
 use quorate_sql::statistics::SlowStatement;
 
-/// Upper bounds of the times that are told apart, in microseconds.
+/// The upper bounds of the latency histogram's buckets, in microseconds.
 pub const BOUNDS: [u64; 12] =
     [100, 250, 500, 1000, 2500, 5000, 10_000, 25_000, 100_000, 500_000, 2_500_000, 10_000_000];
 
-/// So many slow statements are remembered.
+/// The number of slow statements that are kept.
 const SLOW_HISTORY_MAX: usize = 50;
 
-/// A slow statement, and whose it was.
+/// A slow statement and its session.
 #[derive(Clone, Debug)]
 pub struct SlowStatementRecord {
     /// When it ended.
     pub at: SystemTime,
-    /// Of its session.
+    /// The session's user.
     pub user: String,
-    /// Of its session.
+    /// The session's database.
     pub database: String,
-    /// Of its session.
+    /// The session's process id.
     pub process_id: i32,
     /// It ended with an error.
     pub has_failed: bool,
-    /// What it was, and what it took.
+    /// The statement's text and resource usage.
     pub statement: SlowStatement,
 }
 
@@ -39,9 +39,9 @@ pub struct Metrics {
     micros: AtomicU64,
     errors: Mutex<BTreeMap<String, u64>>,
     refusals: Mutex<BTreeMap<String, u64>>,
-    /// From this time on a statement is slow.
+    /// The duration from which a statement counts as slow.
     pub(crate) slow_threshold: Duration,
-    /// How many there were, and the last ones.
+    /// The total number of slow statements, and the most recent ones.
     slow_history: Mutex<(u64, VecDeque<SlowStatementRecord>)>,
 }
 
@@ -71,7 +71,7 @@ impl Metrics {
         last.push_front(slow);
     }
 
-    /// How many statements were slow, and the last of them, the newest first.
+    /// The total number of slow statements, and the most recent ones, newest first.
     pub fn slow_statements(&self) -> (u64, Vec<SlowStatementRecord>) {
         let (count, last) = &*self.slow_history.lock();
         (*count, last.iter().cloned().collect())
@@ -91,7 +91,8 @@ impl Metrics {
         *self.refusals.lock().entry(code.to_string()).or_default() += 1;
     }
 
-    /// How many Query and Execute messages took at most each of [`BOUNDS`] and more than the one before, and how many longer; and all their time.
+    /// The latency histogram of Query and Execute messages, and their total time. There is one non-cumulative count per
+    /// bucket of [`BOUNDS`], and a last one for slower messages.
     pub fn requests(&self) -> (Vec<u64>, Duration) {
         let counts = self.by_time.iter().map(|count| count.load(Ordering::Relaxed)).collect();
         (counts, Duration::from_micros(self.micros.load(Ordering::Relaxed)))
@@ -102,7 +103,7 @@ impl Metrics {
         self.errors.lock().clone()
     }
 
-    /// Connections that got no session, by SQLSTATE.
+    /// Refused connections by SQLSTATE.
     pub fn refusals(&self) -> BTreeMap<String, u64> {
         self.refusals.lock().clone()
     }

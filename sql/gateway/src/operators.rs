@@ -1,4 +1,4 @@
-//! Operators who come with a password: they begin as a session does, and get none.
+//! Password authentication for operators. It uses the startup exchange of a session, but creates no session.
 
 use std::net::SocketAddr;
 
@@ -11,22 +11,22 @@ use tokio::io::AsyncWriteExt as _;
 use crate::startup::{self, Client, StartupError, StartupRequest};
 use crate::{Gateway, message, reply};
 
-/// The role whose members may look at the grid.
+/// The role whose members have read-only access to the grid's administration.
 const VIEWERS: &str = "quorate_viewer";
 
-/// Who has proved a role.
+/// An authenticated operator.
 #[derive(Debug)]
 pub struct Operator {
     /// The role.
     pub role: String,
-    /// The version of the roles by which it was judged.
+    /// The version of the roles against which it was authenticated.
     pub version: u64,
-    /// What it counts as: a superuser as an operator, who could make itself one anyway.
+    /// The access level. A superuser counts as an operator, because it could make itself one anyway.
     pub kind: Kind,
 }
 
 impl Gateway {
-    /// Has a caller prove a role. `None` if it was refused, and told so.
+    /// Authenticates a caller by password. Returns `None` if it was refused, after sending it the error.
     pub async fn identify_operator(
         &self,
         accepted: Accepted,
@@ -51,7 +51,7 @@ impl Gateway {
         }
     }
 
-    /// Whether this is the password of a role that may look at the grid.
+    /// Whether this is the password of a superuser or a member of the viewer role.
     pub async fn is_viewer(&self, user: &str, password: &str, from: std::net::IpAddr) -> bool {
         let Ok(roles) = self.databases.roles() else { return false };
         crate::authentication::has_password(&roles, user, password, from, &self.failures).await

@@ -1,7 +1,7 @@
 //! Looks ahead at the statements that a pipelining client has already sent, so that their rows are locked together.
 //!
-//! Nothing is consumed, and nothing is waited for. The look ends at the first message that could change the session
-//! or end the transaction, and at any error, which is reported when that message has its turn.
+//! The look-ahead consumes no input and never blocks. It stops at the first message that could change the session or
+//! end the transaction, and at any error, which is reported when that message is processed.
 
 use quorate_sql::format::Charset;
 use quorate_sql::session::{PipelinedStatement, Prepared, Session, TransactionStatus};
@@ -12,7 +12,7 @@ use crate::message::{self, Bind};
 
 /// A transaction remembers 64 locked rows, including that of the running statement.
 const FOLLOWING_MAX: usize = 63;
-/// Parameters are decoded twice, so longer Bind messages are not looked at.
+/// Parameters are decoded twice, so the look-ahead stops at a longer Bind message.
 const BIND_BYTES_MAX: usize = 16 << 10;
 
 impl Connection {
@@ -36,7 +36,7 @@ impl Connection {
     }
 }
 
-/// The messages that were received and have not had their turn.
+/// The messages that have been received but not processed yet.
 #[derive(Clone, Copy)]
 struct Unread<'a> {
     input: &'a [u8],

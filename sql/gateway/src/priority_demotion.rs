@@ -1,8 +1,8 @@
-//! Long queries give way to short ones.
+//! Lowers the priority of long queries, so that they do not delay short ones.
 //!
-//! A session whose query has had a processor for a few milliseconds goes on in threads of a lower priority until that query ends. So the threads that
-//! all sessions share stay free, and the system interrupts the long one for them at any point. Changes stay where they are: others may be waiting for
-//! their locks.
+//! Once a query has used a few milliseconds of CPU time, its session moves to low-priority threads until the query
+//! ends. That keeps the shared threads free, and lets the operating system preempt the long query at any point.
+//! Statements that write are never demoted, because other transactions may be waiting for their locks.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use quorate_budget::{Account, Charge};
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
-/// From so much processor time on a query is long.
+/// A query is long once it has used this much CPU time.
 const LONG_QUERY_CPU_TIME: Duration = Duration::from_millis(3);
 
-/// What a session says of its work, and where that is done.
+/// Whether a session is running a read-only query, and whether it is demoted.
 #[derive(Default)]
 pub(crate) struct QueryPriority {
     only_reads: AtomicBool,
@@ -25,12 +25,12 @@ pub(crate) struct QueryPriority {
 }
 
 impl QueryPriority {
-    /// A query begins, or goes on.
+    /// Marks the start or resumption of a query.
     pub(crate) fn begin_query(&self) {
         self.only_reads.store(true, Ordering::Relaxed);
     }
 
-    /// Returns in the threads that all sessions share: what comes next may start tasks, or hold locks.
+    /// Returns only once the session is back on the shared threads, because it may next spawn tasks or hold locks.
     pub(crate) async fn end_query(&self) {
         self.only_reads.store(false, Ordering::Relaxed);
         while self.is_demoted.load(Ordering::Relaxed) {
@@ -43,7 +43,7 @@ impl QueryPriority {
     }
 }
 
-/// Drives the work as long as it is not to `move`; gives it back then.
+/// Polls `work` to completion, or returns it if it is pending while `moves` is true.
 async fn run_until<F: Future<Output = ()>>(
     mut work: Pin<Box<F>>,
     account: Charge,
@@ -57,7 +57,7 @@ async fn run_until<F: Future<Output = ()>>(
     moved.await.then_some(work)
 }
 
-/// Runs a session to its end on an account of its own, in the `background` while its query is long.
+/// Runs a session with its own resource account, moving it to the `background` runtime during long queries.
 pub(crate) async fn run(
     session: impl Future<Output = ()> + Send + 'static,
     priority: Arc<QueryPriority>,
@@ -71,7 +71,7 @@ pub(crate) async fn run(
         priority.is_demoted.store(true, Ordering::Relaxed);
         let watched = priority.clone();
         let moved = background.spawn(run_until(long, account, move || {
-            // Else a thread that was woken may wait for the system's next tick, in spite of its priority.
+            // Otherwise a woken thread may wait for the next scheduler tick despite its higher priority.
             std::thread::yield_now();
             !watched.is_long(account)
         }));

@@ -1,7 +1,8 @@
-//! The sessions of a gateway: who is there, how to cancel a statement, and how to end a session from outside.
+//! The registry of a gateway's sessions: lists them, cancels their statements and terminates them.
 //!
-//! A [`SessionHandle`] is shared between its session and the gateway. The session polls [`SessionHandle::poll_end_reason`] wherever it waits for its client; while a statement
-//! runs, ending it also cancels the statement. An entry lives exactly as long as its [`Registration`].
+//! A [`SessionHandle`] is shared between its session and the gateway. The session polls
+//! [`SessionHandle::poll_end_reason`] whenever it waits for its client. Ending a session also cancels its running
+//! statement. An entry lives exactly as long as its [`Registration`].
 
 use std::collections::HashMap;
 use std::net::{Shutdown, SocketAddr};
@@ -17,26 +18,27 @@ use quorate_sql::error::{Error, SqlState};
 use quorate_sql::session::{ActivityHandle, CancelHandle, Session, Termination, TransactionStatus};
 use tokio::sync::Notify;
 
-/// Process ids of one gateway: the millions of an id are its gateway's number, so that it is unique in the grid.
+/// The number of process ids per gateway. The millions of an id are the gateway's number, which makes it unique in the
+/// grid.
 const PROCESS_IDS: i32 = 1_000_000;
 
 /// Why the gateway ends a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EndReason {
-    /// The instance stops.
+    /// The instance is shutting down.
     Shutdown,
-    /// An operator disconnects the database's sessions, or unloads it.
+    /// An operator disconnected the database's sessions or unloaded the database.
     Disconnected,
-    /// An operator ends its transaction.
+    /// An operator rolled back the session's transaction.
     TransactionEnded,
     /// `pg_terminate_backend`.
     Terminated,
-    /// An advisory lock was taken from it.
+    /// The session lost an advisory lock.
     LockLost,
 }
 
 impl EndReason {
-    /// What the client is told.
+    /// The error that the client receives.
     pub fn error(self) -> Error {
         let error = Error::new(SqlState::ADMIN_SHUTDOWN, "terminating connection due to administrator command");
         match self {
@@ -60,9 +62,9 @@ impl EndReason {
 /// A session, for status displays.
 #[derive(Clone, Debug)]
 pub struct ConnectionInfo {
-    /// Number of the session, as in `pg_backend_pid()`.
+    /// The session's id, as in `pg_backend_pid()`.
     pub process_id: i32,
-    /// The user it named.
+    /// The user name from the startup message.
     pub user: String,
     /// Its database.
     pub database: String,
@@ -70,73 +72,74 @@ pub struct ConnectionInfo {
     pub application_name: String,
     /// The client's address.
     pub client: SocketAddr,
-    /// When it began.
+    /// When the session started.
     pub since: SystemTime,
     /// A statement is running.
     pub busy: bool,
-    /// The transaction it is in: a block, or what began with its client's newest message.
+    /// The open transaction: a transaction block, or the implicit transaction of the client's latest message.
     pub transaction: Option<TransactionInfo>,
-    /// It ends as soon as its transaction does.
+    /// The session ends when its transaction does.
     pub leaving: bool,
 }
 
 /// A transaction of a session, for status displays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionInfo {
-    /// Counts the session's transactions, from 1.
+    /// The transaction's number within its session, from 1.
     pub number: u64,
-    /// As `txid_current()` gives it; 0 as long as it has none.
+    /// The value of `txid_current()`, or 0 if no id is assigned yet.
     pub id: u64,
-    /// When its first message came.
+    /// When its first message arrived.
     pub since: SystemTime,
-    /// It failed: it is to be rolled back, as a whole or to a savepoint.
+    /// The transaction has failed and must be rolled back, entirely or to a savepoint.
     pub failed: bool,
 }
 
-/// Where a session stands between two ReadyForQuery.
+/// The transaction state of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TransactionPhase {
-    /// In no transaction.
+    /// Outside a transaction.
     Idle = 0,
-    /// A message came that may have begun one, and ReadyForQuery has not been said since.
+    /// A message that may have begun a transaction has arrived, and ReadyForQuery has not been sent since.
     Begun = 1,
-    /// In a block.
+    /// In a transaction block.
     Block = 2,
-    /// In a block that failed.
+    /// In a failed transaction block.
     Failed = 3,
 }
 
-/// What can be asked of a session from other threads.
+/// The handles through which other threads access a session.
 struct Handles {
     cancel: CancelHandle,
     transaction_id: Arc<AtomicU64>,
     watcher: ActivityHandle,
 }
 
-/// What a session and its gateway share.
+/// The state that a session shares with its gateway.
 pub struct SessionHandle {
-    /// 0: goes on; else 1 + [`EndReason`].
+    /// 0 while the session may continue; otherwise 1 + [`EndReason`].
     end_reason: AtomicU8,
     waker: AtomicWaker,
-    /// Odd while the session works, even while it waits for its client.
+    /// Odd while the session is busy; even while it waits for its client.
     activity_counter: AtomicU64,
     /// Set once the session exists.
     session: Mutex<Option<Handles>>,
     application_name: Mutex<String>,
     /// A [`TransactionPhase`]. Only the session changes it.
     phase: AtomicU8,
-    /// Transactions so far, and when the newest began, in microseconds since 1970-01-01 UTC.
+    /// The number of transactions so far, and the start of the latest in microseconds since 1970-01-01 UTC.
     transactions: AtomicU64,
     began: AtomicU64,
-    /// End it once it is in no transaction.
+    /// End the session once it is outside a transaction.
     leaving: AtomicBool,
-    /// The instance drains: it ends wherever it finds itself in no transaction. Only the session looks, so nothing is cut off that it has begun.
+    /// The instance is draining, so the session ends as soon as it is outside a transaction. Only the session itself
+    /// checks this flag, so work that it has begun is never interrupted.
     draining: AtomicBool,
 }
 
 impl SessionHandle {
     pub(crate) fn new(application_name: String) -> SessionHandle {
-        // A session starts working: with its startup message.
+        // A new session is busy with its startup message.
         SessionHandle {
             end_reason: AtomicU8::new(0),
             waker: AtomicWaker::new(),
@@ -151,7 +154,7 @@ impl SessionHandle {
         }
     }
 
-    /// A message came that may begin a transaction.
+    /// Records the arrival of a message that may begin a transaction.
     pub fn note_message(&self) {
         if self.phase.load(Ordering::Relaxed) == TransactionPhase::Idle as u8 {
             let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
@@ -161,14 +164,14 @@ impl SessionHandle {
         }
     }
 
-    /// Follows what the client is told with ReadyForQuery. When it has to leave after its transaction, this ends it.
+    /// Records the status sent in ReadyForQuery. Ends the session if it was to end with its transaction.
     pub fn set_status(&self, status: TransactionStatus) {
         let phase = match status {
             TransactionStatus::Idle => TransactionPhase::Idle,
             TransactionStatus::InBlock => TransactionPhase::Block,
             TransactionStatus::Failed => TransactionPhase::Failed,
         };
-        // Both orders are total: either this sees that it is to leave, or the one who asks sees that it is in no transaction.
+        // `SeqCst` on both sides: either this thread sees `leaving`, or `end_after_transaction` sees the idle phase.
         self.phase.store(phase as u8, Ordering::SeqCst);
         if phase == TransactionPhase::Idle && self.leaving.load(Ordering::SeqCst) {
             self.end(EndReason::Disconnected);
@@ -186,7 +189,7 @@ impl SessionHandle {
         })
     }
 
-    /// Ends the session with its transaction; one that is in none goes on.
+    /// Makes the session end with its transaction. Returns false, and has no effect, if it is outside a transaction.
     fn end_after_transaction(&self) -> bool {
         self.leaving.store(true, Ordering::SeqCst);
         let leaves = self.phase.load(Ordering::SeqCst) != TransactionPhase::Idle as u8;
@@ -214,22 +217,22 @@ impl SessionHandle {
 
     /// Ready when the session has to end.
     pub fn poll_end_reason(&self, context: &Context<'_>) -> Poll<EndReason> {
-        // Register before looking, else an end between the two would be lost.
+        // Register before checking, or a wake-up between the two would be lost.
         self.waker.register(context.waker());
         self.end_reason().map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// The reason if the session has to end.
+    /// Fails with the reason if the session must end.
     pub fn check(&self) -> Result<(), EndReason> {
         self.end_reason().map_or(Ok(()), Err)
     }
 
-    /// Follows a change of the session's setting.
+    /// Records a change of the session's `application_name`.
     pub fn set_application_name(&self, name: &str) {
         name.clone_into(&mut self.application_name.lock());
     }
 
-    /// Makes the session's statements cancellable, its transactions visible, and lets others end it.
+    /// Attaches the session, so that other threads can cancel its statements, see its transactions and terminate it.
     pub fn set_session(self: &Arc<Self>, session: &Session) {
         let handle = Arc::clone(self);
         session.on_termination(move |why| {
@@ -257,19 +260,19 @@ impl SessionHandle {
             EndReason::Terminated => 4,
             EndReason::LockLost => 5,
         };
-        // The first reason stays.
+        // The first reason wins.
         let _ = self.end_reason.compare_exchange(0, value, Ordering::AcqRel, Ordering::Relaxed);
         self.waker.wake();
         self.cancel();
     }
 
-    /// The session waits for its client.
+    /// Marks the session as waiting for its client.
     pub fn idle(&self) {
         self.activity_counter.fetch_add(1, Ordering::Relaxed);
         debug_assert!(!self.is_busy());
     }
 
-    /// The session works.
+    /// Marks the session as busy.
     pub fn busy(&self) {
         self.activity_counter.fetch_add(1, Ordering::Relaxed);
         debug_assert!(self.is_busy());
@@ -284,9 +287,9 @@ struct Entry {
     handle: Arc<SessionHandle>,
     stream: Arc<Socket>,
     secret: i32,
-    /// `activity_counter` at the last look of the watch.
+    /// The value of `activity_counter` at the last call of `cancel_abandoned`.
     last_activity_counter: u64,
-    /// All but what the member knows better.
+    /// The fields that never change. The others are read from `handle`.
     info: ConnectionInfo,
 }
 
@@ -313,23 +316,23 @@ struct Table {
 #[derive(Default)]
 pub struct Registry {
     table: Mutex<Table>,
-    /// Told whenever a session has left.
+    /// Notified whenever a session is unregistered.
     left: Notify,
 }
 
-/// A session's place in the registry, given back when dropped.
+/// A session's entry in the registry. Dropping it removes the entry.
 pub struct Registration {
     registry: Arc<Registry>,
-    /// The session's number.
+    /// The session's process id.
     pub process_id: i32,
-    /// What proves the right to cancel its statements.
+    /// The secret key that cancel requests must present.
     pub secret: i32,
-    /// What it shares with the gateway.
+    /// The state that the session shares with the gateway.
     pub handle: Arc<SessionHandle>,
 }
 
 impl std::fmt::Debug for Registration {
-    /// Without the secret.
+    /// Omits the secret.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Ticket").field("process_id", &self.process_id).finish_non_exhaustive()
     }
@@ -342,7 +345,7 @@ impl Drop for Registration {
     }
 }
 
-/// Who wants in.
+/// A session to be registered.
 pub struct NewSession {
     /// The number of this gateway in its grid, below 2048.
     pub gateway: u16,
@@ -352,7 +355,7 @@ pub struct NewSession {
     pub database: String,
     /// `application_name`.
     pub application_name: String,
-    /// Address.
+    /// The client's address.
     pub client: SocketAddr,
 }
 
@@ -364,7 +367,7 @@ impl Registry {
         watcher.map(|watcher| watcher.statement()).unwrap_or_default()
     }
 
-    /// Takes a session in; `None` if there are as many as there may be.
+    /// Registers a session. Returns `None` if the session limit is reached.
     ///
     /// # Errors
     /// 57P03 once the registry is closed.
@@ -406,7 +409,8 @@ impl Registry {
         Ok(Some(Registration { registry: self.clone(), process_id, secret, handle }))
     }
 
-    /// Cancels the statement of the session with this number, if the secret is right. Says nothing either way, as the protocol wants.
+    /// Cancels a session's statement if the secret matches. The client gets no response either way, as the protocol
+    /// requires.
     pub fn cancel(&self, process_id: i32, secret: i32) {
         let handle = self
             .table
@@ -429,7 +433,8 @@ impl Registry {
         list
     }
 
-    /// Ends the sessions that `choose` picks and cuts their connections, for clients that take nothing any more. Returns how many.
+    /// Ends the sessions that `choose` selects and shuts down their sockets, for clients that have stopped reading.
+    /// Returns their number.
     pub fn force_disconnect(&self, choose: impl Fn(&ConnectionInfo) -> bool) -> usize {
         let count = self.end(EndReason::Disconnected, &choose);
         for entry in self.table.lock().entries.values().filter(|entry| choose(&entry.info())) {
@@ -440,7 +445,8 @@ impl Registry {
         count
     }
 
-    /// Ends the sessions that `choose` picks once their transactions have ended; those in none go on. Returns how many it concerns.
+    /// Ends the sessions that `choose` selects when their transactions end. Sessions outside a transaction continue.
+    /// Returns the number of affected sessions.
     pub fn end_after_transactions(&self, choose: impl Fn(&ConnectionInfo) -> bool) -> usize {
         let table = self.table.lock();
         table
@@ -456,7 +462,7 @@ impl Registry {
         self.table.lock().entries.len()
     }
 
-    /// Ends the sessions that `choose` picks; returns how many.
+    /// Ends the sessions that `choose` selects, and returns their number.
     pub fn end(&self, end_reason: EndReason, choose: impl Fn(&ConnectionInfo) -> bool) -> usize {
         let members: Vec<_> = self
             .table
@@ -470,7 +476,8 @@ impl Registry {
         members.len()
     }
 
-    /// Refuses sessions from now on, and ends those older than `spared` between two transactions. Returns how many there still are.
+    /// Refuses new sessions, and ends those older than `spared` once they are outside a transaction. Returns the number
+    /// of remaining sessions.
     pub fn drain(&self, spared: Duration) -> usize {
         let mut table = self.table.lock();
         table.closed = true;
@@ -481,18 +488,18 @@ impl Registry {
         table.entries.len()
     }
 
-    /// Refuses sessions from now on and ends those there are.
+    /// Refuses new sessions and ends the existing ones.
     pub fn close(&self) -> usize {
         self.table.lock().closed = true;
         self.end(EndReason::Shutdown, |_| true)
     }
 
-    /// Waits until no session is left that `choose` picks.
+    /// Waits until `choose` selects no session.
     pub async fn wait_until_gone(&self, choose: impl Fn(&ConnectionInfo) -> bool) {
         loop {
             let left = self.left.notified();
             let mut left = std::pin::pin!(left);
-            // Enable before looking, else a departure between the two would be missed.
+            // Enable before checking, or a notification between the two would be lost.
             left.as_mut().enable();
             if !self.table.lock().entries.values().any(|entry| choose(&entry.info())) {
                 return;
@@ -501,8 +508,8 @@ impl Registry {
         }
     }
 
-    /// Cancels statements whose clients have closed their connection. Looks only at sessions that have worked since the last look, so that
-    /// short statements cost nothing; no system call is made.
+    /// Cancels statements whose clients have closed their connection. Checks only sessions that have been busy
+    /// continuously since the last call, so short statements cost nothing. Makes no system call.
     pub fn cancel_abandoned(&self) {
         let mut table = self.table.lock();
         for entry in table.entries.values_mut() {
@@ -588,7 +595,7 @@ mod tests {
         drop(one);
         registry.wait_until_gone(|info| info.database == "a").await;
         assert_eq!(registry.connections().len(), 1);
-        // Nobody enters a closed registry.
+        // A closed registry refuses new sessions.
         assert_eq!(registry.close(), 1);
         assert!(registry.register(new_session("b"), &stream, 9).is_err());
     }

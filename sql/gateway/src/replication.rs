@@ -1,7 +1,7 @@
 //! Replication commands, and the two-way COPY that follows `START_REPLICATION`.
 //!
-//! The next batch of changes is decoded only when the last has been written, so a slow consumer costs no memory. Its
-//! reports are read meanwhile.
+//! The next batch of changes is decoded only after the previous one has been written, so a slow consumer costs no
+//! memory. The consumer's status updates are read in the meantime.
 
 use std::time::{Duration, SystemTime};
 
@@ -28,16 +28,17 @@ struct Liveness {
     /// `wal_sender_timeout`.
     limit: Option<Duration>,
     last_received: Instant,
-    /// When a reply was requested since then.
+    /// When a reply was requested, if that was after `last_received`.
     reply_requested: Option<Instant>,
     /// When the next keepalive is due.
     due: Instant,
 }
 
 impl Liveness {
-    /// Whether a keepalive is due, and then whether it should request a reply.
+    /// Returns `Some` if a keepalive is due, with whether it should request a reply.
     fn keepalive(&mut self) -> Result<Option<bool>, Close> {
-        // Half of the time passes before a reply is requested, and half after, so that a stall here ends no consumer.
+        // Half of the timeout passes before a reply is requested and half after, so that a stall of the server does not
+        // disconnect a consumer.
         let is_overdue =
             self.limit.is_some_and(|limit| self.reply_requested.unwrap_or(self.last_received).elapsed() > limit / 2);
         if is_overdue && self.reply_requested.is_some() {
@@ -55,7 +56,7 @@ impl Liveness {
 }
 
 impl Connection {
-    /// Answers a simple query if it is a replication command, and returns whether it was.
+    /// Executes a simple query if it is a replication command, and returns whether it was.
     pub(crate) async fn replication_command(&mut self, text: &str) -> Result<bool, ConnectionError> {
         match self.io.drive(self.session.replication_command(text)).await? {
             None => return Ok(false),
@@ -148,7 +149,7 @@ enum Report {
     Other,
 }
 
-/// Handles a message of the consumer.
+/// Handles a message from the consumer.
 fn report(frame: &Frame, consumer: &Consumer) -> Result<Report, Close> {
     let status = match frame.kind {
         b'd' => Status::decode(&frame.body).map_err(|error| Close::Fatal(violation(error.to_string())))?,

@@ -1,7 +1,7 @@
 //! Messages to the client, written straight into the output buffer.
 //!
-//! Nothing here touches the socket; `Io` decides when the buffer goes out. The messages of a query (rows, their
-//! description, completions) are written without an allocation.
+//! Nothing here touches the socket; `Io` decides when the buffer is flushed. Rows, row descriptions and command
+//! completions are written without allocating.
 
 use bytes::{BufMut, BytesMut};
 use quorate_sql::error::{Error, SqlState};
@@ -10,10 +10,10 @@ use quorate_sql::session::{Column, CommandTag, CopyFormat, NoticeMessage, Notifi
 
 use crate::message::Formats;
 
-/// Longer fields of an error or a notice are cut, so that all of them together fit into a message.
+/// Longer fields of an error or notice are truncated, so that all of them fit into one message.
 const REPORT_FIELD_BYTES_MAX: usize = 64 << 20;
 
-/// How grave an error is for the session.
+/// The severity of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
     /// The statement failed.
@@ -72,7 +72,7 @@ pub fn begin(kind: u8, out: &mut BytesMut) -> usize {
     out.len() - 4
 }
 
-/// Writes the length of the message that [`begin`] began.
+/// Fills in the length of a message started with [`begin`].
 ///
 /// # Panics
 /// When the message is longer than 2 GiB, which the limits on rows and statements rule out.
@@ -87,7 +87,7 @@ fn put_text(text: &str, out: &mut BytesMut) {
     out.put_u8(0);
 }
 
-/// A string of a message that must be sent even if the client's encoding lacks one of its characters.
+/// Writes a string, replacing characters that the client's encoding lacks. For messages that must not fail.
 fn put_lossy(text: &str, charset: Charset, out: &mut BytesMut) {
     out.put_slice(&charset.encode_lossy(text.split('\0').next().unwrap_or("").as_bytes()));
     out.put_u8(0);
@@ -98,7 +98,7 @@ pub(crate) const SASL: i32 = 10;
 pub(crate) const SASL_CONTINUE: i32 = 11;
 pub(crate) const SASL_FINAL: i32 = 12;
 
-/// A message of the authentication.
+/// An authentication message.
 pub(crate) fn authentication(step: i32, data: &[u8], out: &mut BytesMut) {
     let start = begin(b'R', out);
     out.put_i32(step);
@@ -194,7 +194,7 @@ pub fn parameter_status(name: &str, value: &str, charset: Charset, out: &mut Byt
     end(start, out);
 }
 
-/// NegotiateProtocolVersion: this server speaks 3.0 and knows none of the options `unknown`.
+/// NegotiateProtocolVersion: this server speaks 3.0 and does not recognize the options in `unknown`.
 pub fn negotiate_protocol(unknown: &[&str], out: &mut BytesMut) {
     let start = begin(b'v', out);
     out.put_u32(3 << 16);
@@ -250,7 +250,7 @@ fn report_fields(error: &Error, severity: &str) -> Vec<(u8, String)> {
     if let Some((query, position)) = &error.internal_position {
         fields.extend([(b'p', position.to_string()), (b'q', query.clone())]);
     }
-    // PostgreSQL's function that says so is what drivers recognise the error by.
+    // Drivers recognize this error by the name of the PostgreSQL function that raises it.
     fields.extend(error.is_changed_result().then(|| (b'R', "RevalidateCachedQuery".to_string())));
     clean(fields)
 }
@@ -269,7 +269,7 @@ pub fn notification(Notification { process_id, channel, payload }: Notification,
     end(start, out);
 }
 
-/// Zero bytes, which a message may quote from the client's data, would break the protocol's strings.
+/// Replaces zero bytes, which a message may quote from the client's data, because they would terminate the string.
 fn clean(fields: Vec<(u8, String)>) -> Vec<(u8, String)> {
     fields
         .into_iter()
@@ -293,7 +293,7 @@ pub fn copy_both(out: &mut BytesMut) {
 }
 
 fn copy_response(kind: u8, format: CopyFormat, columns: usize, out: &mut BytesMut) {
-    // CSV is text to the protocol.
+    // The protocol treats CSV as text.
     let (code, columns) = (u8::from(format == CopyFormat::Binary), u16::try_from(columns).unwrap_or(u16::MAX));
     let start = begin(kind, out);
     out.put_u8(code);

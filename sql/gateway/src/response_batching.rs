@@ -1,23 +1,23 @@
-//! A thread that is busy with short queries runs all that are ready before it writes their answers.
+//! Response batching: a thread that is busy with short queries runs all ready ones before it writes their responses.
 //!
-//! A write to a socket takes the processor through the kernel, and often to whoever reads it: the next query would find little of its code in the
-//! processor's caches. So an answer waits for one turn of the runtime, but only if the thread has just finished a query of another session. A client
-//! that is alone never waits, nor does one in a transaction, which may hold locks.
+//! A socket write enters the kernel and often switches to the reading process, which evicts the query code from the
+//! CPU's caches. So a response yields to the runtime once, but only if the thread has just finished another session's
+//! query. A lone client never waits. Neither does one in a transaction, because it may hold locks.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use tokio::task::Id;
 
-/// Queries that end further apart leave a thread time to spare.
+/// A thread counts as busy if its queries end less than this far apart.
 const BUSY_INTERVAL: Duration = Duration::from_micros(400);
 
 thread_local! {
-    /// Whose query this thread has finished last, and when. Not shared: the caches are a processor's own.
+    /// The task whose query this thread finished last, and when. Thread-local, because CPU caches are per core.
     static LAST_QUERY: Cell<Option<(Id, Instant)>> = const { Cell::new(None) };
 }
 
-/// For the task of a session whose query has ended `now`, before it writes the answer.
+/// Called by a session's task after its query has ended at `now`, before it writes the response.
 pub(crate) async fn yield_if_busy(now: Instant) {
     let Some(own) = tokio::task::try_id() else { return };
     if LAST_QUERY.replace(Some((own, now))).is_some_and(|(other, ended)| other != own && now - ended < BUSY_INTERVAL) {
@@ -31,7 +31,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether each answer of a new session has to wait.
+    /// For a new session whose queries end at these times, whether each response has to wait.
     async fn waits<const N: usize>(ends: [Instant; N]) -> [bool; N] {
         tokio::spawn(async move { ends.map(|end| yield_if_busy(end).now_or_never().is_none()) }).await.unwrap()
     }

@@ -1,6 +1,7 @@
-//! The server's side of SCRAM-SHA-256, with and without channel binding (RFC 5802, RFC 7677), as messages in and out.
+//! The server side of SCRAM-SHA-256, with and without channel binding (RFC 5802, RFC 7677). It does no I/O.
 //!
-//! The user's name is that of the startup message, as in PostgreSQL. A wrong password is no error here: whoever asks learns it only at the end.
+//! The user name comes from the startup message, as in PostgreSQL. A wrong password is not an error here: the client
+//! learns of it only at the end of the exchange.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use quorate_sql::error::Error;
@@ -18,7 +19,7 @@ pub(crate) fn sign(key: &[u8], message: &[u8]) -> [u8; 32] {
     tag.as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
-/// Whether a verifier is that of a cleartext password.
+/// Whether a cleartext password matches a verifier.
 pub(crate) fn matches_password(verifier: &Verifier, password: &str) -> bool {
     let Some(iterations) = std::num::NonZeroU32::new(verifier.iterations) else { return false };
     let [_, server_key] = quorate_password::keys(password, &verifier.salt, iterations);
@@ -32,10 +33,10 @@ fn malformed() -> Error {
 /// An exchange after the client's first message.
 pub(crate) struct Exchange<'a> {
     verifier: &'a Verifier,
-    /// How the client's last message has to begin.
+    /// The required prefix of the client's final message.
     expected: String,
     client_first: &'a str,
-    /// The answer to it.
+    /// The server's response to `client_first`.
     pub server_first: String,
 }
 
@@ -50,7 +51,8 @@ impl<'a> Exchange<'a> {
         let (flag, client_first) = message.split_once(",,").ok_or_else(malformed)?;
         let binding = match (mechanism, flag, end_point) {
             (BOUND, "p=tls-server-end-point", Some(end_point)) => end_point,
-            // With "y" it could have bound, and was told that we cannot: somebody is in between.
+            // "y" means that the client supports channel binding but was not offered it. If the server did offer it, a
+            // man in the middle has removed the offer.
             (PLAIN, "n", _) | (PLAIN, "y", None) => &[],
             _ => return Err(violation("SCRAM channel binding negotiation error")),
         };
@@ -68,7 +70,7 @@ impl<'a> Exchange<'a> {
         })
     }
 
-    /// The server's last message, if the client has proved that it knows the password.
+    /// Returns the server's final message if the client has proved that it knows the password.
     pub(crate) fn finish(&self, message: &str) -> Result<Option<String>, Error> {
         let (client_final, proof) = message.rsplit_once(",p=").ok_or_else(malformed)?;
         let proof: [u8; 32] =
@@ -92,7 +94,8 @@ mod tests {
 
     use super::*;
 
-    /// Whether a driver gets in, and believes the server; `corrupt` has its two messages first.
+    /// Whether a driver authenticates and accepts the server's signature. `corrupt` may alter the driver's two
+    /// messages.
     fn authenticates(
         verifier: &Verifier,
         password: &str,

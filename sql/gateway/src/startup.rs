@@ -1,6 +1,7 @@
 //! The start of a connection: TLS, cancel requests, and the startup message.
 //!
-//! No byte of a stranger is trusted: the first message is at most [`STARTUP_BYTES_MAX`] long and has to come within the startup timeout.
+//! Unauthenticated input is untrusted: the first message is limited to [`STARTUP_BYTES_MAX`] and must arrive within the
+//! startup timeout.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,16 +25,16 @@ const GSS_REQUEST: u32 = 1234 << 16 | 5680;
 /// The first byte of a TLS handshake. No startup packet is long enough to begin with it.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// What a new connection wants.
+/// The request of a new connection.
 #[derive(Debug)]
 pub enum StartupRequest {
     /// A session.
     Session(Parameters),
-    /// To cancel a statement of another session.
+    /// Cancel a statement of another session.
     Cancel {
-        /// Its number.
+        /// That session's process id.
         process_id: i32,
-        /// Its secret.
+        /// That session's secret key.
         secret: i32,
     },
     /// TLS: the handshake is next.
@@ -41,11 +42,12 @@ pub enum StartupRequest {
         /// The client began it without an `SSLRequest` (`sslnegotiation=direct`).
         is_direct: bool,
     },
-    /// Nothing: it closed.
+    /// The client closed the connection.
     Closed,
 }
 
-/// The startup message. Names are cut as everywhere ([`MAX_NAME_BYTES`]), and `application_name` is as the session will show it.
+/// The startup message. Names are truncated to [`MAX_NAME_BYTES`], and `application_name` is sanitized as in the
+/// session.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Parameters {
     /// The user; never empty.
@@ -54,7 +56,8 @@ pub struct Parameters {
     pub database: String,
     /// All settings, those in `options` included, in the order in which they apply.
     pub settings: Vec<(String, String)>,
-    /// The client asked for a newer protocol or for protocol options: it has to be told that this is 3.0 without these.
+    /// Set if the client requested a newer protocol version or protocol options. Lists the options to reject in
+    /// NegotiateProtocolVersion.
     pub negotiate: Option<Vec<String>>,
     /// `replication=database`.
     pub replicates: bool,
@@ -67,12 +70,12 @@ impl Parameters {
     }
 }
 
-/// Why a connection gets no session.
+/// Why startup failed.
 #[derive(Debug)]
 pub enum StartupError {
     /// The socket failed.
     Io(std::io::Error),
-    /// The client is told why.
+    /// The client receives this error.
     Error(Error),
 }
 
@@ -88,16 +91,16 @@ impl From<Error> for StartupError {
     }
 }
 
-/// A connection that is no session yet.
+/// A connection that has no session yet.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub stream: Stream,
     pub address: SocketAddr,
-    /// Read and not dealt with yet.
+    /// Bytes that were read but not processed yet.
     pub input: BytesMut,
-    /// What it has shown in the handshake.
+    /// The certificate that the client presented in the TLS handshake.
     pub certificate: Option<Subject>,
-    /// The channel binding of its TLS.
+    /// The TLS channel binding data.
     pub end_point: Option<Vec<u8>>,
 }
 
@@ -120,7 +123,7 @@ impl Client {
         self.address.ip().to_canonical().is_loopback()
     }
 
-    /// The handshake, after [`StartupRequest::Tls`].
+    /// Performs the TLS handshake, after [`StartupRequest::Tls`].
     pub(crate) async fn encrypt(self, credentials: &Credentials, is_direct: bool) -> std::io::Result<Client> {
         let Accepted { stream, caller, end_point, protocol } =
             credentials.accept_client(self.stream.into_parts().0).await?;
@@ -143,7 +146,7 @@ pub(crate) async fn open(client: &mut Client, offers_tls: bool) -> Result<Startu
             return Ok(StartupRequest::Tls { is_direct: true });
         }
     }
-    // Each kind of encryption may be asked for once.
+    // Each kind of encryption may be requested once.
     let (mut ssl_asked, mut gss_asked) = (is_encrypted, is_encrypted);
     loop {
         let Some(mut packet) = packet(stream, input).await? else { return Ok(StartupRequest::Closed) };
@@ -152,7 +155,7 @@ pub(crate) async fn open(client: &mut Client, offers_tls: bool) -> Result<Startu
             SSL_REQUEST => &mut ssl_asked,
             GSS_REQUEST => &mut gss_asked,
             CANCEL_REQUEST => {
-                // Newer clients may have longer keys; this server never gave one out.
+                // Newer protocol versions allow longer keys, but this server never issues one.
                 if packet.len() != 16 {
                     return Ok(StartupRequest::Closed);
                 }
@@ -165,7 +168,7 @@ pub(crate) async fn open(client: &mut Client, offers_tls: bool) -> Result<Startu
             return Err(violation("invalid startup packet").into());
         }
         if !input.is_empty() {
-            // Else a man in the middle could slip bytes in before the encryption that the client believes in.
+            // Otherwise a man in the middle could inject plaintext that is later treated as encrypted input.
             return Err(violation("received unencrypted data after the request for encryption").into());
         }
         if code == SSL_REQUEST && offers_tls {
@@ -249,7 +252,7 @@ fn parameters(packet: BytesMut, code: u32) -> Result<Parameters, Error> {
     Ok(Parameters { user, database, settings, negotiate, replicates })
 }
 
-/// Splits `-c name=value --name=value`; a backslash takes the next character as it is.
+/// Splits `-c name=value --name=value`. A backslash escapes the next character.
 fn split_options(text: &str) -> Result<Vec<(String, String)>, Error> {
     let mut words: Vec<String> = Vec::new();
     let mut word: Option<String> = None;

@@ -1,6 +1,6 @@
-//! Values on the wire: rows out, parameters in, each as text or binary.
+//! Encodes rows and decodes parameters, in text or binary format.
 //!
-//! Values are written straight into the output buffer; their formats are the SQL crate's.
+//! Values are written directly into the output buffer. The SQL crates define their formats.
 
 use bytes::{BufMut, BytesMut};
 use quorate_sql::error::{Error, SqlState};
@@ -12,10 +12,10 @@ use quorate_sql::value::Value;
 use crate::message::{self, Formats};
 use crate::reply;
 
-/// As in PostgreSQL; drivers take no larger message.
+/// As in PostgreSQL; drivers accept no larger message.
 const ROW_BYTES_MAX: usize = 1 << 30;
 
-/// DataRow. On an error nothing of it stays in `out`.
+/// Writes a DataRow. On an error, `out` is left unchanged.
 pub fn put_row(
     row: &Row,
     columns: &[Column],
@@ -24,7 +24,7 @@ pub fn put_row(
     out: &mut BytesMut,
 ) -> Result<(), Error> {
     if row.len() != columns.len() {
-        // Sent as it is it would be unreadable to the client.
+        // The client could not parse such a row.
         let error = format!("a result row has {} values for {} columns", row.len(), columns.len());
         return Err(Error::internal(error));
     }
@@ -60,7 +60,7 @@ pub fn put_row(
     Ok(())
 }
 
-/// A parameter's value.
+/// Decodes a parameter's value.
 pub fn decode(bytes: &[u8], ty: &Type, binary: bool, settings: &FormatSettings) -> Result<Value, Error> {
     let charset = settings.client_encoding;
     let bytes = &*if binary { charset.decode_in_binary(bytes, ty) } else { charset.decode(bytes) }?;

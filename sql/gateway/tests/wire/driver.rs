@@ -1,4 +1,4 @@
-//! What drivers do.
+//! Tests through a real driver.
 
 use std::pin::pin;
 
@@ -89,7 +89,7 @@ async fn chunked_copy_in_round_trips_through_copy_out() {
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY, v text)").await.expect("made");
     let mut sink = pin!(client.copy_in("COPY t FROM STDIN").await.expect("begins"));
     for piece in 0..100 {
-        // Pieces end in the middle of lines.
+        // Chunks end in the middle of lines.
         let text: String = (0..100).map(|line| format!("{}\tvalue {line}\n", piece * 100 + line)).collect();
         let (one, other) = text.split_at(text.len() / 2 + 3);
         sink.send(Bytes::from(one.to_string())).await.expect("taken");
@@ -112,7 +112,7 @@ async fn an_aborted_copy_inserts_nothing() {
     {
         let mut sink = pin!(client.copy_in("COPY t FROM STDIN").await.expect("begins"));
         sink.send(Bytes::from_static(b"1\n2\n")).await.expect("taken");
-        // Dropped without an end: the driver sends CopyFail.
+        // Dropping the sink without finishing it makes the driver send CopyFail.
     }
     let row = client.query_one("SELECT count(*) FROM t", &[]).await.expect("the session goes on");
     assert_eq!(row.get::<_, i64>(0), 0);
@@ -139,7 +139,7 @@ async fn a_cancel_request_ends_the_running_statement_only() {
     let token = client.cancel_token();
     for sql in [
         "SELECT count(*) FROM generate_series(1, 100000000000)",
-        // Nothing comes of it, and it waits for nothing.
+        // This query returns no rows and never blocks.
         "SELECT i FROM generate_series(1, 100000000000) AS g(i) WHERE i < 0",
     ] {
         let query = client.query(sql, &[]);
@@ -167,7 +167,7 @@ async fn a_portal_returns_rows_in_batches() {
         if rows.len() < 4 {
             break;
         }
-        // Other statements may come between.
+        // Other statements may run in between.
         transaction.query("SELECT 1", &[]).await.expect("runs");
     }
     assert_eq!(sizes, [4, 4, 2]);

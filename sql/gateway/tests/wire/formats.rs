@@ -15,7 +15,7 @@ async fn request(raw: &mut Raw, sql: &[u8]) -> Vec<Response> {
     raw.until_ready().await
 }
 
-/// The answers after CopyInResponse.
+/// Returns the responses that follow CopyInResponse.
 async fn copy_in(raw: &mut Raw, sql: &str, data: &[u8]) -> Vec<Response> {
     raw.send(&[query(sql), message('d', data), message('c', b"")].concat()).await;
     raw.until_ready().await.split_off(1)

@@ -1,4 +1,4 @@
-//! Limits and ends: too many sessions, messages that are too long, clients that leave, and stopping.
+//! Limits and termination: too many sessions, oversized messages, client disconnects and shutdown.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ async fn a_message_at_the_limit_passes_and_one_beyond_ends_the_session() {
     assert_eq!(responses[0].field('C').as_deref(), Some("54000"));
     assert_eq!(responses[0].field('S').as_deref(), Some("FATAL"));
     assert!(raw.next().await.is_none());
-    // More than sockets hold: drivers read nothing before all is sent.
+    // Larger than the socket buffers. Drivers read nothing until they have sent everything.
     let error = server.client().await.batch_execute(&text(16 << 20)).await.expect_err("too long");
     assert_eq!(error.code(), Some(&SqlState::PROGRAM_LIMIT_EXCEEDED), "{error:?}");
 }
@@ -159,7 +159,7 @@ async fn a_databases_sessions_can_be_disconnected() {
     assert_eq!(count, 1);
     assert_eq!(server.gateway.connection_count(), 0);
     assert_eq!(raw.until_ready().await[0].field('C').as_deref(), Some("57P01"));
-    // The gateway itself goes on.
+    // The gateway keeps serving.
     server.raw().await;
 }
 
@@ -199,7 +199,7 @@ async fn leftover_data_of_a_failed_copy_starts_no_transaction() {
     }
     raw.send(&[query("COPY t FROM STDIN"), message('d', b"x\n")].concat()).await;
     assert!(raw.until_ready().await.iter().any(|response| response.kind == 'E'));
-    // Sent by clients that have not heard of the error yet.
+    // Sent by clients that have not received the error yet.
     raw.send(&[message('d', b"2\n"), message('c', b"")].concat()).await;
     let end = raw.until_ready().await;
     assert_eq!(end[0].field('C').as_deref(), Some("57P05"), "it is idle");

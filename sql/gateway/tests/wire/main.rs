@@ -1,4 +1,4 @@
-//! The gateway from a client's side: tokio-postgres for what drivers do, raw messages for what they never do.
+//! Tests the gateway as a client: tokio-postgres for normal driver behavior, and raw messages for everything else.
 
 mod driver;
 mod formats;

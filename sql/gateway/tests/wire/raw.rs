@@ -1,4 +1,4 @@
-//! Message sequences that drivers do not send, and bytes that nobody should.
+//! Message sequences that drivers do not send, and malformed input.
 
 use crate::support::{Raw, Response, Server, bind, describe_portal, execute, kinds, message, parse, query, sync};
 
@@ -136,7 +136,7 @@ async fn portals_are_suspended_resumed_and_forgotten() {
     assert_eq!(error(&raw.until_ready().await).0, "42P03");
     raw.send(&query("ROLLBACK")).await;
     raw.until_ready().await;
-    // The end of the transaction took the portal.
+    // The end of the transaction closed the portal.
     raw.send(&[execute("p", 0), sync()].concat()).await;
     assert_eq!(error(&raw.until_ready().await).0, "34000");
 }
@@ -222,10 +222,10 @@ async fn protocol_errors_fail_the_transaction() {
         message('C', b"?nothing\0"),
     ];
     for wrong in wrong {
-        // What came before it in the same implicit transaction is not committed by Sync.
+        // Sync does not commit the earlier statements of the failed implicit transaction.
         raw.send(&[insert("1"), wrong.clone(), sync()].concat()).await;
         assert_eq!(raw.until_ready().await.last().expect("ready").body, b"I");
-        // A block can only be rolled back.
+        // A failed transaction block can only be rolled back.
         raw.send(
             &[
                 query("BEGIN"),
@@ -243,7 +243,7 @@ async fn protocol_errors_fail_the_transaction() {
         raw.send(&query("COMMIT")).await;
         let responses = raw.until_ready().await;
         assert_eq!(responses[0].text(), "ROLLBACK");
-        // Back at a savepoint it goes on.
+        // After a rollback to a savepoint, the transaction continues.
         let behind = [query("BEGIN; SAVEPOINT s"), wrong, sync(), query("ROLLBACK TO s; SELECT 1; COMMIT")].concat();
         raw.send(&behind).await;
         raw.until_ready().await;
@@ -265,7 +265,7 @@ async fn fetch_returns_the_rows_and_columns_of_the_current_cursor() {
     raw.send(&[query("BEGIN; DECLARE c CURSOR FOR SELECT 1"), fetch.concat()].concat()).await;
     raw.until_ready().await;
     assert_eq!(kinds(&raw.until_ready().await), "12TDCZ");
-    // Another cursor of the name has other columns; the statement is the same.
+    // A new cursor with the same name has different columns; the statement is unchanged.
     raw.send(&[query("CLOSE c; DECLARE c CURSOR FOR SELECT 1, 'a'"), fetch[1..].concat()].concat()).await;
     raw.until_ready().await;
     let responses = raw.until_ready().await;
@@ -275,7 +275,7 @@ async fn fetch_returns_the_rows_and_columns_of_the_current_cursor() {
     raw.send(&[query("ROLLBACK"), parse("p", "FETCH 4 FROM c"), sync()].concat()).await;
     raw.until_ready().await;
     raw.until_ready().await;
-    // A part of what it gives is given; the cursor stands behind all of it, and may be closed.
+    // Only part of the result has been returned, but the cursor is positioned after all of it and may be closed.
     let part = [
         query("BEGIN; DECLARE c CURSOR FOR SELECT * FROM generate_series(1, 10)"),
         bind("four", "p", &[]),
@@ -315,7 +315,7 @@ async fn statements_and_portals_can_be_closed() {
 async fn a_bind_that_does_not_match_its_statement_is_refused() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
-    // One parameter, none given; a cut-off Bind; an unknown subtype; a value that is no integer.
+    // A missing parameter, a truncated Bind, an unknown subtype, and an invalid integer.
     for (batch, code) in [
         ([parse("", "SELECT $1::int"), bind("", "", &[])].concat(), "08P01"),
         (message('B', b"\0\0\0\x01"), "08P01"),
@@ -331,14 +331,14 @@ async fn a_bind_that_does_not_match_its_statement_is_refused() {
     assert_eq!(kinds(&raw.until_ready().await), "TDCZ");
 }
 
-/// Some drivers send a format for each column that they hope for, whatever the statement is.
+/// Some drivers send a format for each column that they expect, regardless of the statement.
 #[tokio::test]
 async fn result_formats_matter_only_where_rows_come_back() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
     raw.send(&query("CREATE TABLE t (a int PRIMARY KEY)")).await;
     raw.until_ready().await;
-    // Without parameters; `formats` all for binary.
+    // A Bind without parameters and with `formats` result formats, all binary.
     let bind = |formats: u8| {
         let mut body = vec![0, 0, 0, 0, 0, 0, 0, formats];
         body.extend([0, 1].repeat(formats.into()));
@@ -392,7 +392,7 @@ async fn messages_of_a_failed_copy_are_ignored() {
     raw.send(&pieces).await;
     assert_eq!(kinds(&raw.until_ready().await), "EZ");
     assert_eq!(kinds(&raw.until_ready().await), "TDCZ");
-    // A message that has no place inside COPY.
+    // A message that is not allowed during COPY.
     raw.send(&query("COPY t FROM STDIN")).await;
     assert_eq!(raw.next().await.expect("begins").kind, 'G');
     raw.send(&query("SELECT 1")).await;
@@ -450,7 +450,7 @@ async fn notices_and_changed_settings_come_with_the_answer() {
     assert_eq!(server.gateway.connections()[0].application_name, "renamed");
 }
 
-/// Well-framed nonsense must end in an answer or in the end of the session, never in a session that hangs or is left over.
+/// Well-framed garbage must produce a response or end the session. It must never hang or leak a session.
 #[tokio::test]
 async fn random_messages_leave_no_session_behind() {
     use rand::rngs::StdRng;

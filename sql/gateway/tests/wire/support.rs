@@ -1,4 +1,4 @@
-//! A gateway on a port from the system over the engine's in-memory database, and a client that speaks bare messages.
+//! Test support: a gateway on an ephemeral port over the in-memory database, and a client that sends raw messages.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -67,7 +67,7 @@ impl Server {
         client
     }
 
-    /// A session spoken by hand, greeting already read.
+    /// A raw session whose startup response has already been read.
     pub async fn raw(&self) -> Raw {
         let mut raw = Raw::connect(self.address).await;
         raw.start(&[("user", "tester"), ("database", "demo")]).await;
@@ -137,12 +137,12 @@ impl Response {
     }
 }
 
-/// The letters of some answers, in order.
+/// The type letters of the responses, in order.
 pub fn kinds(responses: &[Response]) -> String {
     responses.iter().map(|response| response.kind).collect()
 }
 
-/// A client that sends what it likes.
+/// A client that sends arbitrary bytes.
 pub struct Raw {
     pub stream: TcpStream,
     input: BytesMut,
@@ -207,7 +207,7 @@ impl Raw {
     }
 }
 
-/// A message of a client.
+/// Encodes a client message.
 pub fn message(kind: char, body: &[u8]) -> Vec<u8> {
     let mut message = vec![kind as u8];
     message.extend_from_slice(&(body.len() as u32 + 4).to_be_bytes());
