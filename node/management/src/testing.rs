@@ -48,12 +48,12 @@ pub fn seeded_rng(mut seed: u64) -> impl FnMut(usize) -> usize {
     }
 }
 
-/// Applies what must be accepted.
+/// Applies a command that must be accepted.
 pub fn accept(model: &mut Model, command: Command) -> Reply {
     model.apply(&command).unwrap_or_else(|refused| panic!("{command:?} was refused: {refused}"))
 }
 
-/// A grid of so many instances, all up, without databases.
+/// A grid of this many instances, all up, without databases.
 pub fn grid(instances: u32, k: u32) -> Model {
     let mut model = Model::default();
     let specs = (1..=instances).map(spec).collect();
@@ -74,7 +74,7 @@ pub fn report(model: &mut Model, instance: InstanceNumber, elements: &[(ElementN
     assert_eq!(refused, [], "reports of instance {instance}");
 }
 
-/// Reports of one instance; the refused ones come back.
+/// Applies the reports of one instance, and returns the refused ones.
 pub fn try_report(
     model: &mut Model,
     instance: InstanceNumber,
@@ -108,7 +108,7 @@ pub fn all_report(model: &mut Model, status: Status) {
     }
 }
 
-/// `demo` with so many sets, loaded, not open.
+/// `demo` with this many sets, loaded, not open.
 pub fn loaded(instances: u32, k: u32, sets: Option<u32>) -> Model {
     let mut model = grid(instances, k);
     accept(
@@ -140,7 +140,7 @@ pub fn instance_down(model: &mut Model, instance: InstanceNumber) {
     accept(model, Command::InstanceDown { instance, incarnation, message, at_ms: FIXED_TIME });
 }
 
-/// An element is given up.
+/// Replaces an element whose files are lost.
 pub fn replace(model: &mut Model, element: ElementNumber) {
     accept(model, Command::ReplaceElement { element, message: "files are missing".to_owned(), at_ms: FIXED_TIME });
 }

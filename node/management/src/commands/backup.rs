@@ -7,22 +7,22 @@ use crate::model::backup::{BackupRequest, CompletedBackup};
 use crate::model::options::Locale;
 use crate::model::{Database, Isolation};
 
-/// A change: the last three are the active manager's, the others an operator's.
+/// A change of backup jobs. The last three come from the active manager, the others from an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// Begins a job, or takes up a restore that has not ended well.
+    /// Starts a job, or resumes an unsuccessful restore.
     Start(BackupRequest),
-    /// Makes the database, to be filled by this restore.
+    /// Creates the database that this restore will fill.
     Create {
         /// The restore.
         #[serde(rename = "wish")]
         request: BackupRequest,
-        /// Of the database that the backup is of.
+        /// The lineage of the backed-up database.
         lineage: u16,
         /// As in `dbCreate`.
         replica_sets: Option<u32>,
-        /// Of the database that the backup is of.
+        /// The locale of the backed-up database.
         #[serde(default, skip_serializing_if = "Locale::is_default")]
         locale: Locale,
         /// Its default isolation level.
@@ -38,12 +38,12 @@ pub enum Change {
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         has_auto_placement: bool,
     },
-    /// Steers the jobs of a location, or all.
+    /// Controls the jobs of one location, or all jobs.
     #[serde(rename = "steer")]
     Control {
         /// The location; `None` for all.
         location: Option<String>,
-        /// How.
+        /// The operation.
         #[serde(rename = "order")]
         control: JobControl,
     },
@@ -54,54 +54,54 @@ pub enum Change {
         /// The error; `None` when the job works again.
         failure: Option<String>,
     },
-    /// A continuous backup has come so far.
+    /// A continuous backup has completed this backup.
     Reached(CompletedBackup),
-    /// A job has ended, or has released what it held.
+    /// A job has ended or has released its resources.
     Ended {
-        /// Which.
+        /// The job.
         run: u64,
-        /// With what; the error is empty for one that was cancelled.
+        /// The result. The error is empty for a cancelled job.
         result: Result<CompletedBackup, String>,
     },
 }
 
-/// How jobs are steered.
+/// An operation on running jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobControl {
-    /// They stand still.
+    /// Pauses them.
     Pause,
-    /// They go on.
+    /// Resumes them.
     Resume,
-    /// They end. A location that is named and has none at work is forgotten.
+    /// Cancels them. A named location without running jobs is removed from the records.
     Cancel,
-    /// Bytes a second.
+    /// Limits their bandwidth, in bytes per second.
     Limit(u64),
 }
 
-/// Why backups cannot be taken or restored so.
+/// Why a backup or restore is refused.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupError {
-    /// Database, and the sort of job.
+    /// A job is already running: the database and the kind of job.
     #[error("Database {0} already has a job running for that location: {1}")]
     Running(String, String),
-    /// Its rows are not all there.
+    /// The database's restore is incomplete.
     #[error("The restore of database {0} is not complete")]
     Incomplete(String),
     /// The location, the key or a backup cannot be used.
     #[error("{0}")]
     Unusable(String),
-    /// The name of the database at the location, and which was asked for.
+    /// No such backup: the database's name at the location, and the requested backup.
     #[error("There is no backup of database {0}{1} at that location")]
     NoBackup(String, String),
-    /// Database.
+    /// The database has no such job.
     #[error("Database {0} has no such backup or restore in progress")]
     NoJob(String),
-    /// Its rows are not all there.
+    /// The database is still being created.
     #[error("Database {0} is still being created by CREATE DATABASE")]
     BeingCreated(String),
-    /// A database that the grid has.
+    /// The grid already has this database.
     #[error("gridRestore needs a grid without databases, and this one has {0}")]
     GridInUse(String),
     /// A name, and the databases that it may mean, each as `NAME@ID`.
@@ -170,7 +170,7 @@ impl BackupError {
 }
 
 impl Database {
-    /// Refuses what needs all its rows.
+    /// Fails if the database is still being created or restored.
     pub(crate) fn check_complete(&self) -> Result<(), BackupError> {
         if self.creation.is_some() {
             return Err(BackupError::BeingCreated(self.name.clone()));

@@ -7,60 +7,59 @@ use crate::model::distribution::PendingChanges;
 use crate::model::layout::SETS_MAX;
 use crate::model::{Database, ElementNumber, Millis, ReplicaSet};
 
-/// A change: the last one is the active manager's, the others an operator's.
+/// A change of replica sets. The last one comes from the active manager, the others from an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// These are the pending changes now.
+    /// Replaces the pending changes.
     Mark(PendingChanges),
-    /// These are carried out, and no others are left.
+    /// Applies these changes and clears the pending ones.
     Apply(PendingChanges),
-    /// The sets of these copies are bootstrapped again from them; each with the time of the last thing that it knows
-    /// of.
+    /// Bootstraps the sets of these copies again from them. Each copy comes with the time of its last known change.
     Revive(Vec<(ElementNumber, Millis)>),
-    /// Holds the rows where they are, or lets them go on.
+    /// Pauses or resumes the movement of rows.
     Pause(bool),
-    /// Bytes a second.
+    /// Limits the bandwidth, in bytes per second.
     Limit(u64),
-    /// Back to the map from before the goal.
+    /// Returns to the map from before the goal.
     Cancel,
     /// A check after a recovery has left this many child rows without parents.
     Orphans(u64),
-    /// The stored map is that of the goal, and no transaction needs a set that it leaves out.
+    /// The stored map matches the goal, and no transaction needs a set that it omits.
     Reached {
-        /// Of the goal.
+        /// The goal's version.
         version: u64,
         /// See [`GoalOutcome::notes`](crate::model::distribution::GoalOutcome::notes).
         notes: Vec<String>,
     },
 }
 
-/// Why replica sets cannot be changed so. Databases are named, instances as `host.instance`.
+/// Why a change of replica sets is refused. Databases are given by name, instances as `host.instance`.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DistributionError {
-    /// Another goal is being carried out.
+    /// Another goal is in progress.
     #[error("A distribution of database {0} is in progress")]
     Running(String),
-    /// An eviction is applied alone.
+    /// An eviction cannot be combined with other pending changes.
     #[error("Database {0} has pending changes to its distribution map")]
     Pending(String),
     /// Database, and the instance that was to be added.
     #[error("Database {0} already has an element on {1} in its distribution map")]
     InMap(String, String),
-    /// An instance, and the other instances of a set of it.
+    /// An instance, and the other instances of one of its sets.
     #[error("{0} holds only one copy of a replica set; the others are on {1}")]
     PartOfSet(String, String),
-    /// No set would be left that has the tables.
+    /// No set with the tables would remain.
     #[error("Database {0} must keep at least one replica set")]
     LastSet(String),
-    /// The instances do not make sets.
+    /// The instances cannot form replica sets.
     #[error("Cannot place the replica sets: {0}")]
     NoPlace(String),
     /// Database, and a set that is needed.
     #[error("Replica set {1} of database {0} has no majority of its elements loaded")]
     Unavailable(String, u32),
-    /// Reviving what can go on by itself.
+    /// A revival was requested, but every set can continue without one.
     #[error("None of the selected replica sets of database {0} has lost its majority")]
     NothingLost(String),
     /// Database, set, and why.
@@ -75,10 +74,10 @@ pub enum DistributionError {
     /// Database, and the instance.
     #[error("A replica set of database {0} is being rebuilt from the evicted copy on {1}")]
     Seed(String, String),
-    /// The words of a command that was carried out may mean other sets by now.
+    /// The command was already applied, and its arguments may now refer to other sets.
     #[error("This change was already applied to database {0}, and is not repeated")]
     Repeated(String),
-    /// Nobody can be asked for the stored map.
+    /// No data instance is available to read the stored map.
     #[error("Could not connect to data instance to retrieve partition table version")]
     NoDataInstance,
     /// The reason why `-slots` is refused.

@@ -5,18 +5,19 @@ use thiserror::Error;
 
 use crate::model::durability::Attempt;
 
-/// A change.
+/// A change of a database's durability.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// An operator wants this durability.
+    /// An operator requests this durability.
     Set(u32),
-    /// Of one that was made, only when all instances that are up have heard of the phase.
+    /// The result of an attempt to create an epoch. A success is proposed only once all running instances know the
+    /// phase.
     Attempted(Attempt),
-    /// All sets go back, if enough copies have said what they have.
+    /// Rolls all sets back, if enough copies have reported their state.
     #[serde(rename = "go_back")]
     EpochRollback,
-    /// An operator has agreed to that, with the copies whose instances run.
+    /// An operator forces the rollback, using the copies whose instances are running.
     #[serde(rename = "insist")]
     ForceRollback,
 }
@@ -28,7 +29,7 @@ pub enum DurabilityError {
     /// The requested value.
     #[error("Durability must be 0 or 1, not {0}")]
     Unknown(u32),
-    /// Rows are not moved between sets that may have to go back.
+    /// Rows are not moved between sets that may have to roll back.
     #[error("The replica sets of database {0} cannot be changed at durability 0")]
     Relaxed(String),
 }

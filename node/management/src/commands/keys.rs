@@ -4,12 +4,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::InstanceNumber;
 
-/// A change of them.
+/// A change of the certificate keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// An instance uses this one now.
+    /// An instance now uses this key.
     Used(InstanceNumber, String),
-    /// An operator wants it refused.
+    /// An operator revokes this key.
     Revoke(String),
 }

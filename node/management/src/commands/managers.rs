@@ -10,32 +10,32 @@ use crate::model::managers::MANAGERS_MAX;
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ManagerError {
-    /// One more would only slow it.
+    /// Another manager would only slow the group down.
     #[error("Cannot add a management instance: the grid already has {MANAGERS_MAX} or more")]
     TooMany,
     /// Another membership is changing.
     #[error("Instance {0} is still joining or leaving the management instances")]
     #[serde(rename = "under_way")]
     InProgress(String),
-    /// It could not do what is wanted of it.
+    /// The instance is down.
     #[error("Instance {0} is down")]
     Down(String),
     /// The remaining members would have no majority.
     #[error("Without {0} no majority of the management instances would be up")]
     Needed(String),
-    /// Only standbys leave.
+    /// Only standbys can leave.
     #[error("Instance {0} is the active management instance")]
     Active(String),
-    /// Only standbys become active.
+    /// Only standbys can become active.
     #[error("Instance {0} is not a standby management instance")]
     NoStandby(String),
-    /// No era is begun while the old one lives; with the sign of its life.
+    /// The current generation is still alive, so no new one may begin. Contains the evidence.
     #[error("Management does not need recovery: {0}")]
     NotLost(String),
-    /// No era is begun unawares; with what is at stake.
+    /// A new generation must be forced. Contains a description of the possible loss.
     #[error("Nothing was changed without -force. {0}")]
     Unforced(String),
-    /// Numbers have no room for another era.
+    /// Generation numbers are exhausted.
     #[error("Management has already been recovered by force {GENERATIONS_MAX} times, which is the limit")]
     #[serde(rename = "last_era")]
     LastGeneration,

@@ -23,13 +23,13 @@ pub enum Refused {
     /// There is no database of this name.
     #[error("Database {0} does not exist")]
     NoDatabase(String),
-    /// `gridCreate` was done.
+    /// `gridCreate` has already run.
     #[error("Grid {0} already exists")]
     GridExists(String),
-    /// k is not one that can be kept.
+    /// This k is not supported.
     #[error("k must be 1, 2, 3 or 5, not {0}")]
     WrongK(u32),
-    /// Not a name.
+    /// An invalid name.
     #[error("{what} name \"{name}\" is not allowed: {why}")]
     WrongName {
         /// `Grid`, `Database` …
@@ -42,7 +42,7 @@ pub enum Refused {
     /// There is a database of this name.
     #[error("Database {0} already exists")]
     DatabaseExists(String),
-    /// The instances do not allow the wanted layout.
+    /// The instances do not allow the requested layout.
     #[error("Database {name} cannot be placed: {why}")]
     NoPlace {
         /// Database.
@@ -52,7 +52,7 @@ pub enum Refused {
         /// The remedy.
         hint: String,
     },
-    /// `host[.instance]` is nobody.
+    /// `host[.instance]` names no instance.
     #[error("Instance {0} does not exist")]
     NoInstance(String),
     /// `host` has several instances.
@@ -63,7 +63,7 @@ pub enum Refused {
         /// `host.instance`, comma separated.
         instances: String,
     },
-    /// Elements that exist are not created.
+    /// The element to create already exists.
     #[error("Database {name} has no failed creation to retry on {instance}: element {element} there is {status}")]
     NothingToCreate {
         /// Database.
@@ -72,10 +72,10 @@ pub enum Refused {
         element: ElementNumber,
         /// `host.instance`.
         instance: String,
-        /// Word.
+        /// The element's status.
         status: String,
     },
-    /// Elements that hold rows of the database are not destroyed one by one.
+    /// Elements that hold rows of the database cannot be destroyed individually.
     #[error("Database {name} needs element {element} on {instance}: it is in the distribution map")]
     InMap {
         /// Database.
@@ -93,19 +93,19 @@ pub enum Refused {
         /// `host.instance`.
         instance: String,
     },
-    /// Opening what is open.
+    /// The database is already open.
     #[error("Database {0} is already open")]
     AlreadyOpen(String),
-    /// Opening what is not in memory.
+    /// The database must be loaded before it is opened.
     #[error("Database {0} is not loaded")]
     NotLoaded(String),
-    /// Closing what is closed.
+    /// The database is already closed.
     #[error("Database {0} is already closed")]
     AlreadyClosed(String),
-    /// Unloading what is open.
+    /// The database must be closed before it is unloaded.
     #[error("Database {0} is open")]
     StillOpen(String),
-    /// Unloading while elements close.
+    /// The database cannot be unloaded while elements are closing.
     #[error("Database {name} is closing: {elements} of its elements are not closed yet")]
     StillClosing {
         /// Database.
@@ -113,10 +113,10 @@ pub enum Refused {
         /// How many.
         elements: usize,
     },
-    /// Destroying what is loaded.
+    /// The database must be unloaded before it is destroyed.
     #[error("Database {0} is loaded")]
     StillLoaded(String),
-    /// Anything for a database that is being destroyed.
+    /// The database is being destroyed.
     #[error("Database {0} is being destroyed")]
     BeingDestroyed(String),
     /// Another instance has this name.
@@ -133,20 +133,20 @@ pub enum Refused {
     /// No instance has this number.
     #[error("Instance number {0} does not exist")]
     NoInstanceNumber(InstanceNumber),
-    /// The sender was started anew since, or is recorded as down.
+    /// The sender has restarted since, or is recorded as down.
     #[error("Instance number {instance} {}", describe_stale_incarnation(*.known, *.given))]
     OldIncarnation {
-        /// Which.
+        /// The instance.
         instance: InstanceNumber,
-        /// Newest start.
+        /// The newest known incarnation.
         known: u64,
-        /// The sender's.
+        /// The sender's incarnation.
         given: u64,
     },
     /// No element has this number.
     #[error("Element {0} does not exist")]
     NoElementNumber(ElementNumber),
-    /// Unloading what is in use.
+    /// The database cannot be unloaded while it has sessions.
     #[error("Database {name} has {sessions} session{}", plural(.sessions))]
     HasSessions {
         /// Database.
@@ -154,7 +154,7 @@ pub enum Refused {
         /// How many.
         sessions: u32,
     },
-    /// Rolling back what is over, or never was.
+    /// The transaction to roll back has ended or never existed.
     #[error("Database {name} has no open transaction {id}")]
     NoTransaction {
         /// Database.
@@ -162,31 +162,31 @@ pub enum Refused {
         /// As given.
         id: String,
     },
-    /// Not a way to disconnect.
+    /// An unknown disconnect mode.
     #[error("Disconnect mode must be transactional, immediate or abort, not {0}")]
     WrongMode(String),
-    /// A change that the table of statuses does not have.
+    /// A status transition that is not allowed.
     #[error("Element {element} cannot go from {from} to {to}")]
     Forbidden {
-        /// Which.
+        /// The element.
         element: ElementNumber,
-        /// Word.
+        /// The old status.
         from: String,
-        /// Word.
+        /// The new status.
         to: String,
     },
-    /// Finalising an upgrade that has not reached every instance.
+    /// The upgrade cannot be finalized because it has not reached every instance.
     #[error("The upgrade to feature level {level} cannot be finalized: {instances}")]
     NotUpgraded {
-        /// The level that some binaries know.
+        /// The level that some binaries support.
         level: FeatureLevel,
         /// The instances that do not, and their versions.
         instances: String,
     },
-    /// Two processes claim to be the same start of an instance.
+    /// Two processes claim to be the same incarnation of an instance.
     #[error("Instance number {0} was started on an outdated copy of its data directory")]
     CopiedDirectory(InstanceNumber),
-    /// Destroying while elements unload.
+    /// The database cannot be destroyed while elements are unloading.
     #[error("Database {name} is being unloaded: {elements} of its elements are not unloaded yet")]
     StillUnloading {
         /// Database.
@@ -194,17 +194,17 @@ pub enum Refused {
         /// How many.
         elements: usize,
     },
-    /// Older binaries, which may still take over, would not understand it.
+    /// The command needs a higher feature level. Older binaries, which may still take over, would not understand it.
     #[error("{what} needs feature level {needed}, and this grid works at level {level} until its upgrade is finalized")]
     NeedsLevel {
         /// The command.
         what: String,
-        /// The level that has it.
+        /// The required level.
         needed: FeatureLevel,
-        /// The grid's.
+        /// The grid's level.
         level: FeatureLevel,
     },
-    /// Stopping an instance that cannot be done without.
+    /// The instance cannot be stopped, because a majority depends on it.
     #[error("Without instance {instance}, {group} would have no majority")]
     Indispensable {
         /// `host.instance`.
@@ -212,20 +212,20 @@ pub enum Refused {
         /// A replica set, or management.
         group: String,
     },
-    /// Hosts, disks or copies do not suffice for what is wanted of the instances.
+    /// There are too few hosts, disks or copies for the requested topology.
     #[error("Cannot make this change to the instances: {0}")]
     Impossible(String),
     /// The change is inconsistent with the rest of the model.
     #[error("Cannot make this change to the model: {0}")]
     Model(String),
-    /// It never was, or is not kept.
+    /// The version never existed or is no longer kept.
     #[error("The model has no version {version}: versions {oldest} to {latest} are kept")]
     NoVersion {
         /// The requested value.
         version: u64,
-        /// The first that is kept.
+        /// The oldest version that is kept.
         oldest: u64,
-        /// The draft.
+        /// The version of the draft.
         latest: u64,
     },
     /// An instance is unfit to lead.
@@ -236,19 +236,19 @@ pub enum Refused {
         /// The reason.
         why: String,
     },
-    /// The management group cannot be changed so.
+    /// A change of the management group was refused.
     #[error(transparent)]
     Managers(#[from] ManagerError),
-    /// The replica sets of a database cannot be changed so.
+    /// A change of replica sets was refused.
     #[error(transparent)]
     Distribution(#[from] distribution::DistributionError),
-    /// A backup cannot be taken or restored so.
+    /// A backup or restore was refused.
     #[error(transparent)]
     Backup(#[from] backup::BackupError),
     /// The durability of a database forbids it.
     #[error(transparent)]
     Durability(#[from] durability::DurabilityError),
-    /// About roles.
+    /// A change of roles or keys was refused.
     #[error(transparent)]
     Roles(#[from] roles::AccessError),
 }
@@ -267,7 +267,7 @@ impl Refused {
     #[must_use]
     pub fn number(&self) -> u32 {
         match self {
-            // One number, on which clients of all releases try their next address.
+            // Both share one number, which makes clients of all releases try their next address.
             Self::NoGrid | Self::EmptyDirectory => 1,
             Self::NoDatabase(_) => 2,
             Self::GridExists(_) => 3,

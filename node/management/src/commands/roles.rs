@@ -11,16 +11,16 @@ use crate::model::roles::{ROLES_MAX, Role, Secret};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// Makes or replaces roles, and drops those without one.
+    /// Creates, replaces or drops roles.
     Replace {
         /// The [`Roles::version`](crate::model::roles::Roles::version) that this was computed from.
         version: u64,
         /// The new definition of each role; `None` drops it.
         roles: BTreeMap<String, Option<Role>>,
-        /// The user who wants it, for the events.
+        /// The requesting user, for the events.
         by: String,
     },
-    /// Sessions have to prove their roles from now on; this one is a superuser with this password.
+    /// Requires authentication from now on, and makes this role a superuser with this password.
     Secure {
         /// Its name.
         superuser: String,
@@ -35,13 +35,13 @@ pub enum Change {
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AccessError {
-    /// They have changed since they were looked at.
+    /// The roles have changed since they were read.
     #[error("The roles were changed concurrently")]
     Outdated,
     /// There would be more than [`ROLES_MAX`].
     #[error("A grid has at most {ROLES_MAX} roles")]
     TooMany,
-    /// It would be cut off.
+    /// Revoking the key would lock out an instance.
     #[error("Instance {0} uses this key: give it a new certificate first, or delete it")]
     KeyInUse(String),
 }

@@ -9,28 +9,28 @@ use crate::model::{InstanceNumber, moves};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// This is the draft now.
+    /// Replaces the draft.
     Draft(DesiredTopology),
-    /// These requests are carried out, beside those in progress; the draft is empty.
+    /// Applies these requests in addition to those in progress, and clears the draft.
     Apply(DesiredTopology),
-    /// Holds all moves, or lets them go on and spreads the work.
+    /// Pauses all moves, or resumes them and starts balancing.
     Pause(bool),
-    /// Bytes a second.
+    /// Limits the bandwidth, in bytes per second.
     Limit(u64),
     /// Rolls back every change that is not final yet.
     Cancel,
     /// A move begins.
     Move(moves::Step),
-    /// It is given up.
+    /// Abandons a move.
     Abandon(moves::MoveId),
     /// The leader of a set reports the outcome of its move.
     Moved(moves::Outcome),
-    /// Nobody waits any more for a leaving instance to remove the files of destroyed databases.
+    /// Stops waiting for a leaving instance to remove the files of destroyed databases.
     WriteOff(InstanceNumber),
     /// A leaving instance that holds nothing is released, and has departed if it is down.
     Release(InstanceNumber),
-    /// The work is spread evenly.
+    /// Balancing has finished.
     Balanced,
-    /// All sets have the wanted k.
+    /// All sets have the desired k.
     Reshaped,
 }

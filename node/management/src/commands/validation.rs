@@ -7,12 +7,12 @@ use crate::model::declared_topology::{DeclaredInstance, Hosts};
 use crate::model::lifecycle::Target;
 use crate::model::{Database, Instance, Model, NAME_BYTES_MAX};
 
-/// Bounds of what is declared: every instance is sent all of it with each change of the grid.
+/// Limits on declarations, because every instance receives all of them with each change of the grid.
 const TEXT_BYTES_MAX: usize = 1024;
 
 const HOSTS_BYTES_MAX: usize = 256 << 10;
 
-/// Refuses what a grid cannot do at its `level`.
+/// Fails if the grid's `level` is below the `needed` one.
 pub(crate) fn require_level(what: &str, needed: FeatureLevel, level: FeatureLevel) -> Result<(), Refused> {
     if level < needed { Err(Refused::NeedsLevel { what: what.to_owned(), needed, level }) } else { Ok(()) }
 }

@@ -9,10 +9,10 @@ use serde::{Deserialize, Serialize};
 use super::ids::Millis;
 use super::options::Locale;
 
-/// Without a good backup for so long a daily one has failed, in seconds.
+/// The default age in seconds at which a daily backup is overdue.
 const WARN_AFTER: u64 = 25 * 3600;
 
-/// And a continuous one.
+/// The same for a continuous backup.
 const WARN_AFTER_CONTINUOUS: u64 = 5 * 60;
 
 /// Where backups are, and how they are read.
@@ -20,9 +20,9 @@ const WARN_AFTER_CONTINUOUS: u64 = 5 * 60;
 pub struct BackupLocation {
     /// A directory or a URL; it holds no secret.
     pub location: String,
-    /// The folder there. Its name need not be the current name of its database.
+    /// The folder at the location. Its name need not be the current name of its database.
     pub database: String,
-    /// Where management instances have the key.
+    /// The path of the encryption key on the management instances.
     pub key_file: Option<String>,
 }
 
@@ -32,7 +32,7 @@ impl BackupLocation {
         Self { database: folder.to_owned(), ..self.clone() }
     }
 
-    /// Whether both mean one folder, with any key.
+    /// Whether both refer to the same folder, regardless of the key.
     #[must_use]
     pub fn is_same_folder(&self, other: &Self) -> bool {
         (&self.location, &self.database) == (&other.location, &other.database)
@@ -74,9 +74,9 @@ pub struct Origin {
 pub enum JobKind {
     /// One backup with all rows.
     Full,
-    /// One with what has changed.
+    /// One backup with the changes since the previous one.
     Incremental,
-    /// Such ones until it is cancelled.
+    /// Repeated incremental backups, until the job is cancelled.
     Continuous,
     /// Reads the backup with this name.
     Verify(String),
@@ -85,7 +85,7 @@ pub enum JobKind {
 }
 
 impl JobKind {
-    /// As operators know it.
+    /// The name that operators see.
     #[must_use]
     pub fn as_str(&self) -> &'static str {
         match self {
@@ -107,20 +107,20 @@ impl JobKind {
 /// The parameters of a backup or restore job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupRequest {
-    /// Where.
+    /// The backup location.
     #[serde(rename = "place")]
     pub location: BackupLocation,
     /// The requested operation.
     #[serde(rename = "work")]
     pub kind: JobKind,
-    /// So many full backups are kept; without this and the next, all.
+    /// The number of full backups to keep. If this and `keep_seconds` are unset, all are kept.
     pub keep: Option<u32>,
-    /// And what it takes to go back so many seconds.
+    /// Also keep the backups needed to restore any time within this many seconds.
     #[serde(default)]
     pub keep_seconds: Option<u64>,
-    /// The most bytes a second that are written to the location or read from it; 0: any.
+    /// The limit on reads and writes at the location, in bytes per second; 0 is unlimited.
     pub bandwidth: u64,
-    /// There is a warning when the last good backup there is so many seconds old; 0: never.
+    /// Warn when the last good backup at the location is this many seconds old; 0 means never.
     pub warn_after: Option<u64>,
     /// Password verifiers are saved even without encryption.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -143,38 +143,38 @@ impl BackupRequest {
     }
 }
 
-/// How far a job is.
+/// The state of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
-    /// It is worked on.
+    /// In progress.
     Running,
-    /// It stands still.
+    /// Paused by an operator.
     Paused,
     /// Its resources in the database are being released.
     Cancelling,
-    /// The same, after which its record goes.
+    /// Like `Cancelling`, but the job's record is removed afterwards.
     Forgetting,
-    /// It has ended well.
+    /// It has succeeded.
     Done,
-    /// An operator has ended it.
+    /// An operator has cancelled it.
     Cancelled,
-    /// It cannot go on, for this reason.
+    /// It has failed for this reason.
     Failed(String),
 }
 
-/// A backup that was written, read or restored whole.
+/// A backup that was completely written, verified or restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompletedBackup {
-    /// By which job.
+    /// The job's [`Job::run`].
     pub run: u64,
     /// Its epoch.
     pub epoch: u64,
-    /// When the database was as it shows it: at that epoch, and later if nothing has changed.
+    /// The latest time at which the database matched the backup: that of the epoch, or later if nothing has changed.
     pub current_ms: Millis,
-    /// It needs no other.
+    /// It depends on no other backup.
     pub is_full: bool,
-    /// Its rows, entries of indexes and deletions.
+    /// The number of its rows, index entries and deletions.
     pub rows: u64,
     /// Their size in the location.
     pub bytes: u64,
@@ -183,16 +183,16 @@ pub struct CompletedBackup {
 /// A request and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
-    /// Differs from that of any other job of the grid.
+    /// Identifies the job uniquely within the grid.
     pub run: u64,
     /// The request.
     #[serde(rename = "wish")]
     pub request: BackupRequest,
-    /// How far it is.
+    /// The job's state.
     pub state: State,
-    /// When the first job of this sort for this location was wanted.
+    /// When the first job of this kind for this location was requested.
     pub since_ms: Millis,
-    /// Of this job or one before it.
+    /// The last good backup of this job or an earlier one.
     pub last_good: Option<CompletedBackup>,
     /// The error of an open job that keeps failing and retrying.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -214,7 +214,7 @@ impl Job {
         self.request.kind == JobKind::Continuous && self.is_open()
     }
 
-    /// Whether a request would take its place.
+    /// Whether a request would replace this job.
     pub(crate) fn is_replaced_by(&self, request: &BackupRequest) -> bool {
         let (own, other) = (&self.request.kind, &request.kind);
         self.request.location.location == request.location.location
@@ -232,20 +232,20 @@ pub struct Backups {
     pub lineage: u16,
 }
 
-/// How far the active manager has come with a job. Not recorded.
+/// The active manager's progress on a job. Not replicated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The reason for waiting; empty while the job runs.
     pub waiting: String,
-    /// The epoch that is at hand; 0 before there is one.
+    /// The current epoch; 0 before there is one.
     pub epoch: u64,
-    /// Rows and entries of indexes that were gone through.
+    /// The rows and index entries processed so far.
     pub rows_done: u64,
-    /// All, if that is known.
+    /// The total, if it is known.
     pub rows: Option<u64>,
-    /// Bytes of the location that this manager has gone through.
+    /// The bytes at the location that this manager has processed.
     pub bytes_done: u64,
-    /// Newer than what is recorded.
+    /// A good backup that is newer than the recorded one.
     pub last_good: Option<CompletedBackup>,
 }
 
@@ -254,7 +254,7 @@ impl Backups {
         *self == Self::default()
     }
 
-    /// The restore that has not brought all rows yet.
+    /// The restore that has not loaded all rows yet.
     #[must_use]
     pub fn incomplete(&self) -> Option<&Job> {
         self.jobs.iter().find(|job| matches!(job.request.kind, JobKind::Restore(_)) && job.state != State::Done)
@@ -295,7 +295,7 @@ impl Backups {
             if let (Some(why), State::Running) = (&job.failure, &job.state) {
                 warnings.push(format!("the {} job for {location} keeps failing and retrying: {why}", work.as_str()));
             }
-            // Unless more was asked of a location, a recent backup anywhere will do.
+            // Unless the location has its own limit, a recent backup at any location suffices.
             let (limit, good) = match (warn_after, work) {
                 (Some(limit), _) => (*limit, good_at(job)),
                 (None, JobKind::Continuous) if job.is_open() => (WARN_AFTER_CONTINUOUS, good_at(job)),

@@ -16,7 +16,7 @@ use super::options::{Creation, Isolation, Options, RequestId};
 /// The number of copies that needs a witness.
 pub(crate) const K_WITH_WITNESS: usize = 2;
 
-/// Which replica set holds which slot.
+/// The assignment of slots to replica sets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DistributionMap {
     /// Rises with every change; 1 for the first map.
@@ -26,7 +26,7 @@ pub struct DistributionMap {
 }
 
 impl DistributionMap {
-    /// The first map: slots dealt out in turn, so that all sets hold equally many (±1).
+    /// The first map: slots are assigned round-robin, so that all sets hold the same number (±1).
     #[must_use]
     pub fn first(sets: &[SetId]) -> Self {
         assert!(!sets.is_empty(), "a map needs a replica set");
@@ -38,19 +38,19 @@ impl DistributionMap {
 /// Elements that hold the same rows: one Raft group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaSet {
-    /// For as long as its group lives, unlike its position in [`Database::sets`], by which operators number it.
+    /// Stable for the life of its Raft group, unlike its position in [`Database::sets`], by which operators number it.
     pub id: SetId,
     /// Its elements.
     pub members: Vec<ElementNumber>,
-    /// Which of them should lead while nothing is wrong.
+    /// The member that should lead in normal operation.
     pub preferred_leader: ElementNumber,
-    /// They are changing.
+    /// The membership change in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moving: Option<Move>,
 }
 
 impl ReplicaSet {
-    /// Gives a member's place to another element.
+    /// Replaces a member with another element.
     pub(crate) fn substitute(&mut self, old: ElementNumber, new: ElementNumber) {
         for place in self.members.iter_mut().chain([&mut self.preferred_leader]).filter(|place| **place == old) {
             *place = new;
@@ -67,7 +67,7 @@ pub struct Database {
     pub name: String,
     /// The desired status.
     pub target: Target,
-    /// Whether unloading may go through elements that are still closing.
+    /// Whether elements that are still closing may be unloaded.
     pub force: bool,
     /// The replica sets of the map; operators number them by position, from 1.
     pub sets: Vec<ReplicaSet>,
@@ -76,13 +76,13 @@ pub struct Database {
     /// Pending and running changes of the map.
     #[serde(default, skip_serializing_if = "Distribution::is_untouched")]
     pub distribution: Distribution,
-    /// Its backups, and the restore that it comes from.
+    /// Its backups, and the restore that created it.
     #[serde(default, skip_serializing_if = "Backups::is_untouched")]
     pub backups: Backups,
     /// When its commits are synced.
     #[serde(default, skip_serializing_if = "Durability::is_untouched")]
     pub durability: Durability,
-    /// As it was created.
+    /// The default isolation level, as set at creation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub isolation: Option<Isolation>,
     /// The options of `CREATE DATABASE`.
@@ -101,7 +101,7 @@ pub struct Database {
     pub disconnect: Option<Disconnect>,
 }
 
-/// One replica of one partition, or the record of one that was.
+/// One replica of one partition, or the record of a former replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Element {
     /// Number.
@@ -112,7 +112,7 @@ pub struct Element {
     pub set: SetId,
     /// Instance that hosts it.
     pub instance: InstanceNumber,
-    /// Placement class of the instance; 0 for a witness.
+    /// The data space group of the instance; 0 for a witness.
     pub group: u32,
     /// Status.
     pub status: Status,
@@ -120,29 +120,30 @@ pub struct Element {
     pub since_ms: Millis,
     /// Reason or progress; may be empty.
     pub message: String,
-    /// Rises when an operator asks to repeat what failed; an instance tries once per value.
+    /// Incremented when an operator requests a retry. An instance tries once per value.
     pub attempt: u32,
     /// The attempt at which it failed, if the status is a failure.
     #[serde(default)]
     pub failed_at: Option<u32>,
-    /// Its files were made. Where they are missing afterwards, they are lost: the element must not be made again.
+    /// Its files were created. If they are missing afterwards, they are lost, and the element must not be created
+    /// again.
     pub created: bool,
-    /// One of those that found its Raft group together; others join it.
+    /// It is one of the members that bootstrap the Raft group together. Other members join later.
     #[serde(rename = "founder")]
     pub is_initial_member: bool,
-    /// It votes and keeps the log, but no rows; for life.
+    /// It votes and keeps the log, but stores no rows. This never changes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub witness: bool,
-    /// The element that took its place, or one that goes on without it; its own files are to be destroyed.
+    /// The element that replaced it, or a member that continues without it. Its own files are to be destroyed.
     pub replaced_by: Option<ElementNumber>,
-    /// It has taken the place of another, and has never been loaded: no majority can count on it. Recorded from feature
+    /// It has replaced another element and has never been loaded, so no majority can count on it. Recorded from feature
     /// level 2 on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_joining: bool,
-    /// It founds its set alone, from what this element of the generation before has on the same instance.
+    /// It bootstraps its set alone, from the data of this element of the previous generation on the same instance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed: Option<ElementNumber>,
-    /// With the rows as they were at the epoch with this timestamp.
+    /// The seed's rows are rolled back to the epoch with this timestamp.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "back_to")]
     pub rollback_to: Option<u64>,
@@ -153,7 +154,7 @@ pub struct Element {
 }
 
 impl Element {
-    /// Whether it can be one of a majority, if its instance runs.
+    /// Whether it can count towards a majority while its instance runs.
     pub(crate) fn can_vote(&self) -> bool {
         !(self.status.is_failed() || self.is_joining || self.may_have_lost_writes())
     }
@@ -168,7 +169,7 @@ impl Element {
         self.database == database && self.status == Status::Destroyed
     }
 
-    /// Whether it may lack what it has acknowledged.
+    /// Whether it may have lost acknowledged writes.
     #[must_use]
     pub fn may_have_lost_writes(&self) -> bool {
         self.recovery_state.as_ref().is_some_and(|has| has.may_have_lost_writes)

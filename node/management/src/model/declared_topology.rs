@@ -12,17 +12,17 @@ use super::ids::Millis;
 /// By name.
 pub type Hosts = BTreeMap<String, Host>;
 
-/// A machine. What is empty was not said.
+/// A machine. Empty fields were not declared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Host {
     /// Where the other instances reach it.
     pub internal_address: String,
-    /// Where clients do.
+    /// Where clients reach it.
     pub external_address: String,
-    /// That of the instances which are created on it.
+    /// The data space group of the instances that are created on it.
     pub data_space_group: Option<u32>,
-    /// For people.
+    /// A free-form comment.
     pub comment: String,
     /// The directories of the binaries, by name.
     pub installations: BTreeMap<String, String>,
@@ -36,15 +36,15 @@ pub struct Host {
 pub struct DeclaredInstance {
     /// It holds elements.
     pub data: bool,
-    /// It manages.
+    /// It has the management role.
     pub management: bool,
     /// Its data directory.
     pub location: String,
-    /// Which it is run from.
+    /// The installation that it runs from.
     pub installation: String,
 }
 
-/// A whole grid; as JSON, what `modelExport` writes.
+/// A whole grid. `modelExport` writes it as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeclaredTopology {
@@ -54,12 +54,12 @@ pub struct DeclaredTopology {
     pub hosts: Hosts,
 }
 
-/// One that was current.
+/// An earlier version of the declared topology.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
     /// From 1.
     pub number: u64,
-    /// Until when.
+    /// When it stopped being current.
     pub until_ms: Millis,
     /// Its content.
     #[serde(rename = "blueprint")]

@@ -16,14 +16,14 @@ use super::ids::{InstanceNumber, Millis};
 pub enum DisconnectMode {
     /// A session ends when its open transaction does; sessions without one stay.
     Transactional,
-    /// Transactions are rolled back and all sessions end, each told why.
+    /// Transactions are rolled back and all sessions end with an error message.
     Immediate,
-    /// As immediate, and connections are cut without a word, for clients that take nothing any more.
+    /// Like `Immediate`, but connections are closed without a message, for clients that have stopped reading.
     Abort,
 }
 
 impl DisconnectMode {
-    /// The word of commands and displays.
+    /// The name used in commands and output.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -37,9 +37,9 @@ impl DisconnectMode {
 /// A request to disconnect sessions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disconnect {
-    /// Sequence of the change that recorded it: tells requests apart.
+    /// The sequence of the change that recorded the request, which identifies it.
     pub number: u64,
-    /// How.
+    /// How the sessions are ended.
     pub mode: DisconnectMode,
     /// When it was recorded.
     pub since_ms: Millis,
@@ -51,9 +51,9 @@ pub struct Disconnect {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Progress {
-    /// Sessions concerned may be left.
+    /// Affected sessions may remain.
     Disconnecting,
-    /// None is left.
+    /// No affected session remains.
     Disconnected {
         /// How many were ended; `None` when they ended with their process.
         sessions: Option<u32>,
@@ -63,7 +63,7 @@ pub enum Progress {
 }
 
 impl Disconnect {
-    /// Whether this instance has still to act.
+    /// Whether this instance has not acted on the request yet.
     #[must_use]
     pub fn is_pending(&self, instance: InstanceNumber) -> bool {
         self.instances.get(&instance) == Some(&Progress::Disconnecting)

@@ -7,30 +7,30 @@ use serde::{Deserialize, Serialize};
 use super::history::History;
 use super::ids::{InstanceNumber, Millis, SetId};
 
-/// Instances that go, each perhaps with one that takes its place.
+/// The instances to remove, each with an optional replacement.
 pub type Departures = BTreeMap<InstanceNumber, Option<InstanceNumber>>;
 
 /// Requested changes of a database's replica sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PendingChanges {
-    /// Every k of these make a new set.
+    /// Instances to add. Every k of them form a new set.
     pub add: BTreeSet<InstanceNumber>,
-    /// Their rows are kept.
+    /// Instances to remove. Their rows are kept.
     pub remove: Departures,
-    /// Their rows are given up.
+    /// Instances to evict. Their rows are lost.
     pub evict: Departures,
-    /// Of the sets on those instances only these go; none: all.
+    /// Restricts the removal to these sets on those instances; empty means all.
     pub only: BTreeSet<SetId>,
-    /// So many sets, wherever there is room.
+    /// The desired number of sets, placed automatically.
     pub sets: Option<u32>,
     /// The new replica sets of single slots.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub slots: BTreeMap<u32, SetId>,
 }
 
-/// Sets that an operator has made go, in the words of the command. The same words may mean other sets afterwards, since
-/// those that are left move up.
+/// The arguments of a command that removed sets. The same arguments may refer to other sets afterwards, because the
+/// remaining sets are renumbered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetRemoval {
     /// As in [`PendingChanges`].
@@ -42,8 +42,7 @@ pub struct SetRemoval {
 }
 
 impl SetRemoval {
-    /// Whether it says something, and nothing that `earlier` has not said: that may have been put together from several
-    /// commands.
+    /// Whether this removal is non-empty and contained in `earlier`, which may combine several commands.
     pub(crate) fn repeats(&self, earlier: &SetRemoval) -> bool {
         let within = |own: &Departures, all: &Departures| own.iter().all(|(old, new)| all.get(old) == Some(new));
         self.is_ambiguous()
@@ -52,8 +51,8 @@ impl SetRemoval {
             && self.only.is_subset(&earlier.only)
     }
 
-    /// Whether it could do harm the second time. Instances that are removed with all they have lose nothing, however
-    /// often.
+    /// Whether repeating it could do harm. Removing instances with all their sets loses no rows, however often it is
+    /// repeated.
     pub(crate) fn is_ambiguous(&self) -> bool {
         !self.evict.is_empty() || !self.only.is_empty()
     }
@@ -62,13 +61,13 @@ impl SetRemoval {
 /// The target of a database's stored distribution map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Goal {
-    /// The version that the map has then.
+    /// The version of the map once the goal is reached.
     pub version: u64,
     /// The set of each slot.
     pub slots: Vec<SetId>,
     /// Elements on the first instance move to the second.
     pub replace: BTreeMap<InstanceNumber, InstanceNumber>,
-    /// Why.
+    /// The reason for the goal.
     pub purpose: Purpose,
 }
 
@@ -76,25 +75,25 @@ pub struct Goal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Purpose {
-    /// Another number of sets, or other owners for some slots. The files of the sets that go are destroyed.
+    /// Changes the number of sets or the owners of some slots. The files of removed sets are destroyed.
     Resize,
-    /// Sets go that the operator has named. Their files stay until `dbDestroy -instance`.
+    /// Removes sets that the operator has named. Their files stay until `dbDestroy -instance`.
     Remove,
-    /// Back to the map from before.
+    /// Returns to the previous map.
     RollBack,
-    /// The slots of lost sets get served again.
+    /// Makes the slots of lost sets available again.
     Recover,
-    /// The same for all sets, which have gone back to one epoch.
+    /// The same for all sets, after they have rolled back to one epoch.
     #[serde(rename = "go_back")]
     EpochRollback,
 }
 
-/// A replica set that will never answer again.
+/// A replica set that has ended permanently, and its replacement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetReplacement {
-    /// Which.
+    /// The ended set.
     pub set: SetId,
-    /// The generation that was founded from one of its copies.
+    /// The next generation, if one was bootstrapped from one of its copies.
     #[serde(rename = "successor")]
     pub replacement: Option<SetId>,
 }
@@ -115,25 +114,25 @@ pub struct Distribution {
     /// Not applied yet.
     #[serde(rename = "marks")]
     pub pending: PendingChanges,
-    /// Applied since the last reset: a command that is repeated must not take further sets.
+    /// The removals applied since the last reset, so that a repeated command does not remove further sets.
     #[serde(rename = "dismissals")]
     pub removals: Vec<SetRemoval>,
     /// The pending changes that the goal was made from, if any.
     pub applied: Option<PendingChanges>,
-    /// For each set that was founded from a copy, when the last thing happened that this knew of.
+    /// For each set that was bootstrapped from a copy, the time of that copy's last known change.
     pub survivors: BTreeMap<SetId, Millis>,
-    /// Being carried out.
+    /// The goal in progress.
     pub goal: Option<Goal>,
-    /// Only grows, and keeps its order: replica sets tell by its length who knows more.
+    /// Append-only, so that replica sets can compare lengths to find the newer list.
     #[serde(rename = "successions")]
     pub set_replacements: Vec<SetReplacement>,
-    /// How many sets the database was made with, from the first goal on. They tell the map as long as none is stored.
+    /// The database's initial number of sets, recorded with the first goal. It determines the map until one is stored.
     pub first_sets: Option<u32>,
     /// No rows are moved.
     pub paused: bool,
-    /// The most bytes of rows a second; 0: any.
+    /// The limit on moved rows, in bytes per second; 0 is unlimited.
     pub bandwidth: u64,
-    /// Of the goal before.
+    /// The outcome of the previous goal.
     #[serde(rename = "ending")]
     pub last_outcome: Option<GoalOutcome>,
     /// Its losses of rows.
@@ -153,24 +152,24 @@ impl Distribution {
     }
 
     /// The replica sets that may have lost rows. Those that were removed below feature level 3 count too, since the
-    /// model does not tell them from evicted ones.
+    /// model does not distinguish them from evicted ones.
     #[must_use]
     pub fn lost_sets(&self) -> Vec<SetId> {
         self.set_replacements.iter().map(|ended| ended.set).filter(|set| !self.history.drained.contains(set)).collect()
     }
 }
 
-/// How far the active manager has come with a goal. Not recorded: its successor counts what is left.
+/// The active manager's progress on a goal. Not replicated: the next active manager counts the remaining rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The current step, or the reason for waiting.
     pub state: String,
-    /// Rows and entries of indexes that were moved.
+    /// The rows and index entries moved so far.
     pub rows_done: u64,
-    /// All that are to be.
+    /// The total to move.
     pub rows: u64,
-    /// Their bytes.
+    /// The bytes moved so far.
     pub bytes_done: u64,
-    /// Once that can be told.
+    /// The estimated remaining time, once it is known.
     pub seconds_left: Option<u64>,
 }

@@ -2,7 +2,7 @@
 //!
 //! Replica sets skip syncs only in [`Phase::Relaxed`]. That phase begins with an epoch across the current replica sets,
 //! and ends before they change. So there is always an epoch to roll back to. A copy that was skipping syncs when its
-//! machine stopped is *forgetful*: it never runs again, and only reports its log position and epochs.
+//! machine stopped may have lost writes: it never runs again, and only reports its log position and epochs.
 //!
 //! One command rolls back all replica sets, once a majority of each has stopped. After that nothing can commit that
 //! they have not reported.
@@ -15,16 +15,17 @@ use super::ids::{Millis, SetId};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// When they are synced: durability 1.
+    /// After they are synced: durability 1.
     #[default]
     Synced,
-    /// The same as soon as instances have heard of it; what is wanted holds when all have, and an epoch was made.
+    /// Like `Synced`, as soon as instances learn of it. The requested durability takes effect once all have, and an
+    /// epoch has been created.
     Changing,
     /// Before they are synced, in sets of which all elements are loaded.
     Relaxed,
-    /// Not at all, until an epoch is made: the database may have to go back.
+    /// Writes are refused until an epoch is created, because the database may have to roll back.
     ReadOnly,
-    /// No copy runs; they say what they have.
+    /// No copy runs. Each reports its log position and epochs.
     #[serde(rename = "going_back")]
     RollingBack,
 }
@@ -38,7 +39,7 @@ pub struct Epoch {
     pub at: u64,
     /// When it was made.
     pub time_ms: Millis,
-    /// The sets that it goes through.
+    /// The sets that it covers.
     pub sets: Vec<SetId>,
 }
 
@@ -46,16 +47,17 @@ pub struct Epoch {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Durability {
-    /// The operator wants durability 0.
+    /// The operator has requested durability 0.
     pub is_zero: bool,
-    /// How far that is.
+    /// The current phase.
     pub phase: Phase,
-    /// The model's sequence when either changed, or the sets did. An epoch counts only if its maker knew this.
+    /// The model's sequence at the last change of `is_zero`, `phase` or the sets. An epoch counts only if its creator
+    /// knew this value.
     pub since: u64,
-    /// While it goes back: the copies that are missing are lost permanently, as an operator has said.
+    /// During a rollback: an operator has declared the missing copies permanently lost.
     #[serde(rename = "is_insisted")]
     pub is_forced: bool,
-    /// Where the database has last gone back to.
+    /// The epoch of the last rollback.
     #[serde(rename = "went_back")]
     pub last_rollback: Option<Epoch>,
 }
@@ -75,7 +77,7 @@ impl Durability {
 /// The log position and epochs of a copy that waits for a seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryState {
-    /// It may lack what it has acknowledged.
+    /// It may have lost acknowledged writes.
     #[serde(rename = "is_forgetful")]
     pub may_have_lost_writes: bool,
     /// Term and index of the last entry of its log.
@@ -89,7 +91,7 @@ pub struct RecoveryState {
 pub struct Attempt {
     /// [`Durability::since`] when it began.
     pub since: u64,
-    /// There is one.
+    /// An epoch was created.
     #[serde(rename = "is_made")]
     pub succeeded: bool,
 }

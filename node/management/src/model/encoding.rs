@@ -11,7 +11,7 @@ use super::state::Model;
 /// Bytes that cannot be understood.
 #[derive(Debug, Error)]
 pub enum DecodeError {
-    /// Damaged, or not ours.
+    /// The bytes are damaged or in a foreign format.
     #[error("management {what} is damaged: {source}")]
     Damaged {
         /// `state` or `command`.
@@ -53,7 +53,7 @@ pub(crate) fn encode<T: Serialize>(format: FeatureLevel, body: &T) -> Vec<u8> {
 
 pub(crate) fn decode<T: for<'de> Deserialize<'de>>(what: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
     let damaged = |source| DecodeError::Damaged { what, source };
-    // The version first: a newer body need not fit our types.
+    // Read the version first, because a newer body may not match these types.
     let Format { format } = serde_json::from_slice(bytes).map_err(damaged)?;
     if !(FIRST_LEVEL..=NEWEST_LEVEL).contains(&format) {
         return Err(DecodeError::Version { what, found: format });

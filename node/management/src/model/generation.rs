@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::InstanceNumber;
 
-/// Numbers of databases have eight bits for the era, ten for its founder and thirteen to count.
+/// A database number has eight bits for the generation, ten for the instance that bootstrapped it, and thirteen for a
+/// counter.
 pub(crate) const GENERATIONS_MAX: u32 = 255;
 
 /// One management group in the life of a grid. The higher one wins.
@@ -20,7 +21,7 @@ pub(crate) const GENERATIONS_MAX: u32 = 255;
 pub struct Generation {
     /// 0 for the one that `gridCreate` began.
     pub number: u32,
-    /// Tells two apart that were begun on both sides of a cut; 0 in the first.
+    /// Distinguishes generations that were begun on both sides of a network partition; 0 in the first generation.
     #[serde(rename = "founder")]
     pub bootstrapped_by: InstanceNumber,
 }
@@ -32,13 +33,14 @@ impl Generation {
         self.number == 0
     }
 
-    /// Names its Raft group, as generation and id name a replica set.
+    /// The id of its Raft group, formed like that of a replica set from a generation and an id.
     #[must_use]
     pub fn group(self) -> u32 {
         self.number << 20 | self.bootstrapped_by
     }
 
-    /// Where its sequence and its elements begin. Decimal, for people read them: 10003000001 is the first of era 1.3.
+    /// The start of its range of sequences and element numbers. Decimal for readability: generation 1.3 starts at
+    /// 10003000001.
     pub(crate) fn first_number(self) -> u64 {
         (u64::from(self.number) * 10_000 + u64::from(self.bootstrapped_by)) * 1_000_000 + 1
     }
@@ -50,12 +52,12 @@ impl fmt::Display for Generation {
     }
 }
 
-/// How new a model is, or orders are.
+/// Orders models and desired states by age.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
-    /// Counts first.
+    /// Compared first.
     #[serde(rename = "era")]
     pub generation: Generation,
-    /// Counts within it.
+    /// Compared within a generation.
     pub sequence: u64,
 }

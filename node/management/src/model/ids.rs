@@ -13,7 +13,7 @@ pub type SetId = u32;
 /// Number of an element: a Raft node id, from 1. Never reused in its grid.
 pub type ElementNumber = u64;
 
-/// Milliseconds since 1970-01-01 UTC, as the proposer's clock showed them. For people only: nothing is decided by it.
+/// Milliseconds since 1970-01-01 UTC, by the proposer's clock. For display only: no decision depends on it.
 pub type Millis = i64;
 
 /// Bits of a [`SetId`] that stay when a set is bootstrapped again.

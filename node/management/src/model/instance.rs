@@ -12,18 +12,18 @@ pub struct InstanceSpec {
     pub host: String,
     /// Name of the instance on its host.
     pub name: String,
-    /// Made with the data directory: tells an instance that returns from another one that took its name.
+    /// Generated with the data directory. Distinguishes a returning instance from another one that took its name.
     pub identity: Uuid,
     /// Where SQL clients reach it, `host:port`.
     pub sql_address: String,
     /// Where operators and the other instances reach it, `host:port`.
     pub peer_address: String,
-    /// Placement class that its configuration asks for, from 1; `None` lets the grid choose.
+    /// The data space group that its configuration requests, from 1; `None` lets the grid choose.
     pub data_space_group: Option<u32>,
     /// Holds elements.
     pub data: bool,
-    /// Is meant to manage. Founders of a grid do from the start; [`Model::memberships`](crate::model::Model::seats) says who
-    /// does now.
+    /// Has the management role. A grid's initial instances with this role manage from the start;
+    /// [`Model::memberships`](crate::model::Model::memberships) lists the current managers.
     pub management: bool,
     /// Counts as a machine of its own although others share its host.
     pub single_host: bool,
@@ -37,12 +37,12 @@ pub struct Instance {
     /// Its declared properties.
     #[serde(flatten)]
     pub spec: InstanceSpec,
-    /// Placement class, from 1; above k only if it was told one for another k; 0 when it holds no data.
+    /// The data space group, from 1; 0 when it holds no data. Above k only if it was configured for another k.
     pub group: u32,
-    /// Newest start that is known; 0 when none is yet.
+    /// The newest known incarnation, which counts its starts; 0 before the first.
     pub incarnation: u64,
-    /// The random number of that start, which tells it from one on a copy of the data directory; recorded from feature
-    /// level 2 on.
+    /// The random number of that start, which distinguishes it from a start on a copy of the data directory. Recorded
+    /// from feature level 2 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start: Option<u64>,
     /// Whether it runs, as the management group knows it.
@@ -61,8 +61,8 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// Whether both may hold copies of the same rows: on different machines and, where both were told one, in different
-    /// data space groups.
+    /// Whether both may hold copies of the same rows: they are on different machines and, if both have a configured
+    /// data space group, in different groups.
     pub(crate) fn is_apart_from(&self, other: &Self) -> bool {
         let grouped = self.spec.data_space_group.is_some() && self.spec.data_space_group == other.spec.data_space_group;
         self.number != other.number && !self.spec.shares_machine(&other.spec) && !grouped

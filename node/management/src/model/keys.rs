@@ -21,9 +21,9 @@ pub struct Keys {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Credential {
-    /// By the certificate of this key.
+    /// The certificate with this key.
     Key(String),
-    /// By the password of a role, at this version of the roles.
+    /// The password of a role, at this version of the roles.
     Password(String, u64),
 }
 

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::ids::InstanceNumber;
 use super::instance::Instance;
 
-/// More sets than this in one database only cost.
+/// More sets than this in one database would only add overhead.
 pub const SETS_MAX: u32 = 1024;
 
 /// Instances of one replica set.
@@ -102,11 +102,11 @@ fn check_set_count(sets: u32) -> Result<usize, LayoutError> {
     Ok(sets as usize)
 }
 
-/// A layout over any data instances: each copy goes where the fewest are. By default there are as many sets as
-/// instances, which makes it even.
+/// A layout over any data instances: each copy goes to the instance with the fewest. By default there are as many sets
+/// as instances, which makes the layout even.
 ///
 /// # Errors
-/// When there are no k instances that are apart from each other, or the number of sets is out of bounds.
+/// When there are no k instances in distinct failure domains, or the number of sets is out of bounds.
 pub fn free_layout<'a>(
     instances: impl IntoIterator<Item = &'a Instance>,
     k: u32,

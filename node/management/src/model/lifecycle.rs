@@ -1,10 +1,9 @@
-//! The statuses of an element and the changes between them that are allowed.
+//! The statuses of an element and the allowed transitions between them.
 //!
-//! This is the operators' table as code: 21 words, and for each pair whether it may happen. Two kinds of change are
-//! kept apart. An instance *reports* what it did with an element; the management group *decides* that an element is
-//! down, up again, or to be destroyed. Reports are levels, not edges: an instance says what is, so a report may skip
-//! statuses that passed between two reports. [`path`] fills them in, so that the recorded history is always made of
-//! allowed changes only. A report that no path explains is refused.
+//! There are 21 statuses and two kinds of transition. An instance *reports* what it did with an element. The management
+//! group *decides* that an element is down, up again, or to be destroyed. Reports are level-triggered: an instance
+//! sends its current status, so a report may skip intermediate ones. [`path`] fills them in, so that the recorded
+//! history consists only of allowed transitions. A report that no path explains is refused.
 
 use std::collections::VecDeque;
 
@@ -15,10 +14,10 @@ use Status::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Changes that an instance reports.
+/// Transitions that an instance reports.
 const REPORTED: &[(Status, Status)] = &[
     (Uncreated, Creating),
-    // Its instance died before it had made anything, and then it was not to be made any more.
+    // Its instance died before creating anything, and the element was no longer needed afterwards.
     (Creating, Uncreated),
     (Creating, Loading),
     (Creating, CreateFailed),
@@ -58,9 +57,9 @@ const REPORTED: &[(Status, Status)] = &[
     (Destroying, DestroyFailed),
     // An element whose files are lost or damaged is destroyed and replaced by one with a new number.
     (LoadFailed, Destroying),
-    // And so is one that may have forgotten what it has acknowledged.
+    // So is one that may have lost acknowledged writes.
     (WaitingForSeed, Destroying),
-    // A database may be destroyed although some of its elements never came into being.
+    // A database may be destroyed although some of its elements were never created.
     (CreateFailed, Destroying),
     (Uncreated, Destroying),
 ];
@@ -289,10 +288,10 @@ fn is_set_by_manager(from: Status, to: Status) -> bool {
     }
 }
 
-/// The shortest run of reported changes from one status to another, without `from`, ending in `to`.
+/// The shortest path of reportable transitions from one status to another, excluding `from` and including `to`.
 ///
-/// Runs that fit what is wanted of the database are preferred: an open database's element that says `loaded` was
-/// loaded anew, it was not closed. `None` when no run of reports explains the change.
+/// Paths that fit the database's target are preferred: if an element of an open database reports `loaded`, it was
+/// reloaded, not closed. Returns `None` if no path exists.
 #[must_use]
 pub fn path(from: Status, to: Status, target: Target) -> Option<Vec<Status>> {
     if from == to {
@@ -304,7 +303,7 @@ pub fn path(from: Status, to: Status, target: Target) -> Option<Vec<Status>> {
     search(from, to, |edge| fits_target(edge, target)).or_else(|| search(from, to, |_| true))
 }
 
-/// Whether an instance that follows its orders would take this step for a database with this target.
+/// Whether an instance that follows its desired state would take this step for a database with this target.
 fn fits_target(edge: (Status, Status), target: Target) -> bool {
     match edge {
         (Opened, Closing) => target != Target::Open,
@@ -394,12 +393,12 @@ destroyed → ";
         assert_eq!(open(Uncreated, Opened), Some(vec![Creating, Loading, Loaded, Opening, Opened]));
         assert_eq!(open(CreateFailed, Loaded), Some(vec![Creating, Loading, Loaded]));
         assert_eq!(open(OpenFailed, Opened), Some(vec![Loaded, Opening, Opened]));
-        // Loaded anew after a software error, not closed.
+        // Reloaded after a software error, not closed.
         assert_eq!(open(Opened, Loaded), Some(vec![Unloaded, Loading, Loaded]));
         assert_eq!(open(Opened, LoadFailed), Some(vec![Unloaded, Loading, LoadFailed]));
-        // Closed, because that is wanted.
+        // Closed, because that is the target.
         assert_eq!(path(Opened, Loaded, Target::Loaded), Some(vec![Closing, Loaded]));
-        // Opened just before the operator changed their mind: still the truth.
+        // Opened just before the operator changed the target. The report is still valid.
         assert_eq!(path(Loaded, Opened, Target::Loaded), Some(vec![Opening, Opened]));
         assert_eq!(path(CloseFailed, Loaded, Target::Loaded), Some(vec![Opened, Closing, Loaded]));
         assert_eq!(path(Loaded, Destroying, Target::Destroyed), Some(vec![Unloaded, Destroying]));

@@ -10,18 +10,18 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::InstanceNumber;
 
-/// No manager is added to so many.
+/// The limit on managers.
 pub const MANAGERS_MAX: usize = 5;
 
 /// The members of a management group, by instance.
 pub type Memberships = BTreeMap<InstanceNumber, Membership>;
 
-/// An instance's place in the management group.
+/// An instance's membership in the management group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
-    /// Raft node id; never given twice in an era.
+    /// The Raft node id; never reused within a generation.
     pub member: u64,
-    /// How far it is.
+    /// The stage.
     pub stage: Stage,
 }
 
@@ -29,16 +29,16 @@ pub struct Membership {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
-    /// It is to catch up, and then to vote.
+    /// It is catching up, and will then vote.
     Joining,
     /// It votes.
     Voting,
-    /// It may still vote, and is to go.
+    /// It is being removed, and may still vote.
     Leaving,
 }
 
 impl Membership {
-    /// That of an instance with which an era begins.
+    /// The membership of an instance with which a generation begins.
     #[must_use]
     pub fn initial(instance: InstanceNumber) -> Self {
         Self { member: u64::from(instance), stage: Stage::Voting }

@@ -21,23 +21,23 @@ pub struct MemberPlace {
     pub instance: InstanceNumber,
 }
 
-/// Tells a move from all others of its grid: the sequence of the model at its beginning.
+/// Identifies a move within its grid: the model's sequence when it began.
 pub type MoveId = u64;
 
-/// The move that is in progress in a replica set. As many come as go, unless k changes.
+/// The move in progress in a replica set. It adds as many members as it removes, unless k changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    /// Which.
+    /// The move's id.
     pub id: MoveId,
-    /// The members that go.
+    /// The members that leave.
     pub from: Vec<ElementNumber>,
-    /// The elements that come; not in the map until they vote.
+    /// The elements that join. They are not in the map until they vote.
     pub to: Vec<MemberPlace>,
-    /// It is to be given up.
+    /// The move is to be rolled back.
     pub abandoned: bool,
 }
 
-/// Where a member is, or is to be made, and of which kind.
+/// The location and kind of an existing or planned member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberSpec {
     /// Its instance.

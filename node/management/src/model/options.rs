@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::DatabaseNumber;
 
-/// The isolation level that the sessions of a database begin with, where that is not serializable.
+/// The default isolation level of a database, if it is not serializable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Isolation {
@@ -17,7 +17,7 @@ pub enum Isolation {
 }
 
 impl Isolation {
-    /// As SQL says it.
+    /// The level's name in SQL.
     #[must_use]
     pub fn as_sql(self) -> &'static str {
         match self {

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// Roles of a grid: all travel with every instance's orders.
+/// The limit on roles in a grid. All of them are sent with every instance's desired state.
 pub const ROLES_MAX: usize = 1000;
 
 /// The OID of the first role, as in PostgreSQL.
 const FIRST_OID: u32 = 16_384;
 
-/// A text that no log shows.
+/// A string that is never logged.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Secret(pub String);
@@ -28,9 +28,10 @@ impl std::fmt::Debug for Secret {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Role {
-    /// Never given twice; whoever proposes a role leaves it to the model.
+    /// Never reused. Assigned by the model, not by the proposer.
     pub oid: u32,
-    /// Above every [`Roles::version`] from before its last change, and at most the one after; left to the model too.
+    /// Higher than every [`Roles::version`] before the role's last change, and at most the version after it. Also
+    /// assigned by the model.
     pub changed: u64,
     /// SUPERUSER.
     pub superuser: bool,
@@ -51,7 +52,7 @@ pub struct Role {
     pub inherits: bool,
     /// The password verifier: `SCRAM-SHA-256$…`.
     pub verifier: Option<Secret>,
-    /// When that ends, in microseconds since 2000-01-01 UTC.
+    /// When the password expires, in microseconds since 2000-01-01 UTC.
     pub valid_until: Option<i64>,
     /// The roles that it is a member of, each with ADMIN OPTION or not.
     pub member_of: BTreeMap<String, bool>,
@@ -65,11 +66,11 @@ pub struct Roles {
     pub version: u64,
     /// By name.
     pub all: BTreeMap<String, Role>,
-    /// How many there ever were.
+    /// The number of roles ever created.
     #[serde(rename = "made")]
     pub(crate) created_count: u32,
-    /// Once the grid is secured: random, so that all instances can make up the same salt for a role that does not
-    /// exist.
+    /// Set once the grid is secured. A random value from which all instances derive the same mock salt for a
+    /// nonexistent role.
     pub seed: Option<Secret>,
     /// The console asks for a password on localhost too. Set in grids that are first secured at level 3 or later.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

@@ -94,7 +94,7 @@ impl Model {
     /// Asserts the invariants.
     ///
     /// # Panics
-    /// If one is violated: the state is damaged or `apply` is wrong, and no replica may go on with it.
+    /// If one is violated: the state is damaged or `apply` is wrong, and no replica may continue with it.
     pub fn check(&self) {
         let mut members = BTreeSet::new();
         for (number, database) in &self.databases {
@@ -164,7 +164,7 @@ impl Model {
         );
     }
 
-    /// How new it is.
+    /// The model's generation and sequence.
     #[must_use]
     pub fn position(&self) -> Position {
         Position { generation: self.generation, sequence: self.sequence }
@@ -189,7 +189,7 @@ pub struct Grid {
     pub created_ms: Millis,
 }
 
-/// Something that happened, for people.
+/// An entry in the event history that operators see.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// Sequence of the change that made it.
@@ -200,7 +200,7 @@ pub struct Event {
     pub text: String,
 }
 
-/// Next numbers to give out.
+/// The next numbers to allocate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NextNumbers {
     pub(crate) instance: InstanceNumber,
@@ -223,11 +223,11 @@ pub struct Model {
     #[serde(default, skip_serializing_if = "Generation::is_first")]
     #[serde(rename = "era")]
     pub generation: Generation,
-    /// The members of the management group; `None` as long as the roles of the instances tell.
+    /// The members of the management group; `None` while they follow from the instances' roles.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "seats")]
     pub(crate) memberships: Option<Memberships>,
-    /// Instances that come and go.
+    /// The desired topology and the changes in progress.
     #[serde(default, skip_serializing_if = "Topology::is_untouched")]
     pub topology: Topology,
     /// The SQL roles.
@@ -236,9 +236,9 @@ pub struct Model {
     /// The used and revoked certificate keys.
     #[serde(default, skip_serializing_if = "crate::model::keys::Keys::is_empty")]
     pub keys: crate::model::keys::Keys,
-    /// Rises with every accepted change, and leaps with a new era.
+    /// Increases with every accepted change, and jumps with a new generation.
     pub sequence: u64,
-    /// Rises when instances, databases, sets or elements come, go or change their places.
+    /// Increases when instances, databases, sets or elements are added, removed or moved.
     pub version: u64,
     /// Time of the newest change.
     pub changed_ms: Millis,
@@ -256,7 +256,7 @@ pub struct Model {
     pub elements: BTreeMap<ElementNumber, Element>,
     /// The newest events, oldest first; at most [`EVENTS_MAX`].
     pub events: VecDeque<Event>,
-    /// Numbers to give out.
+    /// The next numbers to allocate.
     pub next: NextNumbers,
 }
 

@@ -8,17 +8,17 @@ use super::declared_topology;
 use super::ids::{ElementNumber, InstanceNumber};
 use super::instance::InstanceSpec;
 
-/// Instances that are to come and to go, and another k.
+/// The instances to add and remove, and a new k.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DesiredTopology {
-    /// By `host.instance`, with what is assumed of them until they say it themselves.
+    /// The instances to add, by `host.instance`, with their assumed properties until they register.
     pub expected: BTreeMap<String, InstanceSpec>,
-    /// Their elements and memberships go to others.
+    /// The instances to remove. Their elements and memberships move to others.
     pub leaving: BTreeSet<InstanceNumber>,
     /// Copies of every row.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub k: Option<u32>,
-    /// All that is to be declared of hosts, if that changes. Only in the draft.
+    /// The complete new declaration of hosts, if it changes. Only in the draft.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hosts: Option<declared_topology::Hosts>,
 }
@@ -29,9 +29,9 @@ pub struct DesiredTopology {
 pub struct Topology {
     /// Not applied yet.
     pub draft: DesiredTopology,
-    /// Being carried out.
+    /// The applied changes that are in progress.
     pub wanted: DesiredTopology,
-    /// Leaving instances that are to end.
+    /// Leaving instances that must now stop.
     pub released: BTreeSet<InstanceNumber>,
     /// Deleted instances, with their names.
     pub departed: BTreeMap<InstanceNumber, String>,
@@ -39,16 +39,17 @@ pub struct Topology {
     pub managers: usize,
     /// Elements and leaders are being spread evenly.
     pub balancing: bool,
-    /// Elements that were told to lead since that was last done: as preferred leaders they do not follow the load.
+    /// Elements that an operator has made preferred leaders since the last balancing. Their leadership does not follow
+    /// the load.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub pinned: BTreeSet<ElementNumber>,
-    /// Nothing is begun, and no copy is sent.
+    /// No move is started, and no copy is sent.
     pub paused: bool,
-    /// The most bytes a second of a copy that moves an element; 0: any.
+    /// The limit on copying a moved element, in bytes per second; 0 is unlimited.
     pub bandwidth: u64,
     /// The hosts that operators have declared.
     pub hosts: declared_topology::Hosts,
-    /// The last ones before the current one, the oldest first.
+    /// The most recent earlier versions, oldest first.
     pub versions: VecDeque<declared_topology::Version>,
 }
 

@@ -35,7 +35,7 @@ pub fn next(model: &Model, wanted: RequestedSteps) -> Option<Step> {
     if wanted.password && model.roles.seed.is_none() {
         return Some(Step::Secure);
     }
-    // By the last one, since the model forgets the oldest.
+    // Count by the last attempt, because the model drops the oldest failures.
     let attempts = model.failed_creations.iter().filter_map(|(request, _)| request.checked_sub(FIRST_REQUEST));
     let failures =
         attempts.filter(|attempt| *attempt < u64::from(model.next.database)).max().map_or(0, |last| last + 1);

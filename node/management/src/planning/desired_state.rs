@@ -21,12 +21,12 @@ use crate::model::{
     DatabaseNumber, DistributionMap, ElementNumber, ID_BITS, Instance, InstanceNumber, Model, ReplicaSet, SetId,
 };
 
-/// Everything that one instance is told.
+/// The complete state that management sends to one instance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DesiredState {
-    /// The grid they come from.
+    /// The grid that it comes from.
     pub grid: Uuid,
-    /// Sequence of the model they were made from. See [`DesiredState::position`].
+    /// The sequence of the model that it was derived from. See [`DesiredState::position`].
     pub sequence: u64,
     /// Version of the model's shape.
     pub version: u64,
@@ -37,16 +37,17 @@ pub struct DesiredState {
     pub instances: Vec<PeerInstance>,
     /// Every database, for gateways.
     pub databases: Vec<DatabaseDirectory>,
-    /// The elements of the instance that is told.
+    /// The elements of the receiving instance.
     pub elements: Vec<DesiredElement>,
-    /// From feature level 2 on the model itself, without its events: so any instance can pass orders on, and begin a
-    /// new era.
+    /// From feature level 2 on, the model itself without its events, so that any instance can forward desired state and
+    /// begin a new generation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<Box<Model>>,
 }
 
 impl DesiredState {
-    /// Orders with a lower one than those at hand are late, or come from managers whose time is over: ignore them.
+    /// A desired state with a lower position than the current one is delayed or comes from a superseded generation, and
+    /// must be ignored.
     #[must_use]
     pub fn position(&self) -> Position {
         Position {
@@ -71,7 +72,7 @@ pub struct PeerInstance {
     pub data: bool,
     /// Is a member of the management group.
     pub management: bool,
-    /// Newest start that management knows; older ones are over.
+    /// The newest incarnation that management knows. Older ones have ended.
     pub incarnation: u64,
     /// The random number of that start, if it is recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -85,38 +86,38 @@ pub struct DatabaseDirectory {
     pub number: DatabaseNumber,
     /// Name.
     pub name: String,
-    /// Whether sessions are wanted.
+    /// Whether it should accept sessions.
     pub open: bool,
-    /// Whether it is wanted in memory; sessions that are left when it is not are ended.
+    /// Whether it should be in memory. If not, its remaining sessions are ended.
     pub loaded: bool,
-    /// A request to disconnect sessions on which the instance that is told has still to act: its number, and how.
+    /// The number and mode of a disconnect request on which the receiving instance has not acted yet.
     #[serde(default)]
     pub disconnect: Option<(u64, DisconnectMode)>,
     /// Its replica sets, in the operators' order.
     pub sets: Vec<SetDirectory>,
-    /// Slots to sets, as management has recorded them. Transactions go by the map that is stored in the database, which
-    /// has this version at least.
+    /// The slot map as management has recorded it. Transactions use the map stored in the database, whose version is at
+    /// least this one's.
     pub map: DistributionMap,
-    /// How many sets it was made with, if those are not the ones above.
+    /// Its initial number of sets, if those differ from `sets`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_sets: Option<u32>,
-    /// The sets that will never answer again.
+    /// The sets that have ended permanently.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "successions")]
     pub set_replacements: Vec<SetReplacement>,
     /// The sets in `set_replacements` that lost no commit of a complete epoch: drained, or rolled back with all others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub intact_sets: Vec<SetId>,
-    /// Slots of those are still to be served again.
+    /// Some slots of ended sets are not available again yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recovering: bool,
     /// How many restores lie between it and a database that was created empty.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub lineage: u16,
-    /// Unless it is 1, and has always been.
+    /// `None` if the durability has always been 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub durability: Option<DesiredDurability>,
-    /// The level that its sessions begin with.
+    /// The default isolation level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub isolation: Option<crate::model::Isolation>,
     /// The options of `CREATE DATABASE`.
@@ -149,18 +150,18 @@ pub struct SetDirectory {
     pub id: SetId,
     /// Number that operators see.
     pub number: u32,
-    /// Its members, and the elements that are becoming ones.
+    /// Its members, including those that are joining.
     pub members: Vec<MemberPlace>,
     /// Which of them should lead.
     pub preferred_leader: ElementNumber,
     /// The members that store no rows. An older management instance names none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub witnesses: Vec<ElementNumber>,
-    /// The instance of one of them whose disk is down to its reserve, by name.
+    /// The name of a member's instance whose free disk space is down to its reserve.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "short_of_room")]
     pub low_on_disk: Option<String>,
-    /// All such instances, if the set goes on accepting writes without them; otherwise empty.
+    /// All such instances, if the set keeps accepting writes without them; otherwise empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tolerated_full_disks: Vec<InstanceNumber>,
 }
@@ -182,7 +183,7 @@ pub enum Goal {
 /// The desired state of one element.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DesiredElement {
-    /// Which.
+    /// The element.
     pub element: ElementNumber,
     /// Its database.
     pub database: DatabaseNumber,
@@ -194,18 +195,18 @@ pub struct DesiredElement {
     pub goal: Goal,
     /// A failed step is retried only when this rises, or after a start of the instance.
     pub attempt: u32,
-    /// Its files were made once: if they are missing they are lost, and it reports `load failed` instead of making
-    /// them.
+    /// Its files were created once. If they are missing, they are lost, and it reports `load failed` instead of
+    /// creating them.
     pub created: bool,
-    /// Founds the group, together with the other members, when it is made; otherwise it is made empty and its leader
-    /// lets it in.
+    /// It bootstraps the group together with the other members when it is created. Otherwise it is created empty and
+    /// the leader adds it.
     #[serde(rename = "founder")]
     pub is_initial_member: bool,
     /// The members that the group should have. The leader changes the membership towards them.
     pub members: Vec<MemberPlace>,
-    /// Which member should lead. A leader that is not this one hands over once that one has caught up.
+    /// The member that should lead. Any other leader transfers leadership once this member has caught up.
     pub preferred_leader: ElementNumber,
-    /// The recorded status: tells an instance which reports got through.
+    /// The recorded status, from which an instance learns which of its reports arrived.
     pub recorded: Status,
     /// The feature level at which the log of its replica set should be applied.
     #[serde(default = "first_level")]
@@ -214,17 +215,17 @@ pub struct DesiredElement {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "steering")]
     pub membership_plan: Option<MembershipPlan>,
-    /// It is not made empty, but from what this element of the generation before has here: its number, and its set.
+    /// The number and set of a local element of the previous generation, whose data this element starts with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seed: Option<(ElementNumber, SetId)>,
-    /// As that was at the epoch with this timestamp.
+    /// The seed's data is rolled back to the epoch with this timestamp.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(rename = "back_to")]
     pub rollback_to: Option<u64>,
     /// It may acknowledge commits that it has not synced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_relaxed: bool,
-    /// It is not to run, but to wait for seed and say what it has.
+    /// It must not run, but wait for seed and report its log position and epochs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_halted: bool,
     /// The disk of some member of its set is down to its reserve.
@@ -258,8 +259,8 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<DesiredElement>
                 goal,
                 attempt: element.attempt,
                 created: element.created,
-                // Once one of the founders was replaced, the group is long founded, with another membership than the
-                // one here.
+                // If an initial member was replaced, the group was bootstrapped long ago, with a different membership
+                // than this one.
                 is_initial_member: element.is_initial_member
                     && set.is_some_and(|set| set.members.iter().all(|member| model.elements[member].is_initial_member)),
                 members: set.map_or_else(Vec::new, |set| places(model, &set.members)),
@@ -293,7 +294,7 @@ pub fn reconcile(model: &Model, instance: InstanceNumber) -> Vec<DesiredElement>
         .collect()
 }
 
-/// Everything to tell an instance; `None` before the grid exists.
+/// The desired state of an instance; `None` before the grid exists.
 #[must_use]
 pub fn desired_state_for(model: &Model, instance: InstanceNumber) -> Option<DesiredState> {
     let grid = model.grid.as_ref()?;
@@ -372,14 +373,14 @@ pub fn directory(model: &Model, instance: InstanceNumber) -> Vec<DatabaseDirecto
         .collect()
 }
 
-/// The members of a set, and those that are coming.
+/// The members of a set, including those that are joining.
 fn all_places(model: &Model, set: &ReplicaSet) -> Vec<MemberPlace> {
     let mut all = places(model, &set.members);
     all.extend(set.moving.iter().flat_map(|moving| &moving.to));
     all
 }
 
-/// An instance that has to take what is written to a set, and has no room for it.
+/// An instance that must store a set's writes and is low on disk space.
 pub(crate) fn low_on_disk<'a>(model: &'a Model, set: &ReplicaSet) -> Option<&'a Instance> {
     let mut instances = all_places(model, set).into_iter().filter_map(|place| model.instances.get(&place.instance));
     instances.find(|instance| instance.is_low_on_disk)
@@ -411,16 +412,16 @@ fn places(model: &Model, members: &[ElementNumber]) -> Vec<MemberPlace> {
 pub struct MembershipPlan {
     /// The move in progress.
     pub moving: Option<Move>,
-    /// It is to wait.
+    /// The move is paused.
     pub paused: bool,
-    /// The most bytes a second of its copy; 0: any.
+    /// The limit on the move's copying, in bytes per second; 0 is unlimited.
     pub bandwidth: u64,
     /// Instances whose transactions have ended permanently.
     pub departed: Vec<InstanceNumber>,
     /// The elements of the set that keep no rows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub witnesses: Vec<ElementNumber>,
-    /// The preferred leader is to lead wherever the load comes from.
+    /// The preferred leader must lead regardless of where the load comes from.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_pinned: bool,
 }
@@ -438,8 +439,7 @@ impl DesiredElement {
         self.membership_plan.as_ref().map_or(&[], |plan| &plan.witnesses)
     }
 
-    /// Whether the lead of its set may go where the load comes from. Not at feature level 1, whose binaries would hand
-    /// it back.
+    /// Whether the set's leadership may follow the load. Not at feature level 1, whose binaries would transfer it back.
     #[must_use]
     pub fn may_follow_load(&self) -> bool {
         self.membership_plan.as_ref().is_some_and(|plan| !plan.is_pinned)
@@ -451,8 +451,8 @@ impl DesiredElement {
         element != self.element && !self.witnesses().contains(&element)
     }
 
-    /// The voters that a leader is to bring about, and what it reports when it has. During a joint change, `votes`
-    /// speaks of where that leads.
+    /// The voters that a leader must establish, and the outcome that it then reports. During a joint consensus change,
+    /// `votes` refers to the new configuration.
     pub fn target_voters(&self, votes: impl Fn(ElementNumber) -> bool) -> (Vec<MemberPlace>, Option<Outcome>) {
         let mut members = self.members.clone();
         let Some(MembershipPlan { moving: Some(Move { id, ref from, ref to, abandoned }), paused, .. }) =

@@ -10,7 +10,7 @@ use crate::model::declared_topology::{DeclaredInstance, DeclaredTopology, Host};
 use crate::model::topology::DesiredTopology;
 use crate::model::{InstanceSpec, Model};
 
-/// A draft that is being changed, and what is said of that.
+/// A draft that is being edited, and the messages that describe the edits.
 pub(crate) struct Editor<'a> {
     pub model: &'a Model,
     pub draft: DesiredTopology,
@@ -34,14 +34,14 @@ impl Editor<'_> {
         self.draft.hosts.get_or_insert_with(|| self.model.topology.hosts.clone()).entry(host.to_owned()).or_default()
     }
 
-    /// Whether a version that is kept has a host like this.
+    /// Whether a retained version has a host with this name that satisfies `is`.
     fn had_host(&self, host: &str, is: impl Fn(&Host) -> bool) -> bool {
         let current = self.model.declared_topology(&DesiredTopology::default());
         let kept = self.model.topology.versions.iter().map(|version| &version.topology);
         kept.chain([&current]).filter_map(|declared| declared.hosts.get(host)).any(is)
     }
 
-    /// The draft, which is empty if it leaves all as it is.
+    /// Returns the draft, which is empty if it changes nothing.
     pub(crate) fn finish(mut self) -> (DesiredTopology, Vec<String>) {
         if self.draft
             == (DesiredTopology { hosts: Some(self.model.topology.hosts.clone()), ..DesiredTopology::default() })
@@ -131,7 +131,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Notes where an instance is that was just written into the draft, and gives it the group of its host.
+    /// Records the location of an instance that was just added to the draft, and gives it the group of its host.
     pub(crate) fn place(&mut self, spec: &mut InstanceSpec, request: &pb::Newcomer) {
         let declared = self.draft.hosts.as_ref().unwrap_or(&self.model.topology.hosts).get(&spec.host);
         spec.data_space_group = spec.data_space_group.or(declared.and_then(|host| host.data_space_group));
@@ -182,7 +182,7 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// Makes the draft what leads from the current version to this one.
+    /// Sets the draft to the difference between the current version and this one.
     pub(crate) fn import(&mut self, json: &str) -> Result<(), Refused> {
         let wanted: DeclaredTopology = serde_json::from_str(json)
             .or_else(|error| refused(format!("the file is not in the format that modelExport writes: {error}")))?;

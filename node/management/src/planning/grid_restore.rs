@@ -54,7 +54,7 @@ fn source_of<'a>(folders: &'a [Folder], state: &GridState, number: DatabaseNumbe
     if let Some(own) = sources.iter().find(|(owner, _)| is_own(owner, state, number)) {
         return Some(own);
     }
-    // A dropped database stands in only for a time before its successor's first backup.
+    // A dropped database is used only for a time before the first backup of the database that took its name.
     let mut descriptions = folders.iter().filter_map(|folder| folder.description.as_ref());
     let has_later = descriptions.any(|it| (it.grid.uuid, it.database) == (state.uuid, number));
     sources.retain(|(owner, _)| {

@@ -10,13 +10,13 @@ use uuid::Uuid;
 use super::desired_state::DesiredElement;
 use crate::model::{InstanceNumber, Model};
 
-/// Why it may not. Instances are named as `host.instance`.
+/// Why the old copy is refused. Instances are named as `host.instance`.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum OldCopyError {
     /// No instance has this directory.
     #[error("the grid no longer knows this data directory; see: quorate-admin gridDisplay")]
     Unknown,
-    /// It runs on another copy.
+    /// The instance is running on another copy.
     #[error("the grid considers {0} to be running: stop that process, and try again")]
     Up(String),
     /// Others count on its votes in a replica set.
@@ -26,7 +26,7 @@ pub enum OldCopyError {
     )]
     #[serde(rename = "Shares")]
     SharedSet(String),
-    /// Newcomers may have later entries of a replica set.
+    /// New members may have later entries of a replica set.
     #[error(
         "a replica set of {0} was being copied to other instances, which may have newer rows: only its newest data \
          directory can be used"
@@ -46,7 +46,7 @@ pub enum OldCopyError {
 }
 
 impl Model {
-    /// The instance of a data directory, if it may go on with an old copy of that.
+    /// The instance that owns a data directory, if it may start from an old copy of it.
     ///
     /// # Errors
     /// If the copy is unsafe. The error names the remedy.
@@ -71,7 +71,7 @@ impl Model {
     }
 }
 
-/// Whether the elements that a copy had `then`, and is to run `now`, voted alone then too.
+/// Checks that the elements that a copy had `then`, and must run `now`, were also sole voters then.
 ///
 /// # Errors
 /// [`OldCopyError::OtherMembers`].

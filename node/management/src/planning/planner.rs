@@ -21,11 +21,11 @@ use crate::model::{Database, Element, ElementNumber, Instance, InstanceNumber, M
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(clippy::large_enum_variant, reason = "one exists at a time, and it is matched by its command")]
 pub enum NextStep {
-    /// It proposes this.
+    /// Propose this command.
     Do(Command),
-    /// Nothing, for this reason.
+    /// Wait, for this reason.
     Wait(String),
-    /// All is as wanted.
+    /// The topology matches the desired one.
     Done,
 }
 
@@ -43,7 +43,7 @@ pub fn next(model: &Model, now: Millis) -> NextStep {
     if topology.paused {
         return NextStep::Wait("moves are paused; to resume: quorate-admin gridBalance -start".to_owned());
     }
-    // So that nothing is moved twice.
+    // Wait for expected instances, so that nothing is moved twice.
     if let Some(name) = topology.wanted.expected.keys().next() {
         return NextStep::Wait(format!("instance {name} is expected: start it, with an empty data directory"));
     }
@@ -62,8 +62,7 @@ pub fn next(model: &Model, now: Millis) -> NextStep {
     first_possible(elements.into_iter().chain(instances)).unwrap_or(NextStep::Done)
 }
 
-/// Whether all that operators have applied is carried out, and the work is spread as far as it can be without what is
-/// down or has failed.
+/// Whether all applied changes are complete, and the load is as balanced as down or failed instances allow.
 #[must_use]
 pub fn is_applied(model: &Model) -> bool {
     let planner = Planner { model, now: 0 };
@@ -108,7 +107,7 @@ impl Load {
         self.0.get(&instance).copied().unwrap_or(0)
     }
 
-    /// How many more one has than the other.
+    /// How many more copies `from` has than `to`.
     fn difference(&self, from: InstanceNumber, to: InstanceNumber) -> usize {
         self.on(from).saturating_sub(self.on(to))
     }
@@ -149,7 +148,7 @@ impl Planner<'_> {
         }))
     }
 
-    /// Gives up a move that cannot arrive, or that brings no copy while one that stays has failed.
+    /// Abandons a move that cannot complete, or that adds no copy while a remaining copy has failed.
     fn abandon(&self) -> Option<NextStep> {
         let model = self.model;
         let lost =
@@ -171,7 +170,8 @@ impl Planner<'_> {
         self.model.set_name(&self.model.elements[&set.preferred_leader])
     }
 
-    /// A move in progress that can go on, or one that cannot; that is in the way of no other set's repair.
+    /// A move in progress that can continue or, without `going_on`, one that is blocked. A blocked move does not delay
+    /// the repair of other sets.
     fn moving(&self, going_on: bool) -> Option<NextStep> {
         let (set, moving) = self.model.moves().find(|(set, _)| self.blocker(set).is_none() == going_on)?;
         let to: Vec<_> = moving.to.iter().map(|to| self.model.instances[&to.instance].full_name()).collect();
@@ -204,7 +204,7 @@ impl Planner<'_> {
         self.begin(set, vec![element.number], vec![MemberSpec { instance: target.number, ..element.member_spec() }])
     }
 
-    /// The best instance for one more member beside `others`, or what is waited for.
+    /// The best instance for another member in addition to `others`, or the reason to wait.
     fn target(&self, set: &ReplicaSet, others: &[MemberSpec], witness: bool) -> Result<&Instance, String> {
         let model = self.model;
         let database = model.elements[&set.preferred_leader].database;
@@ -222,7 +222,7 @@ impl Planner<'_> {
         })
     }
 
-    /// Moves an element off a leaving instance: first those that are missed.
+    /// Moves an element off a leaving instance, unavailable elements first.
     fn evacuate(&self) -> Option<NextStep> {
         let model = self.model;
         let all = model.databases.values().flat_map(|database| self.members(database));
@@ -270,7 +270,7 @@ impl Planner<'_> {
         })
     }
 
-    /// The copies of a database that would make it more even elsewhere, and where; the best first.
+    /// The moves of copies that would balance a database better, the best first.
     fn balancing_moves<'s>(
         &'s self,
         database: &'s Database,
@@ -310,8 +310,8 @@ impl Planner<'_> {
         Some(NextStep::Do(Command::PreferLeader { element: better.number, at_ms: self.now }))
     }
 
-    /// Gives the memberships of leaving managers to others. One that is down goes first, one that is up last: so the
-    /// majority is never thinner than before.
+    /// Moves the memberships of leaving managers to other instances. A manager that is down is removed before its
+    /// replacement is added, and one that is up afterwards, so the majority never has a smaller margin than before.
     fn replace_leaving_managers(&self) -> Option<NextStep> {
         let (model, memberships, at_ms) = (self.model, self.model.memberships(), self.now);
         if model.topology.managers == 0 {

@@ -10,8 +10,8 @@ use crate::model::durability::Phase;
 use crate::model::lifecycle::{Status, Target};
 use crate::model::{Element, InstanceNumber, Millis, Model};
 
-/// How an instance starts the message of a `load failed` whose files are gone or fail their checksums: such an element
-/// cannot be repaired, only replaced.
+/// The prefix of the `load failed` message for files that are missing or fail their checksums. Such an element cannot
+/// be repaired, only replaced.
 pub const LOST_FILES: &str = "files lost or damaged";
 
 impl Element {
@@ -21,12 +21,12 @@ impl Element {
     }
 }
 
-/// Commands to propose now. An instance `is_current` if it has reported since it heard of this very model.
+/// The commands to propose now. An instance `is_current` if it has reported since it received exactly this model.
 #[must_use]
 pub fn due(model: &Model, now: Millis, is_current: impl Fn(InstanceNumber) -> bool) -> Vec<Command> {
     let replaceable = model.elements.values().filter(|element| {
-        // A forgetful copy has rows that may be needed. What is recorded of the others may be from before they lost
-        // their power too.
+        // A copy that may have lost writes still has rows that may be needed. The recorded status of the others may
+        // predate their own power loss.
         let helps = |other: &Element| {
             other.status.is_loaded() && (!element.may_have_lost_writes() || is_current(other.instance))
         };
@@ -47,19 +47,19 @@ pub fn due(model: &Model, now: Millis, is_current: impl Fn(InstanceNumber) -> bo
         .collect()
 }
 
-/// Whether an element will be replaced without being asked for, now or once others are loaded that are about to be.
+/// Whether an element will be replaced automatically, now or once the other members have finished loading.
 #[must_use]
 pub fn will_be_replaced(model: &Model, element: &Element) -> bool {
     is_replaceable(model, element, |other| other.status.is_loaded() || other.status == Status::Loading)
 }
 
-/// Whether an element is beyond repair while a majority of its set `helps` to feed and let in a new one.
+/// Whether an element is beyond repair, and a majority of its set `helps`: can add a replacement and send it the data.
 fn is_replaceable(model: &Model, element: &Element, helps: impl Fn(&Element) -> bool) -> bool {
     if !element.has_lost_files() || model.is_moving(element) {
         return false;
     }
     let database = &model.databases[&element.database];
-    // It may be the best that there is to go back from.
+    // During a rollback, it may be the best available seed.
     let wanted = database.target >= Target::Loaded && database.durability.phase != Phase::RollingBack;
     let Some(set) = model.set_of(element) else { return false };
     let helpers = model.members(set).filter(|member| helps(member)).count();
@@ -67,7 +67,7 @@ fn is_replaceable(model: &Model, element: &Element, helps: impl Fn(&Element) -> 
 }
 
 impl Model {
-    /// Takes databases back whose copies have said enough.
+    /// The rollback commands for databases of which enough copies have reported their state.
     pub(crate) fn epoch_rollbacks(&self, now: Millis) -> impl Iterator<Item = Command> {
         let ready = self
             .databases

@@ -10,7 +10,7 @@ use crate::model::durability::Attempt;
 use crate::model::{DatabaseNumber, InstanceNumber, Millis, Model};
 
 impl Model {
-    /// The change to propose when an instance says that it uses this key.
+    /// The change to propose when an instance reports that it uses this key.
     #[must_use]
     pub fn change_for_key(&self, instance: InstanceNumber, key: &str) -> Option<keys::Change> {
         let is_changed = self.instances.contains_key(&instance) && self.keys.current_key(instance) != Some(key);
@@ -18,7 +18,7 @@ impl Model {
             .then(|| keys::Change::Used(instance, key.to_owned()))
     }
 
-    /// The commands that a report calls for: none when it says nothing new.
+    /// The commands that a report requires; none if it contains nothing new.
     #[must_use]
     pub fn commands_for_report(&self, report: &InstanceReport, now: Millis) -> Vec<Command> {
         let Some(instance) = self.instances.get(&report.instance) else { return Vec::new() };
@@ -66,8 +66,8 @@ impl Model {
         is_changed.then(|| Command::InstanceSupervisor { instance, address: address.cloned(), at_ms: now })
     }
 
-    /// The command that a gateway's attempt calls for. `acknowledged` is the newest sequence that all instances act on that
-    /// are up.
+    /// The command that a gateway's epoch attempt requires. `acknowledged` is the newest sequence that all running
+    /// instances act on.
     #[must_use]
     pub fn command_for_epoch(
         &self,
@@ -88,12 +88,12 @@ impl Model {
 pub struct InstanceReport {
     /// Sender.
     pub instance: InstanceNumber,
-    /// Which of its starts.
+    /// The sender's incarnation.
     pub incarnation: u64,
     /// The random number of that start; released binaries have none.
     #[serde(default)]
     pub start: Option<u64>,
-    /// Every element it knows of, with what is the case now.
+    /// The current status of every element that it knows.
     pub elements: Vec<ElementReport>,
     /// Its disk is down to the reserve.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

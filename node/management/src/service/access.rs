@@ -1,5 +1,5 @@
-//! `gridSecure` and `gridRevoke`. Both return once the instances that are up have heard: the operator's next step is to
-//! try the door.
+//! `gridSecure` and `gridRevoke`. Both return only once the running instances have the change, because the operator's
+//! next step is to test it.
 
 use quorate_proto::admin::{self as pb, AdminClient};
 use tokio::time::Instant;
@@ -15,7 +15,7 @@ use crate::model::roles::Secret;
 const FINGERPRINT_DIGITS: usize = 32;
 
 impl AdminService {
-    /// Proposes a command, and waits a few seconds at most until the instances that are up have heard of it.
+    /// Proposes a command, and waits up to a few seconds until the running instances have received it.
     pub(super) async fn propose_and_propagate(&self, command: Command) -> Result<(), PortError> {
         let (reply, until) = (self.port.propose(command).await??, Instant::now() + ACTIVE_TIMEOUT);
         let is_unacknowledged =

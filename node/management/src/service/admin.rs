@@ -30,11 +30,11 @@ pub const ACTIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a connection to another instance may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often another instance that owes an answer is asked for a sign of life, and how long it may take to give one: a
-/// process that hangs, or a network that swallows everything, is no reason to wait permanently.
+/// The keepalive interval and timeout of a forwarded request, so that a hung process or a network that drops all
+/// packets cannot block it forever.
 const KEEPALIVE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(2));
 
-/// Between two looks for the active instance.
+/// The interval between checks for an active instance.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Counts how often a request was forwarded.
@@ -46,7 +46,7 @@ const FORWARDED_MAX: u32 = 2;
 /// Implements `quorate.admin.v1.Admin` over a [`Port`].
 pub struct AdminService {
     pub(super) port: Arc<dyn Port>,
-    /// Held from the look whether instances can be spared until that is acted on.
+    /// Held from the check that instances are dispensable until the action that depends on it.
     pub(super) stop_lock: tokio::sync::Mutex<()>,
 }
 
@@ -56,7 +56,7 @@ impl AdminService {
         Self { port, stop_lock: tokio::sync::Mutex::default() }
     }
 
-    /// Asks the group, here or where it decides, until somebody answers or the time is up.
+    /// Runs a request locally or forwards it to the active manager, retrying until it gets a response or times out.
     pub(super) async fn route<Q, T, F, A>(
         &self,
         request: &Request<Q>,
@@ -105,7 +105,7 @@ impl AdminService {
         }
     }
 
-    /// Answers what has no stale answer.
+    /// Serves a request that has no stale fallback.
     pub(super) async fn on_active<Q, T, F, A>(
         &self,
         request: &Request<Q>,
@@ -139,7 +139,7 @@ impl AdminService {
         self.change_if(request, subject, || std::future::ready(Ok(())), command, there).await
     }
 
-    /// Proposes a change of a database if it is allowed at the moment, for a reason that the model does not know.
+    /// Proposes a change of a database after checking a precondition that the model does not know.
     pub(super) async fn change_if<Q, F, A>(
         &self,
         request: Request<Q>,
@@ -173,7 +173,7 @@ impl AdminService {
         };
         match self.route(&request, propose, there).await {
             Ok(Routed::Local(reply)) => Ok(Response::new(reply)),
-            // The connection broke after the request was sent: whether it was taken is not known.
+            // The connection broke after the request was sent, so its outcome is unknown.
             Ok(Routed::Forwarded(Err(status))) if status.details().is_empty() => {
                 Err(refusal(PortError::Unknown(status.message().to_owned())))
             }
@@ -182,8 +182,8 @@ impl AdminService {
         }
     }
 
-    /// The model once every instance of a new grid is up, so that nobody is shown as missing who is about to appear; or
-    /// as it is after [`ACTIVE_TIMEOUT`].
+    /// Waits up to [`ACTIVE_TIMEOUT`] until every instance of a new grid is up, so that none is shown as missing just
+    /// before it appears. Returns the latest model.
     pub(super) async fn wait_until_all_up(&self, made: Arc<Model>) -> Arc<Model> {
         let until = Instant::now() + ACTIVE_TIMEOUT;
         let mut model = made;
@@ -194,7 +194,7 @@ impl AdminService {
         model
     }
 
-    /// Answers a question from the newest state, or from the last known one with the reason why it is stale.
+    /// Serves a read from the newest state, or from the last known one together with the reason why it is stale.
     pub(super) async fn read_or_stale<Q, T, A>(
         &self,
         request: Request<Q>,
@@ -234,7 +234,7 @@ impl AdminService {
     }
 }
 
-/// Where an answer came from.
+/// Where a response came from.
 pub(super) enum Routed<T> {
     Local(T),
     Forwarded(Result<Response<T>, GrpcStatus>),
@@ -267,7 +267,7 @@ pub(super) fn forwarded_change(status: GrpcStatus) -> GrpcStatus {
     }
 }
 
-/// A database that is wanted in memory.
+/// The database with this name, unless its target is `Unloaded`.
 pub(super) fn loaded<'m>(model: &'m Model, name: &str) -> Result<&'m Database, Refused> {
     let database = model.existing_database(name)?;
     if database.target == Target::Unloaded { Err(Refused::NotLoaded(name.to_owned())) } else { Ok(database) }

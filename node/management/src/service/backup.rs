@@ -1,6 +1,6 @@
 //! `dbBackup`, `gridBackup` and `dbBackupDelete`: turns requests into jobs, and jobs into replies.
 //!
-//! A location is tried before anything is recorded, so that what is wrong with it is the answer to the command.
+//! A location is probed before anything is recorded, so that the command itself fails if the location is unusable.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,7 +49,7 @@ pub(super) fn location_root(location: &str, key_file: Option<&String>) -> Result
     })
 }
 
-/// So that two spellings are one location.
+/// Normalizes a location, so that different spellings compare equal.
 fn normalize_location(location: &str) -> &str {
     Some(location.trim_end_matches('/')).filter(|trimmed| !trimmed.is_empty()).unwrap_or(location)
 }
@@ -70,7 +70,8 @@ fn job_request(args: &pb::DbBackupRequest, place: BackupLocation, work: JobKind)
     }
 }
 
-/// The folders that a deletion affects. One that other databases use too comes with the backups that may go.
+/// The folders that a deletion affects. A folder shared with other databases comes with the list of backups that may be
+/// deleted.
 fn deletion_targets(
     index: &LocationIndex<'_>,
     selector: Selector<'_>,
@@ -337,13 +338,13 @@ impl AdminService {
         Ok(reply)
     }
 
-    /// Whether it was so already.
+    /// Proposes a change, and returns whether it was already in effect.
     pub(super) async fn record(&self, name: &str, change: Change) -> Result<bool, PortError> {
         self.propose_checked(Command::Backup { name: name.to_owned(), change, at_ms: self.port.now_ms() }).await
     }
 
     async fn propose_checked(&self, command: Command) -> Result<bool, PortError> {
-        // An older binary, which may manage beside this one, must not find it in the log.
+        // The command must not reach the log if it is refused, because another manager may run an older binary.
         Model::clone(&*self.port.read().await?).apply(&command)?;
         Ok(matches!(self.port.propose(command).await??, Reply::Already { .. }))
     }

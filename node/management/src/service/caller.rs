@@ -6,7 +6,8 @@ use tonic::metadata::MetadataValue;
 
 use crate::model::keys::Credential;
 
-/// In a forwarded request: who gave it, and its proof. The instance that was asked may be behind with what counts.
+/// The metadata key of a forwarded request for the original caller and its credential. The forwarding instance may not
+/// know yet that the credential is invalid.
 pub(super) const ON_BEHALF_OF: &str = "quorate-caller-bin";
 
 /// The access level of a caller.
@@ -18,22 +19,22 @@ pub enum AccessLevel {
     Viewer,
     /// Everything.
     Operator,
-    /// Everything, also in the name of an operator.
+    /// Everything, also on behalf of an operator.
     Instance,
 }
 
 /// The caller at the other end of a connection.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// For people: who, and from where.
+    /// The caller's name and address, for display.
     pub name: String,
     /// Its access level.
     pub access_level: AccessLevel,
-    /// How it has shown that, if at all.
+    /// The credential that it presented, if any.
     pub credential: Option<Credential>,
 }
 
-/// Has a request that is passed on say who gave it.
+/// Adds the original caller to a forwarded request.
 pub(super) fn on_behalf_of<Q>(original: &Request<Q>, copy: &mut Request<Q>) {
     if let Some(caller) = original.extensions().get::<Caller>() {
         let named = json!([caller.name, caller.credential]).to_string();

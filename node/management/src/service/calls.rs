@@ -1,4 +1,4 @@
-//! Each call of the contract: what it proposes or asks, and how it is forwarded.
+//! The gRPC methods: the command or query behind each, and how it is forwarded.
 
 use quorate_levels::Feature;
 use quorate_proto::admin::{self as pb, AdminClient};
@@ -18,7 +18,7 @@ use crate::model::Model;
 use crate::model::disconnect::DisconnectMode;
 use crate::model::lifecycle::Target;
 
-/// Why an upgrade cannot be looked at yet.
+/// Why the upgrade status is not available yet.
 const OLD_MANAGER: &str =
     "the active management instance runs an older version that has no gridUpgrade: upgrade that instance too";
 
@@ -32,7 +32,7 @@ impl pb::Admin for AdminService {
         if let Some(grid) = self.port.last_known().and_then(|model| model.grid.clone()) {
             return Err(refusal(PortError::Refused(Refused::GridExists(grid.name))));
         }
-        // Refused before instances are bound to a grid that cannot be.
+        // Validate first, so that no instance is bound to a grid that cannot be created.
         crate::commands::validation::check_grid(&name, k).map_err(|refused| refusal(PortError::Refused(refused)))?;
         let made = self.port.create_grid(name, k).await.map_err(refusal)?;
         let model = self.wait_until_all_up(made).await;
@@ -270,7 +270,7 @@ impl pb::Admin for AdminService {
         let there = |mut client: AdminClient<Channel>, request| async move { client.db_durability(request).await };
         let change = durability::Change::Set(durability);
         let command = |at_ms| Command::Durability { name: database.clone(), change, at_ms };
-        // An older binary, which may manage beside this one, must not find it in the log.
+        // The command must not reach the log if it is refused, because another manager may run an older binary.
         let allowed = || async { Ok(Model::clone(&*self.port.read().await?).apply(&command(0)).map(drop)?) };
         self.change_if(request, (database.clone(), None), allowed, command, there).await
     }

@@ -1,6 +1,6 @@
 //! `dbDistribute`: turns a request into pending changes, and shows the distribution map.
 //!
-//! Every change is tried on a copy of the model first, which tells what it would do.
+//! Every change is first applied to a copy of the model, to determine its effect.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -63,7 +63,7 @@ impl AdminService {
 
     pub(super) async fn control_distribution(&self, name: &str, change: Change) -> Result<(), PortError> {
         let command = Command::Distribute { name: name.to_owned(), change, at_ms: self.port.now_ms() };
-        // An older binary, which may manage beside this one, must not find it in the log.
+        // The command must not reach the log if it is refused, because another manager may run an older binary.
         Model::clone(&*self.port.read().await?).apply(&command)?;
         self.port.propose(command).await??;
         Ok(())
@@ -106,7 +106,7 @@ impl AdminService {
         Ok(pb::DbDistributeReply { messages, plan, ..self.distribution_reply(&*self.port.read().await?, name)? })
     }
 
-    /// Whoever manages goes on with a distribution, so there is nothing to mend but one that was left paused.
+    /// Any active manager continues a distribution, so the only thing to repair is one that was left paused.
     async fn resync(&self, name: &str) -> Result<&'static str, PortError> {
         let (model, _) = self.current_model().await?;
         let distribution = &model.existing_database(name)?.distribution;
@@ -129,7 +129,7 @@ impl AdminService {
         Ok("Distribute is still in progress. Wait for dbDistribute to complete, then call resync")
     }
 
-    /// The number of sets that size and load ask for.
+    /// The number of sets that the database's size and load require.
     async fn balanced_set_count(&self, model: &Model, database: &Database) -> Result<u32, PortError> {
         let look = async || {
             let details = instance_query::details(&*self.port, model, &database.name).await?.elements;
@@ -178,8 +178,8 @@ impl AdminService {
 
 type Details = BTreeMap<ElementNumber, pb::ElementDetails>;
 
-/// Enough that every instance has a copy, and none is too large; for a busy database one for every instance to lead.
-/// Never fewer than there are: that is for an operator to want.
+/// Enough sets that every instance has a copy and no set is too large. A busy database gets one for each instance to
+/// lead. Never fewer than now, because only an operator reduces the number.
 fn sets_for(model: &Model, database: &Database, first: &Details, second: &Details) -> u32 {
     let most = |set: &ReplicaSet, of: &dyn Fn(&ElementNumber) -> Option<u64>| set.members.iter().filter_map(of).max();
     let bytes: u64 = database.sets.iter().filter_map(|set| most(set, &|copy| Some(second.get(copy)?.bytes))).sum();
@@ -191,7 +191,7 @@ fn sets_for(model: &Model, database: &Database, first: &Details, second: &Detail
     u32::try_from(sets).unwrap_or(u32::MAX).min(SETS_MAX)
 }
 
-/// The marks after a request.
+/// The pending changes after a request.
 fn edit(model: &Model, database: &Database, request: &pb::DbDistributeRequest) -> Result<PendingChanges, Refused> {
     let mut pending_changes = database.distribution.pending.clone();
     for name in &request.add {
@@ -224,8 +224,8 @@ fn departures(model: &Model, named: &[pb::Departure]) -> Result<Departures, Refu
     named.iter().map(|one| Ok((number(&one.instance)?, one.replacement.as_ref().map(number).transpose()?))).collect()
 }
 
-/// Whether a request repeats the one that is being carried out, so that it only follows that. One that repeats an
-/// earlier dismissal is refused.
+/// Whether a request repeats the one in progress, in which case it only follows that one. A request that repeats an
+/// earlier removal is refused.
 fn is_in_progress(model: &Model, database: &Database, request: &pb::DbDistributeRequest) -> Result<bool, Refused> {
     let Distribution { removals, applied, .. } = &database.distribution;
     let (remove, evict) = (departures(model, &request.remove)?, departures(model, &request.evict)?);

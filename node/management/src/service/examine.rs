@@ -13,7 +13,7 @@ use crate::model::managers::{MANAGERS_MAX, Stage, manager_count_warning};
 
 const STANDBY_DOWN: &str = "Active management instance is up, but standby is down";
 
-/// The answer to both commands.
+/// The reply to both commands.
 #[must_use]
 pub fn examine(poll: &PeerPoll, now: Millis) -> pb::MgmtStatusReply {
     let mut managers: Vec<pb::Manager> = poll.managers().map(|manager| row(poll, manager)).collect();
@@ -34,7 +34,7 @@ pub fn examine(poll: &PeerPoll, now: Millis) -> pb::MgmtStatusReply {
     }
 }
 
-/// An instance's part in consensus, and the part that its orders give it.
+/// An instance's actual role in Raft, and the role that its desired state assigns.
 fn roles(poll: &PeerPoll, manager: &PolledInstance) -> (&'static str, &'static str) {
     let Some(state) = manager.state() else { return ("Unknown", "Unknown") };
     let (actual, assigned_role) = match poll.member(manager) {
@@ -91,7 +91,7 @@ impl<'a> Advice<'a> {
         self.commands.push(format!("quorate-admin --at {} {command}", at.address));
     }
 
-    /// Somebody decides.
+    /// The advice when there is an active manager.
     fn with_active_manager(&mut self, active: &'a PolledInstance) {
         let poll = self.poll;
         let differs = |manager: &&PolledInstance| {
@@ -108,7 +108,7 @@ impl<'a> Advice<'a> {
         } else {
             return self.all_up(active);
         }
-        // A change that is in progress is in the way of all others.
+        // A membership change in progress blocks all others, so it comes first.
         let mut managers: Vec<&PolledInstance> = poll.managers().collect();
         managers.sort_by_key(|manager| manager.membership == Some(Stage::Voting));
         managers.retain(|manager| {
@@ -136,7 +136,7 @@ impl<'a> Advice<'a> {
         self.headline.extend(manager_count_warning(count).map(str::to_owned));
     }
 
-    /// Nobody is seen to decide, though somebody could, or does out of sight.
+    /// The advice when no active manager is visible, although one could be elected or may be unreachable from here.
     fn without_active_manager(&mut self, sign: &str) {
         self.add_headline("Management instances are up but not replicating");
         self.add_headline(&format!("No active instance was found, but {sign}"));
@@ -151,7 +151,7 @@ impl<'a> Advice<'a> {
         }
     }
 
-    /// There is no majority.
+    /// The advice when there is no majority.
     fn without_majority(&mut self) {
         let poll = self.poll;
         let count = poll.managers().count();
@@ -174,8 +174,8 @@ impl<'a> Advice<'a> {
         }
     }
 
-    /// One that stays, and a manager if there is one, for it has the events too; the newest state is fetched from
-    /// wherever it is.
+    /// The best instance to begin a new generation: one that is not leaving, and preferably a manager, which also has
+    /// the events. The newest state is fetched from any instance.
     fn best_candidate(&self) -> Option<&'a PolledInstance> {
         let answering = self.poll.instances.iter().rev().filter_map(|instance| Some((instance, instance.state()?)));
         answering
@@ -183,7 +183,7 @@ impl<'a> Advice<'a> {
             .map(|(instance, _)| instance)
     }
 
-    /// Says which managers to start; whether the grid could do without them.
+    /// Advises which managers to restart. Returns whether the grid could do without them.
     fn advise_restarts(&mut self) -> bool {
         for down in self.poll.managers().filter(|manager| manager.is_unreachable()) {
             self.commands.push(format!(
@@ -200,8 +200,8 @@ impl<'a> Advice<'a> {
         possible
     }
 
-    /// Adds standbys until there are `wanted` managers, or else an odd number: on hosts that have none, and those meant
-    /// for it, first.
+    /// Adds standbys until there are `wanted` managers, or else an odd number. Prefers hosts without a manager, and
+    /// instances with the management role.
     fn add_standbys(
         &mut self,
         at: &PolledInstance,

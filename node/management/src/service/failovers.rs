@@ -24,7 +24,7 @@ pub async fn log(port: &dyn Port, model: &Model, last: u32) -> pb::FailoverLogRe
     pb::FailoverLogReply { as_of_ms: port.now_ms(), failovers, silent }
 }
 
-/// One record of each, the oldest first: that of the new leader where there is one.
+/// Keeps one record per failover, the new leader's if there is one, oldest first.
 fn merge(seen: impl Iterator<Item = pb::Failover>) -> Vec<pb::Failover> {
     let mut best: BTreeMap<(u64, bool, u64), pb::Failover> = BTreeMap::new();
     for failover in seen {
@@ -35,7 +35,7 @@ fn merge(seen: impl Iterator<Item = pb::Failover>) -> Vec<pb::Failover> {
             *known = failover;
         }
     }
-    // An instance without a leader may be the only one that has not heard of the next.
+    // An instance that reports no leader may be the only one that does not know the next leader yet.
     let is_over =
         |open: &pb::Failover| best.range((open.group, false, open.term + 1)..(open.group, true, 0)).next().is_some();
     let mut all: Vec<_> = best.values().filter(|it| !it.new_leader.is_empty() || !is_over(it)).cloned().collect();

@@ -1,7 +1,7 @@
 //! Authorization of admin commands, and the audit log.
 //!
-//! Every request passes here before the service sees it. The list below has to name every call of the contract, or this
-//! does not compile. The server says who calls by a [`Caller`] in the request's extensions; a request without one is
+//! Every request passes here before the service sees it. The list below must name every gRPC method, or this does not
+//! compile. The server identifies the caller by a [`Caller`] in the request's extensions; a request without one is
 //! refused.
 
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use super::admin::AdminService;
 use super::caller::{AccessLevel, Caller, ON_BEHALF_OF};
 use super::port::Port;
 
-/// The number of the refusal for want of rights.
+/// The error number for insufficient privileges.
 const NOT_PERMITTED: u32 = 72;
 
 /// Bytes of a request that the audit log shows.
 const AUDITED_BYTES_MAX: usize = 16 << 10;
 
-/// The operators' service behind its guard.
+/// The admin service with authorization.
 pub struct AuthorizedService(AdminService);
 
 impl AuthorizedService {
-    /// That of one instance.
+    /// Creates the service of one instance.
     pub fn new(port: Arc<dyn Port>) -> Self {
         Self(AdminService::new(port))
     }
@@ -81,7 +81,7 @@ impl AuthorizedService {
             let hint = "Use an operator certificate: quorate-admin --certificates DIRECTORY".to_owned();
             return Err(proto::Refused { number: NOT_PERMITTED, text, hint }.into_status(Code::PermissionDenied));
         }
-        // Before it is done: its caller may hang up, and the instance may end.
+        // Log before executing, because the caller may disconnect or the instance may stop.
         audit("asked");
         request.extensions_mut().insert(caller.clone());
         let response = serve(request).await;
@@ -90,7 +90,7 @@ impl AuthorizedService {
     }
 }
 
-/// Each call with its types, and when it changes nothing and shows no user's rows.
+/// Lists each method with its types, and the condition under which it is read-only and shows no user rows.
 macro_rules! guarded {
     ($($call:ident($request:ident) -> $reply:ident, $only_looks:expr;)*) => {
         #[tonic::async_trait]

@@ -1,8 +1,8 @@
-//! Questions that only the instances themselves can answer: their sessions, and what their elements are doing.
+//! Queries for state that only the instances have: their sessions and the activity of their elements.
 //!
-//! Unlike the status, which is what the management group has recorded, these are asked for when an operator wants to
-//! know. The active management instance asks all instances at once; one that is down or does not answer in time is
-//! named as silent, and the others' answers count all the same.
+//! Unlike the status, which the management group records, this state is fetched on demand. The active manager queries
+//! all instances concurrently. An instance that is down or times out is listed as silent, and the other responses are
+//! still returned.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -17,15 +17,15 @@ use crate::commands::Refused;
 use crate::model::disconnect::Progress;
 use crate::model::{Database, Instance, InstanceNumber, Model};
 
-/// How long an instance may take for its answer.
+/// The timeout for an instance's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long it may take to end a session: that waits for a commit in progress, and then 2 s for a client that does not
-/// take its last message. Going through the end of a log takes no longer.
+/// The timeout for ending a session, which waits for a commit in progress and then 2 s for a client that does not read
+/// its final message. It also covers scanning the end of a log.
 const END_SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A transaction that is prepared for so long, and has no session, is shown as in doubt. Outcomes usually arrive within
-/// a few milliseconds.
+/// A transaction that is prepared for this long, and has no session, is shown as in doubt. Outcomes usually arrive
+/// within a few milliseconds.
 const IN_DOUBT_MS: u64 = 1000;
 
 /// The response size limit of a client that states none.
@@ -45,7 +45,7 @@ fn unreachable_instance(instance: &Instance, reason: String) -> pb::Silence {
     pb::Silence { host: instance.spec.host.clone(), instance: instance.spec.name.clone(), reason, left_out: 0 }
 }
 
-/// Asks an instance, unless it is down.
+/// Queries an instance, unless it is down.
 pub(crate) async fn query(
     port: &dyn Port,
     instance: &Instance,
@@ -57,8 +57,8 @@ pub(crate) async fn query(
     query_even_if_down(port, instance, request).await
 }
 
-/// Asks all instances, also those that a model which may be old takes to be down. Gives their answers, and those that
-/// gave none.
+/// Queries all instances, including those that the possibly stale model marks as down. Returns the responses, and the
+/// instances that did not respond.
 pub async fn query_all<'m>(
     port: &dyn Port,
     model: &'m Model,
@@ -118,8 +118,8 @@ pub async fn connections(port: &dyn Port, model: &Model, name: &str) -> Result<p
     Ok(reply)
 }
 
-/// Adds to the sessions of a database what the leaders say of their transactions, and those that have no session any
-/// more.
+/// Adds the leaders' lock information to the sessions of a database, and adds the transactions that no longer have a
+/// session.
 pub async fn with_locks(
     port: &dyn Port,
     model: &Model,
@@ -134,7 +134,7 @@ pub async fn with_locks(
         match response {
             Ok(InstanceResponse::Locks(told)) => locks.extend(told),
             Ok(other) => reply.silent.push(unreachable_instance(instance, format!("unexpected answer {other:?}"))),
-            // Named already if it did not answer for its sessions either.
+            // The instance is already listed if it did not return its sessions either.
             Err(reason) => {
                 let new = unreachable_instance(instance, reason);
                 let named = |known: &pb::Silence| (&known.host, &known.instance) == (&new.host, &new.instance);
@@ -154,8 +154,8 @@ fn merge(sessions: &mut Vec<pb::Connection>, locks: &[TransactionLocks], model: 
     for session in sessions.iter().filter(|session| session.transaction_id != 0) {
         names.insert(session.transaction_id, session.transaction.clone());
     }
-    // A waiting transaction always has a session. One that only waits and is not known is just beginning or ending. A
-    // prepared transaction without a session is normal at first: leaders are asked after the sessions, and hear of
+    // A waiting transaction always has a session, so an unknown one that only waits is just beginning or ending. A
+    // prepared transaction without a session is normal at first: leaders are queried after the sessions, and learn
     // outcomes after the clients.
     let in_doubt = |lock: &&TransactionLocks| lock.prepared_ms.is_some_and(|ms| ms >= IN_DOUBT_MS);
     for lock in locks.iter().filter(in_doubt) {
@@ -198,8 +198,8 @@ fn merge(sessions: &mut Vec<pb::Connection>, locks: &[TransactionLocks], model: 
     }
 }
 
-/// Leaves sessions out of an answer that has more than `most` bytes (0: as many as any client takes), and says of which
-/// instances and how many. Those in a transaction stay as long as there is room.
+/// Omits sessions from a reply that exceeds `most` bytes (0: the default limit), and notes how many per instance.
+/// Sessions in a transaction are omitted last.
 pub(crate) fn truncate(mut reply: pb::DbConnectionsReply, most: u32) -> pb::DbConnectionsReply {
     let most = if most == 0 { RESPONSE_BYTES_DEFAULT } else { most } as usize;
     if reply.encoded_len() <= most {
@@ -306,7 +306,7 @@ pub(crate) async fn roll_back(
     }
 }
 
-/// How far the newest request to disconnect a database's sessions has come.
+/// The progress of the newest request to disconnect a database's sessions.
 pub(crate) fn disconnect_status(model: &Model, name: &str, now: i64) -> Result<pb::DbDisconnectStatusReply, PortError> {
     let database = existing(model, name)?;
     let reply = pb::DbDisconnectStatusReply {
@@ -381,7 +381,7 @@ mod tests {
         let left_out: u32 = cut.silent.iter().map(|silence| silence.left_out).sum();
         assert_eq!((cut.silent.len(), cut.connections.len() + left_out as usize), (3, 25_000));
         assert!(cut.silent[0].reason.starts_with(&format!("{} of its sessions", cut.silent[0].left_out)));
-        // Nothing fits, and that is said too.
+        // Nothing fits, and the reply still counts the omitted sessions.
         assert_eq!(truncate(all, 1).silent.iter().map(|silence| silence.left_out).sum::<u32>(), 25_000);
     }
 

@@ -6,7 +6,7 @@ use quorate_levels::FeatureLevel;
 
 use crate::model::{DatabaseNumber, ElementNumber, InstanceNumber, Millis, SetId};
 
-/// Why an instance counts as gone although its process is there.
+/// The reason shown for an instance whose process exists but does not respond.
 pub const SILENT: &str = "the instance does not answer";
 
 /// The current observations of the responding instance.
@@ -14,7 +14,7 @@ pub const SILENT: &str = "the instance does not answer";
 pub struct LiveView {
     /// Its clock.
     pub now_ms: Millis,
-    /// The instance that decides for the management group, if one is known.
+    /// The active manager, if one is known.
     pub active: Option<InstanceNumber>,
     /// Instances that do not answer.
     pub unreachable: BTreeMap<InstanceNumber, Unreachable>,
@@ -24,11 +24,11 @@ pub struct LiveView {
     pub notes: BTreeMap<ElementNumber, String>,
     /// Sessions of each database that has any, on all instances that answer.
     pub sessions: BTreeMap<String, u32>,
-    /// The newest state that every instance that is up has heard of, and acts on.
+    /// The newest sequence that every running instance has received and acts on.
     pub acknowledged_sequence: u64,
-    /// The newest feature level that each instance's binary knows, as far as it has said.
+    /// The newest feature level that each instance's binary supports, if it has reported one.
     pub levels: BTreeMap<InstanceNumber, FeatureLevel>,
-    /// Instances that answer, and say that their disk does not.
+    /// Instances that respond, and report that their disk hangs.
     pub hanging_disks: BTreeSet<InstanceNumber>,
     /// Instances whose every recent log write was slow.
     pub slow_disks: BTreeSet<InstanceNumber>,
@@ -46,7 +46,7 @@ pub struct LiveView {
     pub behind_witness: BTreeSet<ElementNumber>,
     /// Databases at durability 0, each with an instance whose last attempt at an epoch has failed.
     pub failed_epochs: BTreeSet<(DatabaseNumber, InstanceNumber)>,
-    /// When the certificates of instances end, and what else these say of them.
+    /// When each instance's certificates expire, and its warnings about them.
     pub certificates: BTreeMap<InstanceNumber, (Millis, Vec<String>)>,
     /// The replication slots of the databases that have any.
     pub slots: BTreeMap<DatabaseNumber, Vec<SlotReport>>,
@@ -97,8 +97,8 @@ impl LiveView {
 /// An instance that does not answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreachable {
-    /// How it shows, for people.
+    /// The symptom, for operators.
     pub reason: String,
-    /// When it was noticed; 0 when nobody knows.
+    /// When it was detected; 0 if unknown.
     pub since_ms: Millis,
 }

@@ -19,7 +19,7 @@ use crate::commands::{Command, Refused, durability};
 use crate::model::durability::Phase;
 use crate::model::{Database, DistributionMap, ElementNumber, Model, ReplicaSet, SetId, id_of};
 
-/// How long the copies are waited for when a database goes back: so many looks, each after this.
+/// The number of polls, and the interval between them, while waiting for the copies during an epoch rollback.
 const POLLS_MAX: u32 = 150;
 
 const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(100);
@@ -85,8 +85,8 @@ impl AdminService {
         Ok(())
     }
 
-    /// Evicted sets that work are counted. Hashed tables fill all slots alike, so a set that works tells what the
-    /// others held. A table with a home is lost whole or not at all.
+    /// Counts the rows of evicted sets that are available. Hashed tables fill all slots evenly, so an available set
+    /// gives an estimate for the others. A table with a home is lost entirely or not at all.
     async fn count_lost_rows(
         &self,
         model: &Model,
@@ -101,7 +101,7 @@ impl AdminService {
         let owners = self.port.slot_owners(database, *holder).await?;
         let owned = |set: SetId| owners.iter().map(|owner| u32::from(*owner == set)).sum::<u32>();
         for (set, lost) in database.sets.iter().filter(|set| evicted.contains(&set.id)).zip(&mut loss.replica_sets) {
-            // After a loss the stored map may not name its successor yet.
+            // After a loss, the stored map may not name the set's replacement yet.
             lost.slots =
                 if database.distribution.is_recovering() { lost.slots.max(owned(set.id)) } else { owned(set.id) };
         }
@@ -155,7 +155,7 @@ impl AdminService {
         let chosen = database.sets.iter().filter(|set| named.is_empty() || named.contains(&set.id));
         let sets: Vec<&ReplicaSet> = chosen.filter(|set| model.has_lost_majority(set)).collect();
         match (&sets[..], database.distribution.is_recovering()) {
-            // Its repetition follows the recovery that it began.
+            // Repeating the command follows the recovery that it started.
             ([], true) => return Ok(self.distribution_reply(&model, name)?),
             ([], false) => return Err(Refused::from(DistributionError::NothingLost(name.clone())).into()),
             _ => {}
@@ -187,8 +187,8 @@ impl AdminService {
         Ok(pb::DbDistributeReply { messages, plan, ..self.distribution_reply(&*self.port.read().await?, name)? })
     }
 
-    /// After a power cut at durability 0 no set is revived alone. Answers once the sets are bootstrapped again, if that
-    /// does not take long.
+    /// After a power loss at durability 0, no set is revived alone. Returns once the sets are bootstrapped again, or
+    /// after a timeout.
     async fn epoch_rollback(
         &self,
         model: &Model,
@@ -262,7 +262,7 @@ fn survivor(
         DistributionError::NoSurvivor(database.name.clone(), database.number_of(set.id).unwrap_or(0), why)
     };
     let name = |copy: ElementNumber| model.instances[&model.elements[&copy].instance].full_name();
-    // One that runs may be the best, and is not passed over because it is slow.
+    // A running copy may be the best one, so it is not skipped just for being slow.
     let runs = |copy: &&crate::model::Element| model.instances[&copy.instance].up && !copy.status.is_failed();
     if let Some(slow) = model.copies(set).filter(runs).find(|copy| !surviving.contains_key(&copy.number)) {
         return Err(refuse(format!(
@@ -285,7 +285,7 @@ fn survivor(
     Ok(best.clone())
 }
 
-/// The rows, however old, that the survivor of a set lacks because it has missed that they were put elsewhere.
+/// The rows of any age that the survivor of a set lacks, because it missed their relocation.
 fn gaps(
     database: &Database,
     set: SetId,

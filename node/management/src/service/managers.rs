@@ -1,7 +1,7 @@
 //! The operators' commands for the management group itself.
 //!
-//! Each says what is to be, so it may be repeated after any failure. All but `mgmtActiveStart` are carried out by the
-//! active manager.
+//! Each command states a desired result, so it can be retried after any failure. The active manager executes all except
+//! `mgmtActiveStart`.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::commands::{Command, Refused, Reply};
 use crate::model::managers::{Stage, manager_count_warning};
 use crate::model::{Instance, Model};
 
-/// How long a command waits for a membership to be taken or left, before it says that this goes on.
+/// How long a command waits for a membership change before it reports that the change is still in progress.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Outcome = Result<pb::MgmtChangeReply, PortError>;
@@ -41,7 +41,7 @@ fn target_instance<'a>(model: &'a Model, request: &pb::MgmtChangeRequest) -> Res
 }
 
 impl AdminService {
-    /// Has the active manager do something about an instance.
+    /// Runs a membership command for an instance on the active manager.
     pub(super) async fn change_managers<F, A>(
         &self,
         mut request: Request<pb::MgmtChangeRequest>,
@@ -58,7 +58,7 @@ impl AdminService {
         self.on_active(&request, || here(request.get_ref().clone()), there).await.map_err(forwarded_change)
     }
 
-    /// A survey that does not show the middle of an ordinary failover.
+    /// Polls the peers, waiting out an ordinary failover.
     pub(super) async fn stable_poll(&self) -> Result<PeerPoll, PortError> {
         let until = Instant::now() + ACTIVE_TIMEOUT;
         loop {
@@ -102,7 +102,7 @@ impl AdminService {
                 _ => return Err(ManagerError::Active(standby.full_name()).into()),
             }
         }
-        // The model looks at who is recorded as up, which one that has just died still is.
+        // The model checks the recorded liveness, which still shows an instance that has just died as up.
         let poll = self.port.poll_peers().await?;
         let staying = || poll.managers().filter(|other| other.number != standby.number);
         if staying().filter(|other| other.is_unreachable()).count() * 2 >= staying().count() {
@@ -117,7 +117,7 @@ impl AdminService {
         let model = &*self.port.read().await?;
         let is_reached =
             |model: &Model| model.memberships().get(&instance.number).map(|membership| membership.stage) == goal;
-        // Tried on a copy: an older binary would end at the command in its log, even at one that is refused.
+        // Apply it to a copy first: an older binary would stop at this command in its log, even if it is refused.
         let needed = !matches!(model.clone().apply(&command)?, Reply::Already { .. });
         if needed {
             self.port.propose(command).await??;

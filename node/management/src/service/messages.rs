@@ -32,27 +32,27 @@ pub enum InstanceRequest {
     SurvivingCopies {
         /// Number of the database.
         database: DatabaseNumber,
-        /// The sets whose logs are gone through.
+        /// The sets whose logs are scanned.
         lost: Vec<SetId>,
     },
     /// The changes of leaders that it has seen.
     Failovers,
     /// Its configuration as it would be read now.
     Configuration,
-    /// To end its process.
+    /// Stop the process.
     Stop {
-        /// After its leaderships and sessions have gone.
+        /// Transfer its leaderships and drain its sessions first.
         drain: bool,
     },
-    /// To end a session if it is in this transaction.
+    /// End a session if it is in this transaction.
     EndTransaction {
         /// Name of the database.
         database: String,
-        /// Which start of the instance.
+        /// The instance's incarnation.
         incarnation: u32,
         /// The session.
         process_id: i32,
-        /// Which of its transactions.
+        /// The transaction's number within the session.
         transaction: u64,
     },
 }
@@ -77,7 +77,7 @@ pub enum InstanceResponse {
     Configuration(Result<String, String>),
     /// Whether there was such a transaction.
     Ended(bool),
-    /// It is about to end.
+    /// The instance is about to stop.
     Stopping,
 }
 
@@ -88,11 +88,11 @@ pub struct SurvivingCopy {
     pub element: ElementNumber,
     /// Term and index of its last entry.
     pub last: (u64, u64),
-    /// When the last thing happened that it knows of; 0 if nothing ever did.
+    /// The time of its last known change; 0 if there was none.
     pub until_ms: Millis,
     /// When the oldest transaction was prepared whose outcome it lacks.
     pub undecided_ms: Option<Millis>,
-    /// Its set may have forgotten what was committed up to then.
+    /// Its set may have discarded the outcomes of transactions committed up to this time.
     pub forgotten_ms: Millis,
     /// Its tables, by their ids.
     pub tables: BTreeMap<u32, StoredTable>,
@@ -110,7 +110,7 @@ pub struct StoredTable {
     pub name: String,
     /// Rises with every change.
     pub version: u32,
-    /// Under which its rows are; another one after they were written anew.
+    /// The id under which its rows are stored. It changes when the table is rewritten.
     pub storage_id: u32,
 }
 
@@ -125,7 +125,7 @@ pub struct TransactionLocks {
     pub gateway: InstanceNumber,
     /// It has locks or rows.
     pub holds: bool,
-    /// For how many milliseconds it has been prepared: only its outcome ends it then.
+    /// For how many milliseconds it has been prepared. Only its outcome can end a prepared transaction.
     pub prepared_ms: Option<u64>,
     /// Transactions whose locks or writes it waits for.
     pub waits_for: Vec<u64>,

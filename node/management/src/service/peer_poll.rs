@@ -1,6 +1,6 @@
 //! Each instance's local view of management, and whether management is lost.
 //!
-//! A survey needs no majority, so its results may disagree. Only an operator can tell a dead instance from a
+//! A peer poll needs no majority, so its results may disagree. Only an operator can tell a dead instance from a
 //! partitioned one.
 
 use std::collections::BTreeSet;
@@ -16,17 +16,17 @@ use crate::model::{InstanceNumber, Millis};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ManagementState {
-    /// The newest state that it has, as orders or as a manager.
+    /// The position of its newest state, held as desired state or as a manager.
     pub position: Position,
-    /// Its orders make it a manager.
+    /// Its desired state makes it a manager.
     #[serde(rename = "seated")]
     pub is_manager: bool,
-    /// Bytes that its disk has for copies, if it can tell.
+    /// The disk space available for copies, in bytes, if known.
     #[serde(rename = "room")]
     pub disk_space: Option<u64>,
-    /// It is about to end.
+    /// It is about to stop.
     pub stopping: bool,
-    /// The manager that took its last report.
+    /// The manager that accepted its last report.
     pub reports_to: Option<InstanceNumber>,
     /// Its member of the management group, if one runs.
     pub member: Option<MemberState>,
@@ -36,7 +36,7 @@ pub struct ManagementState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MemberState {
-    /// It was elected and has heard of no successor.
+    /// It was elected and knows of no later leader.
     #[serde(rename = "leads")]
     pub is_leader: bool,
     /// A majority has confirmed that just now.
@@ -48,25 +48,25 @@ pub struct MemberState {
     pub applied: u64,
     /// The last entry in its log.
     pub last: u64,
-    /// Since when it leads, or does not.
+    /// When it last gained or lost leadership.
     pub since_ms: Millis,
     /// The voters in its log: one set, or two during a change.
     #[serde(rename = "electorates")]
     pub voter_sets: Vec<BTreeSet<InstanceNumber>>,
 }
 
-/// The result of surveying one instance.
+/// The result of polling one instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PollResponse {
-    /// Its answer.
+    /// Its response.
     State(ManagementState),
-    /// It lives and cannot tell: it is starting, or runs an older binary.
+    /// It is alive but cannot report its state, because it is starting or runs an older binary.
     Alive,
-    /// Nothing.
+    /// No response.
     Unreachable,
 }
 
-/// One instance in a survey.
+/// One instance in a peer poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolledInstance {
     /// Number.
@@ -75,7 +75,7 @@ pub struct PolledInstance {
     pub name: String,
     /// Where operators reach it.
     pub address: String,
-    /// Its membership by the newest orders.
+    /// Its membership according to the newest desired state.
     pub membership: Option<Stage>,
     /// Its configuration has the management role.
     pub has_management_role: bool,
@@ -86,7 +86,7 @@ pub struct PolledInstance {
 }
 
 impl PolledInstance {
-    /// Its answer, if it gave one.
+    /// Its state, if it returned one.
     #[must_use]
     pub fn state(&self) -> Option<&ManagementState> {
         match &self.response {
@@ -99,16 +99,16 @@ impl PolledInstance {
         self.response == PollResponse::Unreachable
     }
 
-    /// Host and instance; only the former may have dots.
+    /// The host and instance names. Only the host name may contain dots.
     pub(crate) fn names(&self) -> (&str, &str) {
         self.name.rsplit_once('.').unwrap_or((&self.name, ""))
     }
 }
 
-/// All instances of a grid, as one of them found them.
+/// The state of all instances of a grid, as polled by one of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerPoll {
-    /// Of the orders that name the instances: the newest that could be had.
+    /// The position of the desired state that lists the instances, which is the newest available.
     pub position: Position,
     /// The grid's feature level.
     pub level: FeatureLevel,
@@ -130,14 +130,14 @@ impl PeerPoll {
         self.current(instance)?.member.as_ref()
     }
 
-    /// Somebody whose last report this manager took.
+    /// An instance whose last report this manager accepted.
     fn reporter_to(&self, manager: &PolledInstance) -> Option<&PolledInstance> {
         self.instances
             .iter()
             .find(|other| self.current(other).is_some_and(|state| state.reports_to == Some(manager.number)))
     }
 
-    /// The manager that decides. For an older binary those speak who report to it.
+    /// The active manager. One with an older binary is recognized by the instances that report to it.
     pub(crate) fn active(&self) -> Option<&PolledInstance> {
         let proved = self.managers().find(|manager| self.member(manager).is_some_and(|member| member.has_quorum));
         proved.or_else(|| {
@@ -146,7 +146,7 @@ impl PeerPoll {
         })
     }
 
-    /// Why management is not lost; `None` if it is, for all that can be seen from here.
+    /// Evidence that management is not lost, or `None` if it appears lost from here.
     pub(crate) fn evidence_of_majority(&self) -> Option<String> {
         if let Some(active) = self.active() {
             return Some(format!("{} is active", active.name));
@@ -158,7 +158,8 @@ impl PeerPoll {
             .find_map(|manager| Some(format!("{} still reports to {}", self.reporter_to(manager)?.name, manager.name)))
     }
 
-    /// The log counts before the memberships: a newcomer may have got its vote without that being recorded.
+    /// The log takes precedence over the memberships, because a new member may have become a voter before that was
+    /// recorded.
     fn could_elect(&self) -> bool {
         let members = self.managers().filter_map(|manager| self.member(manager));
         let longest = members.filter(|member| !member.voter_sets.is_empty()).max_by_key(|member| member.last);

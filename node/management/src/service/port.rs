@@ -20,25 +20,26 @@ use crate::model::distribution;
 use crate::model::generation::Position;
 use crate::model::{Database, ElementNumber, InstanceNumber, Millis, Model, SetId};
 
-/// Why the management group could not be asked.
+/// Why a request to the management group failed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PortError {
-    /// Another instance decides. Nothing was proposed.
+    /// Another instance is the active manager. Nothing was proposed.
     #[error("another management instance is active")]
     NotActive {
         /// Its address for operators, if one is known.
         active: Option<String>,
     },
-    /// Nothing was proposed, since no majority answers. Who does not, or what else is known; may be empty.
+    /// Nothing was proposed, because no majority responds. Contains details such as the missing instances; may be
+    /// empty.
     #[error("{0}")]
     NoMajority(String),
-    /// Something was proposed, and nobody knows what became of it.
+    /// A command was proposed, and its outcome is unknown.
     #[error("the outcome is unknown: {0}")]
     Unknown(String),
     /// A refusal that was found before anything was proposed.
     #[error("{0}")]
     Refused(#[from] Refused),
-    /// Failed for a reason of its own; nothing was decided.
+    /// Any other failure. Nothing was decided.
     #[error("{0}")]
     Failed(String),
 }
@@ -87,19 +88,19 @@ impl SetContents {
 /// A running management group, as the service sees it. Implemented by the server.
 #[async_trait]
 pub trait Port: BackupPort + 'static {
-    /// The newest state, after proof that this instance still leads the group.
+    /// The newest state, after a quorum check that this instance still leads the group.
     async fn read(&self) -> Result<Arc<Model>, PortError>;
 
     /// Proposes a command and waits until it is applied here.
     async fn propose(&self, command: Command) -> Result<Result<Reply, Refused>, PortError>;
 
-    /// The newest state that is known here, without any proof. `None` when there is none.
+    /// The newest locally known state, without a quorum check. `None` if there is none.
     fn last_known(&self) -> Option<Arc<Model>>;
 
-    /// The same, or else the one that came with this instance's orders, which has no events.
+    /// The same, or else the model from this instance's desired state, which has no events.
     fn local_model(&self) -> Result<Arc<Model>, PortError>;
 
-    /// Judges the configurations of all instances, each by itself and together.
+    /// Validates the configurations of all instances, individually and together.
     async fn check_configurations(&self, model: &Model) -> pb::ConfigCheckReply;
 
     /// The current observations of this instance.
@@ -108,31 +109,31 @@ pub trait Port: BackupPort + 'static {
     /// Milliseconds since 1970-01-01 UTC.
     fn now_ms(&self) -> Millis;
 
-    /// Makes the grid: gathers the instances that wait to be in one, founds the management group and proposes
-    /// [`Command::CreateGrid`]. Refuses when this instance is in a grid.
+    /// Creates the grid: collects the instances that are waiting to join one, bootstraps the management group and
+    /// proposes [`Command::CreateGrid`]. Fails if this instance is already in a grid.
     async fn create_grid(&self, name: String, k: u32) -> Result<Arc<Model>, PortError>;
 
     /// The number of this instance; 0 before it is in a grid.
     fn instance(&self) -> InstanceNumber;
 
-    /// Asks all instances about management, and takes over the newest state that any has.
+    /// Polls all instances for their management state, and adopts the newest state that any has.
     async fn poll_peers(&self) -> Result<PeerPoll, PortError>;
 
-    /// Hands the active role to this member of the management group, and waits until it has it.
+    /// Transfers leadership to this member of the management group, and waits until it is active.
     async fn transfer_leadership(&self, member: u64) -> Result<(), PortError>;
 
-    /// Begins the era after that of `newest`, from a state that is no older, and waits until this instance is active in
-    /// it.
+    /// Begins the generation after that of `newest`, from a state that is no older, and waits until this instance is
+    /// active in it.
     async fn begin_generation(&self, newest: Position) -> Result<(), PortError>;
 
-    /// Asks an instance for what only it knows.
+    /// Queries an instance for its local state.
     async fn query_instance(
         &self,
         instance: InstanceNumber,
         request: InstanceRequest,
     ) -> Result<InstanceResponse, String>;
 
-    /// Sessions of a database on all instances that are up, once each of them has said how many it has.
+    /// The number of a database's sessions on all running instances, once each has reported its count.
     async fn sessions(&self, database: &str) -> Result<u32, PortError>;
 
     /// Compares all replicas of a database.
@@ -148,22 +149,22 @@ pub trait Port: BackupPort + 'static {
     /// The child rows without parents, by foreign key; they are deleted on request.
     async fn orphans(&self, database: &Database, delete: bool) -> Result<Vec<pb::Orphans>, String>;
 
-    /// The set of each slot by the stored map, which is read in a set that works.
+    /// The set of each slot according to the stored map, which is read in an available set.
     async fn slot_owners(&self, database: &Database, set: SetId) -> Result<Vec<SetId>, String>;
 
-    /// How many rows of each table that is spread over the sets are owned by one that works, within a few seconds.
+    /// Counts the rows of each hashed table that an available set owns, within a few seconds.
     async fn count_rows(&self, database: &Database, set: SetId) -> Result<Vec<pb::TableRows>, String>;
 
     /// The tables and sequences that depend on the replica sets which `scope` does not keep.
     async fn contents(&self, database: &Database, scope: &LossScope) -> Result<SetContents, String>;
 
-    /// How far this instance has brought the database towards its goal.
+    /// This instance's progress towards the database's goal.
     fn progress(&self, database: &Database) -> Option<distribution::Progress>;
 
     /// Connects to the service of another instance, `HOST:PORT`.
     async fn connect(&self, endpoint: Endpoint, address: &str) -> Result<Channel, tonic::transport::Error>;
 
-    /// [`Model::accepts_credential`], by the newest model at hand.
+    /// [`Model::accepts_credential`], using the newest local model.
     fn accepts_credential(&self, credential: &crate::model::keys::Credential) -> bool;
 
     /// Adds a line to the audit log.
@@ -218,6 +219,6 @@ pub trait BackupPort: Send + Sync {
         is_dry_run: bool,
     ) -> Result<Vec<pb::StoredBackup>, String>;
 
-    /// How far this instance has come with a job.
+    /// This instance's progress on a job.
     fn job_progress(&self, run: u64) -> Option<Progress>;
 }

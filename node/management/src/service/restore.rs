@@ -114,7 +114,7 @@ impl AdminService {
         let choice = self.choose(&index, selector, point).await?;
         let name = args.new_name.as_deref().unwrap_or(selector.name);
         let begun = model.database(name).and_then(|database| database.backups.incomplete());
-        // A repetition continues with the backup that was the latest then.
+        // A retry continues with the backup that was the latest at the first attempt.
         let work = match begun
             .filter(|job| point.depth() == Depth::Latest && job.request.location.is_same_folder(&choice.location))
         {

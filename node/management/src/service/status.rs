@@ -179,7 +179,7 @@ pub fn instance_row(model: &Model, instance: &Instance, live: &LiveView) -> pb::
         active: live.active == Some(instance.number),
         up: instance.up && unreachable.is_none(),
         since_ms: match unreachable {
-            // It is recorded as up: that time tells when it came, not when it was lost.
+            // The instance is recorded as up, so the recorded time is when it started, not when it was lost.
             Some(unreachable) if instance.up => unreachable.since_ms,
             _ => instance.since_ms,
         },

@@ -42,7 +42,7 @@ impl AdminService {
             PollResponse::Unreachable => row.up = false,
             PollResponse::State(_) if row.up => {
                 let told = query(&*self.port, instance, InstanceRequest::Stop { drain: request.drain }).await;
-                // It may be gone before its answer has left.
+                // The instance may exit before its response is sent.
                 if let Err(why) = told
                     && self
                         .port

@@ -1,7 +1,7 @@
-//! `dbSwitch`: an instance is to lead replica sets, if it is fit for that.
+//! `dbSwitch`: makes an instance the leader of replica sets, if it is eligible.
 //!
-//! Only the preferred leader is recorded. The set's leader hands over when it sees that, after it has looked once more
-//! whether the other one can take it.
+//! Only the preferred leader is recorded. When the set's leader sees that, it checks the target once more and transfers
+//! leadership.
 
 use quorate_proto::admin as pb;
 
@@ -12,8 +12,8 @@ use super::port::PortError;
 use crate::commands::{Command, Refused};
 use crate::model::{Element, Instance, Model};
 
-/// So many entries an element may be behind its set. The copies are not asked at the same moment, and a busy set goes
-/// on meanwhile.
+/// How many entries an element may lag behind its set. The copies are queried at slightly different times, during which
+/// a busy set advances.
 const LAG_MAX: u64 = 1000;
 
 /// Why an instance should not lead with this element.

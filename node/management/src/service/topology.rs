@@ -1,7 +1,7 @@
-//! The operators' commands for instances that come and go.
+//! The operators' commands that add and remove instances.
 //!
-//! Every change is tried on a copy of the model first, to its end: what could not be finished with the hosts and disks
-//! that there are is not begun.
+//! Every change is first simulated to completion on a copy of the model. A change that the existing hosts and disks
+//! cannot complete is not started.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,8 +21,8 @@ use crate::planning::planner::simulation::Plan;
 use crate::planning::planner::{self, NextStep};
 
 impl AdminService {
-    /// A copy of the newest model, after instances that do not answer were recorded as down: a command is decided by
-    /// what is recorded, so it is planned by nothing else.
+    /// Records unresponsive instances as down, and returns a copy of the newest model. Commands are applied against the
+    /// recorded state, so they must be planned against it too.
     pub(super) async fn current_model(&self) -> Result<(Model, LiveView), PortError> {
         let known = self.port.read().await?;
         known.grid.as_ref().ok_or(Refused::NoGrid)?;
@@ -43,7 +43,7 @@ impl AdminService {
         let (draft, written) = edit(&model, request)?;
         let applies = request.apply || request.dry_run;
         let steps = if applies { super::versions::steps(&model, &draft) } else { Vec::new() };
-        // The commands for single instances and for k say what they mean, and are taken at their word.
+        // Commands for single instances and for k are explicit, so they may introduce a single point of failure.
         let has_to_survive = draft.hosts.is_some() && model.single_point_of_failure().is_none();
         let command = Command::Topology {
             change: if applies { Change::Apply(draft) } else { Change::Draft(draft) },
@@ -65,7 +65,7 @@ impl AdminService {
     }
 
     pub(super) async fn balance(&self, request: &pb::GridBalanceRequest) -> Result<pb::TopologyReply, PortError> {
-        // A cancel takes back requests on which another operator's plan is being checked.
+        // A cancel withdraws requests against which another operator's plan may be being checked.
         let _one_at_a_time = if request.cancel { Some(self.stop_lock.lock().await) } else { None };
         let mut model = Model::clone(&*self.port.read().await?);
         model.grid.as_ref().ok_or(Refused::NoGrid)?;
@@ -82,15 +82,15 @@ impl AdminService {
         }
         let mut reply = progress(&model, &self.port.live());
         if request.plan {
-            // Simulates a start. An older grid can do nothing, and is shown all the same.
+            // Simulates a start. A grid at an older level cannot execute it, but the plan is still shown.
             model.topology.balancing = true;
             reply.plan = simulate(model).await.map(|plan| plan.steps).unwrap_or_default();
         }
         Ok(reply)
     }
 
-    /// Refuses a plan that gets stuck, or fills a disk. That of an instance which does not run yet is looked at with
-    /// each copy.
+    /// Refuses a plan that gets stuck or fills a disk. The disk of an instance that is not running yet is checked
+    /// later, with each copy.
     async fn check(&self, model: &Model, plan: &Plan) -> Result<(), PortError> {
         if let Some(blocker) = &plan.blocker {
             return Err(Refused::Impossible(blocker.clone()).into());
@@ -113,7 +113,7 @@ impl AdminService {
     }
 }
 
-/// With a thousand sets it takes seconds, which a thread that serves clients does not have.
+/// With a thousand sets this takes seconds, so it must not block a thread that serves clients.
 async fn simulate(model: Model) -> Result<Plan, PortError> {
     let plan = quorate_platform::spawn_blocking(move || crate::planning::planner::simulation::simulate(&model)).await;
     Ok(plan.map_err(|error| PortError::Failed(format!("cannot compute the plan: {error}")))??)
@@ -216,7 +216,7 @@ fn edit_instances(editor: &mut Editor<'_>, request: &pb::ModelChangeRequest) -> 
             host,
         };
         let name = format!("{}.{}", spec.host, spec.name);
-        // Also what keeps a repeated command from replacing the successor.
+        // This also keeps a repeated command from replacing the replacement.
         if old.is_some_and(|old| old.up && old.full_name() == name) {
             return Err(Refused::Impossible(format!(
                 "{name} is up, so its replacement needs a different name (-host, -instance)"
@@ -336,7 +336,7 @@ mod tests {
         assert!(replace(&mut model).unwrap_err().to_string().contains("instanceDelete"));
         assert_eq!(model.topology.wanted.leaving, [3].into());
 
-        // The way out that the refusal names.
+        // The remedy that the refusal names.
         let change = Change::Apply(DesiredTopology { leaving: [4].into(), ..DesiredTopology::default() });
         accept(&mut model, Command::Topology { change, at_ms: FIXED_TIME });
         assert_eq!(simulation::simulate(&model).unwrap().blocker, None);

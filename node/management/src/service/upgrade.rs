@@ -10,10 +10,10 @@ use super::live::LiveView;
 use crate::commands::Refused;
 use crate::model::{Instance, Model};
 
-/// The level to which the grid can be raised now; `None` if it works at the newest one that any instance knows.
+/// The level to which the grid can be raised now; `None` if it works at the newest one that any instance supports.
 ///
 /// # Errors
-/// When some instance that is up runs a binary that does not know the next level, or has not said yet what it runs.
+/// When some instance that is up runs a binary that does not know the next level, or has not reported its version yet.
 pub fn next_level(model: &Model, live: &LiveView) -> Result<Option<FeatureLevel>, Refused> {
     if model.grid.is_none() {
         return Err(Refused::NoGrid);
@@ -37,7 +37,7 @@ pub fn next_level(model: &Model, live: &LiveView) -> Result<Option<FeatureLevel>
     Err(Refused::NotUpgraded { level: newest, instances: lacking.join(", ") })
 }
 
-/// How far an upgrade has come.
+/// The progress of an upgrade.
 ///
 /// # Errors
 /// When there is no grid.
@@ -99,7 +99,7 @@ mod tests {
         let refused = next_level(&model, &live(&[(1, 2), (2, 1)])).expect_err("two are missing").to_string();
         let two = "host2.instance1 supports only feature level 1, host3.instance1 has not reported its version";
         assert!(refused.ends_with(two), "{refused}");
-        // One that is down permanently must not be in the way.
+        // An instance that is permanently down must not block the upgrade.
         let mut without_third = live(&[(1, 3), (2, 2), (3, 1)]);
         without_third.unreachable.insert(3, Unreachable { reason: String::new(), since_ms: FIXED_TIME });
         assert_eq!(next_level(&model, &without_third), Ok(Some(2)), "the highest that all know");

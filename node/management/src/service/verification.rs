@@ -1,4 +1,4 @@
-//! The answer of `dbVerify`, from the hashes that were gathered. A copy without one counts as different; a witness has
+//! The reply of `dbVerify`, built from the collected hashes. A copy without a hash counts as different; a witness has
 //! no rows to compare.
 
 use quorate_proto::admin as pb;

@@ -7,7 +7,7 @@ use crate::commands::Refused;
 use crate::model::topology::DesiredTopology;
 use crate::model::{InstanceSpec, Model};
 
-/// One version, and which there are.
+/// Shows one version, and lists the available ones.
 pub(super) fn show(
     model: &Model,
     request: &pb::ModelShowRequest,
@@ -56,7 +56,7 @@ pub(super) fn steps(before: &Model, draft: &DesiredTopology) -> Vec<pb::ApplySte
     let loses_manager = before.management().any(|manager| draft.leaving.contains(&manager.number));
     let loses_host = was.hosts.keys().any(|host| !is.hosts.contains_key(host));
     let comes = |role: fn(&InstanceSpec) -> bool| draft.expected.values().any(role);
-    // Label, whether it applies, and whether it is done with the record.
+    // The label, whether the step applies, and whether recording the change completes it.
     let steps = [
         ("Copying Model".to_owned(), true, true),
         ("Unconfiguring standby management instance".to_owned(), loses_manager, false),

@@ -11,7 +11,7 @@ use crate::model::backup_identity::DatabaseIdentity;
 use crate::model::lifecycle::Target;
 use crate::model::{Database, DatabaseNumber, Millis, Model};
 
-/// The most locations that are recorded for one database; those of the oldest jobs that have ended make room.
+/// The most locations that are recorded for one database. Beyond that, the oldest ended jobs are dropped.
 const JOBS_MAX: usize = 16;
 
 /// The most locations with a continuous grid backup. It leaves space for a database's other jobs.
@@ -93,7 +93,7 @@ impl Model {
         if database.backups == before {
             return Ok(self.unchanged());
         }
-        // A continuous backup reports all the time, and would leave no room for other events.
+        // A continuous backup reports constantly, and would push all other events out of the history.
         let Some(text) = text else {
             self.sequence += 1;
             return Ok(Reply::Changed { sequence: self.sequence });
@@ -155,7 +155,7 @@ fn continuous_job<'a>(database: &'a mut Database, job_request: &BackupRequest) -
     })
 }
 
-/// `false` if the same is in progress.
+/// Returns `false` if the same job is already in progress.
 fn may_start(database: &Database, job_request: &BackupRequest) -> Result<bool, Refused> {
     if database.target < Target::Loaded {
         return Err(Refused::NotLoaded(database.name.clone()));

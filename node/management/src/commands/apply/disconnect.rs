@@ -15,7 +15,7 @@ impl Model {
         Ok(reply)
     }
 
-    /// An instance has no session left that a request concerns.
+    /// Records that an instance has ended all sessions that a request covers.
     pub(crate) fn disconnected(
         &mut self,
         number: InstanceNumber,
@@ -39,7 +39,7 @@ impl Model {
         Ok(self.changed(at, format!("instance {name} has disconnected {sessions} sessions of database {database}")))
     }
 
-    /// A process has begun: the sessions of the one before it ended with that.
+    /// Called when an instance restarts, because its sessions ended with the previous process.
     pub(crate) fn sessions_ended_with_process(&mut self, instance: InstanceNumber, at: Millis) {
         for database in self.databases.values_mut() {
             if let Some(request) = database.disconnect.as_mut().filter(|request| request.is_pending(instance)) {

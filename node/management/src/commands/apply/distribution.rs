@@ -39,7 +39,7 @@ impl Database {
         (self.distribution.paused, self.distribution.applied) = (false, None);
     }
 
-    /// The goal is given up for another. If it was to remove sets, the repetition of its command is meant.
+    /// Abandons the goal for another. If it was to remove selected sets, repeating its command is allowed again.
     fn abandon_goal(&mut self) {
         if self.distribution.goal.as_ref().is_some_and(|goal| goal.purpose == Purpose::Remove)
             && self.distribution.applied.as_ref().is_some_and(|pending_changes| !pending_changes.only.is_empty())
@@ -54,7 +54,7 @@ impl Model {
     pub(crate) fn distribute(&mut self, name: &str, change: &Change, at: Millis) -> Result<Reply, Refused> {
         require_level("Changing the replica sets of a database", Feature::Redistribution.level(), self.level)?;
         let number = self.existing_database(name)?.number;
-        // On a copy, so that a refusal half way changes nothing.
+        // Work on a copy, so that a refusal halfway changes nothing.
         let mut next = self.clone();
         next.sequence += 1;
         let text = next.change_distribution(number, change, at)?;
@@ -154,7 +154,7 @@ impl Model {
         let Some(goal) = database.distribution.goal.take_if(|goal| goal.version == version && !is_replacing) else {
             return String::new();
         };
-        // They are about what a loss has torn.
+        // The notes describe inconsistencies after a loss, which an epoch rollback does not leave.
         let notes = if goal.purpose == Purpose::EpochRollback { &[] } else { notes };
         (database.map.version, database.map.slots) = (version, goal.slots);
         database.distribution.last_outcome = Some(GoalOutcome { purpose: goal.purpose, notes: notes.to_vec() });
@@ -196,7 +196,7 @@ impl Model {
         }
     }
 
-    /// Records that a set, which has left the database's, will never answer again. Gives its elements.
+    /// Records that a set that has left the database will never respond again. Returns its elements.
     fn end_set(&mut self, number: DatabaseNumber, set: &ReplicaSet, replacement: Option<SetId>) -> Vec<ElementNumber> {
         self.database_mut(number).distribution.set_replacements.push(SetReplacement { set: set.id, replacement });
         let coming = set.moving.iter().flat_map(|moving| &moving.to).map(|to| to.element);
@@ -212,8 +212,8 @@ impl Model {
         }
     }
 
-    /// The sets, among the `only` ones, of which all copies are on instances that are `leaving`. Each of those has to
-    /// have one.
+    /// The sets, among the `only` ones, whose copies are all on `leaving` instances. Each of those instances must host
+    /// one.
     fn sets_on(
         &self,
         database: &Database,
@@ -238,7 +238,7 @@ impl Model {
     }
 }
 
-/// Gives each of `sets` equally many slots (±1), and takes as few as possible from where they are.
+/// Gives each of `sets` the same number of slots (±1), moving as few slots as possible.
 ///
 /// A set keeps its lowest slots. Slot 0, the home of whole tables, therefore moves only if its set leaves.
 fn assign_slots(slots: &[SetId], sets: &[SetId]) -> Vec<SetId> {

@@ -11,7 +11,7 @@ use crate::model::lifecycle::Target;
 use crate::model::{Database, DatabaseNumber, Millis, Model};
 
 impl Model {
-    /// To be called within a change, before its sequence is taken.
+    /// Must be called within a change, before the sequence is incremented.
     pub(crate) fn enter_phase(&mut self, number: DatabaseNumber, phase: Phase) {
         let since = self.sequence + 1;
         let durability = &mut self.database_mut(number).durability;
@@ -60,7 +60,7 @@ impl Model {
                 let Some((seeds, epoch)) = self.epoch_rollback_plan(database, database.durability.is_forced) else {
                     return Ok(self.unchanged());
                 };
-                // On a copy, so that a refusal half way changes nothing.
+                // Work on a copy, so that a refusal halfway changes nothing.
                 let mut next = self.clone();
                 next.rebootstrap_sets(number, &seeds, epoch.as_ref(), at)?;
                 next.enter_phase(number, Phase::ReadOnly);

@@ -10,14 +10,16 @@ use crate::model::generation::{GENERATIONS_MAX, Generation};
 use crate::model::managers::Membership;
 use crate::model::{INSTANCES_MAX, InstanceNumber, Millis, Model};
 
-/// Numbers of instances are too short to carry an era; so many are left out for those that joined unseen.
+/// Instance numbers are too short to include a generation, so this many are skipped for instances that may have joined
+/// unnoticed.
 const UNSEEN_INSTANCES: InstanceNumber = 8;
 
 impl Model {
-    /// The model with which `bootstrapped_by` begins the next era.
+    /// The model with which `bootstrapped_by` begins the next generation.
     ///
     /// # Errors
-    /// When older binaries may still be in the grid, the founder is none of its instances, or eras are used up.
+    /// When older binaries may still be in the grid, `bootstrapped_by` is not one of its instances, or generation
+    /// numbers are exhausted.
     pub fn with_next_generation(&self, bootstrapped_by: InstanceNumber, at: Millis) -> Result<Self, Refused> {
         require_level("mgmtActiveStart", Feature::ManagementGenerations.level(), self.level)?;
         let name = self.instances.get(&bootstrapped_by).ok_or(Refused::NoInstanceNumber(bootstrapped_by))?.full_name();
@@ -30,7 +32,7 @@ impl Model {
             memberships: Some([(bootstrapped_by, Membership::initial(bootstrapped_by))].into()),
             ..self.clone()
         };
-        // The founder has to stay, and it is for the operator to say who else manages.
+        // The bootstrapping instance must stay. The operator chooses the other managers.
         model.topology.wanted.leaving.remove(&bootstrapped_by);
         model.topology.managers = 0;
         model.next.element = self.next.element.max(generation.first_number());

@@ -31,7 +31,7 @@ impl Model {
             require_level("k = 2", Feature::TopologyChanges.level(), level)?;
         }
         let at = grid.created_ms;
-        // On a copy, so that a refusal half way changes nothing.
+        // Work on a copy, so that a refusal halfway changes nothing.
         let mut next = self.clone();
         let text = format!("grid {} created with k = {}", grid.name, grid.k);
         next.grid = Some(grid);
@@ -46,12 +46,12 @@ impl Model {
         Ok(Reply::Changed { sequence: self.sequence })
     }
 
-    /// Lets an instance into a grid that exists. Whatever its roles, only an operator makes it a manager.
+    /// Admits an instance to an existing grid. Whatever its roles, only an operator can make it a manager.
     pub(super) fn admit(&mut self, spec: &InstanceSpec, at: Millis) -> Result<Reply, Refused> {
         if self.level < Feature::TopologyChanges.level() {
             return self.register(spec, at);
         }
-        // On a copy, so that a refusal half way changes nothing.
+        // Work on a copy, so that a refusal halfway changes nothing.
         let mut next = Self { memberships: Some(self.memberships()), ..self.clone() };
         next.release_name_and_address(spec)?;
         let reply = next.register(spec, at)?;
@@ -64,7 +64,7 @@ impl Model {
     }
 
     fn register(&mut self, spec: &InstanceSpec, at: Millis) -> Result<Reply, Refused> {
-        // The instances for a higher k come before it.
+        // The instances for a higher k join before k is raised.
         let k = self.k().max(self.topology.wanted.k.max(self.topology.draft.k).unwrap_or(0));
         check_name("Host", &spec.host)?;
         check_name("Instance", &spec.name)?;
@@ -88,9 +88,9 @@ impl Model {
             (false, _) => 0,
             (true, None) => self.group_for(spec, k),
             (true, Some(asked)) if (1..=k).contains(&asked) => asked,
-            // A group that is left from a higher k: its instances have to be replaceable.
+            // A group left over from a higher k. Its instances must remain replaceable.
             (true, Some(asked)) if asked > k && self.instances.values().any(|known| known.group == asked) => asked,
-            // On one host every instance counts as a machine of its own: they fill the groups in turn.
+            // In a single-host grid, every instance counts as a separate machine, and they fill the groups round-robin.
             (true, Some(asked)) if spec.single_host && asked > k => (asked - 1) % k + 1,
             (true, Some(asked)) => return unfit(format!("data_space_group must be from 1 to k = {k}, not {asked}")),
         };

@@ -9,7 +9,7 @@ use crate::commands::roles::AccessError;
 use crate::commands::validation::require_level;
 use crate::model::{Millis, Model};
 
-/// Keys that are remembered of one instance, the newest: they travel with all orders.
+/// How many recent keys are kept per instance. They are sent with every desired state.
 const KEYS_PER_INSTANCE_MAX: usize = 8;
 
 impl Model {

@@ -96,8 +96,8 @@ impl Model {
         Ok(self.changed(at, text))
     }
 
-    /// Whether all that is left of a destroyed database waits for instances that are down. Binaries of the first level
-    /// keep its name taken.
+    /// Whether all remaining elements of a destroyed database are on instances that are down. Binaries of the first
+    /// feature level keep its name reserved.
     fn can_reuse_name(&self, database: &Database) -> bool {
         let mut left = self.elements_of(database.number).filter(|element| element.status != Status::Destroyed);
         self.level > FIRST_LEVEL
@@ -114,7 +114,7 @@ impl Model {
         let Some(first) = here.first() else {
             return Err(Refused::NoElement { name: name.to_owned(), instance: full_name });
         };
-        // Elements are made when their instance is added to the map; all that is to do is to forget the old ones.
+        // Elements are created when their instance is added to the map, so only the old records need to be dropped.
         if here.iter().all(|element| element.is_cleared_from(database)) {
             let instance = instance.number;
             self.elements.retain(|_, element| element.instance != instance || element.database != database);
@@ -234,7 +234,7 @@ impl Model {
         Ok(self.changed(at, format!("database {name} is to be destroyed")))
     }
 
-    /// Destroys what is outside the map on one instance, and repeats what failed of that.
+    /// Destroys a database's elements on one instance that are outside the map, and retries failed attempts.
     pub(super) fn destroy_elements(&mut self, name: &str, instance: &str, at: Millis) -> Result<Reply, Refused> {
         let database = self.existing_database(name)?.number;
         let instance = self.named_instance(instance)?;
@@ -330,7 +330,7 @@ impl Model {
         database.force = false;
     }
 
-    /// Lets instances try once more what failed.
+    /// Makes instances retry the failed steps of these elements.
     pub(super) fn retry_elements(&mut self, elements: &[ElementNumber]) {
         for number in elements {
             self.elements.get_mut(number).expect("the caller found it").attempt += 1;

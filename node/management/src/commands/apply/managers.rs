@@ -27,7 +27,7 @@ impl Model {
         if memberships.len() >= MANAGERS_MAX {
             return Err(ManagerError::TooMany.into());
         }
-        // Above those of founders.
+        // Above the member ids of the initial members.
         memberships
             .insert(number, Membership { member: u64::from(INSTANCES_MAX) + self.sequence, stage: Stage::Joining });
         Ok(self.set_memberships(memberships, at, format!("instance {name} is to join the management instances")))

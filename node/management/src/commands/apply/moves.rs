@@ -8,7 +8,7 @@ impl Model {
         self.databases.values_mut().flat_map(|database| &mut database.sets)
     }
 
-    /// Does nothing if what the planner saw has changed since.
+    /// Does nothing if the planner's view is outdated.
     pub(super) fn begin_move(&mut self, step: &Step, at: Millis) -> Option<String> {
         let any = self.elements.get(step.members.first()?)?;
         let set = self.set_of(any).filter(|set| set.moving.is_none() && set.members == step.members)?;
@@ -48,7 +48,7 @@ impl Model {
         Some(format!("move {} started: {text}", self.sequence))
     }
 
-    /// Gives up the moves that are chosen; whether there were any.
+    /// Abandons the chosen moves, and returns whether there were any.
     pub(super) fn abandon_moves(&mut self, chosen: impl Fn(MoveId) -> bool) -> bool {
         let mut any = false;
         for moving in self.sets_mut().filter_map(|set| set.moving.as_mut()).filter(|moving| chosen(moving.id)) {

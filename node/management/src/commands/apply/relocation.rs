@@ -1,6 +1,7 @@
-//! An instance that runs under another host name or at other addresses than before, with the same data directory.
+//! Relocation: an instance restarts with the same data directory under another host name or at other addresses.
 //!
-//! It says so in its reports until the model has it. Number, elements and membership stay.
+//! The instance reports its location until the model has recorded it. Its number, elements and membership are
+//! unchanged.
 
 use quorate_levels::Feature;
 
@@ -10,10 +11,10 @@ use crate::commands::validation::{check_name, require_level};
 use crate::model::{InstanceNumber, Location, Millis, Model};
 
 impl Model {
-    /// Whether an instance is recorded elsewhere than at `to`.
+    /// Whether an instance's recorded location differs from `to`.
     ///
     /// # Errors
-    /// When it cannot be there: name or address are taken, or two copies of a row would be on one machine.
+    /// When the name or address is taken, or two copies of a row would be on one machine.
     pub fn would_relocate(&self, number: InstanceNumber, to: &Location) -> Result<bool, Refused> {
         let known = self.instances.get(&number).ok_or(Refused::NoInstanceNumber(number))?;
         let spec = known.spec.at(to);

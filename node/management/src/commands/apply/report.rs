@@ -11,7 +11,7 @@ use crate::model::{Element, ElementNumber, InstanceNumber, Millis, Model};
 impl Model {
     pub(crate) fn differs_from(&self, report: &ElementReport) -> bool {
         let Some(element) = self.elements.get(&report.element) else { return false };
-        // Progress of what goes on is shown from the live view; of the rest only another failure is worth a log entry.
+        // Progress is shown from the live view. Without a status change, only a new failure needs a log entry.
         let failure = (&report.message, report.failed_at) != (&element.message, element.failed_at);
         let failed_anew = report.status.is_failed() && failure;
         let has_new_recovery_state = report.recovery_state.is_some() && report.recovery_state != element.recovery_state;
@@ -19,11 +19,11 @@ impl Model {
             && !self.has_not_begun(element, report.status)
     }
 
-    /// Whether the instance has merely not acted yet on what the management group decided about the element.
+    /// Whether the instance has simply not acted yet on the management group's decision about the element.
     fn has_not_begun(&self, element: &Element, reported: Status) -> bool {
         match element.status {
-            // Where it is not to be loaded any more, it has begun, and been rolled back: after a restart by orders of
-            // before.
+            // If it no longer has to be loaded, the instance began loading it and then unloaded it: it restarted with
+            // an older desired state.
             Status::Loading => {
                 matches!(reported, Status::Unloaded | Status::Uncreated) && self.is_to_be_loaded(element)
             }
@@ -33,7 +33,7 @@ impl Model {
                 !(reported.is_gone() || reported.is_evicted() && reported > element.status)
             }
             Status::Destroying | Status::DestroyFailed => !reported.is_gone(),
-            // An instance keeps no note of what it has destroyed: after a restart it follows the same order once more.
+            // An instance keeps no record of destroyed elements, so after a restart it destroys them again.
             Status::Destroyed => {
                 matches!(reported, Status::Unloaded | Status::Uncreated | Status::Evicted) || reported.is_gone()
             }
@@ -73,7 +73,7 @@ impl Model {
         let restarted = instance.up;
         let reply = self.changed(at, format!("instance {name} is up (incarnation {incarnation})"));
         if restarted {
-            // It was back before anybody missed it; what it held in memory is gone all the same.
+            // The instance restarted before it was marked down, but its in-memory state is still lost.
             self.mark_elements_down(number, at, "the instance was restarted");
         }
         if known == 0 {
@@ -116,7 +116,7 @@ impl Model {
         let reply = self.changed(at, format!("instance {name} is down: {message}"));
         let instance = self.instances.get_mut(&number).expect("it was found above");
         instance.up = false;
-        // Nothing is written there any more, so the others may go on.
+        // Nothing is written to that disk any more, so the other instances may continue.
         instance.is_low_on_disk = false;
         instance.since_ms = at;
         message.clone_into(&mut instance.message);
@@ -213,9 +213,10 @@ impl Model {
         Ok(Reply::Reported { refused })
     }
 
-    /// The changes that lead to what is reported: `None` when nothing is new, the recorded status when none do.
+    /// The transitions that lead to the reported status, or `None` if nothing changed. Fails with the recorded status
+    /// if no transitions lead there.
     fn transitions(&self, instance: InstanceNumber, report: &ElementReport) -> Result<Option<Vec<Status>>, Status> {
-        // A record that is gone was destroyed, and its instance has not heard of it yet.
+        // A missing record means that the element was destroyed and its instance does not know yet.
         let Some(element) = self.elements.get(&report.element) else { return Ok(None) };
         if !self.differs_from(report) {
             return Ok(None);
@@ -224,7 +225,7 @@ impl Model {
             return Err(element.status);
         }
         let target = self.databases.get(&element.database).map_or(Target::Destroyed, |database| database.target);
-        // Nobody destroys files unless that was decided.
+        // An instance may destroy files only after the management group has decided so.
         let decided = element.status.is_gone() || element.status.is_evicted();
         let destroyable = target == Target::Destroyed || element.replaced_by.is_some() || decided;
         if report.status.is_gone() && !destroyable {
@@ -249,7 +250,7 @@ impl Model {
         }
     }
 
-    /// Drops records that nobody needs: of elements that another one replaced, and of databases that are no more.
+    /// Drops the records of replaced elements and of databases once they are destroyed.
     pub(crate) fn purge_destroyed(&mut self, at: Millis) {
         self.elements.retain(|_, element| element.status != Status::Destroyed || element.replaced_by.is_none());
         let finished: Vec<_> = self

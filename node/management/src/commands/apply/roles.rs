@@ -38,7 +38,7 @@ impl Model {
                 format!("password authentication is required; superuser {superuser:?} has a new password")
             }
         };
-        // An operator can always get in.
+        // The limit does not apply to `gridSecure`, so an operator can always gain access.
         if roles.all.len() > ROLES_MAX.max(self.roles.all.len()) && matches!(change, Change::Replace { .. }) {
             return Err(AccessError::TooMany.into());
         }

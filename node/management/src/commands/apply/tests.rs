@@ -99,7 +99,7 @@ fn an_instance_is_identified_by_its_data_directory() {
     let mut model = grid(3, 3);
     let register = |spec| Command::RegisterInstance { spec, at_ms: FIXED_TIME };
     let version = model.version;
-    // Again as it is: nothing changes.
+    // Registering again unchanged has no effect.
     let reply = accept(&mut model, register(spec(2)));
     assert_eq!(reply, Reply::Registered { instance: 2, data_space_group: 2 });
     assert_eq!(model.version, version);
@@ -293,7 +293,7 @@ fn elements_outside_the_map_are_destroyed_on_request() {
     assert_eq!(model.elements[&5].attempt, attempt + 1, "it is tried once more");
     report(&mut model, 2, &[(5, Status::Destroyed, "")]);
     assert!(!model.elements.contains_key(&5), "another one has taken its place");
-    // An evicted element has no successor; its record stays until a new one is made there.
+    // An evicted element has no replacement. Its record stays until a new element is created on that instance.
     model.databases.get_mut(&1).unwrap().sets[0].members = vec![1, 10, 3];
     model.elements.get_mut(&2).unwrap().status = Status::Evicted;
     model.elements.get_mut(&10).unwrap().set = 1;
@@ -337,7 +337,7 @@ fn a_lost_element_is_replaced_under_a_new_number() {
     let new = &model.elements[&10];
     assert_eq!((new.status, new.is_initial_member, new.created, new.instance), (Status::Uncreated, false, false, 2));
     assert_eq!((model.elements[&5].status, model.elements[&5].replaced_by), (Status::Destroying, Some(10)));
-    // Its record goes once its files are gone.
+    // Its record is dropped once its files are gone.
     report(&mut model, 2, &[(5, Status::Destroyed, "")]);
     assert!(!model.elements.contains_key(&5));
     report(&mut model, 2, &[(10, Status::Opened, "")]);

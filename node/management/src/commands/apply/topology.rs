@@ -39,7 +39,7 @@ impl Model {
             }
             Change::Cancel => {
                 self.abandon_moves(|_| true);
-                // A grid has one k: sets that have the new one go back.
+                // A grid has a single k, so sets that already have the new one revert.
                 let k = self.topology.wanted.k.map(|_| self.k());
                 let topology = &mut self.topology;
                 topology.wanted =
@@ -96,7 +96,7 @@ impl Model {
         Ok(text)
     }
 
-    /// Lets a newcomer have name and address of an instance that is leaving and down, and of no other.
+    /// Lets a new instance take the name and address of another, but only if that one is leaving and down.
     pub(crate) fn release_name_and_address(&mut self, spec: &InstanceSpec) -> Result<(), Refused> {
         for old in self.instances.values_mut().filter(|old| old.spec.identity != spec.identity) {
             let named = (&old.spec.host, &old.spec.name) == (&spec.host, &spec.name);
@@ -151,8 +151,7 @@ impl Model {
         Some(format!("instance {name} is deleted"))
     }
 
-    /// Makes the wanted k that of the grid if all sets have it, and deals out the data space groups that were the
-    /// grid's choice anew.
+    /// Adopts the desired k once all sets have it, and reassigns the data space groups that the grid chose itself.
     pub(super) fn finish_k_change(&mut self) -> Option<String> {
         let mut sets = self.databases.values().flat_map(|database| &database.sets);
         if sets.any(|set| set.moving.is_some() || self.next_shape(set).is_some()) {
@@ -174,7 +173,7 @@ impl Model {
         Some(format!("all replica sets have k = {k}"))
     }
 
-    /// Begins a new version after one that was so until now.
+    /// Archives `declared` as the version that was current until now.
     pub(crate) fn archive_version(&mut self, declared: DeclaredTopology, at: Millis) {
         let version = Version { number: self.current_version(), until_ms: at, topology: declared };
         self.topology.versions.push_back(version);

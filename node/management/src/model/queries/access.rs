@@ -6,7 +6,7 @@ use crate::model::keys::Credential;
 use crate::model::state::Model;
 
 impl Model {
-    /// The refused keys. One that instances share counts as long as one of them is there.
+    /// The refused keys. A key that instances share stays valid as long as one of them is in the grid.
     #[must_use]
     pub fn refused_keys(&self) -> BTreeSet<String> {
         let of_gone = self.keys.used.iter().filter(|(instance, _)| !self.instances.contains_key(instance));

@@ -1,4 +1,4 @@
-//! Queries on the backups of the whole grid: who uses a folder, and which databases are left out.
+//! Queries on the backups of the whole grid: which databases use a folder, and which are not covered.
 
 use quorate_levels::Feature;
 

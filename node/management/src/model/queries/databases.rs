@@ -33,7 +33,7 @@ impl Model {
         self.failed_creations.iter().find(|(failed, _)| *failed == request).map(|(_, reason)| reason.as_str())
     }
 
-    /// How far a creation is. Meaningful only in a model that includes its `Create`.
+    /// The progress of a creation. Meaningful only in a model that includes its `Create`.
     #[must_use]
     pub fn creation_outcome(&self, request: RequestId) -> Outcome<'_> {
         match self.created_by(request) {
@@ -61,7 +61,7 @@ impl Model {
 }
 
 impl Disconnect {
-    /// Whether no running instance has still to act.
+    /// Whether every running instance has acted on the request.
     #[must_use]
     pub fn is_complete(&self, model: &Model) -> bool {
         self.instances.iter().all(|(instance, progress)| {

@@ -6,12 +6,12 @@ use crate::model::ids::ElementNumber;
 use crate::model::lifecycle::{Status, Target};
 use crate::model::state::Model;
 
-/// The copy from which each set is bootstrapped again, and the epoch; without one they keep what they have.
+/// The copy from which each set is bootstrapped again, and the epoch. Without an epoch, the copies keep all their data.
 type Plan = (Vec<ElementNumber>, Option<Epoch>);
 
 impl Model {
-    /// Whether the elements of a set may acknowledge what they have not synced. Those that are left when one fails do
-    /// not, nor those of a set that is short of copies.
+    /// Whether the elements of a set may acknowledge unsynced writes. They may not after one of them has failed, or if
+    /// the set has too few copies.
     pub(crate) fn is_relaxed(&self, database: &Database, set: &ReplicaSet) -> bool {
         database.durability.phase == Phase::Relaxed
             && database.target >= Target::Loaded
@@ -24,15 +24,15 @@ impl Model {
         database.sets.iter().any(|set| self.has_lost_majority(set))
     }
 
-    /// Whether forgetful copies leave a set without a majority of those that run, so that going back is the way to do
-    /// without the others.
+    /// Whether a set has no running majority and has copies that may have lost writes, so that an epoch rollback can
+    /// recover it without the missing copies.
     pub(crate) fn can_roll_back_to_epoch(&self, database: &Database) -> bool {
         let is_lost = |set| self.members(set).any(Element::may_have_lost_writes) && self.has_lost_majority(set);
         let phase = database.durability.phase;
         phase == Phase::RollingBack || (phase != Phase::Synced && database.sets.iter().any(is_lost))
     }
 
-    /// Whether the next load takes a database back: no instance that is started would give that set a majority.
+    /// Whether the next load rolls a database back, because starting more instances cannot give some set a majority.
     pub(crate) fn needs_epoch_rollback(&self, database: &Database) -> bool {
         let is_unrecoverable = |set: &ReplicaSet| {
             self.members(set).any(Element::may_have_lost_writes)
@@ -41,7 +41,7 @@ impl Model {
         database.durability.phase != Phase::Synced && database.sets.iter().any(is_unrecoverable)
     }
 
-    /// Whether it would go back if an operator insisted, and will not otherwise.
+    /// Whether the database can roll back only if an operator forces it.
     pub(crate) fn needs_forced_rollback(&self, database: &Database) -> bool {
         match database.durability.phase {
             Phase::RollingBack => {
@@ -66,8 +66,8 @@ impl Model {
         }
     }
 
-    /// The copy of a set with the highest last log id, which has all that a majority has synced. There is none before
-    /// all that can have said what they have; and they have to be most, unless it is `is_forced` on.
+    /// The copy of a set with the highest last log id, which has everything that a majority has synced. `None` until
+    /// all available copies have reported their state. They must be a majority, unless `is_forced`.
     fn seed<'m>(&'m self, set: &'m ReplicaSet, is_forced: bool) -> Option<(&'m Element, &'m RecoveryState)> {
         let is_up = |copy: &Element| self.instances[&copy.instance].up && !copy.status.is_failed();
         let has = |copy: &'m Element| {
@@ -86,7 +86,7 @@ impl Model {
         let told =
             database.sets.iter().flat_map(|set| self.copies(set)).filter_map(|copy| copy.recovery_state.as_ref());
         let newest = told.filter_map(|has| has.epochs.last()).max_by_key(|epoch| epoch.number);
-        // One that has taken the place of an evicted set since has nothing to take back.
+        // A set that has since replaced an evicted one has nothing to roll back.
         let is_new = |set: &ReplicaSet| {
             database.distribution.is_recovering()
                 && !self.copies(set).any(|copy| copy.seed.is_some())

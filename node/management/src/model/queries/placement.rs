@@ -25,7 +25,7 @@ impl Model {
         leaving.any(|old| old.full_name() == format!("{}~{}", own.full_name(), old.number))
     }
 
-    /// The placement class of an instance that leaves the choice to the grid.
+    /// The data space group for an instance that leaves the choice to the grid.
     pub(crate) fn group_for(&self, spec: &InstanceSpec, k: u32) -> u32 {
         let data = || self.instances.values().filter(|instance| instance.spec.data);
         if !spec.single_host
@@ -48,13 +48,13 @@ impl Model {
             .is_some_and(|moving| moving.from.contains(&element.number))
     }
 
-    /// The members of a set but those that go.
+    /// The members of a set, except those in `leaving`.
     pub(crate) fn member_specs(&self, set: &ReplicaSet, leaving: &[ElementNumber]) -> Vec<MemberSpec> {
         self.members(set).filter(|member| !leaving.contains(&member.number)).map(Element::member_spec).collect()
     }
 
-    /// Whether a member may be there beside the others. Data space groups are for copies: with two of them, a witness
-    /// has none of its own.
+    /// Whether a member may be placed together with `others`. Data space groups apply only to copies: with two groups,
+    /// a witness has none of its own.
     pub(crate) fn can_place(&self, member_spec: MemberSpec, others: &[MemberSpec]) -> bool {
         let target = &self.instances[&member_spec.instance];
         let apart = |other: &MemberSpec| match (&self.instances[&other.instance], member_spec.witness || other.witness)
@@ -65,7 +65,7 @@ impl Model {
         (member_spec.witness || target.spec.data) && others.iter().all(apart)
     }
 
-    /// Whether the members of a set would be far enough apart with `element` on `target`.
+    /// Whether the members of a set would be in distinct failure domains with `element` on `target`.
     pub(crate) fn can_move_to(&self, set: &ReplicaSet, element: &Element, target: &Instance) -> bool {
         target.number != element.instance
             && self.can_place(
@@ -74,17 +74,17 @@ impl Model {
             )
     }
 
-    /// Whether an instance has anything of an element's set: there is one log for a set on an instance.
+    /// Whether an instance has any element of this element's set. An instance has only one log per set.
     pub(crate) fn hosts_set_of(&self, instance: InstanceNumber, element: &Element) -> bool {
         self.elements_of(element.database).any(|other| other.set == element.set && other.instance == instance)
     }
 
-    /// Whether a step puts one member in the place of another of its kind.
+    /// Whether a step replaces one member with another of the same kind.
     pub(crate) fn keeps_shape(&self, step: &Step) -> bool {
         matches!((&step.from[..], &step.to[..]), ([from], [to]) if self.elements[from].witness == to.witness)
     }
 
-    /// A step for people.
+    /// Describes a step for operators.
     pub(crate) fn describe_step(&self, step: &Step) -> String {
         let (set, name) = (self.set_name(&self.elements[&step.members[0]]), |member_spec: MemberSpec| {
             self.instances[&member_spec.instance].full_name()
@@ -111,13 +111,13 @@ impl Model {
         self.members(set).filter(|member| member.status.is_loaded()).count() * 2 > set.members.len()
     }
 
-    /// The elements that the goal of a database wants elsewhere, and where.
+    /// The elements that a database's goal moves, each with its destination.
     pub fn replacements<'m>(
         &'m self,
         database: &'m Database,
     ) -> impl Iterator<Item = (&'m ReplicaSet, &'m Element, &'m Instance)> {
         let replace = database.distribution.goal.iter().flat_map(|goal| &goal.replace);
-        // An instance that is being deleted takes nothing any more.
+        // An instance that is being deleted receives no new elements.
         let replace = replace.filter_map(|(old, new)| Some((*old, self.staying().find(|host| host.number == *new)?)));
         replace.flat_map(move |(old, new)| {
             let members = database.sets.iter().flat_map(|set| self.members(set).map(move |member| (set, member)));
@@ -130,7 +130,7 @@ impl Model {
         self.databases[&database].sets.iter().any(|set| self.copies(set).any(|copy| copy.instance == instance))
     }
 
-    /// Whether no majority of a set can come together with the instances that run.
+    /// Whether the running instances cannot form a majority of a set.
     pub(crate) fn has_lost_majority(&self, set: &ReplicaSet) -> bool {
         let left = self.members(set).filter(|member| self.instances[&member.instance].up && member.can_vote());
         left.count() * 2 <= set.members.len()

@@ -12,16 +12,16 @@ use crate::model::moves::MemberSpec;
 use crate::model::state::Model;
 
 impl Model {
-    /// How many copies a set is to have next, if not those that it has. The way from and to five leads through three,
-    /// which frees an instance for or from a witness.
+    /// The number of copies that a set is to have next, if it must change. A change from or to five passes through
+    /// three, which frees an instance for or from a witness.
     pub(crate) fn next_shape(&self, set: &ReplicaSet) -> Option<usize> {
         let (has, k) = (self.copies(set).count(), self.topology.wanted.k? as usize);
         let database = &self.databases[&self.elements[&set.preferred_leader].database];
         (has != k && database.target != Target::Destroyed).then_some(if has != 3 && has.max(k) == 5 { 3 } else { k })
     }
 
-    /// The members of the `index`th set of a new database, whose copies are on these instances. Witnesses are dealt out
-    /// in turn, to instances without data if there are any.
+    /// The members of the `index`th set of a new database, whose copies are on these instances. Witnesses are assigned
+    /// round-robin, to instances without data if there are any.
     pub(crate) fn initial_members(
         &self,
         copies: &[InstanceNumber],

@@ -1,4 +1,4 @@
-//! Queries on the topology: the resulting blueprint, single points of failure, and the data left on an instance.
+//! Queries on the topology: the declared topology, single points of failure, and the data left on an instance.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::model::state::Model;
 use crate::model::topology::DesiredTopology;
 
 impl Model {
-    /// Requests in a line.
+    /// Describes the requested changes in one line.
     pub(crate) fn describe_topology_change(&self, desired: &DesiredTopology) -> String {
         let leaving = desired.leaving.iter().map(|number| format!("delete {}", self.instances[number].full_name()));
         let (was, is) = (&self.topology.hosts, desired.hosts.as_ref().unwrap_or(&self.topology.hosts));
@@ -36,7 +36,7 @@ impl Model {
         left.filter(|element| self.databases[&element.database].target == Target::Destroyed)
     }
 
-    /// Whether nothing counts on an instance. One that runs removes its files first.
+    /// Whether nothing depends on an instance any more. A running instance must remove its files first.
     pub(crate) fn is_empty(&self, instance: &Instance) -> bool {
         let mut hosted = self.elements.values().filter(|element| element.instance == instance.number);
         let is_done_with = |element: &Element| {
@@ -80,7 +80,7 @@ impl Model {
         self.topology.versions.back().map_or(0, |version| version.number) + 1
     }
 
-    /// Why the grid would not go on after the loss of some host, if it would not.
+    /// Why the grid would not survive the loss of some host, or `None` if it would.
     pub(crate) fn single_point_of_failure(&self) -> Option<String> {
         let k = self.k() as usize;
         if k == 1 {

@@ -8,7 +8,7 @@ use crate::model::moves::MemberSpec;
 use crate::model::{Element, ReplicaSet};
 
 impl Planner<'_> {
-    /// Brings a set nearer to the wanted k.
+    /// Brings a set closer to the desired k.
     pub(super) fn reshape(&self) -> Option<NextStep> {
         let model = self.model;
         model.topology.wanted.k?;
@@ -50,8 +50,8 @@ impl Planner<'_> {
         self.begin(set, from, member_specs.split_off(kept.len()))
     }
 
-    /// Moves the set's witness if only that keeps a new copy from a place beside `others`. Else the set waits, for the
-    /// reason `why`.
+    /// Moves the set's witness if it alone prevents placing a new copy together with `others`. Otherwise the set waits,
+    /// for the reason `why`.
     pub(super) fn move_blocking_witness(&self, set: &ReplicaSet, others: &[MemberSpec], why: String) -> NextStep {
         let model = self.model;
         let Some(witness) = model.members(set).find(|member| member.witness) else { return NextStep::Wait(why) };
@@ -73,8 +73,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Moves a witness from a data instance, where it may be in the way of a copy, to one without data. Nothing waits
-    /// for that.
+    /// Moves a witness from a data instance, where it may block a copy, to an instance without data. No other step
+    /// waits for this.
     pub(super) fn move_witness_off_data_instance(&self) -> Option<NextStep> {
         let model = self.model;
         let small = model.topology.balancing && model.staying().any(|instance| !instance.spec.data);
@@ -82,7 +82,7 @@ impl Planner<'_> {
         all.filter(|(set, member)| {
             member.witness && model.instances[&member.instance].spec.data && self.blocker(set).is_none()
         })
-        // It may just have made way.
+        // The witness may just have been moved to unblock a copy.
         .filter(|(set, _)| !model.copies(set).any(|copy| model.is_leaving(copy.instance)))
         .filter_map(|(set, witness)| {
             let target = self.target(set, &model.member_specs(set, &[witness.number]), true).ok()?;

@@ -10,20 +10,20 @@ use crate::model::moves::{Move, Outcome};
 use crate::model::topology::DesiredTopology;
 use crate::model::{Element, ElementNumber, InstanceNumber, InstanceSpec, Model, ReplicaSet};
 
-/// The steps that follow if the expected instances come and nothing fails.
+/// The steps that follow if the expected instances join and nothing fails.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// For people, in order.
+    /// Descriptions for operators, in order.
     pub steps: Vec<String>,
-    /// The copies that will be sent: an element of today that has the same rows, and where to.
+    /// The copies that will be sent: an existing element that has the same rows, and the destination.
     pub copies: Vec<(ElementNumber, InstanceNumber)>,
-    /// Why a leaving instance will not get rid of what it has, or k will not be reached.
+    /// Why a leaving instance cannot be emptied, or k cannot be reached.
     pub blocker: Option<String>,
     /// Why the grid would not survive the loss of some host afterwards.
     pub single_point_of_failure: Option<String>,
 }
 
-/// Carries out on a copy of the model all that is wanted.
+/// Executes all desired changes on a copy of the model.
 ///
 /// # Errors
 /// When an expected instance could not join.
@@ -81,8 +81,8 @@ pub fn simulate(today: &Model) -> Result<Plan, Refused> {
     }
 }
 
-/// A set that cannot do without a leaving instance which is down. No success is assumed for it: operators empty the
-/// directory of an instance whose replacement was accepted.
+/// A set whose majority depends on a leaving instance that is down. The simulation must not assume success for it,
+/// because operators wipe the directory of an instance whose replacement was accepted.
 fn blocked_set(model: &Model) -> Option<NextStep> {
     let planner = Planner { model, now: 0 };
     let kept = model.databases.values().filter(|database| database.target != Target::Destroyed);
@@ -93,13 +93,13 @@ fn blocked_set(model: &Model) -> Option<NextStep> {
 }
 
 /// The same for the voters that a move leads to. Until its outcome is recorded they may be the voters already, even if
-/// it is being given up.
+/// it is being abandoned.
 fn blocked_after_move(model: &Model, set: &ReplicaSet, moving: &Move) -> Option<NextStep> {
     let stay = model.members(set).filter(|member| !moving.from.contains(&member.number));
     let voters: Vec<&Element> = stay.chain(moving.to.iter().map(|to| &model.elements[&to.element])).collect();
     let is_up = |voter: &Element| model.instances[&voter.instance].up;
     let missed = voters.iter().find(|voter| model.is_leaving(voter.instance) && !is_up(voter))?;
-    // A newcomer that is not loaded yet counts: it either has no vote, or has caught up.
+    // A new member that is not loaded yet counts: it either has no vote, or has caught up.
     let left = voters.iter().filter(|voter| is_up(voter) && !voter.status.is_failed()).count();
     (left * 2 <= voters.len() && model.databases[&missed.database].target != Target::Destroyed).then(|| {
         NextStep::Wait(format!(
@@ -110,7 +110,7 @@ fn blocked_after_move(model: &Model, set: &ReplicaSet, moving: &Move) -> Option<
     })
 }
 
-/// Ends what is in progress as instances would.
+/// Completes the work in progress, as instances would.
 fn assume_success(model: &mut Model) -> Result<(), Refused> {
     for moving in model.moves().map(|(_, moving)| moving.clone()).collect::<Vec<_>>() {
         model.end_move(Outcome { id: moving.id, completed: !moving.abandoned });

@@ -88,7 +88,7 @@ impl DatabaseView<'_> {
         HealthSummary { health, text: text + &self.degraded_pairs_note(observed), next_steps }
     }
 
-    /// How the restore is that has not brought all rows yet, and what can be done.
+    /// The state of an incomplete restore, and the next steps.
     fn restore_summary(&self) -> (String, Vec<String>) {
         let name = &self.database.name;
         let again = vec![
@@ -220,7 +220,7 @@ impl DatabaseView<'_> {
         }
     }
 
-    /// The sets that were bootstrapped again and are not back at k, for people.
+    /// Describes the sets that were bootstrapped again and do not have k copies yet.
     fn short_of_copies(&self) -> Option<String> {
         let k = self.model.k().min(self.model.topology.wanted.k?) as usize;
         let short = self.database.sets.iter().zip(1..).filter(|(set, _)| self.model.copies(set).count() < k);
@@ -228,7 +228,7 @@ impl DatabaseView<'_> {
         (!numbers.is_empty()).then(|| numbers.join(", "))
     }
 
-    /// If sets have lost their majority permanently: the command that loses least.
+    /// The command that loses the least data, if sets have permanently lost their majority.
     fn last_resort(&self, observed: &[ObservedElement], sets: &[pb::ReplicaSet]) -> Option<String> {
         let name = &self.database.name;
         let members = |set: &pb::ReplicaSet| {
@@ -293,7 +293,7 @@ impl DatabaseView<'_> {
         self.database.sets.iter().filter_map(|set| low_on_disk(self.model, set)).map(Instance::full_name).collect()
     }
 
-    /// Whether an element goes no further until somebody acts.
+    /// Whether an element is stuck until an operator acts.
     fn needs_operator(&self, observed: &ObservedElement) -> bool {
         observed.status == Status::Down
             || observed.status.is_failed()
@@ -308,7 +308,7 @@ impl DatabaseView<'_> {
         }
     }
 
-    /// For each element that waits for an operator, what to do; each advice once.
+    /// The advice for each element that waits for an operator, without duplicates.
     fn next_steps(&self, observed: &[ObservedElement], sets: &[pb::ReplicaSet]) -> Vec<String> {
         let name = &self.database.name;
         let mut steps: Vec<String> = self
@@ -405,7 +405,7 @@ impl DatabaseView<'_> {
     }
 }
 
-/// Whether all instances of a grid are up, in one sentence, and what to do about those that are not.
+/// A one-sentence summary of whether all instances are up, and advice for those that are not.
 pub(super) fn grid_summary(model: &Model, live: &LiveView) -> (String, Vec<String>) {
     let down: Vec<&Instance> = model
         .instances
@@ -428,7 +428,7 @@ fn restart_advice(instance: Option<&Instance>, live: &LiveView) -> String {
         return network_advice(instance);
     }
     let (name, host) = (instance.full_name(), &instance.spec.host);
-    // When the connection is given up, too, the first sign is still known.
+    // The first symptom is still recorded after the connection has been closed too.
     let observed = live.unreachable.get(&instance.number).map(|unreachable| unreachable.reason.as_str());
     let silent = observed == Some(SILENT) || (!instance.up && instance.message == SILENT);
     if instance.supervisor.is_some() {

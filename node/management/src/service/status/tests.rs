@@ -1,4 +1,4 @@
-//! Tests of the state words, counters and verdicts in each situation.
+//! Tests of the state words, counters and health summaries in each situation.
 
 use super::*;
 use crate::commands::Command;
@@ -6,7 +6,7 @@ use crate::model::lifecycle::Status;
 use crate::service::live::{SILENT, Unreachable};
 use crate::testing::{FIXED_TIME, a1_open, accept, all_report, grid, instance_down, loaded, replace, report};
 
-/// A view in which everybody answers and the preferred elements lead.
+/// A view in which all instances respond and the preferred elements lead.
 fn live(model: &Model) -> LiveView {
     let sets = model
         .databases

@@ -8,18 +8,18 @@ use crate::model::{Database, Element, ElementNumber, InstanceNumber, Millis, Mod
 use crate::planning::repair::{LOST_FILES, will_be_replaced};
 use crate::service::live::LiveView;
 
-/// One database, seen now.
+/// The current view of one database.
 pub(super) struct DatabaseView<'a> {
     pub(super) model: &'a Model,
     pub(super) live: &'a LiveView,
     pub(super) database: &'a Database,
 }
 
-/// One element, seen now.
+/// The current view of one element.
 pub(super) struct ObservedElement<'a> {
     pub(super) element: &'a Element,
     pub(super) status: Status,
-    /// When it reached that status; 0 when nobody knows.
+    /// When it reached that status; 0 if unknown.
     pub(super) since_ms: Millis,
     /// Position of its set in the map, from 1; 0 when it is in none.
     pub(super) set: u32,
@@ -75,8 +75,8 @@ impl<'a> DatabaseView<'a> {
         ObservedElement { element, status, since_ms, set: set.map_or(0, |index| index as u32 + 1), message }
     }
 
-    /// Whether an element cannot learn what its set has committed, since too few of the others run. Each of those may
-    /// have more than it has.
+    /// Whether an element cannot learn what its set has committed, because too few other members are running. Any of
+    /// those may have more entries.
     pub(super) fn lacks_seed(&self, element: &Element) -> bool {
         self.model.set_of(element).is_some_and(|set| {
             let running = self.model.members(set).filter(|member| self.is_up(member.instance) && member.can_vote());
@@ -84,8 +84,8 @@ impl<'a> DatabaseView<'a> {
         })
     }
 
-    /// Whether an element without files, or with the rest of them, goes no further until its instance is up. It is not
-    /// `down`: nobody misses it.
+    /// Whether an element that is uncreated or partly destroyed is stuck until its instance is up. It is not `down`,
+    /// because no replica set needs it.
     pub(super) fn needs_instance(&self, status: Status, element: &Element) -> bool {
         matches!(status, Status::Uncreated | Status::Destroying | Status::DestroyFailed)
             && !self.is_up(element.instance)
@@ -182,7 +182,7 @@ impl<'a> DatabaseView<'a> {
         }
     }
 
-    /// One word that answers whether all data can be reached.
+    /// One word that summarizes whether all data is reachable.
     pub(super) fn load_state(&self, observed: &[ObservedElement], sets: &[pb::ReplicaSet]) -> &'static str {
         let mapped = || observed.iter().filter(|observed| observed.set != 0);
         let loaded = mapped().filter(|observed| observed.status.is_loaded()).count();

@@ -1,4 +1,4 @@
-//! Jobs, from the requests that begin them to what is said when they are overdue.
+//! Tests of backup jobs, from the initial request to the warnings for overdue backups.
 
 use super::*;
 use crate::commands::command::Command;

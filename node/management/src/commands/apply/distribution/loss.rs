@@ -99,7 +99,7 @@ impl Model {
         Ok(format!("replica set {} is rebuilt from a surviving copy", self.set_numbers(number, &revived)))
     }
 
-    /// Founds the sets of these copies anew from them, as they were at an epoch if there is one.
+    /// Bootstraps the sets of these copies again from them, as of an epoch if one is given.
     pub(crate) fn rebootstrap_sets(
         &mut self,
         number: DatabaseNumber,
@@ -125,7 +125,7 @@ impl Model {
         Ok(())
     }
 
-    /// Puts the next generation in the place of a copy's set.
+    /// Replaces a copy's set with its next generation.
     fn bootstrap_from(
         &mut self,
         seed: ElementNumber,
@@ -147,7 +147,7 @@ impl Model {
         numbers.iter().map(u32::to_string).collect::<Vec<_>>().join(", ")
     }
 
-    /// Takes a set out. A `new` one gets its number and its slots.
+    /// Removes a set. A `new` one inherits its number and its slots.
     fn replace_set(
         &mut self,
         number: DatabaseNumber,
@@ -171,13 +171,14 @@ impl Model {
         self.evict_elements(&elements, at);
     }
 
-    /// Gives the slots without a set to the others, and has sets that are short of copies get them as instances allow.
+    /// Assigns unowned slots to the remaining sets, and requests new copies for sets that have too few, as far as
+    /// instances allow.
     fn recover(&mut self, number: DatabaseNumber) {
         let database = self.database_mut(number);
         database.map.slots = assign_vacant_slots(&database.map.slots, &database.slot_owners());
         database.abandon_goal();
         database.set_goal(database.map.slots.clone(), Purpose::Recover, BTreeMap::new());
-        // There is no epoch to go back to with these sets. The sequence is that of this change already.
+        // No epoch exists yet for the new sets. The sequence has already been incremented for this change.
         let (since, durability) = (self.sequence, &mut self.database_mut(number).durability);
         if !matches!(durability.phase, Phase::Synced | Phase::RollingBack) {
             (durability.phase, durability.since) = (Phase::ReadOnly, since);

@@ -1,6 +1,6 @@
 //! Goals that keep all rows: more replica sets, fewer, and copies on other instances.
 //!
-//! New sets are made empty, at once and where they are to stay. They hold slots only when the goal is reached.
+//! New sets are created empty, immediately and on their final instances. They own slots only once the goal is reached.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,7 +75,7 @@ impl Model {
             if sets.clone().any(|set| self.members(set).any(|member| member.instance == *new)) {
                 return Err(DistributionError::InMap(database.name.clone(), target.full_name()).into());
             }
-            // One after the other, so each has to fit beside those that are still there, too.
+            // Elements move one at a time, so each must also be compatible with the members that have not moved yet.
             let fits =
                 |set| self.members(set).all(|member| member.instance != *old || self.can_move_to(set, member, target));
             sets.try_for_each(|set| {
@@ -132,7 +132,7 @@ impl Model {
         Ok(sets)
     }
 
-    /// k of `hosts` that are apart from each other: those with the fewest copies of a database.
+    /// The k of `hosts` in distinct failure domains that have the fewest copies of a database.
     fn least_loaded_hosts(
         &self,
         database: DatabaseNumber,
@@ -190,7 +190,7 @@ impl Model {
         let leaders = || self.databases[&number].sets.iter().map(|set| self.elements[&set.preferred_leader].instance);
         let led = |place: &usize| leaders().filter(|leader| *leader == copies[*place]).count();
         let preferred = (0..copies.len()).min_by_key(led).unwrap_or(0);
-        // The record of what was evicted and destroyed there has told its story.
+        // Drop the records of elements that were evicted and destroyed on these instances.
         self.elements.retain(|_, old| !(old.is_cleared_from(number) && copies.contains(&old.instance)));
         let members: Vec<_> =
             member_specs.into_iter().map(|member_spec| self.new_element(number, id, member_spec, true, at)).collect();

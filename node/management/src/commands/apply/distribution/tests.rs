@@ -1,4 +1,4 @@
-//! Goals, from the pending changes that make them to the sets that leave when they are reached.
+//! Tests of goals, from the pending changes to the removal of sets when a goal is reached.
 
 use super::*;
 use crate::commands::command::Command;
@@ -47,7 +47,7 @@ fn demo(model: &Model) -> &Database {
     &model.databases[&1]
 }
 
-/// The instances that are up load what is new, and the active manager brings the map to the goal.
+/// The running instances load their new elements, and the active manager brings the map to the goal.
 fn complete_goal(model: &mut Model) {
     let new = model.elements.values().filter(|element| element.status == Status::Uncreated && !element.is_removed());
     for (instance, element) in new.map(|element| (element.instance, element.number)).collect::<Vec<_>>() {
@@ -176,7 +176,7 @@ fn t10_t51_evicted_elements_leave_memory_and_the_map_and_stay_on_record() {
     assert_eq!(placements(&model), [[1], [3]]);
     assert_eq!(reconcile(&model, 2)[0].goal, desired_state::Goal::Unloaded);
     let mut seen = vec![model.elements[&2].status];
-    // The first report is from before the instance had its orders.
+    // The first report predates the instance's new desired state.
     for status in [Loaded, EvictedUnloading, Evicted, Loading] {
         report(&mut model, 2, &[(2, status, "")]);
         seen.push(model.elements[&2].status);

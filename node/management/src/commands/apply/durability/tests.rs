@@ -1,4 +1,4 @@
-//! Durability 0 in the model: who is relaxed when, and where the sets go back to.
+//! Tests of durability 0 in the model: when sets skip syncs, and which epoch they roll back to.
 
 use super::*;
 use crate::commands::command::{Command, ElementReport};
@@ -68,7 +68,7 @@ fn repair(model: &mut Model) {
     due(model, FIXED_TIME, |_| true).into_iter().for_each(|command| drop(accept(model, command)));
 }
 
-/// The seed of each set, and the timestamp that it goes back to.
+/// The seed of each set, and the timestamp that it rolls back to.
 fn seeds(model: &Model) -> Vec<(Option<ElementNumber>, Option<u64>)> {
     let first = |set: &ReplicaSet| &model.elements[&set.members[0]];
     model.databases[&1].sets.iter().map(first).map(|element| (element.seed, element.rollback_to)).collect()

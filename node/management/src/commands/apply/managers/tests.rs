@@ -1,4 +1,4 @@
-//! Seats: the rules one by one, and all of them together in random runs.
+//! Tests of management memberships: each rule alone, and all of them together in random runs.
 
 use std::collections::BTreeSet;
 
@@ -60,8 +60,8 @@ fn memberships_are_fixed_until_the_upgrade_is_finalized() {
     assert_eq!([add(4), remove(3)].map(|command| model.apply(&command).unwrap_err().number()), [32, 32]);
 }
 
-/// Operators give and take memberships while instances die and return, and the active manager dies between changing the
-/// voters and recording that, or records it late and twice.
+/// Operators add and remove memberships while instances die and return, and the active manager dies between changing
+/// the voters and recording that, or records it late and twice.
 #[test]
 fn every_voter_has_a_membership_despite_interruptions() {
     let members = |memberships: &Memberships, stages: &[Stage]| -> BTreeSet<u64> {

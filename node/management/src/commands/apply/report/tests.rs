@@ -1,4 +1,4 @@
-//! Instances that come, go and tell: what is recorded, and what is not believed.
+//! Tests of instance liveness and reports: which are recorded and which are refused.
 
 use super::*;
 use crate::commands::command::Command;
@@ -141,7 +141,7 @@ fn an_element_loaded_from_a_stale_desired_state_is_unloaded() {
     instance_down(&mut model, 3);
     accept(&mut model, up(3, 2));
     assert_eq!(statuses(&model, 3), [Status::Unloaded; 3]);
-    // It knows yet only what it was told before it stopped.
+    // The instance still has the desired state from before it stopped.
     for status in [Status::Loading, Status::Unloaded] {
         let reports = [(3, status), (6, status), (9, status)];
         for command in model.commands_for_report(&instance_report(3, 2, &reports), 9) {
@@ -249,7 +249,7 @@ fn only_changes_in_a_report_become_commands() {
 
 #[test]
 fn commands_derived_from_a_report_are_accepted() {
-    // Whatever an instance says of itself, its news never stops the state machine.
+    // No report from an instance may stop the state machine.
     let mut model = a1_open();
     for status in Status::ALL {
         for element in [2, 5] {
@@ -282,7 +282,7 @@ fn an_uncreated_element_need_not_be_created_to_be_unloaded() {
             at_ms: FIXED_TIME,
         },
     );
-    // One has not begun, one has and its instance returns without it, one was loaded.
+    // One element was not started, one was started but is missing when its instance returns, and one was loaded.
     report(&mut model, 2, &[(2, Status::Creating, "")]);
     report(&mut model, 3, &[(3, Status::Loaded, "")]);
     instance_down(&mut model, 2);
@@ -299,7 +299,7 @@ fn an_uncreated_element_need_not_be_created_to_be_unloaded() {
         "{:?}",
         model.elements
     );
-    // Loading makes them after all.
+    // Loading creates the missing elements.
     accept(&mut model, Command::LoadDatabase { name: "demo".to_owned(), instance: None, at_ms: FIXED_TIME });
     report(&mut model, 1, &[(1, Status::Loaded, "")]);
     report(&mut model, 2, &[(2, Status::Loaded, "")]);

@@ -1,4 +1,5 @@
-//! Plans, and a simulation of carrying them out while processes die, orders are late and operators change their minds.
+//! Tests of plans, and a simulation that executes them while processes die, desired state arrives late and operators
+//! change their requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -126,7 +127,7 @@ fn the_target_of_a_move_is_not_replaced_before_it_is_known_not_to_have_the_only_
         replacement_error(&world.model, 2).unwrap(),
         "replica set 1 of database demo is changing its members, and may now have no majority without host2.instance1"
     );
-    // The source leads on, and says that it still has the vote.
+    // The source remains the leader, and reports that it is still a voter.
     (0..2).for_each(|_| world.round());
     assert_eq!(replacement_error(&world.model, 2), None);
 }
@@ -320,16 +321,17 @@ fn t142_a_host_is_removed_with_its_last_instance() {
     assert!(world.model.instances_named("host3").is_empty());
 }
 
-/// The model, and what it only hears of: the orders that each instance has, and the voters in each set's own log.
+/// The model, and the state that it learns of only by reports: each instance's desired state, and the voters in each
+/// set's log.
 struct World {
     model: Model,
     desired: BTreeMap<InstanceNumber, Vec<DesiredElement>>,
-    /// Two sets of them during a joint change.
+    /// Two voter sets during a joint consensus change.
     voters: BTreeMap<u32, Vec<BTreeSet<ElementNumber>>>,
-    /// Where each set is led, and whether that instance has had orders since.
+    /// The instance that leads each set, and whether it has received desired state since it was elected.
     leaders: BTreeMap<u32, (InstanceNumber, bool)>,
     destroyed: BTreeSet<ElementNumber>,
-    /// Reports on their way.
+    /// Reports in flight.
     outcomes: Vec<Outcome>,
 }
 
@@ -368,7 +370,7 @@ impl World {
         }
     }
 
-    /// Each element of the instance that could be elected leads for one step, by the orders that it has.
+    /// Each electable element of the instance leads for one step, using the instance's own desired state.
     fn lead(&mut self, instance: InstanceNumber) {
         let runs = |element: &ElementNumber| {
             self.model.elements.get(element).is_some_and(|element| element.status.is_loaded())
@@ -401,7 +403,7 @@ impl World {
         }
     }
 
-    /// All that are up take a step.
+    /// Every running instance takes a step.
     fn round(&mut self) {
         self.manage();
         for instance in self.model.instances.keys().copied().collect::<Vec<_>>() {
@@ -414,9 +416,9 @@ impl World {
         self.deliver_outcomes();
     }
 
-    /// Operators empty the directory of an instance whose replacement was accepted, so it must be refused for all that
-    /// are down and needed for a majority of those who really vote. Answers for how many of them the members in the
-    /// model do not show that.
+    /// Operators wipe the directory of an instance whose replacement was accepted. So it must be refused for every down
+    /// instance that a majority of the actual voters needs. Returns how many such instances the model's members alone
+    /// do not reveal.
     fn check_replacements(&self, seed: u64) -> usize {
         let model = &self.model;
         let host = |voter: &ElementNumber| &model.instances[&model.elements[voter].instance];
@@ -433,7 +435,7 @@ impl World {
         unreported
     }
 
-    /// Everybody runs and hears everything, until nothing is left to do.
+    /// Runs all instances and delivers all messages until nothing is left to do.
     fn heal(&mut self) {
         change(&mut self.model, Change::Pause(false));
         while self.model.staying().filter(|instance| instance.spec.data).count() < 5 {
@@ -505,7 +507,7 @@ fn no_vote_is_destroyed_and_every_change_ends_whatever_is_interrupted() {
             .filter(|instance| instance.spec.data)
             .map(|instance| reconcile(model, instance.number).len());
         reached.insert(model.k());
-        // A witness may be in the way of a copy.
+        // A witness may block the placement of a copy.
         assert!(model.k() == 2 || loads.clone().max().unwrap() <= loads.min().unwrap() + 1, "seed {seed}");
         (moved, departed) = (moved + world.destroyed.len(), departed + model.topology.departed.len());
     }
