@@ -1,7 +1,7 @@
 //! Spellings: command and option names in any case, options with one dash or two, `-wait 10` beside `--wait=10`.
 //!
-//! Works from the grammar itself, so that a new command or option needs nothing here. What is not a known name is left as it is, for
-//! the parser to complain about in the operator's own words.
+//! It works from the grammar, so a new command or option needs no change here. Unknown names are left unchanged, so
+//! that the parser's error quotes the operator's spelling.
 
 use std::ffi::OsString;
 
@@ -59,8 +59,8 @@ fn find<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
     command.get_arguments().find(|known| known.get_long().is_some_and(|long| same(long, name)))
 }
 
-/// Whether what follows one dash is meant as a long name: the parser then speaks of the whole word, not of its first letter, and knows what is
-/// similar. `-k3` and `-5` are not.
+/// Whether the text after a single dash is meant as a long option, so that the parser reports the whole word and
+/// suggests similar ones. `-k3` and `-5` are not.
 fn is_misspelt(name: &str) -> bool {
     let letters = name.chars().all(|letter| letter.is_ascii_alphabetic() || "-_".contains(letter));
     letters && name.len() > 1 && !name.starts_with('-')

@@ -1,6 +1,7 @@
-//! How this program says who it is, in a grid with TLS: by a certificate, or by the password of a role.
+//! Authentication to a grid with TLS: by a certificate, or by the password of a role.
 //!
-//! A password is proved as in a session of SQL, by SCRAM, before gRPC begins on the same connection. It never leaves this program.
+//! A password is verified by SCRAM, as in a SQL session, before gRPC begins on the same connection. The password itself
+//! is never sent.
 
 use std::io;
 use std::path::Path;
@@ -12,16 +13,16 @@ use tokio::io::AsyncWriteExt as _;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Config, NoTls};
 
-/// See the module's text.
+/// The credentials of this tool.
 #[derive(Clone, Debug)]
 pub enum ClientAuth {
-    /// Of an operator or a viewer.
+    /// The certificate of an operator or a viewer.
     Certificate(Arc<Credentials>),
-    /// With the role's name.
+    /// The trusted authorities and the role's name.
     Password(TrustRoots, String),
 }
 
-/// What a session begins with, on a connection whose TLS is seen to elsewhere. The password is that of `PGPASSWORD`.
+/// The startup parameters for a connection whose TLS is already established. The password comes from `PGPASSWORD`.
 pub(crate) fn session_config(user: &str) -> Config {
     let mut config = Config::new();
     config.user(user).application_name("quorate-admin").ssl_mode(SslMode::Disable);
@@ -75,7 +76,7 @@ impl ClientAuth {
             }
             None => io::Error::other(error),
         })?;
-        // The instance waits for this, since the driver would have swallowed whatever came after the exchange.
+        // The instance waits for this byte, because the driver would have consumed any data that followed the exchange.
         stream.write_u8(0).await?;
         Ok(stream)
     }

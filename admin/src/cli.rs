@@ -58,7 +58,7 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// `HOST:PORT`, or what is wrong with it.
+/// Validates `HOST:PORT`.
 fn address(text: &str) -> Result<String, String> {
     let Some((host, port)) = text.rsplit_once(':') else { return Err("the port is missing: HOST:PORT".to_owned()) };
     if host.is_empty() || host.contains('/') {
@@ -634,7 +634,7 @@ pub struct ModeArgs {
 }
 
 impl ModeArgs {
-    /// The word of the protocol.
+    /// The value in the gRPC request.
     #[must_use]
     pub fn protocol_value(self) -> &'static str {
         match self {

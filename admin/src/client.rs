@@ -1,8 +1,8 @@
 //! One call to the grid, through the first instance that answers.
 //!
-//! Failures are sorted by what the operator can conclude. A change whose connection broke may have been made: such a request is
-//! never sent a second time. A request that could not be sent, or was answered by "nothing was decided", goes to the next instance. So does one that was
-//! sent to a port for SQL, where nobody can have taken it.
+//! Failures are classified by what the operator can conclude. A change whose connection broke may have been applied, so
+//! it is never sent again. A request goes to the next instance if it could not be sent, if the response is that nothing
+//! was decided, or if it reached a SQL port, which cannot have executed it.
 
 mod identity;
 
@@ -26,7 +26,7 @@ use crate::{Exit, printable};
 
 /// How long connecting to one instance may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often an instance that owes an answer is asked for a sign of life, and how long it may take to give one. A process that hangs gives none.
+/// The keepalive interval and timeout while waiting for a response. They detect a hung process.
 const KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(5));
 
 /// An instance that does not react within this time is asked last.
@@ -38,17 +38,17 @@ const NO_GRID: u32 = 1;
 /// Why a command did not succeed.
 #[derive(Debug, Error)]
 pub enum Failure {
-    /// The grid said no, or that it failed.
+    /// The grid refused the command, or reported that it failed.
     #[error("{0}")]
     Refused(Refused),
-    /// Nobody could be asked, or nobody could decide; nothing was done.
+    /// No instance or no management majority was reachable. Nothing was done.
     #[error("Error : {}\n{}", headline(*.answered), .reasons.join("\n"))]
     Unreachable {
-        /// An instance answered, but could not reach those who decide.
+        /// An instance responded, but could not reach a management majority.
         answered: bool,
-        /// What to do, if more is known than that nobody answers.
+        /// Specific advice, if there is any.
         advice: Option<String>,
-        /// Why, one line an instance.
+        /// The reasons, one line per instance.
         reasons: Vec<String>,
     },
     /// `-wait` took longer than allowed.
@@ -56,15 +56,15 @@ pub enum Failure {
     TimedOut {
         /// The limit.
         seconds: u64,
-        /// How far it came.
+        /// The progress so far.
         state: String,
-        /// What to do, and where to look.
+        /// The next step, and how to check the status.
         hint: String,
     },
-    /// Nobody reads the output any more (`| head`).
+    /// The output pipe was closed (`| head`).
     #[error("Error : standard output was closed")]
     BrokenPipe,
-    /// Something of this program's own.
+    /// A local error of this tool.
     #[error("Error : {0}")]
     Other(String),
 }
@@ -74,7 +74,7 @@ impl Failure {
     #[must_use]
     pub fn exit(&self) -> Exit {
         match self {
-            // What was asked for was done.
+            // The command itself succeeded.
             Self::BrokenPipe => Exit::Done,
             Self::Refused(_) | Self::Other(_) => Exit::Refused,
             Self::Unreachable { .. } => Exit::Unreachable,
@@ -82,7 +82,7 @@ impl Failure {
         }
     }
 
-    /// What `--json` prints.
+    /// The document that `--json` prints.
     #[must_use]
     pub fn document(&self) -> serde_json::Value {
         let (number, text) = match self {
@@ -92,7 +92,7 @@ impl Failure {
         serde_json::json!({ "error": { "number": number, "text": text, "hint": self.hint(), "exit_code": self.exit() as u8 } })
     }
 
-    /// What to do next; empty when there is nothing to advise.
+    /// The next step; empty when there is nothing to advise.
     #[must_use]
     pub fn hint(&self) -> &str {
         match self {
@@ -113,16 +113,16 @@ fn headline(answered: bool) -> &'static str {
     }
 }
 
-/// What a request does when it is sent twice.
+/// Whether a request is safe to retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Nothing more: it may be sent again.
+    /// Idempotent, so it may be sent again.
     ReadOnly,
-    /// Perhaps another change: it is sent once.
+    /// Not idempotent, so it is sent only once.
     Change,
 }
 
-/// The instances that may be asked.
+/// The instances that requests may be sent to.
 #[derive(Clone, Debug)]
 pub struct Grid {
     addresses: Vec<String>,
@@ -131,34 +131,35 @@ pub struct Grid {
 }
 
 impl Grid {
-    /// Asks these, `host:port`, in this order. Texts in their answers are given `is_unescaped`, or as a terminal may have them.
+    /// Tries these `host:port` addresses in order. Texts in responses are escaped for a terminal, unless
+    /// `is_unescaped`.
     #[must_use]
     pub fn new(addresses: &[String], is_unescaped: bool) -> Self {
         Self { addresses: addresses.to_vec(), is_unescaped, auth: None }
     }
 
-    /// Speaks TLS, with this.
+    /// Uses TLS with these credentials.
     #[must_use]
     pub fn with_auth(self, auth: Option<ClientAuth>) -> Self {
         Self { auth, ..self }
     }
 
-    /// What it speaks TLS with.
+    /// The TLS credentials.
     #[must_use]
     pub fn auth(&self) -> Option<&ClientAuth> {
         self.auth.as_ref()
     }
 
-    /// The same, with texts as they are.
+    /// The same instances, without escaping of texts.
     #[must_use]
     pub fn unescaped(&self) -> Self {
         Self { is_unescaped: true, ..self.clone() }
     }
 
-    /// A connection to whoever takes the same operators as these instances.
+    /// Connects to any server that accepts the same credentials as these instances.
     ///
     /// # Errors
-    /// Why there is none.
+    /// The reason why the connection failed.
     pub async fn channel(&self, address: &str) -> Result<Channel, String> {
         connect(address, self.auth())
             .await
@@ -181,7 +182,8 @@ impl Grid {
     /// Sends a request to the first instance that answers.
     ///
     /// # Errors
-    /// [`Failure::Refused`] when the grid refuses it or its outcome is unknown, [`Failure::Unreachable`] when nobody decides.
+    /// [`Failure::Refused`] when the grid refuses it or its outcome is unknown, [`Failure::Unreachable`] when no
+    /// instance can execute it.
     pub async fn call<T: Serialize + DeserializeOwned>(
         &self,
         kind: Kind,
@@ -191,8 +193,8 @@ impl Grid {
         self.call_for(kind, limit, |_| true, request).await
     }
 
-    /// Asks a question that an instance answers even if it is cut off from the others. Such a `stale` answer is given
-    /// only if no instance has a current one.
+    /// Sends a request that an instance answers even when it is partitioned from the others. Such a `stale` response is
+    /// returned only if no instance has a current one.
     ///
     /// # Errors
     /// As [`Grid::call`].
@@ -214,7 +216,7 @@ impl Grid {
     ) -> Result<T, Failure> {
         let (mut reasons, mut first_stale) = (Vec::new(), None);
         let mut advice = None;
-        // The advice of somebody who answered counts more.
+        // Advice from an instance that responded takes precedence.
         let (mut elsewhere, mut auth_failure, mut no_grid) = (None, None, None);
         let mut queue: VecDeque<_> = self.addresses.iter().map(|address| (address, false)).collect();
         while let Some((address, put_off)) = queue.pop_front() {
@@ -258,7 +260,7 @@ impl Grid {
                 Ok(Err(status)) => status,
                 Err(_) => Status::new(Code::DeadlineExceeded, format!("no answer within {} s", limit.as_secs())),
             };
-            // Only our own refusals have details; others are made up by the connection.
+            // Only the grid's own refusals have details. Other statuses are generated by the transport.
             let said = !status.details().is_empty();
             let Refused { number, text, hint } = Refused::from_status(&status);
             let refused = Refused { number, text: printable::text(&text).into(), hint: printable::text(&hint).into() };
@@ -320,7 +322,7 @@ fn outcome_unknown(address: &str, why: &str) -> Refused {
     }
 }
 
-/// Waits for the first byte that a server of HTTP/2 says. The machine of a process that hangs still takes connections.
+/// Waits for the first byte from an HTTP/2 server, because the kernel still accepts connections for a hung process.
 async fn await_greeting(address: &str, auth: Option<&ClientAuth>) -> std::io::Result<Stream> {
     let mut stream = match auth {
         Some(auth) => auth.clone().dial(address.to_owned()).await?,
@@ -330,7 +332,7 @@ async fn await_greeting(address: &str, auth: Option<&ClientAuth>) -> std::io::Re
     stream.read_u8().await.map(|_| stream)
 }
 
-/// Whether an instance refuses whoever comes without TLS: then it has read no request of this program.
+/// Whether an instance refuses connections without TLS, in which case it has not read this tool's request.
 pub(crate) async fn needs_certificate(address: &str) -> bool {
     let mut said = Vec::new();
     let read_response = async { await_greeting(address, None).await?.take(ERROR_BYTES).read_to_end(&mut said).await };
@@ -338,10 +340,11 @@ pub(crate) async fn needs_certificate(address: &str) -> bool {
         && String::from_utf8_lossy(&said).contains(NEEDS_CERTIFICATE)
 }
 
-/// Whether an instance lets this program in with TLS. A refusal shows only after the handshake, where a change would count as perhaps made.
+/// Checks that an instance accepts this tool's TLS credentials. A rejection surfaces only after the handshake, when a
+/// change would already count as possibly applied.
 async fn probe_tls(address: &str, auth: &ClientAuth) -> std::io::Result<()> {
     let mut stream = await_greeting(address, Some(auth)).await?;
-    // The rest of the length of its first frame: only a refusal begins without settings.
+    // The rest of the first frame's length. Only a refusal begins with an empty SETTINGS frame.
     if stream.read_u16().await? > 0 {
         return Ok(());
     }
@@ -354,13 +357,13 @@ async fn probe_tls(address: &str, auth: &ClientAuth) -> std::io::Result<()> {
     ))
 }
 
-/// From there to its text: the rest of that frame, and the head of a GOAWAY.
+/// The offset of the refusal's text: the rest of that frame, and the header of a GOAWAY.
 const REFUSAL_AT: usize = 23;
 
 /// Why there is no connection to an instance.
 enum ConnectError {
     Unreachable(String),
-    /// One of the two does not take the other for what it has to be.
+    /// One side rejected the other's credentials.
     AuthFailed(String),
 }
 
@@ -384,7 +387,7 @@ async fn connect(address: &str, auth: Option<&ClientAuth>) -> Result<Channel, Co
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(KEEP_ALIVE.0)
         .keep_alive_timeout(KEEP_ALIVE.1);
-    // The answer to a password is put off after wrong ones.
+    // The response to a password is delayed after failed attempts.
     let limit = CONNECT_TIMEOUT * if matches!(auth, Some(ClientAuth::Password(..))) { 4 } else { 1 };
     let connecting = async {
         let address = address.to_owned();
@@ -404,24 +407,25 @@ async fn connect(address: &str, auth: Option<&ClientAuth>) -> Result<Channel, Co
     }
 }
 
-/// A session in PostgreSQL's protocol that no server opens, as it names no user. It is asked for where a connection broke, to see what the port is for.
+/// A PostgreSQL startup packet without a user, which every server refuses. It is sent after a connection broke, to
+/// identify the port's protocol.
 const STARTUP_WITHOUT_USER: [u8; 9] = [0, 0, 0, 9, 0, 3, 0, 0, 0];
-/// How a port for SQL refuses it: the field with the SQLSTATE. An instance's port for operators knows the protocol too, to say where SQL is served; its error
-/// has another one.
+/// The SQLSTATE field with which a SQL port refuses it. An operator port also understands the packet, in order to name
+/// the SQL port, but returns another SQLSTATE.
 const NO_USER_SQLSTATE: &[u8] = b"C28000";
-/// Bytes of an error that are looked at; the SQLSTATE stands near its beginning.
+/// How many bytes of an error are read. The SQLSTATE is near its beginning.
 const ERROR_BYTES: u64 = 1000;
 
-/// What is said of a port for SQL.
+/// The message and advice for an address that turns out to be a SQL port.
 struct SqlPortDiagnosis {
     reason: String,
     advice: String,
 }
 
-/// Says so if sessions of SQL begin at an address, where nobody can have taken a request of this program. Any doubt means no.
+/// Detects a SQL port, which cannot have executed this tool's request. Returns `None` if in doubt.
 async fn diagnose_sql_port(address: &str) -> Option<SqlPortDiagnosis> {
     let Ok(Ok(true)) = tokio::time::timeout(CONNECT_TIMEOUT, rejects_missing_user(address)).await else { return None };
-    // Where an instance takes operators, unless it is configured otherwise.
+    // Suggest the default operator port.
     let (host, port) = address.rsplit_once(':')?;
     let port = port.parse().ok().and_then(|port: u16| port.checked_add(DEFAULT_PEER_PORT - DEFAULT_SQL_PORT));
     let other = format!("{host}:{}", port.unwrap_or(DEFAULT_PEER_PORT));
@@ -431,7 +435,7 @@ async fn diagnose_sql_port(address: &str) -> Option<SqlPortDiagnosis> {
     })
 }
 
-/// Whether [`STARTUP_WITHOUT_USER`] is refused for want of a user.
+/// Whether [`STARTUP_WITHOUT_USER`] is refused because it names no user.
 async fn rejects_missing_user(address: &str) -> std::io::Result<bool> {
     let mut stream = Socket::connect(address).await?;
     stream.write_all(&STARTUP_WITHOUT_USER).await?;
@@ -445,11 +449,12 @@ async fn rejects_missing_user(address: &str) -> std::io::Result<bool> {
     Ok(fields.split(|byte| *byte == 0).any(|field| field == NO_USER_SQLSTATE))
 }
 
-/// What is said of a port that answers in a protocol that is neither ours nor PostgreSQL's.
+/// The message for a port that speaks neither gRPC nor PostgreSQL's protocol.
 const UNKNOWN_PROTOCOL: &str =
     "this port speaks another protocol; quorate-admin needs an instance's peer_address, by default port 7510";
 
-/// Whether HTTP/2 took an answer for a frame that cannot be: any text looks like one that is too long. Nothing that was sent there was understood.
+/// Whether HTTP/2 rejected the response as an invalid frame; any plain text looks like an oversized one. Such a server
+/// cannot have understood the request.
 fn is_unknown_protocol(cause: &str) -> bool {
     cause.contains("frame with invalid size")
 }

@@ -1,4 +1,4 @@
-//! What each command does: ask, print, and say by the exit code what happened.
+//! The implementation of each command: sends requests, prints the result, and sets the exit code.
 
 mod advice;
 mod backup;
@@ -35,10 +35,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long the grid waits for the hash of one replica.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(120);
-/// When it is said that a comparison takes its time.
+/// The delay before a notice that a comparison is still running.
 const VERIFY_NOTICE: Duration = Duration::from_secs(2);
 
-/// Runs a command and prints what comes of it.
+/// Runs a command and prints its result.
 pub async fn run(cli: &Cli) -> Exit {
     let auth =
         cli.certificates.as_deref().map(|directory| crate::auth::ClientAuth::open(directory, &cli.user)).transpose();
@@ -84,7 +84,8 @@ fn capture(text: &str) -> bool {
     CAPTURED.try_with(|captured| captured.borrow_mut().push_str(text)).is_ok()
 }
 
-/// `dbStatus` as one JSON document: what is recorded, and what the instances said if they were asked, one of each per database.
+/// `dbStatus` as one JSON document: the recorded status and, if requested, the instances' live state, for each
+/// database.
 #[derive(Serialize)]
 struct StatusDocument {
     #[serde(flatten)]
@@ -103,7 +104,7 @@ struct Session {
     user: String,
     json: bool,
     zone: Zone,
-    /// Standard output has its one JSON document.
+    /// Whether the single JSON document has been written to standard output.
     printed: Cell<bool>,
     style: Style,
     error_style: Style,
@@ -350,7 +351,7 @@ impl Session {
 
     async fn grid_upgrade(&self, request: pb::GridUpgradeRequest) -> Result<Exit, Failure> {
         let send = async |mut client: pb::AdminClient<_>| client.grid_upgrade(request).await;
-        // Also a question where it changes something: what is finalised already stays so.
+        // Safe to retry even when it finalizes the upgrade, because that is idempotent.
         let reply =
             self.grid.call_allowing_stale(REQUEST_TIMEOUT, |reply: &pb::GridUpgradeReply| &reply.stale, send).await?;
         self.print(&reply, || {
@@ -412,17 +413,17 @@ impl Session {
         self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await
     }
 
-    /// Shows something again and again, until the operator interrupts. Nobody answering is shown like anything else.
+    /// Repeats a command until the operator interrupts. An unreachable grid is displayed like any other result.
     async fn watch(&self, command: &Command, every: Duration) -> Result<Exit, Failure> {
         let terminal = std::io::stdout().is_terminal() && !self.json;
         loop {
             self.printed.set(false);
             if terminal {
-                // To the upper left corner, and everything below it away.
+                // Move the cursor home and clear the screen.
                 show("\x1b[H\x1b[2J")?;
             }
             if let Err(failure) = self.run(command).await {
-                // A name that is wrong once is wrong for ever.
+                // Other failures, such as a wrong name, would only repeat.
                 if !matches!(failure, Failure::Unreachable { .. }) {
                     return Err(failure);
                 }
@@ -467,14 +468,14 @@ impl Session {
         }
         let stale = reply.stale.is_some();
         let mut document = StatusDocument { status: reply, details: None, connections: None, epochs: None };
-        // What is recorded is shown although the instances cannot be asked.
+        // The recorded status is shown even if the instances cannot be queried.
         let asked = self.inspect(&mut document, sections, &mut parts).await;
         self.print(&document, || parts.join("\n"))?;
         asked?;
         Ok(if stale { Exit::Unreachable } else { Exit::Done })
     }
 
-    /// What the instances themselves are asked for.
+    /// Queries the instances for the requested live sections.
     async fn inspect(
         &self,
         document: &mut StatusDocument,
@@ -536,7 +537,7 @@ impl Session {
         self.print_verbatim(reply, || self.style.apply(&text()))
     }
 
-    /// For what is the content of a file.
+    /// Prints output that is the content of a file.
     fn print_verbatim<T: Serialize>(&self, reply: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
         if self.json {
             self.printed.set(true);
@@ -547,7 +548,7 @@ impl Session {
         }
     }
 
-    /// Prints that a change began. It is waited for also when nobody reads that.
+    /// Prints that a change has started. The wait continues even if the output is closed.
     fn print_started<T: Serialize>(
         &self,
         reply: &T,
@@ -562,7 +563,7 @@ impl Session {
 
     fn print_failure(&self, failure: &Failure) {
         if self.json && !self.printed.get() {
-            // Standard error and the exit code tell it too.
+            // Standard error and the exit code report it too.
             let _ = self.print(&failure.document(), String::new);
         }
         note(&self.error_style.apply(&failure.to_string()));
@@ -573,7 +574,7 @@ impl Session {
     }
 }
 
-/// Writes a line to standard error. Nothing depends on whether somebody reads it, so a closed pipe ends no command.
+/// Writes a line to standard error. Errors are ignored, so that a closed pipe ends no command.
 fn note(line: &str) {
     if !capture(&format!("{line}\n")) {
         let _ = writeln!(std::io::stderr(), "{line}");

@@ -1,4 +1,4 @@
-//! What the instances themselves say, as text: their sessions, their elements, and whether a database can be loaded.
+//! Renders the live state that instances report: their sessions, their elements, and whether a database can be loaded.
 
 use quorate_proto::admin as pb;
 
@@ -42,7 +42,7 @@ pub fn connections(reply: &pb::DbConnectionsReply, zone: Zone) -> String {
     format!("{title}\n\n{}{}", table::render(&columns, &rows), render_unreachable(&reply.silent))
 }
 
-/// Leaves the open transactions of a database, oldest first; those whose session is gone come before all.
+/// Keeps only the open transactions of a database, oldest first. Those without a session come before all others.
 pub fn keep_transactions(reply: &mut pb::DbConnectionsReply) {
     reply.connections.retain(|session| !session.transaction.is_empty() || session.transaction_id != 0);
     reply.connections.sort_by_key(|session| session.transaction_since_ms);
@@ -96,13 +96,13 @@ pub fn transactions(reply: &pb::DbConnectionsReply, zone: Zone) -> String {
     format!("{title}\n\n{body}{}", render_unreachable(&reply.silent))
 }
 
-/// `h:mm:ss`. Two clocks may disagree about a moment; no age is below nothing.
+/// `h:mm:ss`. Clocks may disagree, so a negative age is shown as zero.
 fn age(millis: i64) -> String {
     let seconds = millis.max(0) / 1000;
     format!("{}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60)
 }
 
-/// What the instances say of their elements.
+/// The live details of elements.
 #[must_use]
 pub fn details(reply: &pb::DbDetailsReply, zone: Zone) -> String {
     let columns = [
@@ -159,7 +159,7 @@ pub(crate) fn size(bytes: u64) -> String {
     }
 }
 
-/// For each replica set, whether a load brings it back.
+/// For each replica set, whether a load would recover it.
 #[must_use]
 pub fn load_readiness(status: &pb::DatabaseStatus, zone: Zone) -> String {
     let columns = [
@@ -210,7 +210,7 @@ pub fn load_readiness(status: &pb::DatabaseStatus, zone: Zone) -> String {
     format!("{title}\n\n{result}\n{}", table::render(&columns, &rows))
 }
 
-/// How far a wish to disconnect has come.
+/// The progress of a disconnect request.
 #[must_use]
 pub fn disconnect(reply: &pb::DbDisconnectStatusReply, zone: Zone) -> String {
     let title = format!("Database {} disconnect status as of {}", reply.database, zone.ctime(reply.as_of_ms));
@@ -238,7 +238,7 @@ pub fn disconnect(reply: &pb::DbDisconnectStatusReply, zone: Zone) -> String {
     format!("{title}\n\n{}: {mode}, since {since}\n\n{}", reply.overall, table::render(&columns, &rows))
 }
 
-/// Who did not answer, or not with all.
+/// The instances whose responses are missing or incomplete.
 fn render_unreachable(silent: &[pb::Silence]) -> String {
     let lines: Vec<String> = silent
         .iter()

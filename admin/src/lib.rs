@@ -1,16 +1,18 @@
 //! `quorate-admin`: the operators' tool.
 //!
-//! It speaks the gRPC contract of `quorate-proto`, and SQL for exports and imports, so it builds and runs without the server.
+//! It speaks the gRPC contract of `quorate-proto`, and SQL for exports and imports, so it builds and runs without the
+//! server.
 //!
-//! - [`argv`] makes the spellings that operators are used to into those that the parser knows
+//! - [`argv`] normalizes the spellings that operators use into those that the parser accepts
 //! - [`cli`] is the grammar, and with it the help
-//! - [`client`] finds an instance that answers, and sorts failures by what they mean; [`pass`] says who asks
-//! - [`commands`] is what each command does
+//! - [`client`] finds a responding instance and classifies failures; [`auth`] authenticates the operator
+//! - [`commands`] implements each command
 //! - [`wait`] follows a change until it is done
-//! - [`render`], [`inspect`] and [`table`] make text of answers, [`zone`] of times; [`plain`] keeps what users wrote from commanding the terminal
+//! - [`render`], [`inspect`] and [`table`] format responses, and [`zone`] times; [`printable`] escapes terminal control
+//!   characters in user data
 //! - [`style`] fits screens to a terminal
 //!
-//! Answers go to standard output, progress and errors to standard error. The exit code tells what happened: see [`Exit`].
+//! Results go to standard output, progress and errors to standard error. See [`Exit`] for the exit codes.
 
 pub mod argv;
 pub mod auth;
@@ -37,6 +39,6 @@ pub enum Exit {
     Usage = 2,
     /// No instance answers, or no majority of the management instances.
     Unreachable = 3,
-    /// The time given to `-wait` is over. The change goes on.
+    /// The time limit of `-wait` expired. The change continues.
     TimedOut = 4,
 }

@@ -1,8 +1,8 @@
-//! What the grid says, as a terminal may have it.
+//! Makes text from the grid safe to print on a terminal.
 //!
-//! Names, statements and messages in an answer come from whoever uses the databases. A control character among them could move the cursor, hide a line or
-//! make the terminal answer, so such characters are shown by their escapes. With `--json` they have JSON's own escapes, and whoever
-//! reads the document gets each text as it is.
+//! Names, statements and messages in a response come from database users. A control character in them could move the
+//! cursor, hide a line or trigger a terminal response, so such characters are escaped. `--json` uses JSON's own
+//! escapes, so a parser gets each text unchanged.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-/// Whether a terminal shows something else for it than one character in its place: controls, and what turns the direction of writing.
+/// Whether a character is a control character or changes the writing direction.
 fn needs_escape(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
@@ -29,7 +29,8 @@ pub fn text(text: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
-/// A finished JSON document with escapes for such characters, so that its values stay exact. Line feeds are its own: those in a text have an escape already.
+/// Escapes such characters in a serialized JSON document without changing its values. Raw line feeds are kept, because
+/// those inside strings are already escaped.
 #[must_use]
 pub fn json(json: &str) -> Cow<'_, str> {
     let is_raw = |character: char| needs_escape(character) && character != '\n';
@@ -48,17 +49,17 @@ pub fn json(json: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
-/// The answer with all its texts so.
+/// The response with all its texts escaped.
 ///
 /// # Errors
-/// When the answer is not one of the contract's messages, which all become JSON and come back from it.
+/// When the response does not round-trip through JSON, as all messages of the gRPC API do.
 pub fn response<T: Serialize + DeserializeOwned>(response: T) -> Result<T, serde_json::Error> {
     let mut value = serde_json::to_value(&response)?;
     // Nearly always there is nothing to do.
     if escape_in_place(&mut value) { serde_json::from_value(value) } else { Ok(response) }
 }
 
-/// Whether something was changed.
+/// Returns whether anything was changed.
 fn escape_in_place(value: &mut Value) -> bool {
     match value {
         Value::String(given) => {
@@ -67,7 +68,7 @@ fn escape_in_place(value: &mut Value) -> bool {
             true
         }
         Value::Array(values) => values.iter_mut().fold(false, |changed, value| escape_in_place(value) | changed),
-        // Names of fields are the contract's.
+        // Field names come from the gRPC API and need no escaping.
         Value::Object(fields) => fields.values_mut().fold(false, |changed, value| escape_in_place(value) | changed),
         Value::Null | Value::Bool(_) | Value::Number(_) => false,
     }

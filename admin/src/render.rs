@@ -1,4 +1,5 @@
-//! Answers as text. The layout of `dbStatus` is a contract with operators and their scripts: labels, headings and order are fixed.
+//! Renders responses as text. Operators' scripts depend on the layout of `dbStatus`, so its labels, headings and order
+//! are fixed.
 
 use quorate_proto::{Refused, admin as pb};
 
@@ -213,7 +214,7 @@ pub fn events(reply: &pb::GridEventsReply, zone: Zone) -> String {
     format!("Grid events as of {}\n\n{}", zone.ctime(reply.as_of_ms), table::render(&columns, &rows))
 }
 
-/// How far an upgrade has come.
+/// The progress of an upgrade.
 #[must_use]
 pub fn upgrade(reply: &pb::GridUpgradeReply) -> String {
     let columns = [text("Host"), text("Instance"), text("Status"), number("Level")];
@@ -299,7 +300,7 @@ pub fn verification(reply: &pb::DbVerifyReply, zone: Zone) -> String {
     format!("{title}\n\n{}", table::render(&columns, &rows))
 }
 
-/// What a verification comes to: `Ok` when all replicas are identical, and all indexes agree with their tables.
+/// The result of a verification: `Ok` when all replicas are identical and all indexes agree with their tables.
 ///
 /// # Errors
 /// The sets that differ, and those that could not be compared.

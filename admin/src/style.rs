@@ -1,13 +1,16 @@
-//! How all screens look on a terminal: tables that fit its width, and colour for verdicts, statuses and the commands to type.
+//! Terminal styling for all output: tables that fit the width, and color for health summaries, statuses and suggested
+//! commands.
 //!
-//! It works on finished text, so that every command has the same style, and changes no word. Scripts get the text as it is.
+//! It works on finished text, so that every command has the same style, and changes no word. Scripts get the text as it
+//! is.
 
 use std::io::IsTerminal;
 
 use clap::ValueEnum;
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
-/// The last column of a table is wrapped if it has so much room; else each row becomes lines of its own.
+/// The last column of a table is wrapped if at least this width is left for it. Otherwise each row is split into
+/// separate lines.
 const WRAPPED_MIN: usize = 20;
 
 const BOLD: &str = "1";
@@ -42,7 +45,7 @@ pub enum Colour {
     Never,
 }
 
-/// That of one stream.
+/// The style of one output stream.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Style {
     width: Option<usize>,
@@ -102,7 +105,7 @@ fn is_header_rule(line: &str) -> bool {
         && line.split(' ').all(|dashes| !dashes.is_empty() && dashes.bytes().all(|byte| byte == b'-'))
 }
 
-/// A text before and from a column of the terminal.
+/// Splits a text at a terminal column.
 fn split_at_column(text: &str, column: usize) -> (&str, &str) {
     let mut used = 0;
     let beyond = text.char_indices().find(|(_, character)| {
@@ -112,7 +115,7 @@ fn split_at_column(text: &str, column: usize) -> (&str, &str) {
     text.split_at(beyond.map_or(text.len(), |(at, _)| at))
 }
 
-/// A text behind `lead`, in lines of `width` that break between words where they can.
+/// Wraps a text after `lead` into lines of `width`, between words where possible.
 pub(crate) fn wrap(lead: &str, mut text: &str, width: usize) -> Vec<String> {
     let (indent, mut lines) = (lead.width(), Vec::new());
     loop {
@@ -131,7 +134,8 @@ pub(crate) fn wrap(lead: &str, mut text: &str, width: usize) -> Vec<String> {
     }
 }
 
-/// Lays out anew the tables that are wider than `width`. Other lines are left to the terminal, so that a command can be copied whole.
+/// Reformats the tables that are wider than `width`. Other lines are left to the terminal, so that a command can be
+/// copied whole.
 fn fit(screen: &str, width: usize) -> String {
     let (lines, mut fitted, mut at) = (Vec::from_iter(screen.split('\n')), Vec::new(), 0);
     while let Some(line) = lines.get(at) {

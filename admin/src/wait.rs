@@ -1,7 +1,7 @@
 //! `-wait`: follows a change by asking for the status until every element concerned has reached the wanted state.
 //!
-//! It asks anew each time, so it survives the death of the instance that it asked, and of the active management instance. A
-//! step that failed ends the wait if the goal cannot be reached without it, unless it is being repeated.
+//! Each poll is a new request, so the wait survives the loss of the contacted instance or of the active manager. A
+//! failed step ends the wait if the goal depends on it, unless it is being retried.
 
 mod watch;
 
@@ -14,13 +14,13 @@ use crate::client::{Failure, Grid, Kind};
 use crate::printable;
 pub(crate) use watch::{JobWatch, Poll, Watch, is_about_database};
 
-/// How long one look may take.
+/// The timeout of one poll.
 const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Number of the refusal that says that there is no such database.
 const NO_DATABASE: u32 = 2;
 
-/// What is waited for.
+/// The state to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Goal {
     /// Every element in memory.
@@ -51,7 +51,7 @@ impl Goal {
         }
     }
 
-    /// Whether an element that has failed so stays where it is until an operator acts.
+    /// Whether an element with this failure status is stuck until an operator acts.
     fn is_stopped_by(self, status: &str) -> bool {
         match self {
             Self::Loaded => matches!(status, "create failed" | "load failed"),
@@ -62,7 +62,7 @@ impl Goal {
         }
     }
 
-    /// What the database is then.
+    /// The name of the database's state at the goal.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -74,7 +74,7 @@ impl Goal {
         }
     }
 
-    /// Whether the database is still meant to get there.
+    /// Whether the goal still matches the database's desired state.
     fn is_wanted(self, wanted: &str) -> bool {
         match self {
             Self::Loaded | Self::Durability(_) => matches!(wanted, "loaded" | "open"),
@@ -87,7 +87,7 @@ impl Goal {
     }
 }
 
-/// The newest status; `None` when only a stale one is to be had.
+/// The newest status; `None` if only a stale one is available.
 async fn fetch_status(grid: &Grid, database: &str) -> Result<Option<pb::DatabaseStatus>, Failure> {
     let request = pb::DbStatusRequest { database: Some(database.to_owned()) };
     let send = async |mut client: pb::AdminClient<_>| client.db_status(request.clone()).await;
@@ -101,7 +101,7 @@ async fn fetch_status(grid: &Grid, database: &str) -> Result<Option<pb::Database
 /// Waits until a change is done. `limit` in seconds, 0: none. Progress goes to `progress`, one line a change.
 ///
 /// # Errors
-/// When a step fails, when somebody else changes the wanted state, when the time is over, or when nobody answers.
+/// When a step fails, another operator changes the desired state, the time limit expires, or no instance responds.
 pub async fn until_done(
     grid: &Grid,
     change: &pb::DbChangeReply,
@@ -119,7 +119,7 @@ pub async fn until_done(
                 }
                 state = describe(&status, goal);
                 steps = status.next_steps;
-                // The others are for when this change is done.
+                // The omitted steps apply only after this change is done.
                 steps.retain(|step| !step.starts_with("quorate-admin "));
             }
             Ok(_) => {}
@@ -191,7 +191,7 @@ fn check_goal(status: &pb::DatabaseStatus, change: &pb::DbChangeReply, goal: Goa
             status.next_steps.first().cloned().unwrap_or_default(),
         ));
     }
-    // Clients are let in, or not any more, by every instance, also by those that have no element of the database.
+    // Every instance must know that the database is open or closed, including those without an element of it.
     let everywhere = !matches!(goal, Goal::Open | Goal::Closed) || status.heard_sequence >= change.sequence;
     let takes_changes = !durability.read_only || goal != Goal::Loaded;
     Ok(everywhere && takes_changes && concerned.iter().all(|element| goal.is_reached(&element.status)))
@@ -220,19 +220,19 @@ fn describe(status: &pb::DatabaseStatus, goal: Goal) -> String {
     format!("{reached} of {total} elements {}{rest}", goal.word())
 }
 
-/// How far the newest wish to disconnect a database's sessions has come.
+/// The progress of the newest request to disconnect a database's sessions.
 ///
 /// # Errors
-/// When nobody answers, or there is no such database.
+/// When no instance responds, or there is no such database.
 pub async fn disconnect_status(grid: &Grid, database: &str) -> Result<pb::DbDisconnectStatusReply, Failure> {
     let request = pb::DbDisconnectStatusRequest { database: database.to_owned() };
     grid.call(Kind::ReadOnly, POLL_TIMEOUT, async |mut client| client.db_disconnect_status(request.clone()).await).await
 }
 
-/// Waits until no session is left that the wish concerns. `limit` in seconds, 0: none.
+/// Waits until all sessions that the request covers have ended. `limit` is in seconds; 0 means none.
 ///
 /// # Errors
-/// When somebody else wishes otherwise meanwhile, when the time is over, or when nobody answers.
+/// When another request replaces this one, the time limit expires, or no instance responds.
 pub async fn until_disconnected(
     grid: &Grid,
     change: &pb::DbChangeReply,

@@ -39,10 +39,10 @@ impl Zone {
         if ms == 0 { String::new() } else { self.format(ms, "%Y-%m-%d %H:%M:%S") }
     }
 
-    /// Reads `2018-02-22 07:37[:25]` in this zone, or with an offset behind it.
+    /// Reads `2018-02-22 07:37[:25]` in this zone, or with a trailing offset.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// If the text is not a valid time.
     pub fn parse(self, text: &str) -> Result<i64, String> {
         let (text, forms) = (text.replacen('T', " ", 1), ["%Y-%m-%d %H:%M:%S%.f", "%Y-%m-%d %H:%M"]);
         if let Some(time) = forms.iter().find_map(|form| DateTime::parse_from_str(&text, &format!("{form}%#z")).ok()) {

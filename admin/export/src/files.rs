@@ -1,4 +1,4 @@
-//! Files are named after their tables. Whatever in a name could mean something to a file system is written as `%` and its code.
+//! Files are named after their tables. Characters that may be special to a file system are percent-encoded.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -37,7 +37,8 @@ pub(crate) fn name(table: &str, format: Format) -> String {
     format!("{}.{}", table.chars().map(spelt).collect::<String>(), format.extension())
 }
 
-/// The table of a file. What stands between its first dot and the extension does not count, so that a table can have several.
+/// The table and format of a file. The text between the first dot and the extension is ignored, so that a table can
+/// have several files.
 fn table_of(path: &Path) -> Option<(String, Format)> {
     let extension = path.extension()?.to_ascii_lowercase();
     let format = [Format::Csv, Format::Parquet].into_iter().find(|format| extension == format.extension())?;
@@ -84,7 +85,7 @@ pub(crate) fn find(
     }
 }
 
-/// Files that are being written, under names that no import takes. They go when this is dropped.
+/// Files that are being written, under names that imports ignore. They are removed when this is dropped.
 pub(crate) struct TempFiles {
     directory: PathBuf,
     paths: Vec<PathBuf>,
@@ -105,7 +106,7 @@ impl TempFiles {
         Ok(TempFiles { directory: directory.to_owned(), paths, temp_paths: Vec::new(), last: None })
     }
 
-    /// The next one, and what it will be called.
+    /// Creates the temporary file for this number, and returns it with its final path.
     pub(crate) fn create(&mut self, number: usize) -> Result<(PathBuf, File), Error> {
         let path = self.paths[number].clone();
         let temp_path = path.with_added_extension(format!("{}.part", std::process::id()));
@@ -118,7 +119,7 @@ impl TempFiles {
         Ok((path, file))
     }
 
-    /// Gives all their names, durably.
+    /// Durably renames all files to their final names.
     pub(crate) fn finish(mut self) -> Result<(), Error> {
         self.sync_last()?;
         for (temp_path, path) in self.temp_paths.iter().zip(&self.paths) {

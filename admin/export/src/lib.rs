@@ -1,7 +1,7 @@
-//! Tables as files for other tools, CSV or Parquet, and back. It is a SQL client like any other, and knows nothing of the server.
+//! Exports tables to CSV or Parquet files, and imports them. It is an ordinary SQL client, independent of the server.
 //!
-//! An export is one epoch of the database; a file gets its name when all are whole. An import is one transaction, into tables that exist. Memory does
-//! not grow with the tables.
+//! An export reads one epoch of the database, and its files get their final names only when all are complete. An import
+//! is one transaction into existing tables. Memory use does not grow with the tables.
 
 mod copy_text;
 mod csv;
@@ -21,8 +21,8 @@ pub use crate::csv::{CsvOptions, DateOrder};
 pub use files::Format;
 use tables::{Table, quoted};
 
-/// Whatever the database's sessions begin with, files are the same, and long work is not cut short.
-/// A table whose policies would hide rows is an error.
+/// Overrides the database's defaults, so that files always have the same format and long work does not time out. A
+/// table whose policies would hide rows is an error.
 const SETTINGS: &str = "SET TimeZone = 'UTC'; SET DateStyle = 'ISO, MDY'; SET IntervalStyle = postgres; SET bytea_output = hex; \
     SET extra_float_digits = 1; SET statement_timeout = 0; SET transaction_timeout = 0; SET lock_timeout = 0; \
     SET idle_in_transaction_session_timeout = 0; SET idle_session_timeout = 0; SET row_security = off";
@@ -32,21 +32,21 @@ const IMPORT_RETRIES: u32 = 4;
 /// Why nothing was exported or imported. The texts are for operators.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// What was asked for makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
     /// A file cannot be written or read, or the database has refused its rows.
     #[error("{}: {why}", path.display())]
     File {
-        /// Which.
+        /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The cause.
         why: Box<Error>,
     },
-    /// See there.
+    /// An I/O error.
     #[error(transparent)]
     Io(#[from] std::io::Error),
-    /// See there.
+    /// An error of the Parquet library.
     #[error(transparent)]
     Parquet(#[from] ::parquet::errors::ParquetError),
     /// The database has refused, or the connection broke.
@@ -94,16 +94,16 @@ pub struct Transferred {
     pub table: String,
     /// The file.
     pub path: PathBuf,
-    /// How many.
+    /// The number of rows.
     pub rows: u64,
     /// Decisions about the file that the user should check.
     pub notes: Vec<String>,
 }
 
-/// Writes the tables that are named, or all, into a directory, as they are at an epoch: a new one unless one is given. Gives its number.
+/// Writes the named tables, or all, into a directory, as of the given epoch or a new one. Returns the epoch's number.
 ///
 /// # Errors
-/// Any; no file is left then, and none that was there is ever replaced.
+/// After any error, no new file is left. Existing files are never replaced.
 pub async fn export(
     client: &Client,
     (directory, format): (&Path, Format),
@@ -140,13 +140,14 @@ pub async fn disable_triggers(client: &Client) -> Result<(), Error> {
     Ok(client.batch_execute("SET session_replication_role = replica").await?)
 }
 
-/// Adds the rows of a file, or of those in a directory, to the tables whose names they have: parents before their children. Then the sequences of these go
-/// on behind their columns. With tables `named`, only their files are read; a single file goes into the one that is named.
+/// Adds the rows of a file, or of the files in a directory, to the tables that they are named after, parents before
+/// children. Then advances the tables' sequences past the imported values. With `named` tables, only their files are
+/// read; a single file goes into the one named table.
 ///
 /// The transaction is retried after a conflict or a change of leader.
 ///
 /// # Errors
-/// Any; no row is added then, unless the error says that the outcome of the commit is unknown.
+/// After any error, no row is added, unless the error says that the outcome of the commit is unknown.
 pub async fn import(
     client: &Client,
     from: &Path,
@@ -188,7 +189,7 @@ async fn import_once(
             done.push(Transferred { table: table.name.clone(), path: path.clone(), rows, notes });
         }
     }
-    // Before the commit: numbers that are left out do no harm, those that come twice do.
+    // Before the commit, because skipped sequence values are harmless and duplicates are not.
     for table in &tables {
         table.advance_sequences(client).await?;
     }
@@ -196,7 +197,7 @@ async fn import_once(
     Ok(done)
 }
 
-/// Gives data for COPY to a function, a piece at a time, until that says `false`.
+/// Passes COPY data to a function in chunks, until that returns `false`.
 type CopyProducer = Box<dyn FnOnce(&dyn Fn(Bytes) -> bool) -> Result<(), Error> + Send>;
 
 /// Returns the number of rows, and notes for the user.
@@ -240,7 +241,7 @@ async fn copy_in(client: &Client, table: &Table, columns: &[String], producer: C
     while let Some(piece) = pieces.recv().await {
         sink.send(piece).await?;
     }
-    // The library for Parquet panics at some damage.
+    // The Parquet library panics on some damaged files.
     reader.await.map_err(|_| Error::Invalid("the file is damaged".to_owned()))??;
     Ok(sink.as_mut().finish().await?)
 }

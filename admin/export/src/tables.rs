@@ -1,4 +1,4 @@
-//! What the catalog says of tables.
+//! Reads table definitions from the catalog.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ pub(crate) struct Table {
     ancestors: Vec<(u32, String)>,
 }
 
-/// A name as SQL takes it, whatever is in it.
+/// Quotes any name as a SQL identifier.
 pub(crate) fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
@@ -112,7 +112,7 @@ pub(crate) fn select(
     }
 }
 
-/// As far as circles allow.
+/// Orders parents before their children, as far as cycles allow.
 pub(crate) fn parents_first(mut left: Vec<Table>) -> Vec<Table> {
     let (mut ordered, mut waiting) = (Vec::new(), BTreeSet::from_iter(left.iter().map(|table| table.oid)));
     while !left.is_empty() {
@@ -173,7 +173,7 @@ impl Table {
             let (table, least, most): (_, i64, i64) = (&self.sql_name, row.try_get(3)?, row.try_get(4)?);
             let taken =
                 format!("SELECT {furthest}({column}) AS n FROM {table} WHERE {column} BETWEEN {least} AND {most}");
-            // Also if it is beyond already: the numbers that gateways hold may not be.
+            // Even if the sequence is already beyond them, the ranges that gateways have cached may not be.
             let advance = format!(
                 "SELECT setval($1::text, {beyond}(n, last_value)) FROM ({taken}) AS taken, {sequence} WHERE n IS NOT NULL"
             );

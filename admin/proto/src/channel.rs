@@ -6,7 +6,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::{Channel, Endpoint, Error};
 
-/// What an instance says in HTTP/2 to a tool that comes without TLS where that is required.
+/// The HTTP/2 refusal that an instance sends to a tool that connects without the required TLS.
 pub const NEEDS_CERTIFICATE: &str = "this instance takes only operators with TLS";
 
 /// Connects by `dial`, now and whenever the connection has broken.

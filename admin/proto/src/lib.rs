@@ -34,5 +34,5 @@ pub const DEFAULT_SQL_PORT: u16 = 7500;
 /// Port for operators and peers of the first instance by default: ten above the SQL port.
 pub const DEFAULT_PEER_PORT: u16 = DEFAULT_SQL_PORT + 10;
 
-/// The most bytes that clients of this version take as one answer. What a gRPC client takes by default is less than a long list of sessions.
+/// The largest response that clients of this version accept. gRPC's default is too small for a long list of sessions.
 pub const RESPONSE_BYTES_MAX: u32 = 64 << 20;

@@ -1,7 +1,7 @@
 //! A refusal as it crosses the wire: a gRPC status with a `Refusal` in its details.
 //!
-//! The status' own message repeats text and hint, so that a tool which knows nothing of the details still says
-//! everything. A status without details, or with details that cannot be decoded, is a refusal without number.
+//! The status message repeats the text and the hint, so that a tool that ignores the details still shows everything. A
+//! status with missing or undecodable details is a refusal without a number.
 
 use std::fmt;
 
@@ -15,9 +15,9 @@ use crate::admin;
 pub struct Refused {
     /// Stable number of this kind of refusal; 0 when it has none.
     pub number: u32,
-    /// One sentence without full stop: what is wrong.
+    /// The problem, as one sentence without a full stop.
     pub text: String,
-    /// What to do next; empty when there is nothing to advise.
+    /// The next step; empty when there is nothing to advise.
     pub hint: String,
 }
 
@@ -30,7 +30,7 @@ impl Refused {
         Status::with_details(code, message, details.encode_to_vec().into())
     }
 
-    /// What a status says, whether one of our refusals is in its details or not.
+    /// The refusal in a status, whether or not its details contain one.
     #[must_use]
     pub fn from_status(status: &Status) -> Self {
         match admin::Refusal::decode(status.details()) {

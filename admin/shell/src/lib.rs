@@ -1,17 +1,17 @@
 //! `quorate sql`: the SQL prompt and script runner.
 //!
-//! It is a PostgreSQL client like any other and knows nothing of the grid but what a client sees; several hosts in the URL
-//! name several gateways of one database, and the shell moves on to the next one when a connection is lost.
+//! It is an ordinary PostgreSQL client. Several hosts in the URL name several gateways of one database, and the shell
+//! moves to the next one when a connection is lost.
 //!
 //! - [`wire`] speaks the protocol and keeps the transaction's state as the server reports it
 //! - [`splitter`] cuts lines into statements and backslash commands
-//! - [`table`] lays out results, [`printable`] keeps what users wrote from commanding the terminal
+//! - [`table`] lays out results, and [`printable`] escapes terminal control characters in user data
 //! - [`source`] is where lines come from: terminal, file, standard input, `-c`
 //! - [`prompt`] joins them, [`command`] holds the backslash commands
 //!
-//! Failures: an error of a statement is printed and, in scripts, ends the run (exit code 3); a lost connection ends a script
-//! (exit code 2) and makes the prompt reconnect. Nothing is ever repeated by itself: when the connection was lost while a statement ran,
-//! its outcome is unknown and the shell says so.
+//! A statement error is printed, and ends a script with exit code 3. A lost connection ends a script with exit code 2,
+//! and makes the prompt reconnect. Nothing is retried automatically: if the connection was lost during a statement, the
+//! shell reports that its outcome is unknown.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -30,7 +30,7 @@ pub mod wire;
 /// Where the shell connects when no URL is given.
 pub const DEFAULT_URL: &str = "postgres://127.0.0.1:7500/demo";
 
-/// The run ended well.
+/// The run succeeded.
 pub const EXIT_OK: i32 = 0;
 /// A wrong URL, an unreadable file, no server to connect to, or results that could not be written.
 pub const EXIT_FATAL: i32 = 1;

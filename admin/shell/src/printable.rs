@@ -1,12 +1,13 @@
-//! What a server sends, as a terminal may have it.
+//! Makes text from a server safe to print on a terminal.
 //!
-//! Names, values and messages hold what users wrote. Control characters among that would break columns, move the cursor or make the terminal answer.
+//! Names, values and messages contain user data. Control characters in it could break columns, move the cursor or
+//! trigger terminal responses.
 
 use std::borrow::Cow;
 
 use unicode_width::UnicodeWidthStr;
 
-/// One line: blanks up to the next stop for a tab, and the codes of other control characters.
+/// One line, with tabs expanded and other control characters shown as codes.
 pub fn line(line: &str) -> Cow<'_, str> {
     if !line.chars().any(char::is_control) {
         return line.into();

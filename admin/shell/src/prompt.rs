@@ -28,7 +28,7 @@ enum Stop {
     Exit(i32),
 }
 
-/// What is left of a statement's outcome once its results are printed.
+/// The outcome of a statement, after its results are printed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     Done,
@@ -51,7 +51,7 @@ struct Shell {
     /// Ctrl-C came while a script ran: the prompt is next.
     interrupted: bool,
     last_error: Option<(Report, String)>,
-    /// Ctrl-C, while a prompt is in use; scripts just die of it.
+    /// Receives Ctrl-C at an interactive prompt. Scripts are simply terminated by it.
     interrupts: Option<Signal>,
     results: Box<dyn Write + Send>,
     /// Why the results are no longer written.
@@ -106,7 +106,7 @@ pub async fn run(
     }
     match (&shell.output_error, ended) {
         (Some(error), _) => {
-            // A reader that went away (`| head`) wants no more, and no complaints.
+            // A closed pipe (`| head`) is not worth an error message.
             if error.kind() != std::io::ErrorKind::BrokenPipe {
                 write_message(&mut shell.messages, &format!("quorate sql: the results could not be written: {error}"));
             }
@@ -118,7 +118,7 @@ pub async fn run(
     }
 }
 
-/// Writes a line of a message. Nobody is left to tell when that fails.
+/// Writes a line of a message. A failure is ignored, because it could not be reported anywhere.
 fn write_message(out: &mut (dyn Write + Send), text: &str) {
     let _ = writeln!(out, "{}", text.trim_end());
     let _ = out.flush();
@@ -214,7 +214,7 @@ impl Shell {
                 self.take_interrupt();
                 self.interrupted = false;
             }
-            // What people type who know no backslash commands; in a script it would be a mistake to point out.
+            // For users who do not know the backslash commands. In a script, such a word is reported as an error.
             if source.is_interactive()
                 && splitter.pending().is_empty()
                 && let Some(command) = command::from_bare_word(&text)
@@ -331,7 +331,7 @@ impl Shell {
                     write_message(&mut self.messages, &format!("{path}: scripts are nested too deeply"));
                     return Err(Stop::Exit(EXIT_FATAL));
                 }
-                // Standard input, or what is being read already: nobody else may read ahead there.
+                // `-` continues with the current source, because a second reader would read ahead in it.
                 if path == "-" {
                     return self.lines(source, depth + 1).await;
                 }
@@ -379,7 +379,7 @@ impl Shell {
         }
     }
 
-    /// What an error does to the run: the prompt goes on, a script ends unless it shall go on.
+    /// Handles a statement error: the prompt continues, and a script ends unless it is set to continue.
     fn after_error(&mut self) -> Result<(), Stop> {
         if self.interactive {
             return Ok(());
@@ -388,13 +388,13 @@ impl Shell {
         if self.keep_going { Ok(()) } else { Err(Stop::Exit(EXIT_SCRIPT)) }
     }
 
-    /// Runs a text on the server and prints what comes. Failures of the connection are dealt with here.
+    /// Runs a text on the server and prints the results. Also handles connection failures.
     async fn statement(&mut self, text: &str, source: &mut Source) -> Result<(), Stop> {
         if !self.ensure_connected().await? {
             return self.after_error();
         }
         let started = Instant::now();
-        // A Ctrl-C from before this statement does not concern it, but the script that it is in.
+        // An earlier Ctrl-C applies to the enclosing script, not to this statement.
         self.interrupted |= self.take_interrupt();
         if self.interrupted && !source.is_interactive() {
             return Err(Stop::Quit);
@@ -416,8 +416,8 @@ impl Shell {
         }
     }
 
-    /// Makes sure of a connection before a statement is sent. False when the statement must not run: there is no connection, or the
-    /// one that was lost had a transaction open, to which the statement belonged.
+    /// Ensures a connection before a statement is sent. Returns false if the statement must not run: there is no
+    /// connection, or the statement belonged to a transaction on the lost one.
     async fn ensure_connected(&mut self) -> Result<bool, Stop> {
         let Some(connection) = &mut self.connection else {
             self.reconnect().await?;
@@ -445,13 +445,13 @@ impl Shell {
         }
     }
 
-    /// Whether Ctrl-C came since this was last looked at.
+    /// Whether Ctrl-C was pressed since the last call.
     fn take_interrupt(&mut self) -> bool {
         let next = || self.interrupts.as_mut().and_then(|interrupts| interrupts.recv().now_or_never().flatten());
         std::iter::from_fn(next).count() > 0
     }
 
-    /// One query and its answers, until the session is ready again.
+    /// Sends one query and handles its responses, until the session is ready again.
     async fn exchange(&mut self, text: &str, source: &mut Source) -> Result<Outcome, Failure> {
         let mut outcome = Outcome::Done;
         let mut result: Option<(Vec<Column>, Vec<Row>)> = None;
@@ -474,7 +474,7 @@ impl Shell {
                             self.print_unless_quiet(&format!("{tag}\n"));
                         }
                     }
-                    // Nothing but the data belongs into a file that it goes to.
+                    // Output that is redirected to a file must contain only the COPY data.
                     None if std::mem::take(&mut copied_out) || self.layout.tuples_only => {}
                     None => self.print_unless_quiet(&format!("{tag}\n")),
                 },
@@ -624,7 +624,7 @@ impl Shell {
         Ok(rows)
     }
 
-    /// `\c`: leaves the present connection only when the new one stands.
+    /// `\c`: closes the current connection only once the new one is established.
     async fn connect_to(&mut self, database: Option<String>) -> Result<(), Stop> {
         let mut target = self.target.clone();
         if let Some(database) = database {

@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, BufReader};
 /// Entries kept in the history file.
 const HISTORY_ENTRIES: usize = 5000;
 
-/// What came.
+/// The result of reading a line.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Line {
     /// A line with its line end (LF, CRLF or CR), which may be part of a string or of COPY data. The last line of a
@@ -39,7 +39,7 @@ pub struct Terminal {
     pasted: VecDeque<String>,
 }
 
-/// The lines of what the editor gives at once. Its last line feed ends a line, as the key that sent it did, and begins no empty one.
+/// Splits the editor's input into lines. A final line feed ends the last line and does not begin an empty one.
 fn split_pasted(text: &str) -> VecDeque<String> {
     let text = text.strip_suffix('\n').filter(|text| !text.is_empty()).unwrap_or(text);
     text.split('\n').map(|line| format!("{line}\n")).collect()
@@ -69,7 +69,7 @@ impl Source {
     pub fn terminal() -> Result<Source, ReadlineError> {
         let config = rustyline::Config::builder().max_history_size(HISTORY_ENTRIES)?.auto_add_history(false).build();
         let mut editor = DefaultEditor::with_config(config)?;
-        // Nothing is completed here, and tabs part the columns of COPY.
+        // There is no completion, and tabs separate the columns of COPY.
         editor.bind_sequence(KeyEvent(KeyCode::Tab, Modifiers::NONE), Cmd::Insert(1, "\t".to_owned()));
         let history = std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".quorate_history"));
         if let Some(path) = &history {

@@ -1,9 +1,10 @@
-//! Cuts input lines into statements, at semicolons outside of strings, quoted names, comments and parentheses, and into backslash commands.
+//! Splits input lines into backslash commands and statements. A statement ends at a semicolon outside strings, quoted
+//! names, comments and parentheses.
 //!
-//! It follows psql: a backslash outside of strings begins a command that takes the rest of the line; the statement begun before it waits.
-//! It knows no SQL; whatever it gets wrong the server's parser complains about.
+//! As in psql, a backslash outside a string begins a command that takes the rest of the line, and an unfinished
+//! statement stays buffered. The splitter does not parse SQL; the server's parser reports any errors.
 
-/// What a line gave.
+/// A complete item of input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
     /// A whole statement, its semicolon included.
@@ -177,7 +178,7 @@ impl Splitter {
     pub fn finish(&mut self) -> Option<String> {
         let taken = std::mem::take(self);
         let text = taken.text.trim();
-        // A comment that nobody closed goes to the server too, which complains of it.
+        // An unterminated comment is sent to the server too, which reports it.
         ((taken.begun || taken.state != State::Plain) && !text.is_empty()).then(|| text.to_string())
     }
 
@@ -205,7 +206,8 @@ impl Splitter {
     }
 }
 
-/// Whether a quote behind `between`, which follows a constant, goes on with it: nothing but blanks and comments to the end of a line, and a line end.
+/// Whether a quote continues the previous string constant: the text `between` them has only blanks and line comments,
+/// and includes a line end.
 fn continues_literal(between: &str) -> bool {
     let is_blank = |line: &str| {
         let rest = line.trim_start_matches([' ', '\t', '\x0c']);
@@ -214,7 +216,7 @@ fn continues_literal(between: &str) -> bool {
     between.contains(['\n', '\r']) && between.split(['\n', '\r']).all(is_blank)
 }
 
-/// The letters and digits at the end of `text`: what a quote or dollar sign right after it belongs to.
+/// The letters and digits at the end of `text`, which are the prefix of a following quote or dollar sign.
 fn last_word(text: &str) -> &str {
     let start = text
         .char_indices()
@@ -299,7 +301,7 @@ mod tests {
         ] {
             assert_eq!(statements(lines), [lines.join("\n")]);
         }
-        // Behind anything else a constant begins that has no E: in it a backslash is a character like others.
+        // After anything else, a new constant without E begins, in which a backslash is an ordinary character.
         for between in [" ", "\n/**/ ", ",\n", "\n|| "] {
             let first = format!("SELECT E'a'{between}'\\';");
             let text = format!("{first} SELECT 2;");

@@ -12,7 +12,7 @@ pub struct Layout {
     pub expanded: bool,
     /// No headings and no row count.
     pub tuples_only: bool,
-    /// Columns parted by `|` only.
+    /// Columns separated by `|` only.
     pub unaligned: bool,
     /// Shown for NULL.
     pub null: String,
@@ -93,7 +93,7 @@ fn render_aligned(columns: &[Column], rows: &[Row], layout: &Layout, text: &mut 
                 let value = cell.get(line).map_or("", |value| value);
                 let free = width - value.width();
                 let right = NUMERIC_OIDS.contains(&column.type_oid);
-                // A plus sign in the margin: the value goes on in the next line.
+                // A plus sign in the margin: the value continues on the next line.
                 let continues = line + 1 < cell.len();
                 let last = at + 1 == columns.len();
                 text.push_str(if at == 0 { " " } else { "| " });

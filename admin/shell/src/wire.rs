@@ -1,10 +1,11 @@
 //! One connection to a gateway: the simple query protocol, cancelling, and the list of servers to choose from.
 //!
-//! The shell speaks the protocol itself, through `postgres-protocol`'s messages, since it needs what drivers hide: the command tags, the
-//! transaction's state in ReadyForQuery, column types of simple queries, and COPY inside scripts. One statement runs at a time.
+//! The shell speaks the protocol itself, through `postgres-protocol`'s messages, since it needs what drivers hide: the
+//! command tags, the transaction's state in ReadyForQuery, column types of simple queries, and COPY inside scripts. One
+//! statement runs at a time.
 //!
-//! Failures: [`Failure::Lost`] when the connection ended or broke its protocol; the object is useless afterwards. Errors of statements are
-//! [`Event::Error`], not failures.
+//! Failures: [`Failure::Lost`] when the connection ended or broke its protocol; the object is useless afterwards.
+//! Errors of statements are [`Event::Error`], not failures.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -73,7 +74,7 @@ impl fmt::Display for Server {
     }
 }
 
-/// What a URL says.
+/// The connection parameters from a URL.
 #[derive(Clone, Debug)]
 pub struct Target {
     /// The servers in the order of the URL; never empty.
@@ -86,7 +87,7 @@ pub struct Target {
     pub names_database: bool,
     /// `options` for the server (`-c name=value`).
     pub options: Option<String>,
-    /// What the server is told about this client.
+    /// The `application_name` that is sent to the server.
     pub application_name: String,
     /// Limit for one attempt.
     pub connect_timeout: Duration,
@@ -135,7 +136,7 @@ impl fmt::Debug for Password {
     }
 }
 
-/// Takes a parameter out of a URL that the library does not know in full; without it, the variable of libpq counts.
+/// Removes a parameter that the library does not fully support from a URL. Falls back to libpq's environment variable.
 fn take_parameter(url: &mut String, name: &str) -> Option<String> {
     take_written_parameter(url, name).or_else(|| {
         let query = url.split_once('?').filter(|(base, _)| base.starts_with("postgres")).map_or(&**url, |url| url.1);
@@ -331,7 +332,8 @@ impl Report {
     }
 }
 
-/// The line of `statement` that holds the 1-based character `position`, and a caret under it. Long lines are cut around the place.
+/// The line of `statement` that holds the 1-based character `position`, and a caret under it. Long lines are cut around
+/// the place.
 fn render_position(statement: &str, position: usize) -> String {
     const SHOWN: usize = 60;
     let Some(index) = position.checked_sub(1) else { return String::new() };
@@ -355,7 +357,7 @@ fn render_position(statement: &str, position: usize) -> String {
     format!("{lead}{}{}\n{}^\n", clean(&characters[from..to]), if to < end { "..." } else { "" }, " ".repeat(caret))
 }
 
-/// What the server sends while a query runs.
+/// A message from the server while a query runs.
 #[derive(Debug)]
 pub enum Event {
     /// A result begins.
@@ -378,7 +380,7 @@ pub enum Event {
     CopyData(Bytes),
 }
 
-/// What it takes to cancel the running statement, without its connection.
+/// The data needed to cancel the running statement from another connection.
 #[derive(Clone, Debug)]
 pub struct CancelToken {
     server: Server,
@@ -400,7 +402,7 @@ impl CancelToken {
 /// An open session.
 #[derive(Debug)]
 pub struct Connection {
-    /// Where it goes.
+    /// The server that it is connected to.
     pub server: Server,
     /// The transaction's state after the last statement.
     pub state: TransactionState,
@@ -522,7 +524,8 @@ impl Connection {
         self.send(&message).await
     }
 
-    /// SCRAM, bound to the channel if both can. It ends well only if the server has proved to know the verifier.
+    /// SCRAM, with channel binding if both sides support it. Succeeds only if the server proves that it knows the
+    /// verifier.
     async fn authenticate_scram(
         &mut self,
         target: &Target,
@@ -561,7 +564,7 @@ impl Connection {
         Ok(self.stream.flush().await?)
     }
 
-    /// What cancels a statement of this session.
+    /// The token that cancels this session's statements.
     pub fn cancel_token(&self) -> CancelToken {
         CancelToken { server: self.server.clone(), process_id: self.process_id, secret_key: self.secret_key }
     }
@@ -571,7 +574,7 @@ impl Connection {
         self.process_id
     }
 
-    /// Sends a query; [`Connection::next`] has the answers.
+    /// Sends a query. [`Connection::next`] returns the responses.
     pub async fn query(&mut self, sql: &str) -> Result<(), Failure> {
         if let Some(encoding) = self.parameters.get("client_encoding")
             && !matches!(encoding.as_str(), "UTF8" | "SQL_ASCII")
@@ -586,7 +589,7 @@ impl Connection {
         self.send(&message).await
     }
 
-    /// The next answer; `None` when the query is over and the session ready for another. May be dropped and called again.
+    /// The next response, or `None` when the query has finished and the session is ready. Cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Event>, Failure> {
         loop {
             let event = match self.receive().await? {
@@ -624,8 +627,8 @@ impl Connection {
         }
     }
 
-    /// Looks whether the server has closed the connection or said that it ends it, without waiting. To be asked between queries: what
-    /// was not sent yet can then be sent elsewhere without any doubt.
+    /// Checks, without blocking, whether the server has closed the connection or announced that it will. Call it
+    /// between queries, when an unsent statement can still safely go to another server.
     pub fn check(&mut self) -> Result<(), Failure> {
         while let Some(event) = self.next().now_or_never() {
             event?;
@@ -640,7 +643,7 @@ impl Connection {
         self.send(&message).await
     }
 
-    /// Ends COPY data: well, or with the reason for giving up.
+    /// Ends COPY data with CopyDone, or with CopyFail if there is a `failure`.
     pub async fn copy_end(&mut self, failure: Option<&str>) -> Result<(), Failure> {
         let mut message = BytesMut::new();
         match failure {
@@ -650,7 +653,7 @@ impl Connection {
         self.send(&message).await
     }
 
-    /// Says goodbye. Nobody waits for an answer.
+    /// Sends Terminate, without waiting for a response.
     pub async fn close(mut self) {
         let mut message = BytesMut::new();
         frontend::terminate(&mut message);

@@ -44,7 +44,7 @@ async fn server() -> Server {
     Server { gateway, address, shutdown }
 }
 
-/// Output that can be looked at.
+/// Captured output.
 #[derive(Clone, Default)]
 struct Sink(Arc<std::sync::Mutex<Vec<u8>>>);
 
@@ -165,7 +165,7 @@ async fn commands_read_copy_data_from_standard_input() {
     assert_eq!(results, "CREATE TABLE\nCOPY 2\nCOPY 1\nid|octet_length\n1|4\n2|1\n3|3\n(3 rows)\n");
 }
 
-/// A disk without room, or a reader that went away.
+/// Simulates a full disk or a closed pipe.
 struct FailingWriter(std::io::ErrorKind);
 
 impl Write for FailingWriter {
@@ -257,7 +257,7 @@ async fn tables_are_described() {
 #[tokio::test]
 async fn a_server_that_cannot_be_reached_is_skipped() {
     let server = server().await;
-    // A port that was just given back: nobody listens there.
+    // A port that was just released, so nothing listens on it.
     let unused = TcpListener::bind("127.0.0.1:0").await.expect("a port").local_addr().expect("bound");
     let url = format!("postgres://ann@{unused},{}/demo", server.address);
     let (code, results, _) = shell(Args { url, commands: vec!["\\conninfo".to_string()], ..Args::default() }).await;

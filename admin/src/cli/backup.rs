@@ -175,7 +175,7 @@ pub struct Transfer {
 }
 
 impl BackupArgs {
-    /// The word of the protocol.
+    /// The value in the gRPC request.
     #[must_use]
     pub fn action(&self) -> &'static str {
         let actions = [

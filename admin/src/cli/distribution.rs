@@ -82,7 +82,7 @@ pub struct ConfirmArgs {
 }
 
 impl DistributeArgs {
-    /// The word of the protocol.
+    /// The value in the gRPC request.
     #[must_use]
     pub fn action(&self) -> &'static str {
         let actions = [

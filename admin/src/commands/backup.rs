@@ -1,4 +1,4 @@
-//! The commands for backups, and their screens. Waiting only looks: the grid goes on without this program.
+//! The backup commands and their output. Waiting only polls: the grid continues without this tool.
 
 use std::time::Duration;
 
@@ -105,7 +105,7 @@ impl Session {
         Ok(Exit::Done)
     }
 
-    /// Waits for the end of the job that has begun, and says how it was.
+    /// Waits for a started job to end, and reports its result.
     async fn wait_and_report_job(&self, began: pb::DbBackupReply, transfer: &Transfer) -> Result<Exit, Failure> {
         let (ended, outcome) = self.follow_job(began, transfer).await?;
         let is_restored =
@@ -184,7 +184,7 @@ impl Session {
     }
 }
 
-/// A continuous one has done what is waited for with its first backup.
+/// The wait for a continuous job ends with its first backup.
 fn is_in_progress(job: &pb::BackupJob) -> bool {
     let has_one = job.work == "continuous" && job.last_good.as_ref().is_some_and(|good| good.run == job.run);
     !has_one && !["done", "cancelled", "failed"].contains(&job.state.as_str())
@@ -249,12 +249,12 @@ fn stored(reply: &pb::DbBackupReply, zone: Zone) -> String {
     backup_table(&reply.stored, zone)
 }
 
-/// Of many incremental backups in a row only the first and the last ones.
+/// A table of backups. Long runs of incremental backups are shortened to their first and last ones.
 fn backup_table(backups: &[pb::StoredBackup], zone: Zone) -> String {
     const SHOWN: usize = 10;
     let row = |backup: &pb::StoredBackup| {
         let kind = if backup.full { "full" } else { "incremental" };
-        // Whole, so that `-time` finds the backup by it.
+        // With milliseconds, so that `-time` selects exactly this backup.
         let time = format!("{}.{:03}", zone.event(backup.time_ms), backup.time_ms.rem_euclid(1000));
         vec![backup.epoch.to_string(), time, kind.to_owned()]
     };

@@ -1,6 +1,8 @@
-//! The commands that change the replica sets of a database, and their screens. Waiting only looks: the grid goes on without this program.
+//! The commands that change a database's replica sets, and their output. Waiting only polls: the grid continues without
+//! this tool.
 //!
-//! What gives rows up is asked twice: first for what would be lost, which is shown, and then, once the operator has agreed, for exactly that.
+//! A request that loses rows is sent twice: first to show what would be lost, and then, after the operator confirms, to
+//! execute exactly that.
 
 use std::io::BufRead as _;
 use std::time::Duration;
@@ -16,7 +18,7 @@ use crate::wait::{JobWatch, is_about_database};
 use crate::zone::Zone;
 use crate::{Exit, printable};
 
-/// How long one request may take: rows are counted for some, and logs gone through.
+/// The timeout of one request, which may have to count rows and scan logs.
 const DISTRIBUTE_TIMEOUT: Duration = Duration::from_secs(60);
 
 const OUTCOME_LOST: &str = "Distribution failed, error message lost due to process failure";
@@ -97,7 +99,7 @@ impl Session {
         Ok(Exit::Done)
     }
 
-    /// Asks, and if that would give rows up, again with the operator's consent.
+    /// Sends a request. If it would lose rows, sends it again with the operator's confirmation.
     async fn send_with_confirmation(
         &self,
         ask: impl AsyncFn(Vec<u64>) -> Result<pb::DbDistributeReply, Failure>,
@@ -106,7 +108,7 @@ impl Session {
         let reply = ask(Vec::new()).await?;
         let Some(lost) = &reply.loss else { return Ok(reply) };
         let name = printable::text(&reply.database);
-        // Not with the answer: it has to be seen also by who reads that as JSON, or not at all.
+        // On standard error, so that it is visible even if the output is JSON or discarded.
         loss(lost, self.zone).lines().for_each(|line| note(&printable::text(line)));
         if !manner.yes {
             note(&format!("This cannot be undone. To continue, type the name of the database ({name}):"));
@@ -126,7 +128,7 @@ impl Session {
         }
     }
 
-    /// Says what has begun, waits for its end, and says that.
+    /// Reports what has started, waits for it to end, and reports the result.
     async fn wait_and_report(
         &self,
         began: pb::DbDistributeReply,
@@ -139,10 +141,10 @@ impl Session {
             self.print(&began, || lines(&began.messages) + if began.goal == 0 { "" } else { &look })?;
             return Ok(Exit::Done);
         }
-        // What is given up is so at once; anything else may still be taken back.
+        // A loss is final at once. Any other change can still be cancelled.
         let (is_final, goal) = (began.recovering || cancels, began.goal);
         if is_final && !self.json {
-            // It is waited for also when nobody reads this.
+            // The wait continues even if the output is closed.
             drop(show(&lines(&began.messages)));
         }
         let (messages, plan, was_under_way) = (began.messages.clone(), began.plan.clone(), goal != 0);
@@ -183,7 +185,7 @@ impl Session {
     pub(super) async fn db_orphans(&self, database: &str, delete: bool) -> Result<Exit, Failure> {
         let request = pb::DbOrphansRequest { database: database.to_owned(), delete };
         let send = async |mut client: pb::AdminClient<_>| client.db_orphans(request.clone()).await;
-        // Also a question where it deletes: done twice, it is the same.
+        // Safe to retry even when it deletes, because that is idempotent.
         let reply = self.grid.call(Kind::ReadOnly, VERIFY_TIMEOUT, send).await?;
         let printed = self.print(&reply, || orphans(&reply));
         if delete || reply.foreign_keys.is_empty() {
@@ -240,7 +242,7 @@ fn list(reply: &pb::DbDistributeReply) -> String {
     screen
 }
 
-/// What an operator has to know before agreeing.
+/// Describes a loss for the operator to confirm.
 fn loss(loss: &pb::Loss, zone: Zone) -> String {
     let mut screen = String::new();
     for set in &loss.replica_sets {

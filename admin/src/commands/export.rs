@@ -51,7 +51,7 @@ impl Session {
         let (client, _connection) = self.connect(&args.tables).await?;
         let exported = tokio::select! {
             exported = quorate_export::export(&client, (&args.to, format), &args.tables.named, args.epoch) => exported,
-            // So that what is half written goes.
+            // Return an error, so that partly written files are removed.
             Ok(()) = tokio::signal::ctrl_c() => Err(Error::Invalid("Interrupted".to_owned())),
         };
         let (epoch, files) = exported.map_err(|error| failed(&error, "No file was written"))?;
@@ -114,7 +114,7 @@ impl Session {
         auth.encrypt(socket.into(), Protocol::Sql).await
     }
 
-    /// A session, which lasts as long as what comes with it.
+    /// Opens a session, which lasts as long as the returned task.
     async fn connect(&self, tables: &Tables) -> Result<(Client, JoinSet<()>), Failure> {
         let addresses = match &tables.gateway {
             Some(address) => vec![address.clone()],
@@ -143,7 +143,7 @@ impl Session {
             match config.connect_raw(stream, NoTls).await {
                 Ok((client, connection)) => {
                     let mut task = JoinSet::new();
-                    // The client is told what breaks it.
+                    // A connection error is reported through the client.
                     task.spawn(async move { drop(connection.await) });
                     return Ok((client, task));
                 }

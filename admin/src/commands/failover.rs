@@ -61,10 +61,10 @@ impl Session {
         Ok(Exit::Done)
     }
 
-    /// Waits for so many `seconds` until it leads; 0: no limit.
+    /// Waits up to `seconds` until the instance leads; 0 means no limit.
     pub(super) async fn db_switch(&self, request: pb::DbSwitchRequest, seconds: u64) -> Result<Exit, Failure> {
         let send = async |mut client: pb::AdminClient<_>| client.db_switch(request.clone()).await;
-        // Said twice, it is the same.
+        // Idempotent, so safe to retry.
         let reply = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
         let status_request = pb::DbStatusRequest { database: Some(reply.database.clone()) };
         let look = async |mut client: pb::AdminClient<_>| client.db_status(status_request.clone()).await;

@@ -1,4 +1,4 @@
-//! `gridBackup` and `gridRestore`. Both follow one job for each database, and go on with the others if one fails.
+//! `gridBackup` and `gridRestore`. Both follow one job for each database, and continue with the others if one fails.
 
 use quorate_proto::admin as pb;
 
@@ -216,7 +216,7 @@ impl Session {
 
     fn show_unless_json(&self, text: &str) {
         if !self.json {
-            // The remaining databases matter even if nobody reads the output.
+            // The remaining databases matter even if the output is closed.
             drop(show(text));
         }
     }

@@ -25,7 +25,7 @@ impl Session {
         // The operator may know no other instance than the one that stops.
         let grid = self.grid.with(&reply.others);
         let look = async |mut client: pb::AdminClient<_>| client.grid_display(pb::GridDisplayRequest {}).await;
-        // Whoever supervises it may have started it again between two looks.
+        // A supervisor may have restarted it between two polls.
         let still_runs = |now: &pb::Instance| now.up && (now.number, now.since_ms) == (before.number, before.since_ms);
         let poll = async || {
             match grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, look).await {

@@ -1,4 +1,5 @@
-//! The commands for the management instances, and their screens. Headings and the lines of success are fixed: scripts look for them.
+//! The commands for the management instances, and their screens. Headings and the lines of success are fixed: scripts
+//! look for them.
 
 use quorate_proto::admin as pb;
 use tokio::time::Instant;
@@ -9,7 +10,7 @@ use crate::client::{Failure, Kind};
 use crate::table::{self, number, text};
 use crate::zone::Zone;
 
-/// What is to become of an instance.
+/// The requested change of an instance's membership.
 #[derive(Clone, Copy)]
 pub(super) enum Change {
     Switch,
@@ -82,7 +83,7 @@ fn examine_screen(reply: &pb::MgmtStatusReply) -> String {
     screen
 }
 
-/// The table; with a zone for its times, also where each is in the log.
+/// The table of managers. With a time zone in `progress`, it also shows their log positions.
 fn rows(managers: &[pb::Manager], progress: Option<Zone>) -> String {
     let mut columns = Vec::from(["Host", "Instance", "Reachable", "RepRole(Self)", "Role(Self)"].map(text));
     columns.extend([number("Seq"), text("RepAgent"), text("RepActive")]);

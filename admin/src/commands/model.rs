@@ -16,7 +16,7 @@ use crate::{Exit, printable, render};
 /// A file that is larger is no model.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// What is read here of a version.
+/// The parts of a model version that this tool reads.
 #[derive(Deserialize)]
 struct DeclaredTopology {
     hosts: BTreeMap<String, Host>,
@@ -49,7 +49,7 @@ impl DeclaredInstance {
     }
 }
 
-/// A version as the grid has told it.
+/// A model version as the grid returned it.
 struct FetchedModel {
     reply: pb::ModelShowReply,
     model: Value,
@@ -264,7 +264,8 @@ impl Session {
     }
 }
 
-/// The configuration of the instance `own`. If it has not joined, it gets ports that no other instance of its host has, or would get now.
+/// The configuration of the instance `own`. If it has not joined, it gets ports that no other instance of its host has,
+/// or would get now.
 fn configuration(grid: &pb::GridDisplayReply, (name, host): (&str, &Host), own: &str) -> String {
     let beside = || grid.instances.iter().filter(|known| known.host == name);
     let is_free = |place: &u16| {
@@ -289,7 +290,7 @@ fn configuration(grid: &pb::GridDisplayReply, (name, host): (&str, &Host), own: 
     let managers: Vec<_> =
         managers.map(|known| &known.peer_address).chain(placed.management.then_some(&peer)).collect();
     let data = if placed.location.is_empty() { format!("/var/lib/quorate/{own}") } else { placed.location.clone() };
-    // What JSON writes of these, TOML reads.
+    // The JSON form of these values is also valid TOML.
     let keys = [
         ("grid", json!(grid.name)),
         ("host", json!(name)),

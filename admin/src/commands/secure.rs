@@ -26,7 +26,7 @@ impl Session {
         let send = async |mut client: pb::AdminClient<_>| {
             client.grid_revoke(pb::GridRevokeRequest { key: key.to_owned() }).await
         };
-        // Twice is as once.
+        // Idempotent, so safe to retry.
         let reply = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
         self.print(&reply, || format!("Key {key} is revoked\n"))?;
         Ok(Exit::Done)
@@ -38,7 +38,7 @@ impl Session {
         let verifier = quorate_password::verifier(given.as_ref().unwrap_or(&drawn));
         let request = pb::GridSecureRequest { superuser: superuser.to_owned(), verifier };
         let send = async |mut client: pb::AdminClient<_>| client.grid_secure(request.clone()).await;
-        // Twice is as once.
+        // Idempotent, so safe to retry.
         let reply = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
         let shown = given.is_none().then_some(drawn);
         self.print(&json!({ "superuser": superuser, "password": shown, "already": reply.already }), || {

@@ -1,4 +1,4 @@
-//! `instanceExec`: the supervisors are spoken to directly, so it works with instances that do not run, and needs no majority of anything.
+//! `instanceExec`. It contacts the supervisors directly, so it works for stopped instances and needs no majority.
 
 use std::cell::Cell;
 
@@ -123,7 +123,7 @@ impl Session {
         channel.map(SupervisorClient::new).map_err(|why| format!("the supervisor at {address} does not answer: {why}"))
     }
 
-    /// Why a call has failed, if that is for want of a certificate.
+    /// A hint if a call failed because a certificate is missing.
     async fn missing_certificate_hint(&self, address: &str) -> Option<String> {
         (self.grid.auth().is_none() && needs_certificate(address).await)
             .then(|| format!("{address}: {NEEDS_CERTIFICATE}; give --certificates DIRECTORY"))
@@ -136,7 +136,7 @@ impl Session {
                 .to_owned());
         }
         let request = ExecRequest { instance: instance.name.clone(), action: args.action.clone(), force: args.force };
-        // The supervisor bounds the time, and is watched for signs of life.
+        // The supervisor limits the duration, and keepalives detect a hung supervisor.
         match self.supervisor(&instance.supervisor).await?.exec(request).await {
             Ok(reply) => Ok(reply.into_inner()),
             Err(status) if !status.details().is_empty() => Err(status_text(&status)),

@@ -1,4 +1,5 @@
-//! The commands by which instances come and go, and their screens. Waiting only looks: the grid goes on without this program.
+//! The commands that add and remove instances, and their output. Waiting only polls: the grid continues without this
+//! tool.
 
 use quorate_proto::admin as pb;
 
@@ -15,7 +16,7 @@ impl Session {
         let send = async |mut client: pb::AdminClient<_>| client.model_change(request.clone()).await;
         let reply = self.grid.call(Kind::Change, REQUEST_TIMEOUT, send).await?;
         let written: String = reply.written.iter().map(|line| format!("{line}\n")).collect();
-        // Where it is waited for, the steps are shown when they are done.
+        // When the command waits, the steps are shown once they are done.
         let has_steps = request == pb::ModelChangeRequest { apply: true, ..Default::default() };
         let steps = |are_done: bool| {
             if has_steps && are_done == how.wait.is_some() { steps(&reply, are_done) } else { String::new() }
@@ -31,7 +32,7 @@ impl Session {
 
     pub(super) async fn grid_balance(&self, request: pb::GridBalanceRequest, wait: WaitArgs) -> Result<Exit, Failure> {
         let send = async |mut client: pb::AdminClient<_>| client.grid_balance(request).await;
-        // Also a question where it changes something: said twice, it is the same.
+        // Safe to retry even when it changes something, because it is idempotent.
         let reply = self.grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, send).await?;
         self.print_started(&reply, wait, || balance(&reply))?;
         self.follow(&reply, wait.wait, "gridBalance", |now| now.done).await
@@ -48,7 +49,7 @@ impl Session {
         let look = async |mut client: pb::AdminClient<_>| client.grid_balance(pb::GridBalanceRequest::default()).await;
         let hint = "The change continues in the background. Check its progress: quorate-admin gridBalance";
         let ask = async |now: &pb::TopologyReply| {
-            // The instance that the operator named may be the one that goes.
+            // The instance that the operator connected to may be the one being removed.
             let up = now.instances.iter().filter(|instance| instance.status == "up");
             let grid = self.grid.with(&up.map(|instance| instance.peer_address.clone()).collect::<Vec<_>>());
             grid.call(Kind::ReadOnly, REQUEST_TIMEOUT, look).await

@@ -25,7 +25,7 @@ pub(crate) enum Poll<T> {
         state: String,
         /// The advice if the time limit ends the wait.
         hint: String,
-        /// Why the poll got no answer. The wait ends with this failure after [`REPORT_TIMEOUT`].
+        /// Why the poll got no answer. The wait ends with this failure after [`UNREACHABLE_MAX`].
         unanswered: Option<Failure>,
     },
 }

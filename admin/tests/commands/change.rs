@@ -1,4 +1,4 @@
-//! Commands that change something: refused or taken, repeated, followed to their end.
+//! Tests of commands that change something: refusals, retries, and waiting for completion.
 
 use quorate_management::commands::Command;
 use quorate_management::model::lifecycle::Status;
@@ -126,7 +126,7 @@ fn wait_ends_when_a_step_fails() {
     let ended = grid.run("dbOpen database1 -wait");
     assert_eq!(ended.code, 1, "{ended:?}");
     assert!(ended.err.contains("Error : Element 1 on host1.instance1 is open failed"), "{ended:?}");
-    // What had failed before does not end the next attempt.
+    // An earlier failure does not end the next attempt.
     *lock(&grid.group.script) = vec![Status::Opened, Status::OpenFailed];
     assert_eq!(grid.run("dbOpen database1 -wait").code, 0);
 }
@@ -141,7 +141,7 @@ fn wait_fails_at_once_on_a_failure_that_the_command_does_not_retry() {
     assert_eq!(ended.code, 1, "{ended:?}");
     assert!(ended.err.contains("Error : Element 3 on host3.instance1 is load failed: permission denied"), "{ended:?}");
     assert!(ended.err.contains("then: quorate-admin dbLoad database1"), "{ended:?}");
-    // It is in nobody's way when the database is closed, or unloaded.
+    // It does not block closing or unloading the database.
     *lock(&grid.group.script) = vec![Status::Loaded];
     assert_eq!(grid.run("dbClose database1 -wait").code, 0);
 }

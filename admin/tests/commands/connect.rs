@@ -1,4 +1,4 @@
-//! Finding the instance that decides, and saying what was typed wrongly.
+//! Tests of finding the active manager, and of usage errors.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -66,7 +66,7 @@ fn a_redirect_loop_ends_as_unreachable() {
     assert!(ended.err.contains("no management instance is active"), "{ended:?}");
 }
 
-/// Serves whoever connects, one after the other.
+/// Serves connections one at a time.
 fn listen<F: Future<Output = ()> + Send>(grid: &Grid, serve: impl Fn(TcpStream) -> F + Send + 'static) -> SocketAddr {
     grid.runtime.block_on(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -93,8 +93,8 @@ fn an_sql_port_is_detected_and_the_peer_port_suggested() {
     let at = listen(&grid, |mut stream| async move {
         let mut bytes = [0; 9];
         let _ = stream.read_exact(&mut bytes).await;
-        // As the gateway: an error for a session without a user, and one for what is no message of its protocol. What the client has said more resets the
-        // connection, so that the error may be lost.
+        // Like the gateway, sends an error for a startup packet without a user, and for invalid input. Unread input
+        // resets the connection, so the error may be lost.
         let answer = match bytes {
             [0, 0, 0, 9, 0, 3, 0, 0, 0] => fatal("28000", "no PostgreSQL user name specified in startup packet"),
             _ => fatal("08P01", "invalid length of startup packet"),
@@ -114,7 +114,7 @@ fn an_sql_port_is_detected_and_the_peer_port_suggested() {
     }
 }
 
-/// What an instance's port for operators answers to a client of SQL.
+/// The response of an instance's operator port to a SQL client.
 async fn point_to_sql(stream: &mut TcpStream) -> std::io::Result<()> {
     const SSL_REQUEST: u32 = 80_877_103;
     loop {
@@ -173,7 +173,7 @@ fn an_unknown_protocol_is_reported() {
         let mut bytes = [0; 8];
         let _ = stream.read_exact(&mut bytes).await;
         let _ = stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await;
-        // The client has said more meanwhile: unread, it would reset the connection before the answer is looked at.
+        // Read the client's further input, which would otherwise reset the connection before it reads the response.
         let _ =
             tokio::time::timeout(Duration::from_secs(1), tokio::io::copy(&mut stream, &mut tokio::io::sink())).await;
     });

@@ -1,4 +1,4 @@
-//! What the instances themselves are asked for.
+//! Tests of the commands that query the instances' live state.
 
 use quorate_management::model::lifecycle::Status;
 use quorate_proto::admin as pb;

@@ -1,4 +1,4 @@
-//! What `dbStatus` shows of what is recorded.
+//! Tests of the recorded status in `dbStatus`.
 
 use std::io::Read as _;
 
@@ -179,7 +179,7 @@ fn without_a_majority_the_last_state_is_marked_stale() {
         "{refused:?}"
     );
     assert!(refused.err.contains("no majority of the management instances answers: host2 and host3"), "{refused:?}");
-    // Nothing is said twice.
+    // No message appears twice.
     *lock(&grid.group.injected_error) = Some(PortError::NoMajority(String::new()));
     assert!(
         grid.run("dbList")

@@ -1,4 +1,5 @@
-//! A grid whose management group is one model in memory, served to the tool; the tests say what its data instances would report.
+//! A grid whose management group is one in-memory model, served to the tool. The tests supply the data instances'
+//! reports.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -32,16 +33,16 @@ pub const NOW: Millis = THEN + 3000;
 pub struct Group {
     pub model: Mutex<Model>,
     pub live: Mutex<LiveView>,
-    /// What every instance has heard of; `None`: everything.
+    /// The sequence that every instance has received; `None` means the latest.
     pub received_sequence: Mutex<Option<u64>>,
-    /// What every question and proposal meets instead of an answer.
+    /// An error that every read and proposal returns.
     pub injected_error: Mutex<Option<PortError>>,
     /// Sessions of every database.
     pub sessions: Mutex<u32>,
     /// Hash of every element that differs from the others of its set.
     pub hashes: Mutex<BTreeMap<u64, Result<String, String>>>,
     pub indexes: Mutex<Vec<pb::IndexVerification>>,
-    /// Statuses that the data instances report with the next question.
+    /// Statuses that the data instances report at the next read.
     pub script: Mutex<Vec<Status>>,
     /// How long a session takes to end.
     pub termination_delay: Mutex<Duration>,
@@ -64,7 +65,7 @@ impl Group {
             .elements
             .values()
             .map(|element| {
-                // The same failure again is not another one.
+                // A repeated failure keeps its attempt number.
                 let failed_at = if element.status == status { element.failed_at } else { Some(element.attempt) };
                 let failed_at = failed_at.filter(|_| status.is_failed());
                 (
@@ -94,7 +95,7 @@ impl Group {
         assert_eq!(self.apply(&command), Ok(Reply::Reported { refused: Vec::new() }));
     }
 
-    /// From now on an instance does not answer; that was noticed a second ago.
+    /// Makes an instance unreachable, as detected one second ago.
     pub fn lose(&self, instance: u32) {
         let lost = Unreachable { reason: "connection refused".to_owned(), since_ms: NOW - 1000 };
         lock(&self.live).unreachable.insert(instance, lost);
@@ -105,7 +106,7 @@ impl Group {
     }
 }
 
-/// What takes other processes is tested with them.
+/// Features that need other processes are tested with real grids.
 fn no_peers_error() -> PortError {
     PortError::Failed("there are no other processes".to_owned())
 }
@@ -219,7 +220,8 @@ impl Port for Group {
         Err(no_peers_error())
     }
 
-    /// Instance 1 has three sessions, 2 does not answer, 3 has none; each says the same of its elements as is recorded.
+    /// Instance 1 has three sessions, 2 does not respond, and 3 has none. Each reports the recorded state of its
+    /// elements.
     async fn query_instance(&self, instance: u32, request: InstanceRequest) -> Result<InstanceResponse, String> {
         match (instance, request) {
             (2, _) => Err("no answer within 2 s".to_owned()),
@@ -272,7 +274,8 @@ impl Port for Group {
                     prepared_ms,
                     waits_for: Vec::new(),
                 };
-                // What was prepared just now has a session that has gone on, or began after the sessions were asked.
+                // A transaction that was prepared just now has a session that has moved on, or that began after the
+                // sessions were queried.
                 let holdings = [holding(700, 1, None), holding(900, 2, Some(1500)), holding(901, 2, Some(20))];
                 let waiting_sessions = lock(&self.waiting_sessions);
                 let waiting = waiting_sessions.iter().map(|session| TransactionLocks {
@@ -362,7 +365,7 @@ pub fn spec(number: u32) -> InstanceSpec {
     }
 }
 
-/// A served group and the way to it.
+/// A served management group and its address.
 pub struct Grid {
     pub group: Arc<Group>,
     pub at: String,

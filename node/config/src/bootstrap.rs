@@ -1,4 +1,4 @@
-//! The keys with which a grid forms itself. They say how it begins, and change nothing in a grid that has begun.
+//! The keys with which a grid bootstraps itself. They have no effect on an existing grid.
 
 use std::path::PathBuf;
 

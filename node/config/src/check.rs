@@ -157,7 +157,7 @@ fn conflicts(own: &CheckedConfig, all: &[CheckedConfig]) -> Vec<(&'static str, S
     found
 }
 
-/// `quorate check`: what to print.
+/// Runs `quorate check`, and returns its output.
 ///
 /// # Errors
 /// With a line for each finding.

@@ -1,4 +1,4 @@
-//! Every key of the configuration: its name, its default, what it means, and how its value is read.
+//! Every configuration key: its name, default, help text and parser.
 
 use super::bootstrap::ISOLATION_LEVELS;
 use super::value::Value;
@@ -17,7 +17,7 @@ pub struct Key {
     pub default: Option<&'static str>,
     /// A summary line, then any details in lines of at most 100 columns. Explains the default if `default` is `None`.
     pub help: &'static str,
-    /// Reads a value into the draft, or says what is wrong with it.
+    /// Parses a value into the draft, or returns an error message.
     pub(super) set: fn(&mut Draft, Value) -> Result<(), String>,
 }
 
@@ -58,7 +58,7 @@ pub fn keys_by_section() -> impl Iterator<Item = (&'static str, &'static Key)> {
     })
 }
 
-/// All keys, in the order in which people should meet them.
+/// All keys, in the order of the documentation.
 pub const KEYS: &[Key] = &[
     Key {
         name: "grid",

@@ -102,7 +102,7 @@ pub struct Config {
     pub instance: String,
     /// Name of its machine. Copies of one replica set go to different machines.
     pub host: String,
-    /// Placement class, from 1; `None` lets the grid choose.
+    /// The data space group, from 1; `None` lets the grid choose.
     pub data_space_group: Option<u32>,
     /// Its roles: sorted, and never empty.
     pub roles: Vec<Role>,
@@ -130,20 +130,20 @@ pub struct Config {
     pub without_passwords: bool,
     /// Which requests from this machine need a password for the console; `None` leaves it to the grid.
     pub console_login: Option<ConsoleLogin>,
-    /// Where it answers probes and Prometheus.
+    /// Where it serves health probes and Prometheus metrics.
     pub http_listen: Option<Address>,
-    /// How the grid forms itself.
+    /// How the grid bootstraps itself.
     pub bootstrap: Bootstrap,
     /// With an empty data directory, the instance replaces the one of its name.
     pub rebuild_if_empty: bool,
     /// `host` and addresses may differ from those that the grid knows.
     pub moved: bool,
-    /// The data directory is an old copy, and is to be used all the same.
+    /// Use the data directory although it is an old copy.
     pub old_copy: bool,
     /// 1: a commit is on the disks of a majority before it is acknowledged.
     pub durability: u32,
-    /// Bytes of memory beyond which sessions get no more. Caches and large queries are sized by it. `None` lets the
-    /// instance derive it from its machine.
+    /// The memory limit in bytes, beyond which sessions get no more. It also determines the size of caches and large
+    /// queries. `None` derives it from the machine's memory.
     pub memory_limit: Option<u64>,
     /// The most bytes of writes that one transaction buffers.
     pub transaction_memory: u64,
@@ -151,7 +151,7 @@ pub struct Config {
     pub max_connections: usize,
     /// Whether elements serve reads locally under a lease. This is faster, but depends on clock rates.
     pub read_lease: bool,
-    /// Whether a leader here hands over to an instance that nearly all its requests come from.
+    /// Whether a local leader transfers leadership to an instance that sends nearly all its requests.
     pub leaders_follow_load: bool,
     /// How long an operation waits for a replica set without a leader.
     pub replica_set_timeout: Duration,
@@ -163,8 +163,8 @@ pub struct Config {
     pub drain_timeout: Duration,
     /// The Raft heartbeat interval.
     pub heartbeat: Duration,
-    /// A follower that has heard nothing for `election_max` calls an election after a further random time of at least
-    /// this.
+    /// A follower that has received nothing for `election_max` starts an election after an additional random delay of
+    /// at least this.
     pub election_min: Duration,
     /// The upper bound of that random time.
     pub election_max: Duration,
@@ -172,8 +172,8 @@ pub struct Config {
     pub log_retention: u64,
     /// How long log is kept for a member that is behind.
     pub log_retention_time: Duration,
-    /// How long commits in several replica sets are remembered after all sets have had them; the active manager's value
-    /// counts.
+    /// How long the outcomes of multi-set commits are kept after all sets have applied them. The active manager's value
+    /// applies.
     pub outcome_retention: Duration,
     /// The epoch interval of databases whose first replica set is led here. Zero disables periodic epochs.
     pub epoch_interval: Duration,
@@ -181,7 +181,7 @@ pub struct Config {
     pub history_retention: Duration,
     /// Bytes of older versions that each of them keeps for that.
     pub history_size: u64,
-    /// Bytes of the disk that clients cannot take; without it, that depends on its size.
+    /// The disk space that clients cannot use, in bytes. `None` derives it from the disk's size.
     pub disk_reserve: Option<u64>,
     /// Bytes that all queries together may put on disk.
     pub spill_limit: u64,
@@ -331,7 +331,7 @@ impl Config {
                 errors.push((key, what));
             }
         };
-        // Without TLS operators do not say who they are.
+        // Without TLS, operators are not authenticated.
         let for_operators = self.peer_tls == PeerTls::Require || (self.without_tls && self.without_passwords);
         let listeners = [
             ("sql_listen", &self.sql_listen, self.certificates.is_some() || self.without_tls),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use toml::{Table, Value};
 
-/// What differs from instance to instance.
+/// The settings that differ between instances.
 #[derive(Clone, Debug)]
 pub struct InstanceConfig {
     /// Name of the instance.
@@ -21,7 +21,7 @@ pub struct InstanceConfig {
     pub management: bool,
     /// Where the management instances are reached, this one included if it is one.
     pub management_peers: Vec<String>,
-    /// Further keys, such as limits under test; they win over the others.
+    /// Further keys, such as limits under test. They override the others.
     pub extra: Table,
 }
 

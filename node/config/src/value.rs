@@ -1,5 +1,5 @@
-//! Values of configuration keys. A flag gives text where the file may give a number, a boolean or a list; both are read
-//! alike.
+//! Values of configuration keys. A flag gives text where the file may give a number, a boolean or a list; both are
+//! parsed alike.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -152,12 +152,12 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// A time with its unit, such as `150ms`. A bare number would be a guess.
+    /// A duration with its unit, such as `150ms`. A bare number is refused as ambiguous.
     pub(super) fn time(self) -> Result<Duration, String> {
         Some(self.time_or_zero()?).filter(|time| !time.is_zero()).ok_or_else(|| "must not be zero".to_owned())
     }
 
-    /// The same where `0s` turns something off.
+    /// The same, but also accepts `0s`, which disables a feature.
     pub(super) fn time_or_zero(self) -> Result<Duration, String> {
         let what = "a time with its unit, such as 150ms, 5s, 10min or 1h";
         let units = [("ms", 1), ("s", 1000), ("min", 60_000), ("h", 3_600_000)];

@@ -29,8 +29,8 @@ use crate::presence::{self, Phase, ProbeResponse, Process, Stopped};
 
 /// The number of state changes that are kept.
 const CHANGES_KEPT: usize = 10;
-/// An instance that got SIGTERM so shortly before its supervisor was not stopped on purpose: the machine is shutting
-/// down.
+/// An instance that got SIGTERM at most this long before its supervisor was not stopped on purpose: the machine is
+/// shutting down.
 const HOST_SHUTDOWN_WINDOW_MS: i64 = 2000;
 const ALARM_COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 

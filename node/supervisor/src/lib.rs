@@ -37,7 +37,7 @@ use instance::SupervisedInstance;
 use presence::now_ms;
 use probe::load;
 
-/// A supervisor that has crashed more often than this within so many milliseconds raises an alarm.
+/// A supervisor raises an alarm if it has crashed more than this many times within this many milliseconds.
 const CRASHES_MAX: (usize, Millis) = (4, 120_000);
 
 /// Command line of `quorate supervise`.

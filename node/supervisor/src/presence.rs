@@ -60,7 +60,7 @@ impl Process {
     /// The live process with this id, if any.
     ///
     /// # Errors
-    /// If that cannot be told.
+    /// If that cannot be determined.
     pub fn find(pid: u32) -> std::io::Result<Option<Process>> {
         let stat = match std::fs::read_to_string(format!("/proc/{pid}/stat")) {
             Err(error)
@@ -126,7 +126,7 @@ pub fn write(path: &Path, value: &impl Serialize) -> anyhow::Result<()> {
 /// The process that holds a data directory, and whether the instance was stopped on purpose.
 ///
 /// # Errors
-/// If that cannot be told.
+/// If that cannot be determined.
 pub fn of(data: &Path) -> std::io::Result<(Option<Process>, Option<Stopped>)> {
     Ok((read(&data.join(PROCESS))?.filter(Process::is_running), read(&data.join(STOPPED))?))
 }
@@ -145,7 +145,7 @@ pub fn record_stop(data: &Path, by: &str) -> anyhow::Result<()> {
 /// Clears the record of a deliberate stop.
 ///
 /// # Errors
-/// If that cannot be noted.
+/// If the record cannot be removed.
 pub fn resume(data: &Path) -> anyhow::Result<()> {
     let path = data.join(STOPPED);
     match std::fs::remove_file(&path) {

@@ -1,7 +1,8 @@
-//! Interrupting a statement: cancel requests and `statement_timeout`, both 57014, and the end of its memory.
+//! Interrupts a statement: on a cancel request or `statement_timeout` (both 57014), or when it runs out of memory.
 //!
-//! The running statement's future is polled inside [`interruptible`], which looks at the cancel flag and the deadline at each
-//! wake-up, without allocating. Expressions cannot wait, and look by [`check_interrupt`]. A commit is never interrupted: its outcome would be unknown.
+//! The running statement's future is polled inside [`interruptible`], which checks the cancel flag and the deadline at
+//! each wake-up, without allocating. Expressions cannot yield, so they call [`check_interrupt`]. A commit is never
+//! interrupted, because its outcome would be unknown.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -22,7 +23,7 @@ pub trait Timer: Send + Sync {
     /// Completes after `duration` by a monotonic clock.
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
 
-    /// The wall clock, for `now()` and its kind. Only answers shown to people depend on it.
+    /// The wall clock, for `now()` and similar functions. Only user-visible results depend on it.
     fn now(&self) -> DateTime<Utc> {
         Utc::now()
     }
@@ -35,7 +36,7 @@ impl<F: Fn(Duration) -> BoxFuture<'static, ()> + Send + Sync> Timer for F {
     }
 }
 
-/// What `work` gives, unless it takes longer than `limit`.
+/// The result of `work`, or `None` if it takes longer than `limit`.
 pub async fn with_timeout<F: Future>(timer: &dyn Timer, limit: Duration, work: F) -> Option<F::Output> {
     match select(Box::pin(work), timer.sleep(limit)).await {
         Either::Left((output, _)) => Some(output),
@@ -49,11 +50,11 @@ struct Shared {
     waker: AtomicWaker,
 }
 
-/// What the expressions of a statement are to know while it is polled.
+/// The state that a statement's expressions check while it is polled.
 struct InterruptState {
     cancel: CancelHandle,
     deadline: Option<Instant>,
-    /// One of them was told to give up.
+    /// [`check_interrupt`] has returned an error to an expression.
     was_interrupted: bool,
 }
 
@@ -78,10 +79,11 @@ impl Drop for PollGuard {
     }
 }
 
-/// To be called before and during anything that may take long and cannot wait. Other sessions then get a thread of their own.
+/// Must be called before and during any long work that cannot yield. It also offloads other sessions to another thread.
 ///
 /// # Errors
-/// 57014 if the statement that this thread is polling has to end. It then ends with that interrupt, whatever the caller makes of the error.
+/// 57014 if the statement that this thread is polling must end. The statement then fails with that interrupt, however
+/// the caller handles the error.
 pub fn check_interrupt() -> Result<(), Error> {
     quorate_budget::offload_if_long();
     let is_due = CURRENT_STATEMENT.with_borrow_mut(|polled| {
@@ -155,9 +157,10 @@ impl Deadline {
     }
 }
 
-/// Runs `work` until it is done, cancelled, or one of the deadlines completes: that of the statement, and that of the transaction.
+/// Runs `work` until it is done, cancelled, or one of the deadlines completes: that of the statement, and that of the
+/// transaction.
 ///
-/// The work is pinned already since it takes kilobytes, and would be copied in here.
+/// `work` is passed pinned, because it is kilobytes large and would otherwise be copied.
 pub fn interruptible<F: Future>(
     cancel: &CancelHandle,
     mut statement: Option<&mut Deadline>,
@@ -176,7 +179,7 @@ pub fn interruptible<F: Future>(
         if let Poll::Ready(output) = polled {
             return Poll::Ready(Ok(output));
         }
-        // Register before looking, else a request between the two would be lost.
+        // Register before checking, or a request between the two would be lost.
         cancel.0.waker.register(context.waker());
         if cancel.is_cancelled() {
             return Poll::Ready(Err(Interrupt::Cancelled));
@@ -194,7 +197,7 @@ pub fn interruptible<F: Future>(
     })
 }
 
-/// Lets other tasks of the runtime run, and the interrupts be seen, in loops that wait for nothing else.
+/// Yields to other tasks and to interrupts, for loops that never wait otherwise.
 pub async fn yield_now() {
     let mut yielded = false;
     std::future::poll_fn(move |context| {

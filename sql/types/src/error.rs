@@ -1,8 +1,8 @@
-//! Errors as a PostgreSQL client sees them: a SQLSTATE, a message, and what else the protocol can carry.
+//! Errors as a PostgreSQL client sees them: a SQLSTATE, a message, and the protocol's optional fields.
 //!
-//! Every failure of the engine is an [`Error`]. It is one pointer wide, so that `Result<Value, Error>` stays small on the
-//! hot path; its fields are reached through `Deref`. [`Error::is_retryable`] tells whether running the transaction again
-//! may succeed; only 40001 promises that.
+//! Every failure of the engine is an [`Error`]. It is one pointer wide, so that `Result<Value, Error>` stays small on
+//! the hot path; its fields are reached through `Deref`. [`Error::is_retryable`] tells whether running the transaction
+//! again may succeed; only 40001 promises that.
 
 use std::fmt;
 use std::ops::{Deref, DerefMut};
@@ -189,13 +189,13 @@ states! {
 /// The parts of an [`Error`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ErrorFields {
-    /// What kind of failure this is, for programs.
+    /// The SQLSTATE.
     pub code: SqlState,
-    /// What happened, for people: one line, no full stop.
+    /// The primary message: one line, no full stop.
     pub message: String,
     /// More about this occurrence, in whole sentences.
     pub detail: Option<String>,
-    /// What to do about it, in whole sentences.
+    /// The suggested remedy, in whole sentences.
     pub hint: Option<String>,
     /// Where in the statement, as 1-based character (not byte).
     pub position: Option<u32>,
@@ -265,8 +265,8 @@ impl Error {
         error
     }
 
-    /// Something PostgreSQL can do and this product cannot (0A000): `CREATE INDEX is not supported`. `hint` says what to do
-    /// instead; empty for none.
+    /// A PostgreSQL feature that this product lacks (0A000): `CREATE INDEX is not supported`. `hint` names an
+    /// alternative, or is empty.
     #[cold]
     pub fn unsupported(feature: impl fmt::Display, hint: impl Into<String>) -> Self {
         let mut error = Self::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{feature} is not supported"));
@@ -275,19 +275,20 @@ impl Error {
         error
     }
 
-    /// A state of the engine that should not be (XX000).
+    /// An internal error (XX000).
     #[cold]
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new(SqlState::INTERNAL_ERROR, message)
     }
 
-    /// Stored or received bytes that cannot be what they should be (XX001).
+    /// Stored or received bytes are corrupt (XX001).
     #[cold]
     pub fn corrupted(message: impl Into<String>) -> Self {
         Self::new(SqlState::DATA_CORRUPTED, message)
     }
 
-    /// The transaction lost a race (40001); running it again may succeed. The detail begins with operators' number of this error.
+    /// A serialization conflict (40001); a retry may succeed. The detail begins with the error number that operators
+    /// know.
     #[cold]
     pub fn serialization_failure(message: impl Into<String>) -> Self {
         Self::new(SqlState::SERIALIZATION_FAILURE, message)
@@ -295,20 +296,20 @@ impl Error {
             .with_hint("The transaction might succeed if retried.")
     }
 
-    /// What everything but its end gets in a block that has failed (25P02).
+    /// The error for any statement in a failed transaction block, except those that end it (25P02).
     #[cold]
     pub fn in_failed_transaction() -> Self {
         let message = "current transaction is aborted, commands ignored until end of transaction block";
         Self::new(SqlState::IN_FAILED_SQL_TRANSACTION, message)
     }
 
-    /// A prepared statement would give other columns than its client was told of.
+    /// A prepared statement would return other columns than were described to its client.
     #[cold]
     pub fn changed_result() -> Self {
         Self::new(SqlState::FEATURE_NOT_SUPPORTED, CHANGED_RESULT)
     }
 
-    /// Whether it is [`Error::changed_result`]: drivers prepare the statement anew then, if they recognise it.
+    /// Whether it is [`Error::changed_result`], after which drivers that recognize it prepare the statement again.
     pub fn is_changed_result(&self) -> bool {
         self.code == SqlState::FEATURE_NOT_SUPPORTED && self.message == CHANGED_RESULT
     }

@@ -1,7 +1,8 @@
-//! The words of PostgreSQL's grammar that name something only in quotes, or not everywhere. Words of no class here (`begin`, `key`, `text`) name
-//! anything. The classes are those of the appendix "SQL Key Words" of PostgreSQL's manual.
+//! PostgreSQL's keywords that need quotes as identifiers, everywhere or in some positions. Words without a class here
+//! (`begin`, `key`, `text`) never need quotes. The classes are those of the appendix "SQL Key Words" in PostgreSQL's
+//! manual.
 
-/// What a word of the grammar can name without quotes.
+/// The objects that a keyword can name without quotes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
     /// Columns and tables, but no function and no type.

@@ -1,4 +1,4 @@
-//! What a statement answers besides rows and errors: the description of its columns, its tag, and notices.
+//! A statement's output other than rows and errors: its column descriptions, its command tag, and notices.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -34,7 +34,7 @@ impl Column {
     }
 }
 
-/// What CommandComplete says; `Display` gives the protocol's text, such as `INSERT 0 3`.
+/// The tag in CommandComplete. `Display` gives the protocol's text, such as `INSERT 0 3`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandTag {
     /// The command, such as `SELECT` or `CREATE TABLE`.
@@ -65,7 +65,7 @@ impl fmt::Display for CommandTag {
     }
 }
 
-/// A NOTICE or WARNING that accompanies an answer.
+/// A NOTICE or WARNING that accompanies a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
     /// `NOTICE`, `WARNING` or `INFO`.
@@ -74,7 +74,7 @@ pub struct Notice {
     pub code: &'static str,
     /// The text.
     pub message: Cow<'static, str>,
-    /// What to do about it, where there is something.
+    /// The suggested remedy, if any.
     pub hint: Option<Cow<'static, str>>,
 }
 

@@ -1,7 +1,7 @@
 //! SQL types: names, OIDs, type modifiers, categories, and PostgreSQL's rules for finding a common type.
 //!
-//! A [`Type`] carries its modifier (`numeric(10,2)`, `char(84)`), since values are coerced to it on assignment and it goes
-//! over the wire. [`Type::base`] leaves the modifier out; operators and functions are resolved on base types.
+//! A [`Type`] carries its modifier (`numeric(10,2)`, `char(84)`), since values are coerced to it on assignment and it
+//! goes over the wire. [`Type::base`] leaves the modifier out; operators and functions are resolved on base types.
 
 mod extended;
 mod interval;
@@ -123,7 +123,8 @@ pub enum Category {
     Composite,
 }
 
-/// Base types with their OID, the OID of their array, and their names: the first is `format_type`'s, the rest are accepted.
+/// Base types with their OID, the OID of their array, and their names: the first is `format_type`'s, the rest are
+/// accepted.
 const TABLE: &[(Type, u32, u32, &[&str])] = &[
     (Type::Bool, 16, 1000, &["boolean", "bool"]),
     (Type::Bytea, 17, 1001, &["bytea"]),
@@ -194,7 +195,7 @@ impl Type {
         }
     }
 
-    /// Whether both are the same type, modifiers left aside.
+    /// Whether both are the same type, ignoring modifiers.
     pub fn same_base(&self, other: &Type) -> bool {
         match (self, other) {
             (Type::Array(a), Type::Array(b)) => a.same_base(b),

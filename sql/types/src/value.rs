@@ -1,12 +1,13 @@
-//! Values: what rows, parameters and results hold.
+//! The values in rows, parameters and results.
 //!
-//! A [`Value`] is 24 bytes and cheap to clone (strings and byte strings are shared). It describes itself well enough to be
-//! compared and printed without its type. Date and time use PostgreSQL's own representation: days or microseconds since
-//! 2000-01-01, with the extreme values standing for ±infinity.
+//! A [`Value`] is 24 bytes and cheap to clone (strings and byte strings are shared). It describes itself well enough to
+//! be compared and printed without its type. Date and time use PostgreSQL's own representation: days or microseconds
+//! since 2000-01-01, with the extreme values standing for ±infinity.
 //!
 //! `Ord`, `Eq` and `Hash` follow PostgreSQL for values of one type: NaN equals itself and is greatest, -0 equals 0,
-//! `numeric` ignores trailing zeros, `character(n)` ignores trailing blanks, text is ordered by bytes, NULL equals NULL and
-//! comes last. So they serve ORDER BY, GROUP BY and DISTINCT; SQL's `=` with its NULL logic is in `quorate_sql_functions`.
+//! `numeric` ignores trailing zeros, `character(n)` ignores trailing blanks, text is ordered by bytes, NULL equals NULL
+//! and comes last. So they serve ORDER BY, GROUP BY and DISTINCT; SQL's `=` with its NULL logic is in
+//! `quorate_sql_functions`.
 
 mod array;
 mod compare;
@@ -91,7 +92,7 @@ pub enum Value {
     Datum(Arc<dyn Datum>),
 }
 
-/// From so many bytes on, memory for what is made of a value is asked for beforehand.
+/// From this size on, memory for a copy or conversion of a value is requested in advance.
 const LARGE_BYTES: usize = 16 << 10;
 
 /// A row, in the order of its columns.
@@ -182,7 +183,7 @@ impl Value {
         }
     }
 
-    /// Before the value is copied, or made into text.
+    /// Must be called before the value is copied or converted to text.
     ///
     /// # Errors
     /// 53200 if there is no memory for that.

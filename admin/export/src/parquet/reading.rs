@@ -1,4 +1,4 @@
-//! From the columns of a file, whoever wrote it, to the text that COPY takes; the table's own types then say what it means.
+//! Converts the columns of any Parquet file to COPY's text format, which the table's own types then interpret.
 
 use std::fs::File;
 use std::path::Path;
@@ -24,17 +24,17 @@ const DECIMAL_BYTES_MAX: usize = 32;
 const DAYS_TO_1970: i64 = 719_163;
 const DAYS_PER_400_YEARS: i64 = 146_097;
 
-/// What the numbers or bytes of a column stand for.
+/// The meaning of a column's numbers or bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ValueKind {
     Plain,
     Unsigned,
     Text,
     Uuid,
-    /// With so many digits behind the point.
+    /// With this many digits after the point.
     Decimal(u8),
     Date,
-    /// In units of which a second has so many.
+    /// With this many units per second.
     Time(i64),
     Timestamp(i64),
 }
@@ -72,7 +72,7 @@ fn value_kind(column: &ColumnDescriptor, target: Option<&Type>) -> Option<ValueK
     })
 }
 
-/// The day so many after 1970-01-01, and what has to follow its time.
+/// The date `days` after 1970-01-01, and the suffix that must follow its time.
 fn date(days: i64) -> (String, &'static str) {
     // The library's years end sooner than those of a column.
     let (cycles, within) =
@@ -141,7 +141,8 @@ fn bytes(value: &[u8], value_kind: ValueKind) -> Option<String> {
     })
 }
 
-/// Whole ones fit integers, too: pandas makes floats of those if one is NULL.
+/// Whole floats are written so that integer columns accept them, because pandas converts those to floats if they have a
+/// NULL.
 fn float(value: impl std::fmt::Debug) -> Option<String> {
     Some(format!("{value:?}").trim_end_matches(".0").to_owned())
 }

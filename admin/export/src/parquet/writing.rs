@@ -19,7 +19,7 @@ use super::{DAYS_TO_2000, MICROS_PER_DAY};
 use crate::Error;
 use crate::tables::{Column, Table, quoted};
 
-/// A row group ends with so many bytes of values; each counts for [`VALUE_BYTES`] more, which it takes in memory.
+/// A row group ends at this many bytes of values. Each value counts [`VALUE_BYTES`] extra, for its overhead in memory.
 const GROUP_BYTES: usize = 64 << 20;
 const VALUE_BYTES: usize = 32;
 /// Digits that fit into 16 bytes.
@@ -72,7 +72,7 @@ fn field(column: &Column) -> Result<(Field, bool), ParquetError> {
     Ok((field.with_logical_type(logical).build()?, as_text))
 }
 
-/// What a row group has of one column.
+/// One column of a row group.
 #[derive(Default)]
 struct ColumnBuffer {
     /// For each row 0 if it is NULL, else 1.
@@ -127,7 +127,7 @@ impl ColumnBuffer {
                 write!(writer, |value| value.try_into().ok().map(f64::from_be_bytes))
             }
             (ColumnWriter::ByteArrayColumnWriter(writer), _) => write!(writer, |value| Some(ByteArray::from(value))),
-            // The text has as many digits behind its point as the column's scale.
+            // The text has as many digits after its point as the column's scale.
             (ColumnWriter::FixedLenByteArrayColumnWriter(writer), Some(LogicalType::Decimal { .. })) => {
                 write!(writer, |value| {
                     let unscaled: i128 = String::from_utf8(value).ok()?.replace('.', "").parse().ok()?;

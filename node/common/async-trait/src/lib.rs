@@ -109,8 +109,8 @@ fn box_body(signature: &mut Signature, output: &Type, body: &mut Block) {
     });
 }
 
-/// Names the outermost elided lifetimes. Those behind a reference outlive it anyway, and must stay free because they may
-/// be invariant.
+/// Names the outermost elided lifetimes. Those behind a reference outlive it anyway, and must stay free because they
+/// may be invariant.
 struct Borrows {
     lifetime: Lifetime,
     found: bool,

@@ -1,7 +1,8 @@
-//! What one session has taken.
+//! The resource usage of one session.
 //!
-//! Large blocks are counted exactly. Of small ones an account has what threads took less what they freed while they did its work: that is off by what it
-//! has handed to others and got from them, so it is forgotten whenever the session rests, but for what is [`RetainedMemory`].
+//! Large blocks are counted exactly. For small blocks, an account is charged what threads allocated minus what they
+//! freed while working for it. That is wrong for blocks passed between accounts, so the count is reset whenever the
+//! session is idle, except for [`RetainedMemory`].
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -11,24 +12,25 @@ use std::time::{Duration, Instant};
 use crate::allocator::THREAD_COUNTERS;
 use crate::thread::cpu_time;
 
-/// More than an instance can have sessions.
+/// More than the number of sessions that an instance can have.
 const ACCOUNTS_MAX: usize = 1 << 14;
 
-/// From so much work on one statement on, its time is read from the thread's own clock, which costs a system call.
+/// Once a statement has run this long, its time is read from the thread's CPU clock, which costs a system call.
 const LONG_STATEMENT: Duration = Duration::from_millis(1);
 
 #[repr(align(64))]
 struct Counters {
-    /// The number of the account that is here; 0: none.
+    /// The number of the account in this slot; 0 if it is free.
     number: AtomicU32,
     large: AtomicIsize,
     small: AtomicIsize,
     retained: AtomicIsize,
-    /// Of the statement: nanoseconds by the wall clock before it was [`LONG_STATEMENT`], those of a processor afterwards, and bytes put on disk.
+    /// The statement's usage: wall-clock nanoseconds up to [`LONG_STATEMENT`], CPU nanoseconds after that, and bytes
+    /// spilled to disk.
     wall_nanos: AtomicU64,
     cpu_nanos: AtomicU64,
     spilled: AtomicU64,
-    /// Of the statement too. With these, the place still fits in one cache line.
+    /// Also per statement. With these fields, the slot still fits in one cache line.
     requests: AtomicU32,
     two_phase_commits: AtomicU32,
 }
@@ -49,16 +51,16 @@ static ACCOUNTS: [Counters; ACCOUNTS_MAX] = [const {
 
 static LAST_NUMBER: AtomicU32 = AtomicU32::new(0);
 
-/// The part of a piece of work that is not booked yet.
+/// The part of a unit of work whose time has not been recorded yet.
 #[derive(Clone, Copy)]
 struct TimeSlice {
     began: Instant,
-    /// The thread's own clock then, if that counts.
+    /// The thread's CPU clock at the start, if CPU time is being measured.
     cpu_at_start: Option<Duration>,
 }
 
 thread_local! {
-    /// Of the work that this thread is doing; it begins anew with every statement.
+    /// The time slice of this thread's current work. It restarts with every statement.
     static TIME_SLICE: Cell<Option<TimeSlice>> = const { Cell::new(None) };
 }
 
@@ -86,7 +88,7 @@ fn slice_time() -> Duration {
     TIME_SLICE.get().map_or(Duration::ZERO, |slice| slice.began.elapsed())
 }
 
-/// Books what this thread has done of its piece of work, if that has taken so long; whether it has.
+/// Records this thread's time slice if it has lasted longer than `time`, and returns whether it has.
 pub(crate) fn record_slice_longer_than(time: Duration) -> bool {
     let Some((slice, counters)) = TIME_SLICE.get().zip(Charge::current().counters()) else { return false };
     let is_long = slice.began.elapsed() > time;
@@ -97,14 +99,14 @@ pub(crate) fn record_slice_longer_than(time: Duration) -> bool {
     is_long
 }
 
-/// What a session takes.
+/// The resource usage of a session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
     /// Bytes that it holds now.
     pub memory: u64,
-    /// Of its statement.
+    /// The CPU time of its statement.
     pub cpu_time: Duration,
-    /// Bytes that its statement has put on disk.
+    /// Bytes that its statement has spilled to disk.
     pub spilled: u64,
     /// Its statement's requests to replica sets.
     pub requests: u32,
@@ -112,12 +114,12 @@ pub struct Usage {
     pub two_phase_commits: u32,
 }
 
-/// Open until it is dropped.
+/// A session's resource account, open until it is dropped.
 #[derive(Debug)]
 pub struct Account(Charge);
 
 impl Account {
-    /// A new one; nobody's if there are too many.
+    /// Opens an account. If there are too many, its work is not charged.
     pub fn open() -> Account {
         let numbers = std::iter::repeat_with(|| LAST_NUMBER.fetch_add(1, Relaxed)).take(ACCOUNTS_MAX);
         for number in numbers.filter(|number| *number != 0) {
@@ -133,7 +135,7 @@ impl Account {
         Account(Charge::NONE)
     }
 
-    /// What work is charged to it by.
+    /// The handle for charging work to this account.
     pub fn charge(&self) -> Charge {
         self.0
     }
@@ -145,12 +147,12 @@ impl Drop for Account {
     }
 }
 
-/// Names an account. It may outlive that: then nothing is charged.
+/// A handle to an account. It may outlive the account, after which nothing is charged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(transparent)]
 pub struct Charge(u32);
 
-/// Gives the thread back to the work that it did before, also after a panic.
+/// Restores the thread's previous account when dropped, also after a panic.
 struct RestoreCharge(Charge);
 
 impl Drop for RestoreCharge {
@@ -162,7 +164,7 @@ impl Drop for RestoreCharge {
 impl Charge {
     pub(crate) const NONE: Charge = Charge(0);
 
-    /// That of the work which this thread is doing.
+    /// The account of this thread's current work.
     #[inline]
     pub fn current() -> Charge {
         THREAD_COUNTERS.with(|thread| thread.work.get().0)
@@ -180,7 +182,7 @@ impl Charge {
         }
     }
 
-    /// Settles the small blocks of the work that this thread has done, and goes on with this one's.
+    /// Charges the thread's small blocks to its previous account, which it returns, and switches to this one.
     fn switch_thread(self) -> Charge {
         THREAD_COUNTERS.with(|thread| {
             let now = thread.small();
@@ -192,7 +194,7 @@ impl Charge {
         })
     }
 
-    /// Does a piece of the account's work.
+    /// Runs a unit of work on this account.
     pub fn run<T>(self, work: impl FnOnce() -> T) -> T {
         let Some(counters) = self.counters() else { return work() };
         let _resume = RestoreCharge(self.switch_thread());
@@ -204,13 +206,13 @@ impl Charge {
         output
     }
 
-    /// The same for all that a future does.
+    /// Runs every poll of a future on this account.
     pub async fn drive<F: Future>(self, work: F) -> F::Output {
         let mut work = pin!(work);
         std::future::poll_fn(|context| self.run(|| work.as_mut().poll(context))).await
     }
 
-    /// Bytes that it holds; `None` for nobody.
+    /// The bytes that the account holds; `None` if there is no account.
     pub(crate) fn held(self) -> Option<usize> {
         let counters = self.counters()?;
         Charge::current().switch_thread();
@@ -218,7 +220,7 @@ impl Charge {
         Some(counts.into_iter().map(|bytes| usize::try_from(bytes.load(Relaxed)).unwrap_or(0)).sum())
     }
 
-    /// Time, disk and requests are counted anew.
+    /// Resets the per-statement counters of time, disk and requests.
     pub fn begin_statement(self) {
         if let Some(counters) = self.counters() {
             [&counters.wall_nanos, &counters.cpu_nanos, &counters.spilled]
@@ -231,39 +233,39 @@ impl Charge {
         }
     }
 
-    /// The session is in no transaction: of small blocks it holds only those that are [`RetainedMemory`].
+    /// Called when the session is outside a transaction. Resets its small blocks to its [`RetainedMemory`].
     pub fn end_transaction(self) {
         Charge::current().switch_thread();
         self.counters().into_iter().for_each(|counters| counters.small.store(0, Relaxed));
     }
 
-    /// Its statement has put so many more bytes on disk.
+    /// Adds to the bytes that the statement has spilled to disk.
     pub fn add_spilled(self, bytes: u64) {
         if let Some(counters) = self.counters() {
             counters.spilled.fetch_add(bytes, Relaxed);
         }
     }
 
-    /// Its statement has sent so many more requests to replica sets, or shares them with other statements.
+    /// Adds to the statement's requests to replica sets, including those shared with other statements.
     pub fn add_requests(self, count: usize) {
         if let Some(counters) = self.counters() {
             counters.requests.fetch_add(u32::try_from(count).unwrap_or(u32::MAX), Relaxed);
         }
     }
 
-    /// Its statement has begun a two-phase commit.
+    /// Counts a two-phase commit of the statement.
     pub fn add_two_phase_commit(self) {
         if let Some(counters) = self.counters() {
             counters.two_phase_commits.fetch_add(1, Relaxed);
         }
     }
 
-    /// The time for which its statement is known to have had a processor: on a busy machine, too, a short one has had none.
+    /// The statement's measured CPU time. It is zero for a short statement, even on a busy machine.
     pub fn measured_cpu_time(self) -> Duration {
         Duration::from_nanos(self.counters().map_or(0, |counters| counters.cpu_nanos.load(Relaxed)))
     }
 
-    /// What is booked; asked within a piece of its work, with that one.
+    /// The recorded usage. Includes the current time slice if called from the account's own work.
     pub fn usage(self) -> Usage {
         let Some(counters) = self.counters() else { return Usage::default() };
         let running = if Charge::current() == self { slice_time() } else { Duration::ZERO };
@@ -280,18 +282,19 @@ impl Charge {
     }
 }
 
-/// Makes or drops what belongs to all sessions, such as an entry of a cache.
+/// Runs `work` without charging any account. For memory that all sessions share, such as cache entries.
 pub fn uncharged<T>(work: impl FnOnce() -> T) -> T {
     let _resume = RestoreCharge(Charge::NONE.switch_thread());
     work()
 }
 
-/// Small blocks that outlast their transaction, such as those of a prepared statement. They are charged until this is dropped.
+/// Small blocks that outlast their transaction, such as those of a prepared statement. They are charged until this is
+/// dropped.
 #[derive(Debug, Default)]
 pub struct RetainedMemory(Charge, isize);
 
 impl RetainedMemory {
-    /// Makes something that is kept.
+    /// Calls `make`, and keeps the memory of its result charged.
     pub fn of<T>(make: impl FnOnce() -> T) -> (T, RetainedMemory) {
         let before = THREAD_COUNTERS.with(|thread| thread.small());
         let made = make();

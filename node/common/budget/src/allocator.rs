@@ -1,7 +1,8 @@
-//! The allocator that counts.
+//! The counting allocator.
 //!
-//! A thread adds up what it takes and gives back, and tells the process whenever that is more than [`SLACK`]. A large block carries the number of its
-//! account behind its end, and is credited to that one by whichever thread frees it. Small ones carry nothing: see [`crate::account`].
+//! Each thread sums its allocations and frees, and flushes the sum to the process total when it exceeds [`SLACK`]. A
+//! large block stores its account's number after its end, so that any thread that frees it credits that account. Small
+//! blocks store nothing: see [`crate::account`].
 
 #![allow(unsafe_code, reason = "an allocator cannot be written without")]
 
@@ -12,9 +13,9 @@ use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
 use crate::account::Charge;
 use crate::thread_cache::{self, CachingAllocator};
 
-/// From so many bytes on a block is large.
+/// A block of at least this size is large.
 const LARGE: usize = 16 << 10;
-/// Free memory goes back to the system whenever [`FREED_MAX`] bytes were freed in blocks of at least so many.
+/// Free memory is returned to the system whenever [`FREED_MAX`] bytes have been freed in blocks of at least this size.
 const HUGE: usize = 512 << 10;
 const FREED_MAX: usize = 128 << 20;
 /// Bytes by which the total may be wrong for each thread.
@@ -22,16 +23,16 @@ const SLACK: usize = 64 << 10;
 
 static IN_USE: AtomicIsize = AtomicIsize::new(0);
 
-/// What a thread has counted. Without a destructor, so that it is there as long as the thread allocates.
+/// A thread's counters. They have no destructor, so they remain usable as long as the thread allocates.
 pub(crate) struct ThreadCounters {
-    /// Bytes taken less bytes freed that the process has not been told of.
+    /// Bytes allocated minus bytes freed, not yet flushed to the process total.
     unflushed: Cell<isize>,
-    /// 0 unless [`FlushOnExit`] is going to tell the rest.
+    /// 0 unless [`FlushOnExit`] is registered to flush the remainder.
     slack: Cell<usize>,
-    /// The same as `unflushed` for what was told, without large blocks.
+    /// The net bytes of small blocks that have been flushed.
     small_flushed: Cell<isize>,
     has_grown: Cell<bool>,
-    /// Whose work it does, and [`ThreadCounters::small`] when that was last brought up to date.
+    /// The current account, and the value of [`ThreadCounters::small`] when it was last charged.
     pub(crate) work: Cell<(Charge, isize)>,
 }
 
@@ -58,7 +59,7 @@ impl Drop for FlushOnExit {
 }
 
 impl ThreadCounters {
-    /// Bytes of small blocks that the thread has taken, less those that it has freed. May wrap around.
+    /// The bytes of small blocks that the thread has allocated, minus those it has freed. May wrap around.
     pub(crate) fn small(&self) -> isize {
         self.small_flushed.get().wrapping_add(self.unflushed.get())
     }
@@ -78,7 +79,7 @@ impl ThreadCounters {
         IN_USE.fetch_add(unflushed, Ordering::Relaxed);
         self.small_flushed.set(self.small_flushed.get().wrapping_add(unflushed));
         self.has_grown.set(self.has_grown.get() || unflushed > 0);
-        // First: to arrange for the farewell may allocate.
+        // Set this first, because registering the thread-exit destructor may allocate.
         let is_new = self.slack.replace(SLACK) == 0;
         if FLUSH_ON_EXIT.try_with(|_| ()).is_err() {
             self.slack.set(0);
@@ -94,43 +95,45 @@ impl ThreadCounters {
     }
 }
 
-/// Bytes that the process holds, without what libraries in other languages take.
+/// The bytes that the process holds, excluding allocations by libraries in other languages.
 pub fn in_use() -> usize {
     usize::try_from(IN_USE.load(Ordering::Relaxed)).unwrap_or(0)
 }
 
-/// Whether this thread has taken memory since it last asked.
+/// Whether this thread has allocated memory since the last call.
 #[inline]
 pub(crate) fn has_grown() -> bool {
     THREAD_COUNTERS.with(|thread| thread.has_grown.take())
 }
 
-/// mimalloc, with its blocks counted. Messages and rows are many small pieces that one thread makes and another drops, which the C library's allocator is slow at.
+/// mimalloc with accounting. Messages and rows are many small blocks that one thread allocates and another frees, which
+/// is slow in the C library's allocator.
 pub struct CountingAllocator;
 
-/// mimalloc keeps what is freed for a second, in which a growing value leaves gigabytes behind that nothing fits into.
+/// mimalloc keeps freed memory for a second. In that time, a growing value can leave behind gigabytes of blocks that
+/// are too small to reuse.
 fn note_freed(size: usize) {
     static FREED: AtomicUsize = AtomicUsize::new(0);
     if size >= HUGE && FREED.fetch_add(size, Ordering::Relaxed) + size >= FREED_MAX {
         FREED.store(0, Ordering::Relaxed);
-        // SAFETY: it has no precondition, and no call of mimalloc is under way on this thread.
+        // SAFETY: it has no precondition, and no call of mimalloc is in progress on this thread.
         unsafe { libmimalloc_sys::mi_collect(true) };
     }
 }
 
-/// A large block with room for its owner; `None` if there can be none so large.
+/// The layout of a large block with space for its owner; `None` on overflow.
 fn with_owner(size: usize, align: usize) -> Option<Layout> {
     Layout::from_size_align(size.checked_add(size_of::<Charge>())?, align).ok()
 }
 
-/// Charges a block of `size` bytes to the work at hand, unless it is null.
+/// Charges a block of `size` bytes to the current account, unless it is null.
 ///
 /// # Safety
-/// It is null, or was allocated as [`with_owner`] says.
+/// The block is null, or was allocated with the layout from [`with_owner`].
 unsafe fn charge(block: *mut u8, size: usize) -> *mut u8 {
     if !block.is_null() {
         let owner = Charge::current();
-        // SAFETY: there is room for it behind the caller's bytes.
+        // SAFETY: the block has space for it after the caller's bytes.
         unsafe { block.add(size).cast::<Charge>().write_unaligned(owner) };
         THREAD_COUNTERS.with(|thread| thread.add_large(owner, size.cast_signed()));
     }
@@ -154,7 +157,8 @@ fn count(block: *mut u8, bytes: isize) -> *mut u8 {
     block
 }
 
-// SAFETY: every block comes from the inner allocator and goes back to it with the layout that it was made with, which follows from the caller's.
+// SAFETY: every block comes from the inner allocator and goes back to it with the layout that it was made with, which
+// follows from the caller's.
 unsafe impl GlobalAlloc for CountingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -183,7 +187,8 @@ unsafe impl GlobalAlloc for CountingAllocator {
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         let size = layout.size();
-        // SAFETY: the caller says that it was made with this layout, so a large one was charged, and its whole layout is valid.
+        // SAFETY: the caller guarantees that the block was allocated with this layout, so a large one was charged, and
+        // its extended layout is valid.
         unsafe {
             if size < LARGE {
                 THREAD_COUNTERS.with(|thread| thread.add(-size.cast_signed()));
@@ -200,7 +205,8 @@ unsafe impl GlobalAlloc for CountingAllocator {
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
         let (size, align) = (layout.size(), layout.align());
-        // SAFETY: as in `alloc` and `dealloc`. The old owner is read before the block may move, and credited only if it has.
+        // SAFETY: as in `alloc` and `dealloc`. The old owner is read before the block may move, and credited only if it
+        // has.
         unsafe {
             if size < LARGE && new_size < LARGE {
                 return count(

@@ -1,13 +1,14 @@
-//! One accounting of the memory and the processor time that sessions take.
+//! Accounting of the memory and CPU time that sessions use.
 //!
-//! Memory is counted where all of it is made, in the [allocator](Counted), so nothing can be forgotten; it is charged to the [`Account`] whose work the
-//! thread is doing. An allocation never fails for the budget's sake: whoever is about to make something large asks first ([`admit`]), and whoever makes
-//! many small things looks now and then ([`check`]).
+//! Memory is counted in the [allocator](CountingAllocator), so no allocation is missed, and charged to the [`Account`]
+//! for which the thread is working. The budget never makes an allocation fail. Code calls [`admit`] before a large
+//! allocation, and calls [`check`] periodically while it makes many small ones.
 //!
-//! **The rule.** An account may hold three times what is still free of the limit. So one alone gets three quarters of it, the largest is the first to be
-//! refused, and some memory is always left to the others. One that holds less than [`SMALL`] is never refused.
+//! **The rule.** An account may hold three times the memory that is still free below the limit. So a single account
+//! gets three quarters of the limit, the largest is refused first, and some memory always remains for the others. An
+//! account that holds less than [`SMALL`] is never refused.
 //!
-//! The state is global, as the allocator is. In a process without it nothing is counted, and nothing refused.
+//! The state is global, like the allocator. In a process with another allocator, nothing is counted or refused.
 
 mod account;
 mod allocator;
@@ -30,34 +31,34 @@ const SHARE: usize = 3;
 
 static LIMIT: AtomicUsize = AtomicUsize::new(usize::MAX);
 
-/// Memory that cannot be had. All are bytes.
+/// The error for memory that is refused. All fields are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("The session holds {} MiB and needs {} MiB more; the instance holds {} of its {} MiB.", held >> 20, wanted.div_ceil(1 << 20).max(1), in_use >> 20, limit >> 20)]
 pub struct Exhausted {
-    /// By the account that has asked.
+    /// The memory that the requesting account holds.
     pub held: usize,
-    /// What it has asked for.
+    /// The requested amount.
     pub wanted: usize,
-    /// By the whole process.
+    /// The memory that the whole process holds.
     pub in_use: usize,
     /// See [`set_limit`].
     pub limit: usize,
 }
 
-/// The bytes that the process is to stay below.
+/// Sets the process's memory limit, in bytes.
 pub fn set_limit(bytes: usize) {
     LIMIT.store(bytes, Ordering::Relaxed);
 }
 
-/// What it was set to.
+/// The process's memory limit, in bytes.
 pub fn limit() -> usize {
     LIMIT.load(Ordering::Relaxed)
 }
 
-/// Whether the work at hand may take so many more bytes. Nothing is set aside.
+/// Checks that the current account may allocate `wanted` more bytes. Nothing is reserved.
 pub fn admit(wanted: usize) -> Result<(), Exhausted> {
     let (limit, in_use) = (limit(), in_use());
-    // Work of nobody's, such as that for another instance, is blamed only for what is well beyond the limit.
+    // Work without an account, such as that for another instance, is refused only well beyond the limit.
     let held = Charge::current().held().unwrap_or_else(|| in_use.saturating_sub(limit.saturating_add(limit / 4)));
     check_share(Exhausted { held, wanted, in_use, limit })
 }
@@ -67,7 +68,8 @@ fn check_share(case: Exhausted) -> Result<(), Exhausted> {
     if case.held.saturating_add(case.wanted) <= free.saturating_mul(SHARE).max(SMALL) { Ok(()) } else { Err(case) }
 }
 
-/// Whether the work at hand may go on with what it holds. Costs next to nothing unless this thread has taken memory since it last looked.
+/// Checks that the current account may keep what it holds. Nearly free unless this thread has allocated since the last
+/// check.
 #[inline]
 pub fn check() -> Result<(), Exhausted> {
     if allocator::has_grown() { admit(0) } else { Ok(()) }

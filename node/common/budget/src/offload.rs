@@ -1,7 +1,7 @@
-//! Work that computes for long without returning to its runtime leaves the runtime's other tasks to another thread.
+//! Offloading of blocking work: a long computation hands its runtime's other tasks to another thread.
 //!
-//! A runtime has a thread for each processor, so that two such steps would hold up all sessions. Handing over costs a thread's start at worst, and so is
-//! done only once a step has proved to be long. Outside a runtime of several threads nothing happens.
+//! A runtime has one thread per CPU, so a few long steps could block all sessions. Offloading can cost a thread start,
+//! so it happens only once a step has proved to be long. It has no effect outside a multi-threaded runtime.
 
 use std::cell::Cell;
 use std::sync::mpsc;
@@ -12,7 +12,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use crate::account::record_slice_longer_than;
 use crate::thread::coarse_time;
 
-/// A step that has lasted so long is long, and again after every such time.
+/// A step is offloaded after this long, and again at this interval.
 const LONG_STEP: Duration = Duration::from_millis(20);
 
 /// How long another thread is given to take over. If it is late, the next attempt comes after [`LONG_STEP`].
@@ -26,7 +26,8 @@ fn runtime() -> Option<Handle> {
     Handle::try_current().ok().filter(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
 
-/// To be called often by an account's work that cannot wait; takes a few nanoseconds unless the step is long. Then its time so far is booked, too.
+/// Must be called often by an account's work that cannot yield. Takes a few nanoseconds unless the step is long, in
+/// which case it also records the time so far.
 pub fn offload_if_long() {
     let now = coarse_time();
     if LAST_CHECK.replace(now) != now
@@ -42,7 +43,7 @@ pub fn offload_if_long() {
     }
 }
 
-/// Does what may take long, and cannot call [`offload_if_long`].
+/// Runs work that may take long and cannot call [`offload_if_long`].
 pub fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
     if runtime().is_some() { tokio::task::block_in_place(work) } else { work() }
 }

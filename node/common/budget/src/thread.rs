@@ -1,18 +1,20 @@
-//! What the system knows of the calling thread, and the standard library does not ask.
+//! The calling thread's clocks and priority, which the standard library does not expose.
 
 #![allow(unsafe_code, reason = "calls of the C library")]
 
 use std::time::Duration;
 
-/// By how much work that gives way is nicer: against one other thread it gets a quarter of a processor. Lower, it would keep others waiting for a mutex.
+/// The niceness increment of demoted threads, which then get a quarter of a CPU against one normal thread. At a lower
+/// priority, they would keep other threads waiting for mutexes.
 const NICENESS: i32 = 5;
 
-/// For how long it has had a processor.
+/// The CPU time of the calling thread.
 pub(crate) fn cpu_time() -> Duration {
     time_of(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 
-/// A time that moves with the system's tick, every few milliseconds, and is read several times as quickly as the exact one.
+/// A clock with the resolution of the system's tick, a few milliseconds. It is several times faster to read than the
+/// exact one.
 pub(crate) fn coarse_time() -> Duration {
     time_of(libc::CLOCK_MONOTONIC_COARSE)
 }
@@ -24,9 +26,10 @@ fn time_of(clock: libc::clockid_t) -> Duration {
     Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
 }
 
-/// Has it give way to the threads that are as nice as the process. For good, and for the threads that it starts, too.
+/// Permanently lowers the calling thread's priority below the process's. Threads that it starts inherit the priority.
 pub fn lower_priority() {
-    // SAFETY: only numbers are passed. Linux keeps the value for each thread, 0 names the caller, and a failure changes nothing.
+    // SAFETY: only numbers are passed. Linux keeps the value for each thread, 0 names the caller, and a failure changes
+    // nothing.
     unsafe {
         libc::setpriority(libc::PRIO_PROCESS, 0, libc::getpriority(libc::PRIO_PROCESS, std::process::id()) + NICENESS)
     };

@@ -1,9 +1,10 @@
-//! Small blocks that a thread has just freed are the next that it takes.
+//! A per-thread cache that reuses the most recently freed small blocks first.
 //!
-//! mimalloc goes through all free blocks of a page before it gives out one of them again, so a statement's futures and lists would each lie in memory that the
-//! processor has not seen for long.
+//! mimalloc cycles through all free blocks of a page before it reuses one, so a statement's futures and lists would
+//! land in memory that is not in the CPU's caches.
 //!
-//! Every block is mimalloc's, made with the layout of its class, and whichever thread frees it may keep it. A thread keeps less than 1 MiB, and nothing past its end.
+//! Every block comes from mimalloc with the layout of its size class, and any thread that frees it may cache it. A
+//! thread caches less than 1 MiB, and releases it on exit.
 
 #![allow(unsafe_code, reason = "an allocator cannot be written without")]
 
@@ -15,11 +16,12 @@ use mimalloc::MiMalloc;
 
 const ALIGN: usize = 16;
 const CLASSES: usize = 32;
-/// Of one class a thread keeps no more blocks, and no more bytes.
+/// The limits on the blocks and bytes that a thread caches per size class.
 const BLOCKS_KEPT: usize = 64;
 const BYTES_KEPT: usize = 32 << 10;
 
-/// Blocks of one size. The sizes are mimalloc's own, so that no more is wasted: steps of 16 bytes up to 128, then four to each doubling, up to 8 KiB.
+/// A size class. The sizes are mimalloc's own, so no extra memory is wasted: steps of 16 bytes up to 128, then four per
+/// doubling, up to 8 KiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Class(usize);
 
@@ -42,12 +44,12 @@ impl Class {
 /// Free blocks of one class, each of which begins with the address of the next.
 struct Stack {
     top: Cell<*mut u8>,
-    /// For how many more. None but between [`open`] and [`close`].
+    /// How many more blocks fit. Zero except between [`open`] and [`close`].
     capacity_left: Cell<usize>,
 }
 
 thread_local! {
-    /// Without a destructor, so that it is there as long as the thread allocates.
+    /// It has no destructor, so it remains usable as long as the thread allocates.
     static STACKS: [Stack; CLASSES] = const { [const { Stack { top: Cell::new(null_mut()), capacity_left: Cell::new(0) } }; CLASSES] };
 }
 
@@ -55,16 +57,16 @@ impl Stack {
     #[inline]
     fn pop(&self) -> Option<*mut u8> {
         let block = Some(self.top.get()).filter(|block| !block.is_null())?;
-        // SAFETY: `push` wrote it there, and nobody has had the block since.
+        // SAFETY: `push` wrote it there, and the block has not been used since.
         self.top.set(unsafe { block.cast::<*mut u8>().read() });
         self.capacity_left.set(self.capacity_left.get().wrapping_add(1));
         Some(block)
     }
 
-    /// Whether there was room.
+    /// Caches a block. Returns false if the stack is full.
     ///
     /// # Safety
-    /// The block is of this class, and nobody uses it any more.
+    /// The block is of this class, and is no longer in use.
     #[inline]
     unsafe fn push(&self, block: *mut u8) -> bool {
         let Some(capacity_left) = self.capacity_left.get().checked_sub(1) else { return false };
@@ -75,14 +77,14 @@ impl Stack {
     }
 }
 
-/// This thread begins to keep blocks. To be called once, by who will [`close`] it.
+/// Enables this thread's cache. Must be called once, and paired with [`close`].
 pub(crate) fn open() {
     for class in (0..CLASSES).map(Class) {
         STACKS.with(|stacks| stacks[class.0].capacity_left.set(BLOCKS_KEPT.min(BYTES_KEPT / class.layout().size())));
     }
 }
 
-/// This thread gives back what it has kept, and keeps no more.
+/// Frees this thread's cached blocks, and disables its cache.
 pub(crate) fn close() {
     STACKS.with(|stacks| {
         for (class, stack) in stacks.iter().enumerate() {
@@ -98,7 +100,8 @@ pub(crate) fn close() {
 /// mimalloc behind the cache.
 pub(crate) struct CachingAllocator;
 
-// SAFETY: a layout has one class or none. The class's layout is as large and as aligned, and is the one by which mimalloc knows the block.
+// SAFETY: a layout has at most one class. The class's layout is at least as large and as aligned, and is the one with
+// which mimalloc allocated the block.
 unsafe impl GlobalAlloc for CachingAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -127,7 +130,8 @@ unsafe impl GlobalAlloc for CachingAllocator {
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
-        // SAFETY: the caller says that the new size makes a valid layout. Both blocks have the bytes that are copied.
+        // SAFETY: the caller guarantees that the new size makes a valid layout. Both blocks have the bytes that are
+        // copied.
         unsafe {
             match (Class::of(layout.size(), layout.align()), Class::of(new_size, layout.align())) {
                 (None, None) => MiMalloc.realloc(block, layout, new_size),

@@ -1,4 +1,4 @@
-//! The accounting with its allocator. One test, since the state is that of the process.
+//! Tests the accounting with its allocator. There is a single test, because the state is global.
 
 use std::hint::black_box;
 
@@ -43,7 +43,7 @@ fn memory_is_charged_to_its_allocating_account_and_refused_to_the_largest() {
     greedy.charge().run(|| drop((statement, kept)));
     assert_eq!(mebibytes(&greedy), 0);
 
-    // Less than a thread keeps to itself, and yet not lost when it ends.
+    // An amount below a thread's slack is still counted when the thread exits.
     let before = in_use();
     let from_threads: Vec<_> = (0..200).map(|_| std::thread::spawn(|| vec![0u8; 10_000]).join().unwrap()).collect();
     assert!(in_use().abs_diff(before + 2_000_000) < 200_000, "{before}, then {}", in_use());

@@ -9,7 +9,7 @@ use crate::{Lsn, Malformed};
 pub enum Downstream {
     /// One message of the output plugin, with its position.
     Data(Lsn, Bytes),
-    /// A sign of life.
+    /// A keepalive.
     Keepalive {
         /// All transactions that commit before this position have been sent.
         sent: Lsn,

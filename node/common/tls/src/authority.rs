@@ -1,7 +1,7 @@
 //! A small certificate authority: a directory with its key, `ca.key`, and the certificates that are trusted, `ca.crt`.
 //!
-//! The name of an authority follows from its key, so that alone is needed to issue. A renewal adds a certificate to `ca.crt` before it replaces the
-//! key: cut off in between, it has only added one that nobody uses.
+//! An authority's name is derived from its key, so issuing needs only the key. A renewal adds the new certificate to
+//! `ca.crt` before it replaces the key, so an interruption only leaves an unused certificate.
 
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
@@ -21,20 +21,20 @@ const DAY: Duration = Duration::from_secs(86_400);
 /// How long an authority is valid.
 const AUTHORITY_DAYS: u32 = 7300;
 
-/// A certificate that is wanted.
+/// A request for a certificate.
 #[derive(Clone, Debug)]
 pub struct Request<'a> {
-    /// What its holder is.
+    /// The holder's kind.
     pub kind: Kind,
-    /// Who.
+    /// The holder's name.
     pub name: &'a str,
     /// The host names and IP addresses by which clients reach an instance.
     pub addresses: &'a [String],
-    /// From when it is valid, and until when.
+    /// The start and end of its validity.
     pub validity: (SystemTime, SystemTime),
 }
 
-/// From yesterday, for clocks that are behind, for so many days from now.
+/// A validity period that ends in `days` days. It starts yesterday, to tolerate clocks that are behind.
 pub fn for_days(days: u32) -> (SystemTime, SystemTime) {
     let now = SystemTime::now();
     (now - DAY, now + DAY * days)
@@ -82,10 +82,10 @@ fn add_authority(directory: &Path, earlier: &str) -> Result<(), Error> {
     files::write(&directory.join(AUTHORITY_KEY), &key.serialize_pem(), 0o600)
 }
 
-/// Makes an authority.
+/// Creates an authority.
 ///
 /// # Errors
-/// If the directory has one, or the certificate of one.
+/// If the directory already has an authority's key or certificate.
 pub fn create(directory: &Path) -> Result<(), Error> {
     make_directory(directory)?;
     if [AUTHORITY_KEY, AUTHORITIES].iter().any(|name| !matches!(directory.join(name).try_exists(), Ok(false))) {
@@ -96,7 +96,7 @@ pub fn create(directory: &Path) -> Result<(), Error> {
     add_authority(directory, "")
 }
 
-/// Gives an authority a new key. What the old one has signed stays trusted until [`retire`].
+/// Gives an authority a new key. Certificates signed with the old one stay trusted until [`retire`].
 pub fn renew(directory: &Path) -> Result<(), Error> {
     key_of(directory)?;
     add_authority(directory, &trusted(directory)?)

@@ -1,8 +1,8 @@
 //! A directory with a certificate, its key and the trusted authorities, and the handshakes that are made with them.
 //!
-//! The files are looked at again when they are needed and a second has passed, so they can be replaced under a running process. What does not fit
-//! together, as in the middle of that, is not taken: the last good state stays. Connections that stand are not checked again,
-//! but whoever serves them can wait for their key to be refused.
+//! The files are reloaded on use, at most once a second, so they can be replaced while the process runs. Inconsistent
+//! files, as in the middle of a replacement, are ignored, and the last good state is kept. Established connections are
+//! not verified again, but a server can wait for the revocation of their keys.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -31,23 +31,23 @@ use crate::{Error, Kind, Stream, Subject, validity};
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What is spoken in a connection.
+/// The application protocol of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// That between instances.
+    /// The protocol between instances.
     Peer,
     /// gRPC, with operators.
     Admin,
-    /// The same, after the beginning of a session of SQL.
+    /// gRPC, after password authentication as in a SQL session.
     AdminByPassword,
-    /// PostgreSQL's.
+    /// PostgreSQL's wire protocol.
     Sql,
 }
 
 impl Protocol {
     const ALL: [Protocol; 4] = [Protocol::Peer, Protocol::Admin, Protocol::AdminByPassword, Protocol::Sql];
 
-    /// Its name in a handshake.
+    /// Its ALPN name.
     pub(crate) fn name(self) -> Vec<u8> {
         match self {
             Protocol::Peer => b"quorate-peer".to_vec(),
@@ -63,9 +63,9 @@ impl Protocol {
 pub struct Accepted {
     /// The connection.
     pub stream: Stream,
-    /// What its caller wants to speak, if it has said so.
+    /// The protocol that the caller requested, if any.
     pub protocol: Option<Protocol>,
-    /// Who calls, if it has shown a certificate.
+    /// The caller, if it presented a certificate.
     pub caller: Option<Subject>,
     /// The channel binding `tls-server-end-point`, if the certificate has one.
     pub end_point: Option<Vec<u8>>,
@@ -93,12 +93,12 @@ impl Files {
             .with_client_cert_verifier(Arc::new(ClientVerifier::new(roots.clone())?))
             .with_single_cert(self.chain.clone(), self.key.clone_key())?;
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.name()).collect();
-        // A resumed session would pass by the check of its certificate.
+        // A resumed session would bypass certificate verification.
         (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
         Ok(Arc::new(config).into())
     }
 
-    /// It asks for no certificate: a browser would ask its user to choose one.
+    /// Requests no client certificate, because a browser would prompt its user for one.
     fn server_without_client_auth(&self) -> Result<TlsAcceptor, rustls::Error> {
         let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()?
@@ -147,7 +147,7 @@ impl TrustRoots {
 struct LoadedCredentials {
     files: Files,
     subject: Subject,
-    /// When the certificate ends, or the last of the authorities.
+    /// When the certificate expires, or the last of the authorities if that is earlier.
     expires_at: i64,
     end_point: Option<Vec<u8>>,
     for_members: TlsAcceptor,
@@ -218,17 +218,17 @@ impl LoadedCredentials {
 struct State {
     loaded: Arc<LoadedCredentials>,
     checked_at: Instant,
-    /// What was wrong with the files then.
+    /// The error of the last reload.
     reload_error: Option<String>,
 }
 
-/// See the module's text.
+/// A certificate directory that is reloaded when it changes. See the module comment.
 pub struct Credentials {
     directory: PathBuf,
-    /// Stays what it was at first.
+    /// Fixed when the directory is first loaded.
     kind: Option<Kind>,
     state: Mutex<State>,
-    /// Fingerprints of keys.
+    /// The fingerprints of revoked keys.
     revoked: watch::Sender<BTreeSet<String>>,
 }
 
@@ -259,19 +259,19 @@ impl Credentials {
         !matches!(directory.join(CERTIFICATE).try_exists(), Ok(false))
     }
 
-    /// Says which keys count no more, by their fingerprints.
+    /// Sets the fingerprints of the revoked keys.
     pub fn set_revoked(&self, keys: BTreeSet<String>) {
         self.revoked.send_if_modified(|known| std::mem::replace(known, keys) != *known);
     }
 
-    /// Whether a key is among them. Whoever accepts a caller has to ask.
+    /// Whether a key is revoked. Every server must check this when it accepts a caller.
     pub fn is_revoked(&self, key: &str) -> bool {
         self.revoked.borrow().contains(key)
     }
 
-    /// Completes once it is.
+    /// Waits until a key is revoked.
     pub async fn await_revocation(&self, key: &str) {
-        // The sender is here.
+        // Cannot fail, because `self` holds the sender.
         drop(self.revoked.subscribe().wait_for(|keys| keys.contains(key)).await);
     }
 
@@ -306,12 +306,12 @@ impl Credentials {
         Ok(())
     }
 
-    /// Whom they stand for.
+    /// The subject of the own certificate.
     pub fn subject(&self) -> Subject {
         self.current().subject.clone()
     }
 
-    /// What its operator should know: files that are not taken, and how far a change of the authority has come.
+    /// Warnings for the operator: files that could not be loaded, and the progress of an authority's renewal.
     pub fn warnings(&self) -> Vec<String> {
         let loaded = self.current();
         let refused = self
@@ -329,18 +329,18 @@ impl Credentials {
             .collect()
     }
 
-    /// When those who go by dates stop taking them, in seconds since 1970.
+    /// When clients that check dates will reject these credentials, in seconds since 1970.
     pub fn expires_at(&self) -> i64 {
         self.current().expires_at
     }
 
-    /// The handshake at the port for instances and operators. A caller need not show a certificate.
+    /// The handshake at the port for instances and operators. A caller need not present a certificate.
     pub async fn accept_member(&self, socket: Socket) -> io::Result<Accepted> {
         let loaded = self.current();
         accept(&loaded.for_members, &loaded, socket).await
     }
 
-    /// The handshake with a client of SQL, which may show one.
+    /// The handshake with a SQL client, which may present a certificate.
     pub async fn accept_client(&self, socket: Socket) -> io::Result<Accepted> {
         let loaded = self.current();
         accept(&loaded.for_sql, &loaded, socket).await
@@ -352,7 +352,7 @@ impl Credentials {
         Ok(accept(&loaded.for_browsers, &loaded, socket).await?.stream)
     }
 
-    /// The handshake with an instance. That it refuses this certificate may show only at the first read.
+    /// The handshake with an instance. A rejection of this certificate may surface only at the first read.
     pub async fn connect(&self, socket: Socket, protocol: Protocol) -> io::Result<Stream> {
         let config = self.current().client.clone();
         let stream = connect(config, socket, protocol).await?;

@@ -12,11 +12,11 @@ use crate::Error;
 
 /// The authorities that are trusted.
 pub(crate) const AUTHORITIES: &str = "ca.crt";
-/// The own certificate, followed by those between it and its authority.
+/// The own certificate, followed by its intermediate certificates.
 pub(crate) const CERTIFICATE: &str = "tls.crt";
 pub(crate) const KEY: &str = "tls.key";
 
-/// At least one.
+/// Reads a file that must contain at least one certificate.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let text = std::fs::read(path).map_err(Error::at_path(path))?;
     let all = CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>().ok().filter(|all| !all.is_empty());
@@ -39,11 +39,11 @@ pub(crate) fn key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
         .map_err(|_| Error::at_path(path)("it is not a PEM private key, or it has a passphrase"))
 }
 
-/// Replaces a file at one stroke.
+/// Replaces a file atomically.
 pub(crate) fn write(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
     let draft = path.with_added_extension("new");
     let write = || {
-        // One that was left over may have other permissions; if it stays, the next line says so.
+        // A leftover file may have other permissions. If it cannot be removed, the next step fails.
         drop(std::fs::remove_file(&draft));
         let mut file = std::fs::File::options().write(true).create_new(true).mode(mode).open(&draft)?;
         file.write_all(text.as_bytes())?;

@@ -1,12 +1,12 @@
-//! TLS for all doors of a grid, and the certificates that say who comes through them.
+//! TLS for all ports of a grid, and the certificates that identify their callers.
 //!
-//! - [`Subject`]: whom a certificate stands for
-//! - [`Credentials`]: a directory with a certificate, its key and the authorities that are trusted; handshakes with them
-//! - [`authority`]: makes such directories
-//! - [`postgres`]: TLS as a client of SQL begins it
-//! - [`Stream`]: a connection with or without it
+//! - [`Subject`]: the identity in a certificate
+//! - [`Credentials`]: a directory with a certificate, its key and the trusted authorities; handshakes that use them
+//! - [`authority`]: creates such directories
+//! - [`postgres`]: TLS negotiation for SQL clients
+//! - [`Stream`]: a connection with or without TLS
 //!
-//! A handshake that ends well has checked the other side's certificate; what its subject may do is for the caller to decide.
+//! A successful handshake has verified the peer's certificate. Authorization is the caller's job.
 
 pub mod authority;
 mod credentials;
@@ -23,13 +23,13 @@ pub use credentials::{Accepted, Credentials, Protocol, TrustRoots};
 pub use stream::{Encryption, Stream};
 pub use subject::{Kind, Subject};
 
-/// A file that cannot be used. No text has anything of a key in it.
+/// A file that cannot be used. The message never contains key material.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {why}", path.display())]
 pub struct Error {
-    /// Which.
+    /// The file.
     pub path: PathBuf,
-    /// What is wrong, and what helps.
+    /// The problem and its remedy.
     pub why: String,
 }
 

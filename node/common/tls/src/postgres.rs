@@ -1,4 +1,4 @@
-//! TLS as a client of SQL begins it, with the meaning that libpq gives to `sslmode`, `sslrootcert` and `sslnegotiation`.
+//! TLS negotiation for SQL clients, with libpq's meaning of `sslmode`, `sslrootcert` and `sslnegotiation`.
 
 use std::io;
 use std::path::Path;
@@ -38,7 +38,7 @@ fn explain_handshake(error: io::Error) -> io::Error {
     }
 }
 
-/// Asks a server for TLS; whether the handshake may follow.
+/// Sends an `SSLRequest`, and returns whether the server accepted it.
 pub async fn ask_for_tls(socket: &mut TcpStream) -> io::Result<bool> {
     socket.write_all(&SSL_REQUEST).await?;
     match socket.read_u8().await? {
@@ -48,7 +48,7 @@ pub async fn ask_for_tls(socket: &mut TcpStream) -> io::Result<bool> {
     }
 }
 
-/// What a client wants of its connections.
+/// A client's TLS settings.
 #[derive(Clone, Debug)]
 pub struct SslMode {
     /// `None` for `disable`.
@@ -59,14 +59,14 @@ pub struct SslMode {
 }
 
 impl SslMode {
-    /// By `sslmode`, `sslrootcert`, and `sslcert` with `sslkey`.
+    /// Creates the settings from `sslmode`, `sslrootcert`, and `sslcert` with `sslkey`.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// If they are invalid.
     pub fn new(mode: &str, authorities: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<SslMode, String> {
         let uses_system = authorities == Some(Path::new(SYSTEM_ROOTS));
         if uses_system && mode != "verify-full" {
-            // Anybody can get a certificate for some other name from a public CA.
+            // A public CA issues certificates for other names to anyone, so the name must be verified.
             return Err(format!("sslrootcert=system needs sslmode=verify-full, not {mode:?}"));
         }
         let roots = || {

@@ -1,4 +1,4 @@
-//! A connection with or without TLS. Whoever writes to one flushes it: TLS may keep what the socket has not taken yet.
+//! A connection with or without TLS. Writers must flush, because TLS may buffer data that the socket has not accepted.
 
 use std::io;
 use std::pin::Pin;
@@ -39,12 +39,12 @@ impl Stream {
         }
     }
 
-    /// Has the caller's runtime drive the socket from now on.
+    /// Moves the socket to the caller's runtime.
     pub fn move_to_current_runtime(&mut self) -> io::Result<()> {
         self.socket().move_to_current_runtime()
     }
 
-    /// Its socket, and its encryption with whatever that has read and not given out.
+    /// Its socket, and its TLS state including any buffered input.
     pub fn into_parts(self) -> (Socket, Option<Box<Encryption>>) {
         let (socket, encryption) = match self {
             Stream::Plain(socket) => return (socket, None),

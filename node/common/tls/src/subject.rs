@@ -1,18 +1,18 @@
-//! Whom a certificate stands for: its common name, and a kind, which is its organizational unit.
+//! The identity in a certificate: its common name, and a kind, which is its organizational unit.
 
 use std::fmt;
 
 use ring::digest;
 use x509_certificate::{SignatureAlgorithm, X509Certificate};
 
-/// What the holder of a certificate is to a grid.
+/// The role of a certificate's holder in a grid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A member: it is trusted with everything.
     Instance,
-    /// May give any command of `quorate-admin`.
+    /// May run any command of `quorate-admin`.
     Operator,
-    /// May give those that change nothing.
+    /// May run the read-only commands.
     Viewer,
     /// A client of SQL, whose role has the certificate's name.
     Client,
@@ -22,7 +22,7 @@ impl Kind {
     /// All of them.
     pub const ALL: [Kind; 4] = [Kind::Instance, Kind::Operator, Kind::Viewer, Kind::Client];
 
-    /// As it stands in a certificate.
+    /// The spelling in a certificate.
     pub fn as_str(self) -> &'static str {
         match self {
             Kind::Instance => "instance",
@@ -33,7 +33,7 @@ impl Kind {
     }
 }
 
-/// What a certificate says.
+/// The contents of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
     /// Its common name.
@@ -44,14 +44,14 @@ pub struct Subject {
     pub issuer: String,
     /// The fingerprint of its key: the first 16 bytes of its SHA-256, in hexadecimal.
     pub key: String,
-    /// From when it is valid, in seconds since 1970.
+    /// The start of its validity, in seconds since 1970.
     pub not_before: i64,
-    /// Until when.
+    /// The end of its validity.
     pub not_after: i64,
 }
 
 impl Subject {
-    /// `None` for what is no certificate. Nothing is verified here.
+    /// Parses a certificate without verifying it. `None` if it is malformed.
     pub(crate) fn of(certificate: &[u8]) -> Option<Subject> {
         let certificate = X509Certificate::from_der(certificate).ok()?;
         let units = certificate.subject_name().iter_organizational_unit().filter_map(|unit| unit.to_string().ok());

@@ -1,4 +1,4 @@
-//! Who gets through a handshake.
+//! Tests of which handshakes succeed.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ fn open(authority: &Path, kind: Kind, name: &str) -> Arc<Credentials> {
     Credentials::open(&issue(authority, kind, name, for_days(1))).unwrap()
 }
 
-/// Whom the server takes the caller for, if they take each other.
+/// The caller's identity as the server sees it, if both accept each other.
 async fn handshake(server: &Credentials, caller: &Credentials) -> Option<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -45,7 +45,7 @@ async fn a_handshake_needs_a_common_authority_and_an_instance_as_server() {
     let (alpha, ann) = (open(&own, Kind::Instance, "alpha"), open(&own, Kind::Viewer, "ann"));
     assert_eq!(handshake(&alpha, &ann).await.as_deref(), Some("viewer \"ann\""));
     assert_eq!(handshake(&ann, &alpha).await, None);
-    // It trusts both, so it is the server that refuses.
+    // The caller trusts both authorities, so the refusal must come from the server.
     let stranger = issue(&other, Kind::Instance, "stranger", for_days(1));
     let both = [&own, &other].map(|authority| std::fs::read(authority.join("ca.crt")).unwrap()).concat();
     std::fs::write(stranger.join("ca.crt"), both).unwrap();

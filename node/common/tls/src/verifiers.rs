@@ -1,6 +1,7 @@
-//! Which certificates are taken.
+//! Certificate verification.
 //!
-//! That of an instance counts whatever its dates and addresses say: no clock may stop a grid, and instances move. All others count as usual.
+//! An instance's certificate is accepted regardless of its dates and addresses, because no clock may stop a grid, and
+//! instances move. All others are verified as usual.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,14 +20,14 @@ fn algorithms() -> WebPkiSupportedAlgorithms {
     ring::default_provider().signature_verification_algorithms
 }
 
-/// A time at which the certificate of an instance was valid, with all above it; `None` for that of anybody else.
+/// A time at which an instance's certificate and its whole chain were valid. `None` for other kinds of certificate.
 fn time_of_instance(own: &CertificateDer<'_>, above: &[CertificateDer<'_>]) -> Option<UnixTime> {
     let instance = Subject::of(own).filter(|subject| subject.kind == Some(Kind::Instance))?;
     let begins = above.iter().filter_map(|certificate| Subject::of(certificate)).map(|subject| subject.not_before);
     Some(UnixTime::since_unix_epoch(Duration::from_secs(begins.fold(instance.not_before, i64::max).try_into().ok()?)))
 }
 
-/// Possession of the key is checked alike by all.
+/// All verifiers check possession of the key in the same way.
 macro_rules! signatures {
     () => {
         fn verify_tls12_signature(
@@ -53,14 +54,14 @@ macro_rules! signatures {
     };
 }
 
-/// Whom a caller takes for a server, where the name is not looked at.
+/// The servers that a client accepts when it does not verify the host name.
 #[derive(Debug)]
 pub(crate) enum ServerVerifier {
     /// An instance under one of these authorities.
     Instances(Arc<RootCertStore>),
-    /// Anybody under one of these.
+    /// Any server under one of these authorities.
     Signed(Arc<RootCertStore>),
-    /// Anybody, as `sslmode=require` has it.
+    /// Any server, as with `sslmode=require`.
     Any,
 }
 
@@ -93,7 +94,7 @@ impl ServerCertVerifier for ServerVerifier {
     signatures!();
 }
 
-/// Whom a server takes for a caller, if that shows a certificate.
+/// Verifies a caller's certificate, if it presents one.
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     webpki: Arc<dyn ClientCertVerifier>,

@@ -101,10 +101,11 @@ pub struct FormatSettings {
     pub client_encoding: Charset,
     /// `bytea_output`
     pub bytea_output: ByteaOutput,
-    /// `extra_float_digits`: above 0 the shortest text that reads back the same; else 15 (or 6) plus so many digits. -15 to 3.
+    /// `extra_float_digits`, from -15 to 3. Above 0, floats print as the shortest text that round-trips; otherwise with
+    /// 15 (or 6) plus this many digits.
     pub extra_float_digits: i32,
-    /// What `now` and `today` mean in date input: when the transaction began, in microseconds since 2000-01-01 UTC; the
-    /// system's clock if `None`.
+    /// The time for `now` and `today` in date input: the start of the transaction, in microseconds since 2000-01-01
+    /// UTC. `None` uses the system clock.
     pub now: Option<i64>,
 }
 

@@ -1,28 +1,29 @@
 //! The order-preserving encoding of keys, and the slot of a distribution key.
 //!
-//! A key is the table's storage id (u32, big endian) followed by its key columns. Each column's encoding delimits itself, and
-//! bytewise order of encodings is PostgreSQL's ascending order of values, NULL last; equal values have equal encodings. This is a
-//! format on disk and on the wire: it may be extended, never changed.
+//! A key is the table's storage id (u32, big endian) followed by its key columns. Each column's encoding delimits
+//! itself, and bytewise order of encodings is PostgreSQL's ascending order of values, NULL last; equal values have
+//! equal encodings. This is a format on disk and on the wire: it may be extended, never changed.
 //!
 //! | First byte | Column |
 //! |---|---|
 //! | `01` | a fixed or terminated value follows: floats, text, bytes, `numeric`, uuid, interval, boolean |
-//! | `78`..`88` | an integer of `80 - tag` bytes if negative, `tag - 80` bytes if not: `smallint`, `integer`, `bigint`, oid, date, times |
+//! | `78`..`88` | an integer of `80 - tag` bytes if negative, `tag - 80` bytes if not |
 //! | `FF` | NULL |
 //!
-//! - Integers: big endian without leading zero bytes (leading `FF` bytes if negative), so all integer types share one encoding.
+//! - Integers (`smallint`, `integer`, `bigint`, oid, date, times): big endian without leading zero bytes (leading `FF`
+//!   bytes if negative), so all integer types share one encoding.
 //! - Floats: as double; all bits flipped if negative, else the sign bit; -0 is 0, one NaN, greatest.
 //! - Text, bytes: `00` becomes `00 FF`, the end is `00 00`. `character(n)` without trailing blanks.
-//! - `numeric`: class byte (-Infinity 01, negative 02, zero 03, positive 04, Infinity 05, NaN 06); then for finite values other than zero
-//!   the decimal exponent e of 0.d₁d₂… × 10^e (i16, offset 32768), pairs of digits plus one, and `00`; all complemented if negative.
-//!   An exponent of 32767 or more is `FF FF` and the exponent as an i32.
+//! - `numeric`: class byte (-Infinity 01, negative 02, zero 03, positive 04, Infinity 05, NaN 06); then for finite
+//!   values other than zero the decimal exponent e of 0.d₁d₂… × 10^e (i16, offset 32768), pairs of digits plus one, and
+//!   `00`; all complemented if negative. An exponent of 32767 or more is `FF FF` and the exponent as an i32.
 //! - `interval`: its length in microseconds with months of 30 days (i128, sign flipped), as PostgreSQL compares it.
 //! - Extended types and enums: their [sort key](crate::extended::Encoding::write_key), encoded like bytes.
 //! - Arrays: the elements, `00`, then the number of dimensions, their lengths and their lower bounds as integers.
 //! - Records: the fields, then `00`.
 //!
-//! Decoding gives back an equal value. What equality leaves out is lost: trailing zeros of a `numeric` without a declared scale, how an
-//! `interval` is composed, the sign of a float's 0.
+//! Decoding returns an equal value. Details that equality ignores are lost: trailing zeros of a `numeric` without a
+//! declared scale, how an `interval` is composed, and the sign of a float's 0.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -121,8 +122,8 @@ pub fn prefix_range(prefix: Bytes) -> std::ops::Range<Bytes> {
     prefix..end
 }
 
-/// The slot of a row by the values of its distribution columns: `xxh3_64(their encodings) mod 4096`, without the storage id, so
-/// that rows with equal distribution keys share a slot in all tables.
+/// The slot of a row by the values of its distribution columns: `xxh3_64(their encodings) mod 4096`, without the
+/// storage id, so that rows with equal distribution keys share a slot in all tables.
 ///
 /// # Errors
 /// As [`encode_value`].

@@ -1,4 +1,4 @@
-//! The stored form of a row: compact, versioned, and readable column by column.
+//! The on-disk format of a row: compact, versioned, and readable column by column.
 //!
 //! Layout, little endian:
 //!
@@ -12,10 +12,10 @@
 //! | data | columns of varying length in order of ordinals |
 //! | xmin | 4, if the header says so: the row's version. Binaries below feature level 4 ignore it |
 //!
-//! So the place of every column follows from the types and n alone, and reading one column touches nothing else. A row written before
-//! a column was added has a smaller n; the columns it lacks read as the value given by [`RowCodec::with_missing`], else NULL. Columns
-//! are only ever added at the end; a dropped one keeps its ordinal. Damage that shows (wrong version, lengths that run past the end)
-//! is XX001; checksums are the storage's.
+//! So the position of every column follows from the types and n alone, and reading one column touches nothing else. A
+//! row written before a column was added has a smaller n; the columns it lacks read as the value given by
+//! [`RowCodec::with_missing`], else NULL. Columns are only ever added at the end; a dropped one keeps its ordinal.
+//! Detectable damage (wrong version, lengths that run past the end) is XX001; checksums are left to the storage engine.
 
 mod containers;
 mod view;
@@ -91,7 +91,7 @@ impl RowCodec {
         Self { columns, prefixes }
     }
 
-    /// What column `ordinal` reads as in rows that were written before it was added.
+    /// Sets the value of column `ordinal` in rows that were written before it was added.
     pub fn with_missing(mut self, ordinal: usize, value: Value) -> Self {
         self.columns[ordinal].missing = value;
         self
@@ -357,7 +357,7 @@ fn read_fixed(ty: &Type, bytes: &[u8]) -> Result<Value, Error> {
     })
 }
 
-/// The bytes that [`write_varying`] writes where that is plain to see, else none.
+/// The length that [`write_varying`] will write if it is cheap to tell, otherwise 0.
 fn known_length(value: &Value) -> usize {
     match value {
         Value::Char(text) => text.trim_end_matches(' ').len(),
@@ -586,7 +586,8 @@ mod tests {
         let codec = RowCodec::new(types);
         let row = codec.encode(&values).expect("encodes");
         for length in 0..row.len() {
-            // Cutting only the last, varying columns may leave a whole row before them; it must not panic either way.
+            // Truncating only the last, varying columns may leave a whole row before them; it must not panic either
+            // way.
             let _ = codec.decode(&row[..length]);
         }
         let mut other = row.to_vec();

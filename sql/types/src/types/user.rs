@@ -52,7 +52,7 @@ pub enum UserKind {
 pub struct EnumLabel {
     /// The label's text.
     pub name: String,
-    /// The stored form. It never changes and sorts bytewise in the order of the labels.
+    /// The on-disk format. It never changes and sorts bytewise in the order of the labels.
     pub sort_key: Vec<u8>,
 }
 

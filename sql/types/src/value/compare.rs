@@ -160,7 +160,7 @@ pub(crate) fn canonical_bits(value: f64) -> u64 {
     }
 }
 
-/// What counts of a `character(n)`: everything but trailing blanks.
+/// The significant part of a `character(n)`: everything but trailing blanks.
 #[inline]
 pub(crate) fn trimmed(text: &str) -> &str {
     text.trim_end_matches(' ')

@@ -1,8 +1,8 @@
 //! Calendar arithmetic on PostgreSQL's representation of dates and times: days and microseconds since 2000-01-01 in the
 //! proleptic Gregorian calendar, year 0 being 1 BC.
 //!
-//! Its range (4713 BC to 294276 AD for timestamps, 5874897 AD for dates) is wider than that of the calendar crates, so the
-//! conversion of days to dates is here; time zones are in [`super::zone_rules`].
+//! Its range (4713 BC to 294276 AD for timestamps, 5874897 AD for dates) is wider than that of the calendar crates, so
+//! the conversion of days to dates is here; time zones are in [`super::zone_rules`].
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,11 +1,11 @@
-//! Fitting values to the lengths and precisions of their types: what casts, assignments and the reading of text and binary forms share.
+//! Fits values to the lengths and precisions of their types. Shared by casts, assignments, and text and binary input.
 
 use super::{Interval, USECS_PER_SEC, Value, check_timestamp, is_infinite};
 use crate::error::{Error, SqlState};
 use crate::types::{IntervalFields, IntervalModifier, Type};
 
-/// Fits a value that has the type's base already to its length or precision, as an assignment does: for values that come
-/// from outside in binary form.
+/// Fits a value of the type's base type to its length or precision, as an assignment does. For values that arrive in
+/// binary format.
 ///
 /// # Errors
 /// 22001, 22003.
@@ -13,7 +13,8 @@ pub fn fit(value: Value, to: &Type) -> Result<Value, Error> {
     coerce_length(value, to, false)
 }
 
-/// Fits a value to the length or precision of its type. Explicit casts cut strings, assignments refuse what is no blank.
+/// Fits a value to the length or precision of its type. Explicit casts truncate strings; assignments may truncate only
+/// blanks.
 pub fn coerce_length(value: Value, to: &Type, explicit: bool) -> Result<Value, Error> {
     match (to, value) {
         (Type::Varchar(Some(n)), Value::Text(text)) => match truncation_point(&text, *n) {
@@ -81,7 +82,7 @@ fn truncate_to(text: &str, at: usize, explicit: bool, ty: impl Fn() -> String) -
     Ok(&text[..at])
 }
 
-/// Rounds to so many digits of a second, halves away from zero.
+/// Rounds to this many digits of a second, halves away from zero.
 fn round_micros(micros: i64, digits: u8) -> i64 {
     let unit = 10i64.pow(6 - u32::from(digits.min(6)));
     let half = unit / 2;
@@ -92,7 +93,7 @@ fn round_micros(micros: i64, digits: u8) -> i64 {
 /// A string filled up with blanks to the length of its `character(n)`.
 pub fn pad(mut text: String, length: Option<u32>) -> String {
     if let Some(length) = length {
-        // As long in bytes as it should be in characters is common, and cheaper to see.
+        // Fast path: ASCII text has as many characters as bytes.
         let missing = (length as usize).saturating_sub(if text.is_ascii() { text.len() } else { text.chars().count() });
         text.extend(std::iter::repeat_n(' ', missing));
     }

@@ -173,7 +173,8 @@ impl Interval {
             let fits = value >= f64::from(i32::MIN) && value <= f64::from(i32::MAX);
             if fits { Ok(value as i32) } else { Err(out_of_range()) }
         };
-        // PostgreSQL rounds intermediate fractions to microseconds, lest 0.1 month become 2 days 23:59:59.999999.
+        // PostgreSQL rounds intermediate fractions to microseconds, so that 0.1 month does not become 2 days
+        // 23:59:59.999999.
         let rounded = |value: f64| (value * 1e6).round_ties_even() / 1e6;
         let (months, days) = (scale(f64::from(self.months)), scale(f64::from(self.days)));
         let whole_months = to_i32(months)?;

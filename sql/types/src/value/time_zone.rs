@@ -1,7 +1,7 @@
 //! Time zones: those of the IANA data base, and fixed offsets.
 //!
-//! Two notations meet here. In timestamps and `SET TIME ZONE 2`, a positive number is east of Greenwich; in POSIX names such as
-//! `UTC+2` it is west. [`TimeZone::parse`] reads names, [`TimeZone::parse_setting`] also plain numbers.
+//! Two notations meet here. In timestamps and `SET TIME ZONE 2`, a positive number is east of Greenwich; in POSIX names
+//! such as `UTC+2` it is west. [`TimeZone::parse`] reads names, [`TimeZone::parse_setting`] also plain numbers.
 
 use crate::corrections::Correction;
 use crate::value::datetime::{USECS_PER_DAY, USECS_PER_SEC, days_from_civil};
@@ -135,8 +135,8 @@ impl TimeZone {
         utc.saturating_add(i64::from(self.offset_at(utc)) * USECS_PER_SEC)
     }
 
-    /// The instant of a local time. A time that a clock set forward skips is read by the offset before the change; one that comes
-    /// twice is the second.
+    /// The instant of a local time. A time skipped by a clock change uses the offset before the change. A time that
+    /// occurs twice means the second occurrence.
     pub fn to_utc(&self, local: i64) -> i64 {
         local.saturating_sub(i64::from(self.offset_of_local(local)) * USECS_PER_SEC)
     }

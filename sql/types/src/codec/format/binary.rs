@@ -57,7 +57,8 @@ pub fn encode_binary(value: &Value, ty: &Type, out: &mut BytesMut) -> Result<(),
 /// Reads a value of a type and fits it to its length or precision, as assignment does.
 ///
 /// # Errors
-/// 22P03 for bytes of the wrong length or content, 22021 for text that is no UTF-8, 22008 for times out of range, 22001, 22003.
+/// 22P03 for bytes of the wrong length or content, 22021 for text that is no UTF-8, 22008 for times out of range,
+/// 22001, 22003.
 pub fn decode_binary(bytes: &[u8], ty: &Type) -> Result<Value, Error> {
     let value = match ty {
         Type::Bool => Value::Bool(exactly::<1>(bytes, ty)?[0] != 0),

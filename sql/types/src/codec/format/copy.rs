@@ -1,7 +1,8 @@
 //! The lines of COPY: text format with backslash escapes, and CSV.
 //!
-//! [`CopyReader`] is fed with pieces of the stream as they come and gives back whole records; the fields of a record are its text,
-//! unescaped, `None` for NULL. [`write_record`] is the other direction. Types and counts of columns are the caller's business.
+//! [`CopyReader`] is fed with pieces of the stream as they come and gives back whole records; the fields of a record
+//! are its text, unescaped, `None` for NULL. [`write_record`] is the other direction. Types and counts of columns are
+//! the caller's business.
 //!
 //! Lines end with LF or CRLF, in any mixture, or all end with CR; the first line decides. Any other line end that is
 //! not quoted or escaped is an error: it may be data that its writer failed to escape.
@@ -13,8 +14,8 @@ use bytes::{BufMut, BytesMut};
 use super::{Charset, FormatSettings};
 use crate::error::{Error, SqlState};
 
-/// A record longer than this is refused (54000) instead of collected without end, as behind a quote that nobody closes. No row can be
-/// nearly as large.
+/// A longer record, as after an unclosed quote, is refused with 54000 instead of being buffered without limit. No row
+/// can be nearly as large.
 pub(super) const RECORD_BYTES_MAX: usize = 64 << 20;
 
 /// How a COPY stream is laid out.
@@ -26,7 +27,7 @@ pub struct CopyOptions {
     pub csv: bool,
     /// Between fields: tab in text, comma in CSV.
     pub delimiter: u8,
-    /// What stands for NULL: `\N` in text, nothing in CSV.
+    /// The text for NULL: `\N` in text format, the empty string in CSV.
     pub null: String,
     /// Whether the first line holds names: skipped when reading, written by the caller.
     pub header: bool,
@@ -148,9 +149,9 @@ enum LineEnd {
 pub struct CopyReader {
     options: CopyOptions,
     input: Vec<u8>,
-    /// Start of what has not been given out yet.
+    /// The start of the input that has not been returned yet.
     start: usize,
-    /// Up to where the unfinished record has been looked through already, and whether that place is within quotes.
+    /// How far the unfinished record has been scanned, and whether that position is within quotes.
     scanned: usize,
     in_quotes: bool,
     /// `None` until the first line has ended.
@@ -219,7 +220,7 @@ impl CopyReader {
         }
     }
 
-    /// Takes in the next piece of the stream. What follows an end marker (`\.`) is left aside.
+    /// Appends the next piece of the stream. Input after an end marker (`\.`) is ignored.
     pub fn push(&mut self, data: &[u8]) {
         if self.finished {
             return;
@@ -264,7 +265,8 @@ impl CopyReader {
         }
     }
 
-    /// At the end of the stream: the last record, if it lacks its line end. To be called when `next_record` gave `None`.
+    /// Returns the last record if it lacks a line end. Call it at the end of the stream, after `next_record` has
+    /// returned `None`.
     ///
     /// # Errors
     /// As [`CopyReader::next_record`]; 22P04 `unterminated CSV quoted field`.
@@ -384,7 +386,7 @@ impl CopyReader {
             return Err(invalid(0));
         }
         self.text = String::from_utf8(bytes).map_err(|e| invalid(e.as_bytes()[e.utf8_error().valid_up_to()]))?;
-        // Escapes may have put a field's border into a character only if the whole is no UTF-8 in its parts.
+        // Escapes can split a character across fields, so each field must be valid UTF-8 by itself.
         let borders = self
             .fields
             .iter()

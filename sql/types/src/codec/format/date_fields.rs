@@ -93,7 +93,8 @@ pub(super) fn split(input: &str) -> Result<Vec<Field<'_>>, InputError> {
                         let used = length(&|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'/'));
                         (Field::Date(&rest[..used]), used)
                     }
-                    // America/New_York, UTC-3; and GMT+2, PST8PDT unless the word means something by itself, as in T040506.
+                    // America/New_York, UTC-3; and GMT+2, PST8PDT unless the word means something by itself, as in
+                    // T040506.
                     Some(b'/' | b'_' | b'-' | b'+' | b'0'..=b'9')
                         if !is_keyword(&rest[..word], rest.as_bytes()[word]) =>
                     {

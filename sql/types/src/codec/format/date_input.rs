@@ -1,7 +1,8 @@
-//! Reading dates and times as PostgreSQL does: ISO 8601, names of months, numbers in the order of `DateStyle`, time zones, and the
-//! words `now`, `today`, `tomorrow`, `yesterday`, `epoch`, `infinity`.
+//! Reading dates and times as PostgreSQL does: ISO 8601, names of months, numbers in the order of `DateStyle`, time
+//! zones, and the words `now`, `today`, `tomorrow`, `yesterday`, `epoch`, `infinity`.
 //!
-//! The input is split into fields as PostgreSQL's `ParseDateTime` splits it, and each field is given its meaning by what came before.
+//! The input is split into fields as PostgreSQL's `ParseDateTime` splits it, and each field is given its meaning by
+//! what came before.
 
 use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
@@ -18,7 +19,7 @@ const MONTH: u8 = 2;
 const DAY: u8 = 4;
 const WHOLE_DATE: u8 = YEAR | MONTH | DAY;
 
-/// Where the input lies in time.
+/// The point in time that the input denotes.
 enum Moment {
     /// A word that stands for a whole timestamp.
     Infinity,
@@ -27,7 +28,7 @@ enum Moment {
     Now,
     /// Days from today.
     Today(i64),
-    /// What the fields say.
+    /// The time given by the fields.
     Fields,
 }
 
@@ -38,7 +39,7 @@ enum Zone {
     Named(TimeZone),
 }
 
-/// What has been read so far.
+/// The fields read so far.
 struct Reader {
     order: DateOrder,
     moment: Moment,
@@ -167,7 +168,7 @@ impl Reader {
         if parts.len() > 3 {
             return Err(InputError::Format);
         }
-        // A month by name is looked for first, so that the numbers around it are understood.
+        // Look for a month name first, because it determines the meaning of the numbers around it.
         for part in &parts {
             if part.starts_with(|c: char| c.is_ascii_alphabetic()) {
                 let number = month(part).ok_or(InputError::Format)?;
@@ -276,7 +277,7 @@ impl Reader {
                     }
                     self.seen = WHOLE_DATE;
                 } else if let Some(number) = month(&lower) {
-                    // "8 Jan": what came before was the day.
+                    // "8 Jan": the previous number was the day.
                     if self.seen & MONTH != 0
                         && !self.month_by_name
                         && self.seen & DAY == 0
@@ -456,7 +457,7 @@ pub fn parse_date(input: &str, settings: &FormatSettings) -> Result<i32, Error> 
         .map_err(|_| Error::new(SqlState::DATETIME_FIELD_OVERFLOW, format!("date out of range: \"{input}\"")))
 }
 
-/// Reads a time of day: microseconds since midnight. A date before it is left aside.
+/// Reads a time of day: microseconds since midnight. A date before it is ignored.
 ///
 /// # Errors
 /// 22007, 22008.
@@ -515,7 +516,7 @@ fn time_now(settings: &FormatSettings) -> i64 {
     split_timestamp(settings.time_zone.to_local(settings.now())).1
 }
 
-/// Reads a timestamp without time zone; a zone in the input is left aside, as in PostgreSQL.
+/// Reads a timestamp without time zone; a zone in the input is ignored, as in PostgreSQL.
 ///
 /// # Errors
 /// 22007, 22008.

@@ -1,6 +1,7 @@
 //! Floats as text: the shortest digits that read back the same, or a fixed number of them.
 
-/// A float as PostgreSQL prints it: with `extra` above 0 the shortest digits that read back the same, else 15 + `extra` digits.
+/// A float as PostgreSQL prints it: with `extra` above 0 the shortest digits that read back the same, else 15 + `extra`
+/// digits.
 ///
 /// # Errors
 /// Those of `out`.
@@ -35,8 +36,9 @@ fn write_not_finite(value: f64, out: &mut impl std::fmt::Write) -> Option<std::f
     }
 }
 
-/// PostgreSQL never prints a number that lies just between two floats, though reading it back rounds to the right one (to the even
-/// mantissa); Rust does where that is shorter. It can happen to integers beyond the mantissa only; then one more digit is shown.
+/// PostgreSQL never prints a number exactly halfway between two floats, although it would read back correctly by
+/// rounding to even. Rust does if that is shorter. This affects only integers beyond the mantissa's range, which then
+/// get one more digit.
 fn avoid_midpoint(shortest: String, value: f64, mantissa_bits: u32, precise: impl Fn(usize) -> String) -> String {
     let magnitude = value.abs();
     if !(magnitude >= (1u64 << mantissa_bits) as f64 && magnitude < 1e38) {

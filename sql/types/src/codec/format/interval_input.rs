@@ -1,4 +1,5 @@
-//! Reading intervals: PostgreSQL's units (`1 day 2 hours ago`), SQL's fields (`1-2 3 04:05:06`) and ISO 8601 (`P1Y2M3DT4H5M6S`).
+//! Reading intervals: PostgreSQL's units (`1 day 2 hours ago`), SQL's fields (`1-2 3 04:05:06`) and ISO 8601
+//! (`P1Y2M3DT4H5M6S`).
 
 use crate::corrections::Correction;
 use crate::error::{Error, SqlState};
@@ -38,7 +39,8 @@ impl InputError {
     }
 }
 
-/// Reads an interval. In the style of the SQL standard a sign before the first field is that of all, unless another one has its own.
+/// Reads an interval. In the SQL standard's style, a sign before the first field applies to all fields, unless another
+/// field has its own.
 ///
 /// # Errors
 /// 22007, 22015.
@@ -113,7 +115,8 @@ impl Sum {
         })
     }
 
-    /// Adds a decimal number of units. Fractions go down: of years to months, of months and weeks to days and time, of days to time.
+    /// Adds a decimal number of units. Fractions cascade: years to months, months and weeks to days and time, and days
+    /// to time.
     fn add(&mut self, number: &Number, unit: Unit, sign: i128) -> Result<(), InputError> {
         let (whole, fraction) = (number.whole * sign, number.fraction * sign as f64);
         let micros = |micros: f64| micros.round_ties_even() as i128;
@@ -314,7 +317,8 @@ fn unit(word: &str) -> Option<(Unit, i128)> {
     })
 }
 
-/// `4:05`, `4:05:06.7`; hours may exceed a day. Two parts are hours and minutes unless the fields or a fraction say otherwise.
+/// `4:05`, `4:05:06.7`; hours may exceed a day. Two parts are hours and minutes unless the fields or a fraction say
+/// otherwise.
 fn clock(text: &str, fields: Option<IntervalFields>) -> Result<i128, InputError> {
     let (whole, fraction) = text.split_once('.').map_or((text, ""), |(whole, fraction)| (whole, fraction));
     let parts: Vec<&str> = whole.split(':').collect();
@@ -340,7 +344,7 @@ fn clock(text: &str, fields: Option<IntervalFields>) -> Result<i128, InputError>
     Ok((hours * 3600 + minutes * 60 + seconds) * 1_000_000 + micros)
 }
 
-/// What follows the `P`.
+/// Reads the text after the `P`.
 fn read_iso(text: &str) -> Result<Interval, InputError> {
     let mut sum = Sum::default();
     let (mut rest, mut in_time) = (text, false);

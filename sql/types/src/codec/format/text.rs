@@ -20,8 +20,8 @@ use crate::value::{Numeric, Value};
 /// Longest `name`, in bytes.
 const NAME_BYTES: usize = 63;
 
-/// Appends the text of a value as PostgreSQL prints it. NULL appends nothing: each protocol has its own sign for it. The type matters
-/// for OIDs only, whose `regtype` is written as a name.
+/// Appends the text of a value as PostgreSQL prints it. NULL appends nothing: each protocol has its own sign for it.
+/// The type matters for OIDs only, whose `regtype` is written as a name.
 pub fn encode_text(value: &Value, ty: &Type, settings: &FormatSettings, out: &mut BytesMut) {
     let result = match value {
         Value::Null => Ok(()),

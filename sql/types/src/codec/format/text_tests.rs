@@ -1,4 +1,4 @@
-//! Text in and out, against what PostgreSQL 15 answers.
+//! Tests of text input and output against the results of PostgreSQL 15.
 
 use super::*;
 use crate::format::IntervalStyle;
@@ -8,7 +8,7 @@ fn settings(zone: &str) -> FormatSettings {
     FormatSettings { time_zone: TimeZone::parse(zone).expect("a zone"), now: Some(0), ..FormatSettings::default() }
 }
 
-/// What a text reads as and is written as again, or the SQLSTATE it is refused with.
+/// The text after parsing and printing, or the SQLSTATE of the error.
 fn round_trip(text: &str, ty: &Type, settings: &FormatSettings) -> Result<String, String> {
     let value = decode_text(text, ty, settings).map_err(|e| e.code.to_string())?;
     let mut out = BytesMut::new();

@@ -1,4 +1,4 @@
-//! That keys sort as their values do, and that slots stay where they are.
+//! Tests that keys sort like their values, and that slot assignments never change.
 
 use super::*;
 use crate::value::Interval;
@@ -180,8 +180,9 @@ fn equal_values_have_one_encoding() {
     assert_eq!(encoded(&month), encoded(&Value::Interval(Interval { months: 0, days: 30, micros: 0 })));
 }
 
-/// Whether decoding gives back the very value for a column of this type, and not only an equal one: then the row need not hold
-/// it again. `character(n)` is padded again by its type; `numeric` without a declared scale, `interval` and floats (-0) are not.
+/// Whether decoding returns exactly the original value for this type, not just an equal one, so that the row need not
+/// store it again. `character(n)` is padded again by its type. `numeric` without a declared scale, `interval` and
+/// floats (-0) are lossy.
 fn is_lossless(ty: &Type) -> bool {
     match ty {
         Type::Numeric(modifier) => modifier.is_some(),

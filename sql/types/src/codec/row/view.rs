@@ -45,7 +45,7 @@ impl RowCodec {
         self.parts(row).map(RowView)
     }
 
-    /// Decodes columns into an existing row. `wanted` has pairs of a place in `out` and an ordinal.
+    /// Decodes columns into an existing row. `wanted` has pairs of an index in `out` and an ordinal.
     ///
     /// # Errors
     /// XX001 for a damaged column.

@@ -77,7 +77,7 @@ impl SparseVector {
     /// All elements.
     ///
     /// # Errors
-    /// 54000 if a value of type `kind` cannot have so many.
+    /// 54000 if a value of type `kind` cannot have this many elements.
     pub fn to_dense(&self, kind: Extended) -> Result<Vec<f32>, Error> {
         check_dimensions(self.dimensions(), kind)?;
         let mut dense = vec![0.0; self.dimensions()];
