@@ -5,8 +5,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Which of our crates may depend on which, directly. What is not listed is forbidden, so that a new edge is a decision.
-/// Only `node` joins what the others keep apart; nothing depends on `tests`.
+/// The allowed direct dependencies between our crates. Any other is forbidden, so that a new edge is a decision. Only
+/// `node` depends on all server crates.
 const EDGES: &[(&str, &[&str], &str)] = &[
     ("quorate-async-trait", &[], "a macro is built for the host, before everything else"),
     ("quorate-budget", &[], "memory and time are counted without knowing what they are for"),
@@ -176,8 +176,8 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
     ("quorate-gateway", &["rocksdb", "openraft", "tonic"], "the gateway reaches data through a session only"),
 ];
 
-/// The clone that the tests are run in. Cargo names it to the test's process; where the test was compiled is no answer, since clones
-/// share one target directory, and cargo takes what it built for one as good for the next.
+/// The clone that the tests run in. It is read at run time, because clones share one target directory, and cargo may
+/// have compiled this test in another.
 fn root() -> PathBuf {
     let tests = std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo runs this test");
     Path::new(&tests).parent().expect("the tests lie in a folder of the repository").to_owned()
@@ -192,7 +192,7 @@ fn metadata() -> serde_json::Value {
     };
     let version = run("rustc", &["-vV"]);
     let host = version.lines().find_map(|line| line.strip_prefix("host: ")).expect("rustc names its host");
-    // Of other platforms nothing has been downloaded, and nothing needs to be.
+    // The dependencies of other platforms have not been downloaded.
     let text = run(env!("CARGO"), &["metadata", "--format-version", "1", "--offline", "--filter-platform", host]);
     serde_json::from_str(&text).expect("cargo writes JSON")
 }
@@ -296,15 +296,28 @@ fn our_dialect_forwards_every_method_of_the_postgresql_dialect() {
     );
 }
 
-/// The first names of the paths in a file that begin at the root of its crate, which is `depth` modules above it. A list there is an empty name.
-fn modules_named(text: &str, depth: usize) -> Vec<&str> {
-    let mut upwards = "super::".repeat(depth);
-    let mut named = Vec::new();
+/// The modules whose children form layers. Each declares them in groups, the lowest first.
+const LAYERED: &[&str] = &[
+    "node/data/src/lib.rs",
+    "node/supervisor/src/lib.rs",
+    "node/txn/src/lib.rs",
+    "raft/src/lib.rs",
+    "sql/catalog/src/lib.rs",
+    "sql/functions/src/lib.rs",
+    "sql/plan/src/lib.rs",
+    "sql/src/exec.rs",
+    "sql/src/lib.rs",
+    "sql/types/src/lib.rs",
+];
+
+/// The children of the module `prefix` that a file names. The file is `depth` modules below it. A list in braces gives
+/// an empty name.
+fn modules_named<'a>(text: &'a str, prefix: &str, depth: usize) -> Vec<&'a str> {
+    let (mut supers, mut named) = (depth, Vec::new());
     for line in text.lines().filter(|line| !line.trim_start().starts_with("//")) {
-        if line.ends_with("mod tests {") {
-            upwards.push_str("super::");
-        }
-        let paths = line.split("crate::").skip(1).chain(line.split(upwards.as_str()).skip(1));
+        supers += usize::from(line.ends_with("mod tests {"));
+        let upwards = "super::".repeat(supers);
+        let paths = line.split(prefix).skip(1).chain(line.split(upwards.as_str()).skip(1));
         named.extend(paths.filter_map(|path| path.split(|c: char| !c.is_alphanumeric() && c != '_').next()));
     }
     named
@@ -313,28 +326,105 @@ fn modules_named(text: &str, depth: usize) -> Vec<&str> {
 #[test]
 fn modules_use_only_the_layers_below_them() {
     let files = rust_files();
-    let (mut violations, mut uses) = (Vec::new(), 0);
-    for folder in ["sql/types", "sql/catalog", "sql/functions", "sql/plan", "sql", "node/data", "node/supervisor"] {
-        let sources = root().join(folder).join("src");
-        let declared = std::fs::read_to_string(sources.join("lib.rs")).unwrap();
-        // Modules of lower crates have no layer here, and `None` sorts below every layer.
+    let mut violations = Vec::new();
+    for parent in LAYERED {
+        let declared = std::fs::read_to_string(root().join(parent)).unwrap();
+        let folder = parent.trim_end_matches("/lib.rs").trim_end_matches(".rs");
+        let prefix = folder.split_once("/src/").map_or("crate::".into(), |(_, module)| format!("crate::{module}::"));
+        // Other names, such as modules of lower crates, have no layer, and `None` sorts below every layer.
         let layer = |module: &str| declared.split("\n\n").position(|group| group.contains(&format!("mod {module};")));
+        let mut uses = 0;
         for (path, text) in &files {
-            let Ok(path) = path.strip_prefix(&sources) else { continue };
+            let Ok(path) = path.strip_prefix(root().join(folder)) else { continue };
             let module = path.iter().next().unwrap().to_str().unwrap().trim_end_matches(".rs");
-            for used in modules_named(text, path.iter().count()).into_iter().filter(|used| *used != module) {
+            let depth = path.iter().filter(|part| *part != "mod.rs").count();
+            for used in modules_named(text, &prefix, depth).into_iter().filter(|used| *used != module) {
                 uses += 1;
-                if used.is_empty() || layer(used) >= layer(module) {
-                    violations.push(format!("{folder}/src/{} uses `{used}`", path.display()));
+                if module != "lib" && (used.is_empty() || layer(used) >= layer(module)) {
+                    violations.push(format!("{folder}/{} uses `{used}` (see {parent})", path.display()));
+                }
+            }
+        }
+        assert!(uses > 0, "no import was found in {folder}");
+    }
+    assert_no_violations(violations, "modules in a cycle can only be understood together: move what both need down");
+}
+
+#[test]
+fn no_trait_has_more_than_25_methods() {
+    let (mut violations, mut traits) = (Vec::new(), 0);
+    for (path, text) in rust_files() {
+        let mut lines = text.lines();
+        let opens_trait = |line: &&str| {
+            line.split(' ').find(|word| !word.starts_with("pub")) == Some("trait") && !line.ends_with('}')
+        };
+        while let Some(header) = lines.find(opens_trait) {
+            let body = lines.by_ref().take_while(|line| *line != "}");
+            let methods = body.filter(|line| line.starts_with("    fn ") || line.starts_with("    async fn ")).count();
+            violations.extend((methods > 25).then(|| format!("{}: {header} has {methods}", path.display())));
+            traits += 1;
+        }
+    }
+    assert!(traits > 20, "only {traits} traits were found");
+    assert_no_violations(violations, "a wrapper must forward every method: divide the trait by subject");
+}
+
+#[test]
+fn comments_fit_120_columns() {
+    let mut violations = Vec::new();
+    for (path, text) in rust_files() {
+        let is_too_long = |line: &str| line.trim_start().starts_with("//") && line.chars().count() > 120;
+        let long = text.lines().zip(1..).filter(|(line, _)| is_too_long(line));
+        violations.extend(long.map(|(_, number)| format!("{}:{number}", path.display())));
+    }
+    assert_no_violations(violations, "rustfmt does not wrap comments");
+}
+
+/// Words that have no established meaning in this field, each with its standard term.
+const NONSTANDARD_WORDS: &[(&str, &str)] = &[
+    ("applicant", "new session"),
+    ("blueprint", "declared topology"),
+    ("bunching", "batching"),
+    ("deputy", "resuming builder"),
+    ("errand", "task"),
+    ("farewell", "termination reason"),
+    ("founding", "bootstrap"),
+    ("handover", "transfer"),
+    ("heir", "child table"),
+    ("impairment", "host health"),
+    ("lest", "so that … not"),
+    ("objection", "error"),
+    ("parcel", "row batch"),
+    ("somebody", "the transaction, the caller"),
+    ("spoil", "invalidate"),
+    ("straggler", "aborting transaction"),
+    ("succession", "failover, set replacement"),
+    ("surroundings", "context"),
+    ("tenure", "lock session"),
+    ("twin", "shadow row"),
+    ("upkeep", "maintenance"),
+    ("whoever", "the transaction, the caller"),
+    ("wish", "request, desired state"),
+];
+
+/// Released names, such as serialized fields and failpoints, are in string literals or backticks and are exempt.
+#[test]
+fn names_and_comments_use_standard_terms() {
+    let mut violations = Vec::new();
+    for (path, text) in rust_files() {
+        for (line, number) in text.lines().zip(1..) {
+            let unquoted = line.split(['"', '`']).step_by(2).flat_map(|part| part.chars().chain([' ']));
+            let spaced =
+                String::from_iter(unquoted.flat_map(|c| c.is_uppercase().then_some(' ').into_iter().chain([c])));
+            for word in spaced.to_lowercase().split(|c: char| !c.is_alphabetic()) {
+                let is_form_of = |stem| word.strip_prefix(stem).is_some_and(|end| ["", "s", "es", "ed"].contains(&end));
+                if let Some((_, term)) = NONSTANDARD_WORDS.iter().find(|(stem, _)| is_form_of(*stem)) {
+                    violations.push(format!("{}:{number}: {word}: use {term}", path.display()));
                 }
             }
         }
     }
-    assert!(uses > 100, "the sources are read wrongly: {uses} uses");
-    assert_no_violations(
-        violations,
-        "modules in a cycle can only be understood together: move what both need down (see lib.rs)",
-    );
+    assert_no_violations(violations, "readers search for the standard term");
 }
 
 #[test]
@@ -419,7 +509,7 @@ fn tests_of_features() -> Vec<(String, Vec<String>)> {
 
 #[test]
 fn the_list_of_features_and_the_tests_agree() {
-    let list = std::fs::read_to_string(root().join("docs/reference/features.md")).unwrap();
+    let list = std::fs::read_to_string(root().join("tests/features.md")).unwrap();
     let mut rows = std::collections::BTreeMap::new();
     for line in
         list.lines().filter(|line| line.starts_with("| T-") || line.starts_with("| D-") || line.starts_with("| S-"))
@@ -435,14 +525,14 @@ fn the_list_of_features_and_the_tests_agree() {
     for (test, ids) in &tests {
         for id in ids {
             if !rows.get(id).is_some_and(|named| named.iter().any(|name| test.ends_with(name.as_str()))) {
-                violations.push(format!("{test} shows {id}, and docs/reference/features.md does not name it there"));
+                violations.push(format!("{test} shows {id}, and tests/features.md does not name it there"));
             }
         }
     }
     for (id, named) in &rows {
         for name in named {
             if !tests.iter().any(|(test, ids)| ids.contains(id) && test.ends_with(name.as_str())) {
-                violations.push(format!("docs/reference/features.md names {name} for {id}, and there is no such test"));
+                violations.push(format!("tests/features.md names {name} for {id}, and there is no such test"));
             }
         }
     }
