@@ -1,4 +1,4 @@
-//! Checks the repository's Markdown files: links resolve, every page can be reached, and prose is wrapped.
+//! Checks the repository's Markdown files: links resolve, the contents list every page, and prose is wrapped.
 //!
 //! The parser handles only what the manual uses: `#` headings, fenced and indented code, and inline links. Anchors
 //! follow GitHub's rules. Links to other sites are not checked.
@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 const MAX_COLUMNS: usize = 120;
+/// The table of contents, which also decides what `scripts/build-docs` publishes.
+const SUMMARY: &str = "docs/SUMMARY.md";
 
 /// The text of each Markdown file, by its path relative to the repository.
 type Pages = BTreeMap<String, String>;
@@ -142,6 +144,18 @@ fn unreachable_pages(pages: &Pages) -> Vec<String> {
     pages.keys().filter(|page| page.starts_with("docs/") && !reached.contains(*page)).cloned().collect()
 }
 
+/// The pages of the manual, and those that it links to, that the table of contents lacks.
+fn unlisted_pages(pages: &Pages) -> Vec<String> {
+    let targets = |page: &str| -> BTreeSet<String> {
+        let text = pages.get(page).map_or("", String::as_str);
+        links(text).into_iter().filter_map(|(_, target)| Some(resolve(page, target)?.0)).collect()
+    };
+    let listed = targets(SUMMARY);
+    let linked: BTreeSet<String> = listed.iter().flat_map(|page| targets(page)).collect();
+    let belongs = |page: &String| page != SUMMARY && (page.starts_with("docs/") || linked.contains(page));
+    pages.keys().filter(|page| belongs(page) && !listed.contains(*page)).cloned().collect()
+}
+
 /// Whether a line holds one link and otherwise only punctuation or a list marker, so that wrapping cannot shorten it.
 fn is_lone_link(line: &str) -> bool {
     let line = line.trim_matches(|c: char| !c.is_alphabetic() && c != '[' && c != ')');
@@ -169,6 +183,20 @@ fn links_and_anchors_resolve() {
 fn every_page_is_reachable_from_the_readme() {
     let unreachable = unreachable_pages(&pages());
     assert!(unreachable.is_empty(), "no chain of links leads from README.md to:\n{}", unreachable.join("\n"));
+}
+
+#[test]
+fn the_summary_lists_every_page() {
+    let unlisted = unlisted_pages(&pages());
+    assert!(unlisted.is_empty(), "{SUMMARY} does not list:\n{}", unlisted.join("\n"));
+}
+
+#[test]
+fn the_summary_check_finds_planted_mistakes() {
+    let pages =
+        [(SUMMARY, "- [a](a.md)"), ("docs/a.md", "[b](../b.md)"), ("b.md", ""), ("c.md", ""), ("docs/new.md", "")];
+    let pages: Pages = pages.map(|(page, text)| (page.to_owned(), text.to_owned())).into();
+    assert_eq!(unlisted_pages(&pages), ["b.md", "docs/new.md"]);
 }
 
 #[test]
