@@ -1,9 +1,9 @@
-//! Measures proposals and proofs of leadership over three hosts in this process, with real connections and fsync.
+//! Measures proposals and quorum checks on three hosts in this process, with real connections and fsyncs.
 //!
 //!     cargo run --release -p quorate-raft --example throughput -- [proposers] [seconds] [sets] [bytes]
 //!
-//! Prints rates, latencies and the CPU that all three hosts took together. The state machine only keeps a list, so this is the cost of
-//! replication alone.
+//! Prints rates, latencies and the combined CPU time of the three hosts. The state machine only keeps a list, so this
+//! is the cost of replication alone.
 
 #![allow(clippy::unwrap_used, reason = "in a measurement a panic is the report")]
 
@@ -17,14 +17,14 @@ mod support;
 
 use support::Grid;
 
-/// CPU time of this process in seconds: fields 14 and 15 of its `stat`, in hundredths.
+/// The CPU time of this process in seconds. Fields 14 and 15 of its `stat` file count hundredths of a second.
 fn cpu() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
     fields.skip(11).take(2).filter_map(|f| f.parse::<f64>().ok()).sum::<f64>() / 100.0
 }
 
-/// Runs `workers` of a job for a while and prints what they did.
+/// Runs `workers` copies of a job, and prints their rate, latency and CPU time.
 async fn measure<F>(what: &str, workers: usize, time: Duration, job: impl Fn(usize) -> F)
 where
     F: Future<Output = Vec<Duration>> + Send + 'static,

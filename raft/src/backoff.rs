@@ -1,9 +1,12 @@
-//! Delays elections that would not help: the leader is only short of CPU time, or the candidate could not lead.
+//! Delays elections that would not help, because the leader is only short of CPU time or the candidate could not lead.
 //!
-//! openraft's election timeout is fixed, so the delay holds back its pre-votes. Three signs cause one: leaders keep
-//! being replaced for silence; this instance has itself just stalled, and so could not have heard them; or its host
-//! loses large packets, so that it could win but not replicate. The delay is bounded, and never applies to a transfer
-//! or to a leader whose process has ended. Safety does not depend on it.
+//! openraft's election timeout is fixed, so the delay works by holding back its pre-votes. There are three causes:
+//!
+//! - Leaders keep being replaced after election timeouts (leader churn).
+//! - This instance has just stalled, and so may have missed the leader's heartbeats.
+//! - This host loses large packets (it is *impaired*), so it could win an election but could not replicate.
+//!
+//! The delay is bounded. It never applies to a leadership transfer or a fast failover. Safety does not depend on it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,27 +17,30 @@ use tokio::time::Instant;
 
 use crate::tick::{IDLE_TICK, aligned_tick};
 
-/// For this long, an election or a stall counts.
+/// How long an election or a stall is remembered.
 const HISTORY_WINDOW: Duration = Duration::from_secs(30);
-/// Elections that follow each other this closely have one cause, such as a host that led several groups.
+/// Elections this close together count as one *episode*. They have one cause, such as a failed host that led several
+/// groups.
 const EPISODE: Duration = Duration::from_secs(2);
-/// So many episodes within [`HISTORY_WINDOW`] cause no delay.
+/// This many episodes within [`HISTORY_WINDOW`] cause no delay.
 const EPISODES_TOLERATED: usize = 2;
-/// From so many stalls within [`HISTORY_WINDOW`] on, the instance counts as starved.
+/// The instance counts as starved of CPU time after this many stalls within [`HISTORY_WINDOW`].
 const STALLS_STARVED: usize = 3;
-/// In election timeouts: the delay for each further episode, that after a stall, and the longest. After a stall, a
-/// leader pauses for two timeouts before it sends heartbeats again.
+/// The delay added by each episode beyond [`EPISODES_TOLERATED`]. This and the following times are in election
+/// timeouts.
 const STEP: u32 = 2;
 const AFTER_STALL: u32 = 3;
 const DELAY_MAX: u32 = 4;
-/// In election timeouts.
+/// The delay on an impaired host.
 const DELAY_IMPAIRED: u32 = DELAY_MAX + 4;
-/// In election timeouts. Above the four in which a leader without a quorum falls silent and sends again.
+/// See [`ElectionBackoff::series_gap`]. Longer than the four timeouts in which a leader without a quorum pauses and
+/// resumes.
 const SERIES_GAP: u32 = 6;
 
-/// The state of one instance, which all its groups share.
+/// The recent elections and stalls of one instance, shared by all its groups. `liveness::backoff` derives a delay from
+/// them.
 pub(crate) struct ElectionBackoff {
-    /// `election_max`.
+    /// The election timeout (`election_max`).
     timeout: Duration,
     state: Mutex<State>,
 }
@@ -42,7 +48,7 @@ pub(crate) struct ElectionBackoff {
 struct State {
     /// When [`ElectionBackoff::watch`] last ran.
     ticked: Instant,
-    /// When recent stalls ended, and when recent episodes began. The oldest first.
+    /// When recent stalls ended, oldest first.
     stalls: VecDeque<Instant>,
     episodes: VecDeque<Instant>,
 }
@@ -53,7 +59,8 @@ impl ElectionBackoff {
         ElectionBackoff { timeout, state: Mutex::new(state) }
     }
 
-    /// The state as of now. An election timer may fire before the overdue tick.
+    /// Returns the up-to-date history. Also detects a stall, because an election timer may fire before the overdue
+    /// tick.
     fn current(&self) -> parking_lot::MutexGuard<'_, State> {
         let (mut state, now) = (self.state.lock(), Instant::now());
         if now - state.ticked > IDLE_TICK + self.timeout {
@@ -65,7 +72,7 @@ impl ElectionBackoff {
         state
     }
 
-    /// Notices the stalls of the runtime that it runs on. Never returns.
+    /// Detects stalls of the runtime that it runs on. Never returns.
     pub(crate) async fn watch(self: Arc<Self>) {
         loop {
             aligned_tick(IDLE_TICK).await;
@@ -73,7 +80,7 @@ impl ElectionBackoff {
         }
     }
 
-    /// A leader was replaced because it was silent.
+    /// Records that a leader was replaced after an election timeout.
     pub(crate) fn note_election(&self) {
         let mut state = self.current();
         if state.episodes.back().is_some_and(|at| at.elapsed() < EPISODE) {
@@ -96,8 +103,8 @@ impl ElectionBackoff {
         self.current().stalls.len() >= STALLS_STARVED
     }
 
-    /// Attempts at an election that follow each other within this time share one delay, though the leader was
-    /// heard between them. Not after a stall of this instance, which explains the silence better.
+    /// Election attempts less than this far apart share one delay, even if the leader made contact between them. Zero
+    /// after a stall of this instance, which is then the likelier cause of the missed heartbeats.
     pub(crate) fn series_gap(&self) -> Duration {
         if self.has_recently_stalled(&self.current()) { Duration::ZERO } else { self.timeout * SERIES_GAP }
     }
@@ -106,8 +113,8 @@ impl ElectionBackoff {
         state.stalls.back().is_some_and(|at| at.elapsed() < self.timeout * AFTER_STALL)
     }
 
-    /// Whether an election that has been due since `due` may begin. An impaired instance waits longer than any
-    /// other, so that the others have two attempts first.
+    /// Whether an election that has been due since `due` may begin. An impaired instance waits longest, so that the
+    /// other instances get two attempts first.
     pub(crate) fn allows(&self, due: Instant, is_impaired: bool) -> bool {
         if is_impaired {
             return due.elapsed() >= self.timeout * DELAY_IMPAIRED;
@@ -127,7 +134,7 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_millis(600);
 
-    /// In election timeouts.
+    /// Measures the current delay, in election timeouts.
     async fn delay(backoff: &ElectionBackoff) -> u32 {
         let (due, mut timeouts) = (Instant::now(), 0);
         while !backoff.allows(due, false) {

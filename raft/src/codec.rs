@@ -1,12 +1,16 @@
-//! Our own disk and wire forms of what openraft hands us.
+//! The disk and wire formats of openraft's types.
 //!
-//! openraft is an alpha whose types move between releases; what lasts is defined here instead. Entries are laid out by
-//! hand, since they are on the hot path of log and network; everything small is a serde mirror in postcard.
+//! openraft is an alpha whose types change between releases, so the stable formats are defined here. Entries are
+//! encoded by hand, because they are on the hot path. Each small type has a serde counterpart, encoded with postcard.
 //!
-//! Entry on disk: format version (1 byte), term (8), index (8), kind (1), body, CRC-32 of all before it (4); integers big-endian.
-//! Body of a batch: per command its length (4) and its bytes. Body of a membership: postcard. A checksum that does not match
-//! is an error of kind `InvalidData`, an entry of another version, which is whole, one of kind `Unsupported`; the log store adds the file, the group
-//! and the index, and the element does not go on.
+//! An entry consists of these fields (sizes in bytes, integers big-endian):
+//!
+//!     format version (1) | term (8) | index (8) | kind (1) | body | CRC-32 of the preceding fields (4)
+//!
+//! The body of a batch is a length (4) and the bytes for each command. The body of a membership is postcard.
+//!
+//! A wrong checksum is an `InvalidData` error. An intact entry with another format version is an `Unsupported` error.
+//! The log store adds the path, group and index to either error, and the element stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,7 +25,7 @@ use crate::peers::log_marks::LogMark;
 use crate::types::{Batch, ElementId, Member, RaftEntry, RaftLogId, RaftVote, StoredMembership, Types};
 
 const ENTRY_VERSION: u8 = 1;
-/// Bytes of an entry's form before its body: version, term, index, kind.
+/// The size of an entry's version, term, index and kind.
 const ENTRY_HEADER_BYTES: usize = 18;
 const KIND_BLANK: u8 = 0;
 const KIND_BATCH: u8 = 1;
@@ -45,7 +49,6 @@ impl From<EncodedLogId> for RaftLogId {
     }
 }
 
-/// A log id from its parts.
 pub(crate) fn log_id(term: u64, index: u64) -> RaftLogId {
     RaftLogId::new(crate::types::LeaderId::new_committed(term, 0), index)
 }
@@ -73,7 +76,7 @@ impl From<EncodedVote> for RaftVote {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EncodedMembership {
-    /// The voters: one set, or two while a change is under way.
+    /// The voters: one set, or two during joint consensus.
     pub configs: Vec<BTreeSet<ElementId>>,
     pub members: BTreeMap<ElementId, Member>,
 }
@@ -95,7 +98,8 @@ impl TryFrom<EncodedMembership> for Membership<ElementId, Member> {
     }
 }
 
-/// What a state machine stores beside its data: how far it has applied, and the membership in force there.
+/// The `raft_state` that a state machine stores with its data: the last applied log id, and the membership at that
+/// point.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AppliedState {
     pub last: Option<EncodedLogId>,
@@ -126,7 +130,7 @@ pub(crate) fn from_bytes<'a, T: Deserialize<'a>>(bytes: &'a [u8], what: &str) ->
     postcard::from_bytes(bytes).map_err(|e| invalid(format!("decode {what}: {e}")))
 }
 
-/// A form, and behind it the mark of its sender if there is one.
+/// Encodes `value`, followed by the sender's log mark if there is one.
 pub(crate) fn encode_with_mark<T: Serialize>(mark: Option<LogMark>, value: &T) -> Bytes {
     mark.map_or_else(|| to_bytes(value), |mark| to_bytes(&(value, mark)))
 }
@@ -143,7 +147,7 @@ fn invalid(message: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
-/// Appends an entry's form, checksum included.
+/// Appends the encoded entry to `out`, including its checksum.
 pub(crate) fn encode_entry(entry: &RaftEntry, out: &mut BytesMut) {
     let start = out.len();
     out.put_u8(ENTRY_VERSION);
@@ -168,8 +172,8 @@ pub(crate) fn encode_entry(entry: &RaftEntry, out: &mut BytesMut) {
     out.put_u32(checksum);
 }
 
-/// The same entry with its commands as parts of `encoded`, its own form. Commands arrive as parts of network buffers that hold much else; whoever
-/// keeps an entry for long keeps this one, so that it keeps no more memory than it has bytes.
+/// Returns an equal entry whose commands are slices of `encoded`, which must be the entry's own encoding. Commands
+/// arrive as slices of large network buffers, and caching them unchanged would keep those buffers alive.
 pub(crate) fn rebase_on_encoded(entry: RaftEntry, encoded: &Bytes) -> RaftEntry {
     let EntryPayload::Normal(batch) = entry.payload else { return entry };
     let mut at = ENTRY_HEADER_BYTES;
@@ -181,7 +185,7 @@ pub(crate) fn rebase_on_encoded(entry: RaftEntry, encoded: &Bytes) -> RaftEntry 
     RaftEntry { log_id: entry.log_id, payload: EntryPayload::Normal(Batch { commands }) }
 }
 
-/// Size of an entry's form in bytes, for bounds.
+/// The size of an encoded entry in bytes, for size limits. It is an estimate for a membership.
 pub(crate) fn entry_size(entry: &RaftEntry) -> usize {
     22 + match &entry.payload {
         EntryPayload::Blank => 0,
@@ -190,7 +194,7 @@ pub(crate) fn entry_size(entry: &RaftEntry) -> usize {
     }
 }
 
-/// Decodes the form of one entry; its commands share `bytes`.
+/// Decodes one entry. Its commands are slices of `bytes`.
 pub(crate) fn decode_entry(bytes: Bytes) -> Result<RaftEntry, io::Error> {
     if bytes.len() < 22 {
         return Err(invalid("log entry is cut short".into()));
@@ -236,12 +240,12 @@ struct AppendHeader {
     commit: Option<EncodedLogId>,
 }
 
-/// Most bytes that [`encode_append`] adds to the sizes of its entries.
+/// An upper bound on the bytes that [`encode_append`] writes.
 fn append_size(request: &AppendEntriesRequest<Types>) -> usize {
     64 + request.entries.iter().map(|e| entry_size(e) + 4).sum::<usize>()
 }
 
-/// Request form: length of the head (4), head, then per entry its length (4) and form.
+/// The format is the length of the header (4), the header, and then each entry preceded by its length (4).
 pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>, mark: Option<LogMark>, out: &mut BytesMut) {
     let head = encode_with_mark(
         mark,
@@ -299,7 +303,7 @@ pub(crate) enum WireAppendResponse {
 }
 
 impl WireAppendResponse {
-    /// For a request that ends at `last`. The wire format has no conflict hints.
+    /// `last` is the last log id of the request. The wire format has no conflict hints.
     pub(crate) fn new(result: AppendResult<Types>, last: Option<RaftLogId>) -> Self {
         match result {
             Ok(matched) if matched == last => Self::Success,
@@ -309,7 +313,7 @@ impl WireAppendResponse {
         }
     }
 
-    /// For a request with these log ids before its first entry and at its last one.
+    /// `previous` is the log id before the request's first entry, and `last` is the request's last log id.
     pub(crate) fn into_result(
         self,
         previous: Option<RaftLogId>,
@@ -335,7 +339,7 @@ pub(crate) struct WireVoteRequest {
 }
 
 impl WireVoteRequest {
-    /// The vote of the leader that has handed over follows the form, where older binaries ignore it.
+    /// For a leadership transfer, the old leader's vote is appended to the request, where older binaries ignore it.
     pub(crate) fn encode(request: &VoteRequest<Types>) -> Bytes {
         let from = request.leadership_transfer_from.as_ref().map(EncodedVote::from);
         let last = request.last_log_id.as_ref().map(Into::into);
@@ -343,7 +347,7 @@ impl WireVoteRequest {
         from.map_or_else(|| to_bytes(&wire_request), |from| to_bytes(&(&wire_request, from)))
     }
 
-    /// An older binary does not name the leader that has handed over, so that is taken to be the one voted for here.
+    /// An older binary does not send the old leader's vote with a transfer. The receiver's `own_vote` is used instead.
     pub(crate) fn decode(bytes: &[u8], own_vote: Option<EncodedVote>) -> Result<VoteRequest<Types>, io::Error> {
         let (wire_request, rest): (WireVoteRequest, _) =
             postcard::take_from_bytes(bytes).map_err(|e| invalid(format!("decode vote request: {e}")))?;
@@ -423,7 +427,7 @@ mod tests {
         let decode =
             |bytes: &[u8]| WireVoteRequest::decode(bytes, Some((&own).into())).expect("what was encoded decodes");
         assert_eq!(decode(&WireVoteRequest::encode(&plain)), plain);
-        // With the receiver's own vote in its place, a delayed transfer would depose the later leader.
+        // If the receiver substituted its own vote here, a delayed transfer would depose a later leader.
         assert_eq!(decode(&WireVoteRequest::encode(&transfer)), transfer);
 
         let older: WireVoteRequest =

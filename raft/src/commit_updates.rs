@@ -1,12 +1,15 @@
-//! When a follower is told that entries are committed.
+//! Decides when the leader sends its commit index to a follower.
 //!
-//! openraft follows every commit with an append without entries to each follower: half of all its messages, each of which wakes a thread at both
-//! ends. Nobody waits for most of them, and the next append or heartbeat says the same. So a notice is kept back until a reader beside the follower
-//! needs it ([`crate::Group::request_commit_update`]).
+//! After every commit, openraft sends each follower a *commit update*: an append without entries. These are half of all
+//! messages, and each wakes a thread at both ends. Most are not needed, because the next append or heartbeat carries
+//! the same index. So an update is deferred until a reader on the follower's instance needs it (see
+//! [`crate::Group::request_commit_update`]).
 //!
-//! Where nobody uses the follower, appends say it only now and then: it applies many small entries in one batch, for much less than one by one.
+//! If a follower has no readers, even appends carry a new commit index only occasionally. The follower then applies
+//! many small entries in one batch, which is much cheaper.
 //!
-//! This decides only when a follower applies, never what: to Raft, a notice that is kept back is a message that is late or lost.
+//! This affects only when a follower applies entries, never which ones. To Raft, a deferred update is a late or lost
+//! message.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,13 +24,14 @@ use parking_lot::Mutex;
 use crate::codec::entry_size;
 use crate::types::{InstanceId, RaftLogId, Types};
 
-/// An unused follower hears of commits when they are so many, or when so many bytes were sent since: it has little to do if it is needed.
+/// A follower without readers gets a new commit index after this many entries or bytes. The limits keep its backlog
+/// small, in case a reader appears.
 const BATCHED_ENTRIES_MAX: u64 = 16;
 const BATCHED_BYTES_MAX: usize = 32 << 10;
-/// For so many appends a follower counts as used.
+/// After a reader has used a follower, this many appends carry the current commit index.
 const EAGER_APPENDS: u32 = 64;
 
-/// What the readers of one group wait for, by instance.
+/// The commit updates that the readers of one group have requested, by instance.
 #[derive(Default)]
 pub(crate) struct CommitUpdateRequests(Mutex<HashMap<InstanceId, Arc<CommitUpdateRequest>>>);
 
@@ -37,13 +41,13 @@ impl CommitUpdateRequests {
     }
 }
 
-/// Up to which entry one follower has to hear of commits without delay.
+/// The index up to which one follower must receive commit updates without delay.
 #[derive(Default)]
 pub(crate) struct CommitUpdateRequest {
     index: AtomicU64,
-    /// Since the last append.
+    /// Whether a reader has used the follower since the last append.
     is_used: AtomicBool,
-    /// Of the stream that keeps a notice back.
+    /// Wakes the append stream that holds a deferred update.
     sender: AtomicWaker,
 }
 
@@ -60,15 +64,17 @@ impl CommitUpdateRequest {
     }
 }
 
-/// Stands in one stream of appends.
+/// Defers the commit updates in one stream of appends.
 pub(crate) struct CommitUpdates {
     request: Arc<CommitUpdateRequest>,
-    /// The commit that was sent last. Before the first, nothing is kept back: heartbeats and probes are streams of one request.
+    /// The last commit index sent. A stream's first request is never deferred, because a heartbeat or a probe is a
+    /// stream of one request.
     sent_commit: Option<RaftLogId>,
-    /// Of the entries that were sent since.
+    /// The size of the entries sent since `sent_commit` was sent.
     bytes: usize,
     deferred: Option<AppendEntriesRequest<Types>>,
-    /// For how many more appends the follower counts as used; `None` if it may be read without a word, by a lease.
+    /// How many more appends must carry the current commit index. `None` means all of them: with read leases, readers
+    /// use the follower without telling the leader.
     eager_appends_left: Option<u32>,
 }
 
@@ -83,16 +89,16 @@ impl CommitUpdates {
         }
     }
 
-    /// The request, if it is to be sent now. It takes the place of an earlier notice.
+    /// Returns the request to send now, if any. `request` supersedes an update that was deferred earlier.
     pub(crate) fn filter(&mut self, request: AppendEntriesRequest<Types>) -> Option<AppendEntriesRequest<Types>> {
-        // Elections and changes of membership wait until followers have applied their entries.
+        // Elections and membership changes wait until the followers have applied their entries, so never defer those.
         if let Some(entry) = request.entries.iter().rfind(|entry| !matches!(entry.payload, EntryPayload::Normal(_))) {
             self.request.index.fetch_max(entry.log_id.index, Ordering::SeqCst);
         }
         if let Some(last) = request.entries.last()
             && self.defers_commit(&request)
         {
-            // No other notice comes if these entries are committed already.
+            // Keep an update ready: openraft sends no further one if these entries are already committed.
             self.deferred =
                 Some(AppendEntriesRequest { prev_log_id: Some(last.log_id), entries: Vec::new(), ..request });
             return Some(AppendEntriesRequest { leader_commit: self.sent_commit, ..request });
@@ -102,7 +108,7 @@ impl CommitUpdates {
         if waits { None } else { self.release() }
     }
 
-    /// Counts an append, and says whether it goes without its news of commits.
+    /// Counts an append, and returns whether it should be sent with the old commit index.
     fn defers_commit(&mut self, request: &AppendEntriesRequest<Types>) -> bool {
         let is_used = self.request.is_used.swap(false, Ordering::Relaxed);
         self.eager_appends_left =
@@ -119,14 +125,14 @@ impl CommitUpdates {
         self.sent_commit.is_none_or(|sent| sent.index < self.request.index.load(Ordering::SeqCst))
     }
 
-    /// The notice that was kept back, if it is needed by now; else the task is woken when it is.
+    /// Returns the deferred update if a reader needs it. Otherwise the task is woken when a reader does.
     pub(crate) fn poll_needed(&mut self, context: &Context<'_>) -> Option<AppendEntriesRequest<Types>> {
         self.deferred.as_ref()?;
         self.request.sender.register(context.waker());
         if self.is_awaited() { self.release() } else { None }
     }
 
-    /// The notice that was kept back, needed or not.
+    /// Returns the deferred update, whether or not a reader needs it.
     pub(crate) fn release(&mut self) -> Option<AppendEntriesRequest<Types>> {
         let request = self.deferred.take()?;
         (self.sent_commit, self.bytes) = (request.leader_commit, 0);
@@ -144,7 +150,8 @@ mod tests {
     use super::*;
     use crate::types::{Batch, LeaderId, RaftEntry, RaftVote};
 
-    /// Sends entries of a size, each when the one before is committed. Gives the commits that the follower hears of.
+    /// Sends entries of `bytes` bytes, each after the previous one is committed. Returns the commit indexes that the
+    /// follower receives.
     fn send(updates: &mut CommitUpdates, indexes: RangeInclusive<u64>, bytes: usize) -> Vec<u64> {
         let id = |index| RaftLogId::new(LeaderId::new_committed(1, 1), index);
         let requests = indexes.map(|index| AppendEntriesRequest::<Types> {

@@ -1,6 +1,7 @@
-//! How each change of a group's leader went, as one member saw it. For people, and for the timing of elections.
+//! Records each change of a group's leader as one member observed it, for operators and for the election back-off.
 //!
-//! Every member tells what it saw, so a majority knows of each. Only the new leader sees all steps. One that has known no leader since its start tells nothing.
+//! Every member reports what it observed, so a majority knows of each change. Only the new leader observes all steps. A
+//! member reports nothing about the first leader that it sees after it starts.
 
 use std::time::{Duration, SystemTime};
 
@@ -9,62 +10,63 @@ use tokio::time::Instant;
 
 use crate::types::{GroupId, InstanceId};
 
-/// A handover, or the end of a process, explains an election that begins so soon after it.
+/// A leadership transfer or a process exit counts as the cause of an election that begins within this time.
 const TRIGGER_VALIDITY: Duration = Duration::from_secs(2);
 
-/// Why a group needed another leader.
+/// Why a group needed a new leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trigger {
-    /// The old one asked for it.
+    /// The old leader transferred its leadership.
     LeadershipTransfer,
-    /// Its machine said that its process has ended.
+    /// The old leader's host refused connections, so its process had exited.
     ProcessEnded,
-    /// Nothing was heard of it.
+    /// The old leader sent nothing for an election timeout.
     Silence,
 }
 
-/// One change of leaders.
+/// One change of leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failover {
-    /// Whose.
+    /// The group whose leader changed.
     pub group: GroupId,
-    /// That of the new leader.
+    /// The new leader's term.
     pub term: u64,
-    /// Why.
+    /// The cause of the change.
     pub trigger: Trigger,
-    /// Where the old one was.
+    /// The old leader's instance.
     pub old: InstanceId,
-    /// Where the new one is.
+    /// The new leader's instance.
     pub new: InstanceId,
-    /// When the old one was last heard, or handed over.
+    /// When the old leader last made contact, or began the transfer.
     pub began: SystemTime,
-    /// From then until this member took it for gone.
+    /// The time from `began` until this member considered the old leader gone.
     pub detection: Duration,
-    /// From then until the new one was elected.
+    /// The time from the end of `detection` until the new leader was elected.
     pub election: Duration,
-    /// From then until it had applied all of earlier terms, and served; only it knows, and only if it got so far.
+    /// The time from the election until the new leader had applied all entries of earlier terms and began to serve.
+    /// Only the new leader reports it, and only if it got that far.
     pub takeover: Option<Duration>,
 }
 
 #[derive(Default)]
 struct TrackerState {
-    /// The last leader that was known, and its term.
+    /// The last known leader and its term.
     leader: Option<(InstanceId, u64)>,
     last_contact: Option<Instant>,
     cause: Option<(Trigger, Instant)>,
     vacant_since: Option<Instant>,
-    /// When this member first and last wanted an election, in its current series of attempts against this leader.
+    /// This member's first and latest attempt in its current series of attempts to replace this leader.
     election_due: Option<(Instant, Instant)>,
-    /// This member was elected then, and does not serve yet.
+    /// Set while this member has been elected but does not serve yet. The instant is the time of the election.
     taking_over: Option<(Failover, Instant)>,
 }
 
-/// What one member has seen.
+/// Tracks the leader changes that one member observes.
 #[derive(Default)]
 pub(crate) struct FailoverTracker(Mutex<TrackerState>);
 
 impl FailoverTracker {
-    /// The leader of a term was heard.
+    /// Records a message from the leader of `term`.
     pub(crate) fn record_contact(&self, term: u64, at: Instant) {
         let mut seen = self.0.lock();
         if seen.leader.is_some_and(|(_, known)| known == term) {
@@ -72,7 +74,7 @@ impl FailoverTracker {
         }
     }
 
-    /// An election is about to begin for this reason.
+    /// Records the cause of an election that is about to begin.
     pub(crate) fn record_trigger(&self, trigger: Trigger) {
         let mut seen = self.0.lock();
         if seen.cause.is_none_or(|(_, at)| at.elapsed() > TRIGGER_VALIDITY) {
@@ -80,16 +82,18 @@ impl FailoverTracker {
         }
     }
 
-    /// The last leader that was known, and for how long it has been missed; `None` if that is this member, or it knows none.
+    /// Returns the last known leader's instance and the time since its last contact. `None` if this member leads or has
+    /// never known a leader.
     pub(crate) fn silence(&self) -> Option<(InstanceId, Duration)> {
         let seen = self.0.lock();
         Some((seen.leader?.0, seen.last_contact.or(seen.vacant_since)?.elapsed()))
     }
 
-    /// Notes that this member wants an election, and says since when. `None` if it has never known a leader.
+    /// Records an attempt to start an election, and returns when the current series of attempts began. `None` if this
+    /// member has never known a leader.
     ///
-    /// Attempts less than `gap` apart are one series, even if the leader was heard between them: a leader that has lost
-    /// its quorum alternates between silence and heartbeats, and each silence may be shorter than the back-off.
+    /// Attempts less than `gap` apart form one series, even if the leader made contact between them. A leader that has
+    /// lost its quorum alternates between pauses and heartbeats, and each pause may be shorter than the back-off.
     pub(crate) fn election_due(&self, gap: Duration) -> Option<Instant> {
         let (mut seen, now) = (self.0.lock(), Instant::now());
         seen.leader?;
@@ -103,7 +107,8 @@ impl FailoverTracker {
         self.0.lock().taking_over.is_some()
     }
 
-    /// Takes note of who leads in which term, and of the term in which this member `serves`. Gives the changes that are complete with that.
+    /// Records the current leader and its term. `serves` is the term in which this member serves as leader, if any.
+    /// Returns the failovers that are now complete.
     pub(crate) fn observe_leader(
         &self,
         (group, own): (GroupId, InstanceId),

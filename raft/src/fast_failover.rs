@@ -1,5 +1,5 @@
-//! Leaders that are no use to anybody are replaced without waiting for an election: those whose
-//! process has ended, and those that nobody can call.
+//! Replaces a leader without waiting for an election timeout, in two cases: its process has exited, or no other
+//! instance can connect to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,25 +14,25 @@ use crate::host::Groups;
 use crate::peers::Peers;
 use crate::types::{ElementId, GroupId, InstanceId};
 
-/// How long one succession may take; an election as after silence comes soon then.
+/// The time limit of one fast failover. After that, the election timeout will soon expire anyway.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The pause before a voter that still has a connection from the leader is asked again.
+/// The pause before asking again a voter that still has a connection from the leader.
 const RECHECK_PAUSE: Duration = Duration::from_millis(20);
 
-/// How often an instance that nobody calls asks whether anybody can.
+/// How often an instance without inbound connections asks its peers whether they can reach it.
 const REACHABILITY_INTERVAL: Duration = crate::IDLE_TICK.saturating_mul(3);
 
-/// After so many answers that nobody can, it gives up leading. Connections that broke are made again much sooner.
+/// The instance steps down after this many failed checks in a row. A connection that merely broke is back much sooner.
 const UNREACHABLE_CHECKS_MAX: u32 = 3;
 
-/// Replaces leaders whose process has ended, without waiting for their silence to become suspicious.
+/// Starts elections in the groups whose leader's process has exited.
 pub(crate) async fn replace_exited_leaders(peers: Peers, groups: Arc<Groups>) {
     let (mut gone, mut incoming) = (peers.watch_exited(), peers.incoming());
     let (mut connected, mut ended) = (BTreeSet::new(), Arc::<BTreeSet<InstanceId>>::default());
-    // They run concurrently, so that a group without a quorum delays no other.
+    // Failovers run concurrently, so that a group without a quorum delays no other group.
     let mut failovers = FuturesUnordered::new();
-    // The groups of those, and whether the connections have changed since each began.
+    // The groups with a failover in progress, and whether connections have changed since that failover began.
     let mut running = BTreeMap::<GroupId, bool>::new();
     let attempt = |group: Group, ended: Arc<BTreeSet<InstanceId>>| async move {
         drop(tokio::time::timeout(FAILOVER_TIMEOUT, group.campaign_after_leader_exit(&ended)).await);
@@ -53,11 +53,11 @@ pub(crate) async fn replace_exited_leaders(peers: Peers, groups: Arc<Groups>) {
                 continue;
             }
         }
-        // A leader calls its followers, who need not have called it: whether somebody still listens there, only a call tells.
+        // A follower need not have a connection to its leader. Dial a lost peer to find out whether it still listens.
         let now: BTreeSet<InstanceId> = incoming.borrow_and_update().keys().copied().collect();
         connected.difference(&now).for_each(|lost| peers.dial(*lost));
         connected = now;
-        // Who has a connection to us lives, whatever answers at its address.
+        // A peer that has a connection to us is alive, even if its address refuses connections.
         ended = Arc::new(gone.borrow_and_update().difference(&connected).copied().collect());
         for group in groups.read().values().filter(|group| has_dead_leader(group, &ended)) {
             let is_running = running.contains_key(&group.id());
@@ -67,10 +67,10 @@ pub(crate) async fn replace_exited_leaders(peers: Peers, groups: Arc<Groups>) {
     }
 }
 
-/// Waits until the voters without a connection from the instance `leader` are a quorum, which may be never.
+/// Waits until a quorum of voters has no connection from the instance `leader`. This may never happen.
 ///
-/// A firewall can refuse connections just as a host without the process does. A succession skips the pre-vote, so one
-/// voter behind such a firewall would depose a sound leader.
+/// A firewall can refuse connections exactly as a host does after the process has exited. A fast failover skips the
+/// pre-vote, so without this check one voter behind such a firewall would depose a healthy leader.
 pub(crate) async fn await_quorum_disconnected(peers: &Peers, group: &Group, leader: InstanceId) {
     let (voters, own) = (group.voters(), group.element());
     let has_lost = async |(voter, instance): (ElementId, InstanceId)| {
@@ -93,8 +93,9 @@ pub(crate) async fn await_quorum_disconnected(peers: &Peers, group: &Group, lead
     std::future::pending().await
 }
 
-/// Hands over what is led here as long as this instance can call others but none can call it: behind a firewall that lets nothing in, or with a
-/// wrong address. Its followers hear it and would follow it for ever, and all other instances would be without a leader that they can reach.
+/// Transfers this instance's leaderships while it can connect to its peers but none of them can connect to it. The
+/// cause is a firewall or a wrong address. The followers would keep receiving heartbeats and never start an election,
+/// yet no other instance could send requests to the leader.
 pub(crate) async fn step_down_if_unreachable(peers: Peers, groups: Arc<Groups>) {
     let incoming = peers.incoming();
     let own = peers.identity().instance;
@@ -128,7 +129,7 @@ pub(crate) async fn step_down_if_unreachable(peers: Peers, groups: Arc<Groups>) 
     }
 }
 
-/// The voters that would be elected without this element's vote, which they cannot ask for.
+/// The voters that can win an election without this element's vote. They cannot connect to it to request that vote.
 async fn electable_voters(peers: &Peers, group: &Group) -> Vec<ElementId> {
     let (voters, mut successors) = (group.voters(), Vec::new());
     for candidate in voters.iter().filter(|(voter, _)| *voter != group.element()) {
@@ -137,7 +138,7 @@ async fn electable_voters(peers: &Peers, group: &Group) -> Vec<ElementId> {
     successors
 }
 
-/// Whether a candidate reaches a quorum that does not include this element.
+/// Whether a candidate can reach a quorum that does not include this element.
 pub(crate) async fn has_quorum_without_us(
     peers: &Peers,
     group: &Group,

@@ -1,8 +1,10 @@
-//! One element of a group: proposals, leadership, membership.
+//! [`Group`], the handle of one element (one replica) of a Raft group. Higher modules add methods to it for leases,
+//! leadership transfers and membership changes, and `startup` creates it.
 //!
-//! Life of a proposal: [`Group::propose`] queues the command; the batcher takes what waits, makes one entry of it and hands it to openraft with the term
-//! it was validated in; the log is written here and at the followers; once a quorum has it, it is committed, applied, and the machine's
-//! reply comes back. A proposal that does not come back is [`OutcomeUnknown`]: it may have been committed, or may still be.
+//! [`Group::propose`] queues a command. A task batches the queued commands into one entry, and passes it to openraft
+//! with the term in which they were validated. Once a quorum has the entry, it is committed and applied, and the
+//! proposer gets the state machine's reply. A proposal without a reply is [`OutcomeUnknown`]: it may have been
+//! committed, or may be committed later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -45,43 +47,45 @@ use crate::types::{Batch, ElementId, GroupId, InstanceId, LeaderId, Member, Stor
 
 pub(crate) type RaftHandle = Raft<Types, Adapter>;
 
-/// Most commands and bytes in one entry.
+/// The limits on the commands and bytes in one entry.
 const BATCH_COMMANDS: usize = 512;
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Largest command in bytes. An entry is up to [`BATCH_BYTES`] and one command long, a request up to as many bytes of the log and one entry: both
-/// must fit into a message, or the group would be stuck with an entry that it cannot send.
+/// The largest command, in bytes. An entry can exceed [`BATCH_BYTES`] by one command, and an append can exceed that
+/// size by one entry. The append must still fit into a message, or the group would be stuck on an entry that it cannot
+/// send.
 pub const COMMAND_BYTES_MAX: usize = 48 << 20;
 const _: () = assert!(COMMAND_BYTES_MAX + 4 * BATCH_BYTES < crate::peers::MESSAGE_BYTES_MAX);
 
-/// How many entries an element may be behind, and how long ago it may have answered, to be asked to lead.
+/// A member counts as up to date if it lags by at most this many entries.
 pub(crate) const UP_TO_DATE_LAG_MAX: u64 = 64;
 const RECENT_CONTACT: Duration = Duration::from_secs(1);
 
-/// How long each voter that is left gives the one before it to succeed a leader that has ended: a few times what an election takes.
+/// In a fast failover, how long each voter waits for the previous one to win. A few times the duration of an election.
 const FAILOVER_TURN: Duration = Duration::from_millis(120);
 
-/// Why a proposal has no reply: its outcome is unknown.
+/// A proposal got no reply, so it may or may not be committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the outcome of the proposal is unknown")]
 pub struct OutcomeUnknown;
 
-/// The reply to a command that Raft did not take: it is in no log, and never will be. Replies of machines are longer.
+/// The reply to a command that Raft rejected: the command is in no log, and never will be. A state machine's replies
+/// are never empty.
 pub const NOT_PROPOSED: Bytes = Bytes::new();
 
-/// What a group is started with.
+/// The parameters for starting an element.
 pub struct GroupOptions {
-    /// The group.
+    /// The group that the element belongs to.
     pub id: GroupId,
-    /// This element's number.
+    /// The element's id.
     pub element: ElementId,
-    /// Directory for copies under way, on the same file system as the machine's store.
+    /// The directory for snapshots in transit. It must be on the same file system as the state machine's store.
     pub scratch: PathBuf,
-    /// The machine.
+    /// The state machine that applies committed entries.
     pub machine: Arc<dyn StateMachine>,
 }
 
-/// One running element. Clones share it.
+/// A handle to one running element. Clones refer to the same element.
 #[derive(Clone)]
 pub struct Group {
     pub(crate) inner: Arc<Inner>,
@@ -95,33 +99,33 @@ pub(crate) struct Inner {
     pub(crate) leadership: Arc<Leadership>,
     pub(crate) log: GroupLog,
     pub(crate) host: RaftHost,
-    /// The members that keep no state, as far as this element was told.
+    /// The members that are witnesses, as set by [`Group::set_witnesses`].
     pub(crate) witnesses: Mutex<Vec<ElementId>>,
     pub(crate) incoming_snapshots: IncomingSnapshots,
     pub(crate) outgoing_snapshots: Arc<OutgoingSnapshots>,
     pub(crate) failover_tracker: Arc<FailoverTracker>,
     pub(crate) acknowledged: Acknowledged,
     pub(crate) quiescence: Arc<Quiescence>,
-    /// `None` unless the instance has them switched on.
+    /// `None` unless read leases are enabled on this instance.
     pub(crate) leases: Option<Arc<Leases>>,
     commit_requests: Arc<CommitUpdateRequests>,
     durable: DurableState,
-    /// Held by the one flush that is under way.
+    /// Held during a flush and purge, so that only one runs at a time.
     purging: tokio::sync::Mutex<()>,
     proposals: mpsc::UnboundedSender<Proposal>,
-    /// The voters of openraft's newest membership, kept to spare making them again.
+    /// Caches the voters of openraft's newest membership.
     voters: Mutex<Option<(Arc<StoredMembership>, Arc<Voters>)>>,
     leader: watch::Sender<Option<ElementId>>,
-    /// What there was when a leader was first heard in this run.
+    /// Set when this element first receives a leader's commit index after starting.
     first_leader_contact: OnceLock<FirstLeaderContact>,
     pub(crate) stop: CancellationToken,
     tasks: TaskTracker,
 }
 
 struct FirstLeaderContact {
-    /// Up to where the leader had committed.
+    /// The leader's commit index at that time.
     committed: u64,
-    /// Where this element's log ended.
+    /// This element's last log index at that time.
     last_index: u64,
 }
 
@@ -139,7 +143,7 @@ impl Group {
         let applied = machine::decode(machine.raft_state().map_err(|e| std::io::Error::other(e.0))?)?.0;
         let applied = applied.map(|id| id.index);
         if log.purged_index() > applied {
-            // Nothing can fill the gap from here: the store was lost, or is an older one.
+            // The entries in between are gone: the store was lost, or replaced by an older one.
             return Err(std::io::Error::new(
                 std::io::ErrorKind::InvalidData,
                 format!(
@@ -221,18 +225,18 @@ impl Group {
         Ok(group)
     }
 
-    /// The group.
+    /// The id of the group.
     pub fn id(&self) -> GroupId {
         self.inner.id
     }
 
-    /// This element.
+    /// The id of this element.
     pub fn element(&self) -> ElementId {
         self.inner.element
     }
 
-    /// Makes the first membership. Several members may, with the same one: they write the same entry. Returns whether it was written: not if
-    /// this element knows entries already, or has voted for one that founded the group before.
+    /// Writes the group's initial membership. Several members may call this with the same membership, because they
+    /// write the same entry. Returns `false` if this element already has entries or has already voted.
     pub async fn initialize(&self, members: BTreeMap<ElementId, Member>) -> Result<bool, std::io::Error> {
         use openraft::errors::{InitializeError, RaftError};
         match self.inner.raft.initialize(members).await {
@@ -242,8 +246,8 @@ impl Group {
         }
     }
 
-    /// Proposes a command validated in `term`. The order of calls is the order in the log. An error means that the outcome is unknown
-    /// (except that a command longer than [`COMMAND_BYTES_MAX`] is never proposed).
+    /// Proposes a command that was validated in `term`. Commands enter the log in the order of the calls. An error
+    /// means that the outcome is unknown. A command longer than [`COMMAND_BYTES_MAX`] is never proposed.
     pub fn propose(
         &self,
         term: u64,
@@ -254,35 +258,35 @@ impl Group {
         async move { replied.await.ok().filter(|reply| *reply != NOT_PROPOSED).ok_or(OutcomeUnknown) }
     }
 
-    /// Like [`Group::propose`], answering through the caller's channel; dropping it means that the outcome is unknown. Besides the machine's replies
-    /// [`NOT_PROPOSED`] may come.
+    /// Like [`Group::propose`], but replies through the caller's channel. The reply is the state machine's, or
+    /// [`NOT_PROPOSED`]. If the channel is dropped instead, the outcome is unknown.
     pub fn propose_to(&self, term: u64, command: Bytes, reply: oneshot::Sender<Bytes>) {
-        // A group that was shut down drops the proposal and with it the channel.
+        // A group that was shut down drops the proposal, and the reply channel with it.
         drop(self.inner.proposals.send(Proposal { term, command, reply }));
     }
 
-    /// The term in which this element leads, once it has applied its own first entry of it.
+    /// The term in which this element leads. `None` until it has applied its first entry of that term.
     pub fn term(&self) -> Option<u64> {
         self.inner.leadership.term()
     }
 
-    /// The element that this one believes to lead, and its instance.
+    /// The last known leader and its instance. This may be out of date.
     pub fn leader_hint(&self) -> Option<(ElementId, InstanceId)> {
         let leader = (*self.inner.leader.borrow())?;
         let instance = self.inner.voters().instances.get(&leader).copied()?;
         Some((leader, instance))
     }
 
-    /// The instance of the last leader that this element knew, and for how long it has missed that one. `None` while it leads, or has known none.
+    /// The last known leader's instance, and the time since its last contact. `None` if this element leads or has never
+    /// known a leader.
     pub fn leader_silence(&self) -> Option<(InstanceId, Duration)> {
         self.inner.failover_tracker.silence()
     }
 
-    /// Whether this element has lately heard from a leader or, if it leads, from a majority. A leader that it merely
-    /// remembers does not count.
+    /// Whether this element has recently received a message from its leader or, if it leads, from a quorum.
     pub fn has_recent_contact(&self) -> bool {
         let Inner { raft, element, failover_tracker, leader, quiescence, .. } = &*self.inner;
-        // By then an election would have begun.
+        // An election would have begun within this time.
         let limit = 2 * self.inner.leader_lease();
         let leader = *leader.borrow();
         match leader {
@@ -296,12 +300,12 @@ impl Group {
         }
     }
 
-    /// Changes of the leader as this element sees them.
+    /// Watches the leader as this element sees it.
     pub fn watch_leader(&self) -> watch::Receiver<Option<ElementId>> {
         self.inner.leader.subscribe()
     }
 
-    /// Whether this element led in `term` at some moment after the call began.
+    /// Runs a quorum check. Returns whether this element led in `term` at some moment after the call began.
     pub async fn confirm_leadership(&self, term: u64) -> bool {
         let Inner { id, element, leadership, host, .. } = &*self.inner;
         if !leadership.votes_for_itself(term) {
@@ -310,46 +314,50 @@ impl Group {
         host.quorum_checker().check(*id, *element, term, self.inner.voters(), leadership.clone()).await
     }
 
-    /// The vote that this element holds now: for whom, and in which term.
+    /// This element's current vote: the candidate and the term.
     pub fn vote(&self) -> Option<(ElementId, u64)> {
         self.inner.leadership.vote()
     }
 
-    /// Whether this element led in `term` at a moment when `voter` is known to have held its [vote](Group::vote) for it in that term. Asks nobody, and so
-    /// says yes only where two votes are a quorum.
+    /// A quorum check without messages. The caller has seen `voter` hold its [vote](Group::vote) for this element in
+    /// `term`. Returns whether that proves that this element led at that moment, which requires the two votes to be a
+    /// quorum.
     pub fn is_confirmed_by(&self, term: u64, voter: ElementId) -> bool {
         let is_approved = |element| element == self.inner.element || element == voter;
         self.inner.voters().is_quorum_where(is_approved) && self.inner.leadership.votes_for_itself(term)
     }
 
-    /// Has the follower on `instance` hear without delay that entries up to `index` are committed: somebody there is about to wait for them.
-    /// Otherwise one that [may lag](StateMachine::may_lag) hears of it with the next heartbeat, or with some append.
+    /// Sends the commit index to the follower on `instance` without delay, up to `index`, because a reader there is
+    /// about to wait for it. Otherwise a follower that [may lag](StateMachine::may_lag) gets it with a later heartbeat
+    /// or append.
     pub fn request_commit_update(&self, instance: InstanceId, index: u64) {
         self.inner.commit_requests.of(instance).raise(index);
     }
 
-    /// Has the follower on `instance` hear of commits with every append for a while: somebody there may soon read from it.
+    /// Makes the next appends to the follower on `instance` carry the current commit index, because a reader there may
+    /// soon use it.
     pub fn request_eager_commit_updates(&self, instance: InstanceId) {
         self.inner.commit_requests.of(instance).note_use();
     }
 
-    /// Index of the last entry applied here, with changes.
+    /// Watches the index of the last entry applied here.
     pub fn watch_applied(&self) -> watch::Receiver<u64> {
         self.inner.leadership.watch_applied()
     }
 
-    /// The newest term that this element knows, whoever leads in it.
+    /// The highest term that this element has seen.
     pub fn current_term(&self) -> u64 {
         self.inner.raft.metrics().borrow_watched().current_term
     }
 
-    /// Whether this element votes; one that does not yet is being let in.
+    /// Whether this element is a voter, as opposed to a learner.
     pub fn is_voter(&self) -> bool {
         let own = self.inner.element;
         self.inner.raft.metrics().borrow_watched().membership_config.voter_ids().any(|voter| voter == own)
     }
 
-    /// Whether a majority counts on this element: it votes by a membership that is committed, and by both halves of one that is a step between two.
+    /// Whether this element is a voter in the newest membership, and that membership is committed. During joint
+    /// consensus, it must be in both sets of voters.
     pub fn is_committed_voter(&self) -> bool {
         let newest = self.inner.raft.metrics().borrow_watched().membership_config.clone();
         let applied = *self.watch_applied().borrow();
@@ -357,7 +365,7 @@ impl Group {
             && newest.membership().get_joint_config().iter().all(|voters| voters.contains(&self.inner.element))
     }
 
-    /// Copies that this element receives from its leader.
+    /// The progress of the snapshots that this element receives.
     pub fn snapshot_progress(&self) -> SnapshotProgress {
         self.inner.incoming_snapshots.progress()
     }
@@ -367,39 +375,45 @@ impl Group {
         self.inner.log.last_index().unwrap_or(0)
     }
 
-    /// How many entries this element has yet to apply of those that its leader had committed, and it held itself, when it first heard in this run
-    /// from one that knew; `None` before that, unless it leads. Its own log alone does not tell: that may end long before the leader's begins. What
-    /// came later does not count, so that an element that keeps up is ready under load as well.
+    /// How many entries this element must still apply to catch up after a start. `None` until it leads or has received
+    /// a leader's commit index.
+    ///
+    /// The target is fixed at that first contact: the leader's commit index or the end of the local log, whichever is
+    /// higher. The local log alone is not enough, because it may end long before the leader's begins. Later entries do
+    /// not count, so that an element that keeps up becomes ready under load too.
     pub fn left_to_apply(&self) -> Option<u64> {
         let Some(FirstLeaderContact { committed, last_index: held }) = self.inner.first_leader_contact.get() else {
             return self.term().map(|_| 0);
         };
-        // What was held may have been cut off since, as never committed.
+        // Uncommitted entries may have been truncated since the first contact.
         let wanted = (*committed).max(self.last_index().min(*held));
         Some(wanted.saturating_sub(*self.watch_applied().borrow()))
     }
 
-    /// The members as this element knows them: voters and learners with their instances.
+    /// The voters and learners of the newest membership that this element knows.
     pub fn members(&self) -> BTreeMap<ElementId, Member> {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         metrics.membership_config.nodes().map(|(id, member)| (*id, member.clone())).collect()
     }
 
-    /// Who votes, as this element knows it.
+    /// The voters of the newest membership that this element knows.
     pub(crate) fn voters(&self) -> Arc<Voters> {
         self.inner.voters()
     }
 
-    /// Asks another voter to lead. From then on this element takes no proposals in this term, whether the other one comes forward or an
-    /// election has to decide; so it is refused unless this element leads and the other one was heard of lately, is not retiring
-    /// and is up to date.
+    /// Transfers leadership to the voter `to`.
     ///
-    /// A refusal is of the kind [`ErrorKind::WouldBlock`] if asking again soon may help, and [`ErrorKind::ResourceBusy`] if the other one is retiring or unfit.
+    /// Once the transfer begins, this element accepts no more proposals in this term, even if the target never takes
+    /// over. So the transfer is refused unless this element leads and the target is responsive, ready and up to date.
+    ///
+    /// The error kind is [`ErrorKind::WouldBlock`] if an early retry may succeed, and [`ErrorKind::ResourceBusy`] if
+    /// the target is draining or unhealthy.
     pub async fn transfer_leader(&self, to: ElementId) -> Result<(), std::io::Error> {
         self.transfer_leader_if(to, std::future::ready(true).boxed()).await
     }
 
-    /// The same, with a last word of the caller when nothing else stands in the way. Its no is a refusal of the kind [`ErrorKind::Interrupted`].
+    /// Like [`Group::transfer_leader`], but awaits `is_approved` after all other checks have passed. If that returns
+    /// `false`, the error kind is [`ErrorKind::Interrupted`].
     pub async fn transfer_leader_if(
         &self,
         to: ElementId,
@@ -473,7 +487,7 @@ impl Group {
             }
         }
         let has = replication.get(&to).and_then(|id| id.as_ref().map(|id| id.index + 1)).unwrap_or(0);
-        // A witness may not have what the other one lacks, however little that is.
+        // A witness cannot send a snapshot, so its target must have the whole log.
         let slack = if self.is_witness() { 0 } else { UP_TO_DATE_LAG_MAX };
         if has + slack < metrics.last_log_index.map_or(0, |index| index + 1) {
             return refuse_as(ErrorKind::WouldBlock, "it has not caught up with the leader");
@@ -481,9 +495,11 @@ impl Group {
         Ok(())
     }
 
-    /// Stands for election because the leader's instance is among those that are `gone`, as if the leader had handed over to this element: voters
-    /// then do not hold against it that the leader was heard lately. The voters that are left take turns, in an order that all know without
-    /// talking, so that two do not split the votes; the next one tries if the one before it lacked entries.
+    /// Starts an election because the leader's instance is in `gone`. It acts like a leadership transfer to this
+    /// element, so voters do not refuse on the grounds of recent contact with the leader.
+    ///
+    /// To avoid a split vote, the remaining voters take turns in an order that each computes for itself. The next voter
+    /// tries if the previous one lost, for example because it lacked entries.
     pub(crate) async fn campaign_after_leader_exit(&self, gone: &BTreeSet<InstanceId>) {
         let Inner { id, element, raft, .. } = &*self.inner;
         let is_left = |voter: &ElementId| {
@@ -503,7 +519,7 @@ impl Group {
         left.rotate_left(first);
         left.sort_by_key(|voter| self.is_known_witness(*voter));
         let Some(turn) = left.iter().position(|voter| voter == element) else { return };
-        // Nobody can stand while it keeps its vote for a lease, so turns begin behind that.
+        // A voter cannot campaign while it has promised its vote for a read lease, so the turns begin after that.
         let free =
             self.inner.log.vote_promised_until().map_or(Duration::ZERO, |until| until - tokio::time::Instant::now());
         tokio::time::sleep(free + FAILOVER_TURN * turn as u32).await;
@@ -520,8 +536,8 @@ impl Group {
         }
     }
 
-    /// Replaces a member by a new element: it joins as a learner, catches up (for as long as that takes), then takes the other's place. Only
-    /// on the leader; may be given up and called again, also with another new element.
+    /// Replaces the member `remove` with the new element `add`, which first joins as a learner and catches up. There is
+    /// no time limit. Call it on the leader. It may be cancelled and called again, also with a different new element.
     pub async fn replace_member(
         &self,
         remove: ElementId,
@@ -536,7 +552,7 @@ impl Group {
         let caught_up = |metrics: &RaftMetrics<Types>| {
             let has =
                 metrics.replication.as_ref().map(|all| all.get(&add).and_then(|id| id.as_ref()).map(|id| id.index));
-            // Without any it does not lead any more, and the change is refused below.
+            // Without replication metrics, this element no longer leads, and the change below is refused.
             has.is_none_or(|index| index >= Some(joined))
         };
         raft.wait(None).metrics(caught_up, "the new element has caught up").await.map_err(|e| fail(&e))?;
@@ -544,7 +560,7 @@ impl Group {
             raft.voter_ids().filter(|id| *id != remove).chain([add]).collect::<BTreeSet<_>>(),
         );
         let changed = raft.change_membership(change, false).await.map_err(|e| fail(&e))?;
-        // Who was given up before it had caught up is a learner still: only voters leave with a change of voters.
+        // Replacing the voters does not remove a learner, such as one whose own join was cancelled.
         if changed.membership.is_some_and(|members| members.get_node(&remove).is_some()) {
             let change = ChangeMembers::RemoveNodes(BTreeSet::from([remove]));
             raft.change_membership(change, false).await.map_err(|e| fail(&e))?;
@@ -552,13 +568,15 @@ impl Group {
         Ok(())
     }
 
-    /// Flushes the machine and lets go of log entries that are more than `send_heartbeats` behind what is durable then. Entries that a copy under way
-    /// will need next stay. Returns once the purge is under way; it fails if that takes longer than [`QUORUM_WAIT`].
+    /// Flushes the state machine and purges the log, except for the last `keep` flushed entries and those that the
+    /// receiver of a snapshot will need. Returns once the purge has begun, and fails if that takes longer than
+    /// [`QUORUM_WAIT`].
     pub async fn flush_and_purge(&self, keep: u64) -> Result<(), std::io::Error> {
         self.flush_and_purge_up_to(keep, None).await
     }
 
-    /// The same, and entries up to `purgeable` go even if they are among those to `send_heartbeats`.
+    /// Like [`Group::flush_and_purge`], but entries up to `purgeable` are purged even if they are among the last
+    /// `keep`.
     pub async fn flush_and_purge_up_to(&self, keep: u64, purgeable: Option<u64>) -> Result<(), std::io::Error> {
         let Inner { id, raft, machine, log, outgoing_snapshots: outgoing, durable, purging, .. } = &*self.inner;
         let fail = |e: &dyn std::fmt::Display| std::io::Error::other(format!("flush {id}: {e}"));
@@ -569,7 +587,7 @@ impl Group {
             let _token = token;
             machine::flush(flushing.as_ref())
         });
-        // A store that cannot keep what it holds must not go on acknowledging.
+        // A store that cannot flush must not keep acknowledging writes.
         let state = match state.await? {
             Err(error) if !machine.is_abandoned() => crate::fatal(&format!("flush {id}: {error}")),
             state => state?,
@@ -593,7 +611,8 @@ impl Group {
         Ok(())
     }
 
-    /// Stops the element: no more proposals, votes or applies once this returns. The machine stays open for its owner to close.
+    /// Stops the element. After this returns, it no longer proposes, votes or applies. The caller closes the state
+    /// machine.
     pub async fn shut_down(&self) {
         self.inner.stop.cancel();
         self.inner.leadership.end(self.inner.machine.as_ref());
@@ -607,13 +626,13 @@ impl Group {
 }
 
 impl Inner {
-    /// A leader that knows says up to where it has committed.
+    /// Records a leader's commit index for [`Group::left_to_apply`]. Only the first call has an effect.
     pub(crate) fn record_leader_commit(&self, committed: u64) {
         self.first_leader_contact
             .get_or_init(|| FirstLeaderContact { committed, last_index: self.log.last_index().unwrap_or(0) });
     }
 
-    /// Whether this element follows `leader`, and has heard from a leader in this run.
+    /// Whether this element follows `leader`, and has received a leader's commit index since it started.
     pub(crate) fn has_heard_from(&self, leader: ElementId) -> bool {
         self.first_leader_contact.get().is_some() && *self.leader.borrow() == Some(leader)
     }
@@ -623,7 +642,7 @@ impl Inner {
         self.raft.server_metrics().borrow_watched().membership_config.clone()
     }
 
-    /// The voters as openraft itself sees them now: proofs must not count on an older membership.
+    /// The voters as openraft sees them now. A quorum check must not use an older membership.
     fn voters(&self) -> Arc<Voters> {
         let newest = self.membership();
         let mut known = self.voters.lock();
@@ -642,19 +661,19 @@ impl Inner {
     }
 }
 
-/// Whether a member has answered its leader lately.
+/// Whether a member has responded to its leader within [`RECENT_CONTACT`].
 pub(crate) fn responded_recently(metrics: &RaftMetrics<Types>, member: ElementId) -> bool {
     let heard = metrics.heartbeat.as_ref().and_then(|heard| heard.get(&member)?.as_ref());
     heard.is_some_and(|heard| heard.elapsed() <= RECENT_CONTACT)
 }
 
-/// Makes entries of what waits.
+/// Batches queued proposals into entries, and passes them to openraft.
 async fn batch_proposals(inner: Arc<Inner>, mut queue: mpsc::UnboundedReceiver<Proposal>) {
     let Inner { raft, stop, .. } = &*inner;
     let mut in_flight = FuturesUnordered::new();
     let mut waiting: Vec<Proposal> = Vec::new();
     let mut window = ProposalWindow::default();
-    // One timer for many entries: setting one costs a system call.
+    // One timer serves many entries, because setting a timer costs a system call.
     let mut timer = std::pin::pin!(tick::aligned_tick(STUCK));
     loop {
         while waiting.len() < BATCH_COMMANDS
@@ -691,7 +710,7 @@ async fn batch_proposals(inner: Arc<Inner>, mut queue: mpsc::UnboundedReceiver<P
             }
         }
         tokio::select! {
-            // What could not be sent yet need not wake this thread.
+            // While the window is full, new proposals need not wake this thread.
             taken = queue.recv_many(&mut waiting, BATCH_COMMANDS), if in_flight.len() < window.size() => {
                 if taken == 0 {
                     return;
@@ -707,7 +726,7 @@ async fn batch_proposals(inner: Arc<Inner>, mut queue: mpsc::UnboundedReceiver<P
     }
 }
 
-/// Hands out replies; whoever gets none finds its sender dropped, which means unknown.
+/// Sends the replies to the proposers. Dropping a sender instead tells its proposer that the outcome is unknown.
 fn deliver_replies(result: Option<ClientWriteResult<Types>>, term: u64, replies: Vec<oneshot::Sender<Bytes>>) {
     match result {
         Some(Ok(response)) => {
@@ -719,8 +738,8 @@ fn deliver_replies(result: Option<ClientWriteResult<Types>>, term: u64, replies:
                 drop(reply.send(bytes));
             }
         }
-        // openraft answers so only before it appends: it does not lead, or has not heard from a majority for the time of its lease. What it appended
-        // and another leader cut off has an answer of its own (`LogEntryDiscarded`), and may yet be committed.
+        // openraft returns this error only before it appends: it does not lead, or its leader lease has expired. An
+        // entry that was appended and then truncated gets `LogEntryDiscarded` instead, and may still be committed.
         Some(Err(ClientWriteError::ForwardToLeader(_))) => {
             replies.into_iter().for_each(|reply| drop(reply.send(NOT_PROPOSED)));
         }
@@ -728,7 +747,8 @@ fn deliver_replies(result: Option<ClientWriteResult<Types>>, term: u64, replies:
     }
 }
 
-/// Keeps what others ask for often up to date with openraft's own view.
+/// Follows openraft's state changes, and updates the cached leader, the leadership, quiescence and the failover
+/// tracker.
 async fn watch_raft_metrics(inner: Arc<Inner>) {
     let (mut metrics, mut applied) = (inner.raft.server_metrics(), inner.leadership.watch_applied());
     let own = (inner.id, inner.host.peers().identity().instance);
@@ -766,5 +786,5 @@ async fn watch_raft_metrics(inner: Arc<Inner>) {
     }
 }
 
-/// How long an operation that needs a quorum may take before its caller looks again.
+/// How long to wait for an operation that needs a quorum, before the caller checks the situation again.
 pub const QUORUM_WAIT: Duration = Duration::from_secs(5);

@@ -1,5 +1,5 @@
-//! Everything of Raft on one instance: the shared log, the peers, the groups that run here, and the services through which
-//! peers reach them.
+//! [`RaftHost`], the Raft state that all groups of one instance share: the log, the peer connections, the host's health
+//! and the table of running groups. `startup` creates it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -30,15 +30,16 @@ use crate::slow_disk;
 use crate::snapshot;
 use crate::types::{GroupId, InstanceId, Types};
 
-/// So many changes of leaders may wait for somebody who watches them.
+/// How many failover reports are buffered for a subscriber.
 const FAILOVER_QUEUE_MAX: usize = 1024;
 
-/// Times of the protocol.
+/// Raft's timeouts.
 #[derive(Clone, Debug)]
 pub struct RaftTimeouts {
-    /// How often a leader makes itself heard.
+    /// The interval between a leader's heartbeats.
     pub heartbeat: Duration,
-    /// A follower that has heard nothing for `election_max`, and for a further random time between these, stands for election.
+    /// A follower starts an election when its leader has been silent for `election_max` plus a random time between
+    /// `election_min` and `election_max`.
     pub election_min: Duration,
     /// See `election_min`.
     pub election_max: Duration,
@@ -54,7 +55,7 @@ impl Default for RaftTimeouts {
     }
 }
 
-/// The groups of one instance. Clones share it.
+/// A handle to the Raft groups of one instance. Clones share the same state.
 #[derive(Clone)]
 pub struct RaftHost {
     shared: Arc<Shared>,
@@ -68,7 +69,7 @@ struct Shared {
     groups: Arc<Groups>,
     readiness: Arc<ReadinessFlags>,
     backoff: Arc<ElectionBackoff>,
-    /// One lock for each group that is starting: a start replays its log, and must not hold up the others.
+    /// One lock for each group that is starting. A start replays the group's log, and must not block other groups.
     starting: Mutex<HashMap<GroupId, Weak<tokio::sync::Mutex<()>>>>,
     failovers: broadcast::Sender<Failover>,
 }
@@ -76,7 +77,8 @@ struct Shared {
 pub(crate) type Groups = RwLock<HashMap<GroupId, Group>>;
 
 impl RaftHost {
-    /// Registers the services of Raft with `peers`. Call it on the runtime on which consensus is to run.
+    /// Registers Raft's services with `peers`, and starts its background tasks. Call it on the runtime that is to run
+    /// consensus.
     pub fn new(log: Arc<LogStore>, peers: Peers, times: &RaftTimeouts) -> Result<Self, io::Error> {
         let config = Config {
             cluster_name: "quorate".into(),
@@ -87,12 +89,12 @@ impl RaftHost {
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,
             install_snapshot_timeout: 600_000,
-            // They are sent by `pulse`.
+            // `quiescence::send_heartbeats` sends them instead.
             enable_heartbeat: false,
             enable_pre_vote: Some(true),
-            // `quorum_loss` makes these pauses.
+            // `liveness::quorum_loss` implements these pauses instead.
             quorum_loss_probe_interval: None,
-            // A leader that restarts has lost its locks and the commit messages it has seen: it must stand for a new term.
+            // A restarted leader has lost its in-memory transaction state, such as locks, so it must win a new term.
             enable_leader_restore: Some(false),
             ..Config::default()
         };
@@ -147,9 +149,9 @@ impl RaftHost {
         })
     }
 
-    /// Starts an element. Fails if the group runs here already.
+    /// Starts an element. Fails if the group is already running here.
     ///
-    /// Boxed, like other ways into much code: the future's own type would have every crate that starts groups compile openraft again.
+    /// The future is boxed, because otherwise every crate that starts groups would compile openraft again.
     pub fn start_group(&self, options: GroupOptions) -> BoxFuture<'_, Result<Group, io::Error>> {
         Box::pin(async move {
             let id = options.id;
@@ -176,17 +178,18 @@ impl RaftHost {
         self.shared.groups.read().get(&id).cloned()
     }
 
-    /// From now on no leader hands over to this instance.
+    /// Marks this instance as draining: from now on, no leader transfers its leadership here.
     pub fn begin_drain(&self) {
         self.shared.readiness.is_draining.store(true, Ordering::Relaxed);
     }
 
-    /// Whether it has been told to.
+    /// Whether [`RaftHost::begin_drain`] has been called.
     pub fn is_draining(&self) -> bool {
         self.shared.readiness.is_draining.load(Ordering::Relaxed)
     }
 
-    /// While it is unfit, only a leader that retires or is unfit itself hands over to this instance.
+    /// While this instance is unhealthy, a leader transfers its leadership here only if it is draining or unhealthy
+    /// itself.
     pub fn set_unhealthy(&self, is_unhealthy: bool) {
         self.shared.readiness.is_unhealthy.store(is_unhealthy, Ordering::Relaxed);
     }
@@ -203,12 +206,13 @@ impl RaftHost {
         self.shared.readiness.is_unhealthy.load(Ordering::Relaxed)
     }
 
-    /// Whether leaders keep being replaced for their silence. Transfers that are not needed should wait then.
+    /// Whether leaders keep being replaced after election timeouts. Optional leadership transfers should then be
+    /// postponed.
     pub fn has_leader_churn(&self) -> bool {
         self.shared.backoff.has_leader_churn()
     }
 
-    /// Whether this instance has lately stalled several times for longer than the election timeout.
+    /// Whether this instance has recently stalled several times for longer than the election timeout.
     pub fn is_starved(&self) -> bool {
         self.shared.backoff.is_starved()
     }
@@ -228,7 +232,7 @@ impl RaftHost {
         &self.shared.backoff
     }
 
-    /// The changes of leaders that members here see from now on.
+    /// Subscribes to the leader changes that the elements on this instance observe.
     pub fn watch_failovers(&self) -> broadcast::Receiver<Failover> {
         self.shared.failovers.subscribe()
     }
@@ -237,7 +241,7 @@ impl RaftHost {
         if failover.trigger == Trigger::Silence {
             self.shared.backoff.note_election();
         }
-        // Nobody need be watching.
+        // There may be no subscriber.
         drop(self.shared.failovers.send(failover));
     }
 
@@ -246,7 +250,7 @@ impl RaftHost {
         self.shared.groups.read().values().cloned().collect()
     }
 
-    /// The groups that are led here.
+    /// The groups whose leader is on this instance.
     pub fn led_groups(&self) -> Vec<Group> {
         self.shared.groups.read().values().filter(|group| group.term().is_some()).cloned().collect()
     }
@@ -283,7 +287,7 @@ fn voter_instances(groups: &Groups) -> BTreeSet<InstanceId> {
     voter_instances
 }
 
-/// Hands messages of peers to the element they are for.
+/// Routes one kind of Raft message from peers to the element that it addresses.
 struct Receiver {
     kind: u8,
     groups: Arc<Groups>,
@@ -334,7 +338,7 @@ async fn append(group: Group, from: InstanceId, message: Bytes) -> Result<Bytes,
     let (ack, term) = (slow_disk::acknowledged_position(&request), request.vote.leader_id.term);
     let last = request.last_log_id();
     let writing = || group.inner.host.log().current_write_duration();
-    // A timer costs a system call.
+    // Set the timer only when it can help, because it costs a system call.
     let may_wait = request.entries.is_empty() && writing().is_some();
     let can_repeat_ack = async {
         tokio::time::sleep(slow_disk::APPEND_WAIT).await;
@@ -355,8 +359,9 @@ async fn append(group: Group, from: InstanceId, message: Bytes) -> Result<Bytes,
     Ok(codec::encode_with_mark(marks.own(), &WireAppendResponse::new(response, last)))
 }
 
-/// Up to where everything was committed when the sender became leader, or further. It knows that once it has committed an entry of its own term;
-/// before that it says what it knew as a follower, or nothing.
+/// The leader's commit index, if it covers everything that was committed before the leader's election. That holds once
+/// the leader has committed an entry of its own term. Until then it sends the index that it knew as a follower, or
+/// none.
 fn committed_by(request: &AppendEntriesRequest<Types>) -> Option<u64> {
     let last = request.leader_commit.as_ref()?;
     (last.committed_leader_id().term == request.vote.leader_id.term).then_some(last.index)

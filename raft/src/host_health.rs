@@ -1,8 +1,8 @@
-//! An instance on a half-broken host hands over its leaderships. Its heartbeats still pass, so no election would
-//! replace it.
+//! Transfers leaderships away from a host with a failing disk or network. Such a host still sends heartbeats, so no
+//! election would replace it.
 //!
-//! Leadership goes only to hosts that are sound themselves, and ever more rarely if it keeps coming back. A wrong
-//! finding costs a transfer, which restarts large transactions. Safety does not depend on any of this.
+//! Leadership moves only to healthier hosts, and less often if it keeps coming back. A false alarm costs one transfer,
+//! which restarts large transactions. Safety does not depend on this module.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -19,13 +19,14 @@ use crate::leadership_drain::{Precheck, Readiness, ReadinessFlags, TransferOutco
 use crate::types::{ElementId, GroupId, InstanceId};
 use crate::{IDLE_TICK, aligned_tick};
 
-/// After a write of the log has waited for so long, reads of the stores will soon wait too.
+/// The disk counts as hung once a log write has waited this long. Reads of the stores will soon block too.
 const HUNG_DISK: Duration = Duration::from_secs(3);
 
-/// One write that takes so long shows a slow disk. The log's own verdict needs several, which can take seconds.
+/// One write that takes this long marks the disk as slow. `LogStore::is_disk_slow` needs several, which can take
+/// seconds.
 const SLOW_WRITE: Duration = Duration::from_millis(500);
 
-/// The pause between two transfers of one group doubles up to this.
+/// The pause between two transfers of one group doubles up to this limit.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Why an instance should not lead.
@@ -35,7 +36,7 @@ enum HealthProblem {
     LargePacketLoss,
     Flapping,
     Slow,
-    /// The disk is slow or full, which matters only where the followers cannot commit without it.
+    /// The disk is slow or full. This matters only in a group whose followers cannot commit without this element.
     DegradedDisk,
 }
 
@@ -69,12 +70,14 @@ impl HealthProblem {
 
     fn affects(self, group: &Group) -> bool {
         let is_missed = |(_, instance)| group.inner.host.peers().unreachable(instance) == Some(true);
-        // The active manager records those that it misses as down, and then tolerates no full disk in their sets.
+        // The management leader records unreachable instances as down. Their replica sets then cannot tolerate this
+        // host's full disk, so the management group always moves.
         let misjudges = group.id() == GroupId::MANAGEMENT && group.inner.host.is_unhealthy();
         self != HealthProblem::DegradedDisk || misjudges || group.voters().iter().any(is_missed)
     }
 
-    /// The instances of the groups' voters that would do better. Each is asked once, and no idle group is woken.
+    /// The instances of the groups' voters that are healthier than this one. Queries each once, and wakes no idle
+    /// group.
     async fn healthier_instances(self, groups: &[Group]) -> BTreeSet<InstanceId> {
         let Some(peers) = groups.first().map(|any| any.inner.host.peers()) else { return BTreeSet::new() };
         let mut instances = BTreeSet::new();
@@ -91,12 +94,13 @@ impl HealthProblem {
     /// Offers the leadership to the voters on the `better` instances.
     async fn transfer_leadership(self, group: &Group, better: &BTreeSet<InstanceId>) -> TransferOutcome {
         let (peers, voters) = (group.inner.host.peers(), group.voters());
-        // A slow leader still serves, which a witness does not.
+        // A slow leader can still serve requests, but a witness cannot.
         let is_candidate = |(voter, instance): &(ElementId, InstanceId)| {
             better.contains(instance) && (self != HealthProblem::Slow || !group.is_known_witness(*voter))
         };
         let if_helpful = async |(voter, instance): (ElementId, InstanceId)| {
-            // A successor that needs this disk for its quorum would be no better off, and a witness would hand back.
+            // The new leader must have a quorum without this element. Otherwise it would still wait for this disk or,
+            // if it is a witness, transfer the leadership back.
             let needs_others =
                 matches!(self, HealthProblem::HungDisk | HealthProblem::DegradedDisk) || group.is_known_witness(voter);
             (!needs_others || has_quorum_without_us(peers, group, (voter, instance)).await).then_some(voter)
@@ -106,9 +110,9 @@ impl HealthProblem {
     }
 }
 
-/// Watches this instance, and hands over what it leads while it is impaired. Never returns.
+/// Monitors this host, and transfers its leaderships while it has a problem. Never returns.
 pub(crate) async fn watch(groups: Arc<Groups>, readiness: Arc<ReadinessFlags>) {
-    // When each group was last handed over for a reason, and the pause before the next such transfer.
+    // For each group and problem: the time of the last transfer, and the pause before the next.
     let mut transfers = HashMap::<(GroupId, HealthProblem), (Instant, Duration)>::new();
     let (mut last, mut is_reported) = (None, false);
     loop {

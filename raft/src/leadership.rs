@@ -1,7 +1,7 @@
-//! Whether this element leads its group, as the state machine and the transactions above it may rely on it.
+//! Tracks whether this element leads its group, for the state machine and the transaction layer.
 //!
-//! An element leads in a term from the moment it has applied its own first entry of that term until its log holds a vote for
-//! anything else. "Leads" is a hint that can be outdated by the time it is read; what must not be outdated is proved (see `proof`), and
+//! An element leads in a term from the moment it applies its first entry of that term until its vote changes. The
+//! answer may be out of date as soon as it is read. Reads therefore need a quorum check (see `read_index`), and
 //! proposals carry their term.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,15 +13,15 @@ use crate::log::GroupLog;
 use crate::machine::StateMachine;
 use crate::types::ElementId;
 
-/// Leadership of one element.
+/// The leadership state of one element.
 pub(crate) struct Leadership {
     element: ElementId,
     log: GroupLog,
     /// The term in which this element leads; 0 if it does not.
     term: AtomicU64,
-    /// The term of the vote found at start: what was led in it died with the process that led.
+    /// The term of the vote found at startup. Leadership in that term ended with the previous process.
     startup_term: u64,
-    /// The element was shut down.
+    /// Whether the element was shut down.
     ended: AtomicBool,
     applied: watch::Sender<u64>,
     changing: Mutex<()>,
@@ -42,23 +42,23 @@ impl Leadership {
         }
     }
 
-    /// The term in which this element leads, if its own vote still says so.
+    /// The term in which this element leads, provided that its vote has not changed.
     pub(crate) fn term(&self) -> Option<u64> {
         let term = self.term.load(Ordering::Acquire);
         (term != 0 && self.votes_for_itself(term)).then_some(term)
     }
 
-    /// Whether the vote issued last is for this element in `term`, which is one of this run's, and the element still runs.
+    /// Whether the element is still running, and its current vote is for itself in `term`, which began after startup.
     pub(crate) fn votes_for_itself(&self, term: u64) -> bool {
         term > self.startup_term && !self.ended.load(Ordering::Acquire) && self.votes_for(self.element, term)
     }
 
-    /// Whether the vote issued last is for `leader` in `term`.
+    /// Whether the current vote is for `leader` in `term`.
     pub(crate) fn votes_for(&self, leader: ElementId, term: u64) -> bool {
         self.vote() == Some((leader, term))
     }
 
-    /// Whom the vote issued last is for, and in which term.
+    /// The candidate and term of the current vote, which may not be durable yet.
     pub(crate) fn vote(&self) -> Option<(ElementId, u64)> {
         self.log.issued_vote().map(|vote| (vote.leader, vote.term))
     }
@@ -71,11 +71,12 @@ impl Leadership {
         self.applied.subscribe()
     }
 
-    /// Called by the state machine after each apply, before anybody is answered.
+    /// Records that the entries up to `index` are applied. Must be called before their replies are sent.
     pub(crate) fn applied(&self, index: u64, term: u64, machine: &dyn StateMachine) {
         if term > self.term.load(Ordering::Acquire) {
             let _changing = self.changing.lock();
-            // Under the lock: if the vote changes after this, the `refresh` that follows finds the term and ends it.
+            // Checked under the lock, so if the vote changes afterwards, the next `refresh` sees the term and clears
+            // it.
             if self.votes_for_itself(term) {
                 if self.term.load(Ordering::Acquire) != 0 {
                     machine.lost_leadership();
@@ -87,7 +88,7 @@ impl Leadership {
         self.applied.send_replace(index);
     }
 
-    /// Notices a lost leadership; called whenever openraft reports a change.
+    /// Detects a lost leadership. Called whenever openraft reports a state change.
     pub(crate) fn refresh(&self, machine: &dyn StateMachine) {
         let _changing = self.changing.lock();
         let term = self.term.load(Ordering::Acquire);
@@ -97,7 +98,7 @@ impl Leadership {
         }
     }
 
-    /// The element is being shut down: it leads no more, whatever its vote says.
+    /// Ends the leadership at shutdown, regardless of the vote.
     pub(crate) fn end(&self, machine: &dyn StateMachine) {
         self.ended.store(true, Ordering::Release);
         self.refresh(machine);

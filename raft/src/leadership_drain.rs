@@ -1,7 +1,8 @@
-//! An instance that is about to stop hands over what it leads, and is handed nothing more.
+//! Leadership drain: an instance that is about to stop transfers its leaderships, and receives no new ones.
 //!
-//! A handover cannot be taken back, and one that is not taken up costs an election. So the leader asks first. A retiring instance still votes, and still
-//! stands for election when nobody leads: a group never lacks a leader for its sake.
+//! A transfer cannot be undone, and a failed one costs an election. So a leader first queries the target's
+//! [`Readiness`]. A draining instance still votes, and still campaigns when there is no leader, so draining never
+//! leaves a group without one.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,37 +17,38 @@ use crate::network::{message_to, service};
 use crate::peers::{CallError, Class, Identity, Peers, Service};
 use crate::types::{ElementId, InstanceId};
 
-/// Asks whether an instance is retiring; the answer is one byte.
+/// The service that reports an instance's [`Readiness`], as one byte.
 pub(crate) const SERVICE: u8 = 49;
 
-/// How long that answer is waited for, and how long a successor.
+/// How long to wait for the target's response, and for the next leader to take over.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const NEXT_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
-/// An impaired host may well have a stalled bulk connection, and its groups stand still meanwhile.
+/// A shorter timeout for an impaired host. Its bulk connection may have stalled, and its groups are blocked meanwhile.
 const IMPAIRED_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// How often, and at which interval, a witness looks whether the copy that it prefers has caught up.
+/// How often, and at what interval, a witness checks whether its preferred target has caught up.
 const CATCH_UP_POLLS: u32 = 10;
 const CATCH_UP_POLL: Duration = Duration::from_millis(50);
 
-/// Whether this instance should be handed anything.
+/// The conditions that determine whether this instance should receive leaderships.
 #[derive(Default)]
 pub(crate) struct ReadinessFlags {
     pub(crate) is_draining: AtomicBool,
     pub(crate) is_unhealthy: AtomicBool,
-    /// It is [giving up its leaderships](crate::impairment).
+    /// Whether `liveness::host_health` has found a problem, and is transferring this instance's leaderships.
     pub(crate) is_impaired: AtomicBool,
-    /// The reason is only that it is slow for most peers.
+    /// Whether that problem is only slow round trips to most peers.
     pub(crate) is_only_slow: AtomicBool,
 }
 
-/// The answer. Older programs take all but 1 for the first.
+/// Whether an instance can take over a leadership. Older binaries treat every value except 1 as `Ready`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Readiness {
     Ready = 0,
     Draining = 1,
     Unhealthy = 2,
-    /// No worse than a leader that is slow too, as all are in a grid that spans continents.
+    /// Round trips to most peers are slow. A leader that is slow too may still transfer here, since all instances are
+    /// slow in a grid that spans continents.
     Slow = 3,
 }
 
@@ -63,7 +65,7 @@ impl Service for ReadinessFlags {
     }
 }
 
-/// What an instance says; `None` if it says nothing in time.
+/// Queries an instance's readiness. `None` if it does not respond in time.
 pub(crate) async fn query_readiness(peers: &Peers, instance: InstanceId) -> Option<Readiness> {
     let response =
         tokio::time::timeout(RESPONSE_TIMEOUT, peers.call(instance, Class::Consensus, SERVICE, Bytes::new())).await;
@@ -71,30 +73,31 @@ pub(crate) async fn query_readiness(peers: &Peers, instance: InstanceId) -> Opti
         Ok(said) if said[..] == [Readiness::Draining as u8] => Some(Readiness::Draining),
         Ok(said) if said[..] == [Readiness::Unhealthy as u8] => Some(Readiness::Unhealthy),
         Ok(said) if said[..] == [Readiness::Slow as u8] => Some(Readiness::Slow),
-        // Older programs do not know the question, and never retire.
+        // Older binaries refuse the request because they lack the service. They never drain.
         Ok(_) | Err(CallError::Refused { .. }) => Some(Readiness::Ready),
         Err(CallError::NotSent { .. } | CallError::Lost { .. }) => None,
     }
 }
 
-/// Whether a transfer still has to ask for the successor's [`Readiness`].
+/// Whether a transfer still has to query the target's [`Readiness`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Precheck {
     Needed,
     Done,
 }
 
-/// What came of offering leadership.
+/// The result of offering leadership to other voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransferOutcome {
     Accepted,
-    /// One may take it that is only behind, or slow to answer.
+    /// A voter may accept later: it is only lagging, or slow to respond.
     NotYet,
     Declined,
 }
 
 impl Group {
-    /// Sends the state machine's unreplicated state to the successor. If that fails, the transfer goes on without it.
+    /// Sends the state machine's unreplicated state to the next leader. If that fails, the transfer continues without
+    /// it.
     pub(crate) async fn send_leader_state(&self, successor: ElementId) {
         let instance = self.voters().instances.get(&successor).copied();
         let (Some(instance), Some(state)) = (instance, self.inner.machine.export_leader_state().await) else { return };
@@ -107,7 +110,8 @@ impl Group {
         }
     }
 
-    /// Hands leadership to any voter that takes it, and waits a moment for that. `false` if it is worth trying again, because one is only behind or slow.
+    /// Transfers leadership to any suitable voter, and waits briefly for it to take over. Returns `false` if a retry
+    /// may succeed, because a voter is only lagging or slow.
     pub async fn step_down(&self) -> bool {
         if self.is_witness()
             && let Some(ready) = self.only_ready_voter().await
@@ -123,8 +127,8 @@ impl Group {
         self.offer_leadership(|_| true).await != TransferOutcome::NotYet
     }
 
-    /// The one other voter that is ready, if another responds and is not. A witness cannot serve, so it must hand over
-    /// even to an impaired copy, but only after the sound one has had time to catch up.
+    /// If two other voters respond and exactly one of them is ready, returns that one. A witness cannot serve, so it
+    /// must transfer even to an impaired replica, but it first gives the healthy one time to catch up.
     async fn only_ready_voter(&self) -> Option<ElementId> {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let responds =
@@ -140,7 +144,7 @@ impl Group {
         }
     }
 
-    /// The same among the voters that are `is_eligible`.
+    /// Offers leadership to each voter that satisfies `is_eligible`, until one accepts.
     pub(crate) async fn offer_leadership(&self, is_eligible: impl Fn(ElementId) -> bool) -> TransferOutcome {
         self.offer_leadership_with(is_eligible, Precheck::Needed).await
     }
@@ -153,7 +157,7 @@ impl Group {
         let own = self.element();
         let mut others: Vec<_> =
             self.voters().iter().map(|(voter, _)| voter).filter(|voter| *voter != own && is_eligible(*voter)).collect();
-        // So that not all groups go to the same instance.
+        // Vary the order by group, so that the groups do not all move to the same instance.
         let first = self.id().set as usize % others.len().max(1);
         others.rotate_left(first);
         let (mut leader, mut behind) = (self.watch_leader(), false);

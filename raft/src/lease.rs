@@ -1,14 +1,18 @@
-//! Read leases: for a moment an element knows by itself whether it has all that is committed (rule 27 in
-//! `docs/internals/transactions.md`).
+//! Read leases, which let an element know without messages that it has every committed entry. See rule 27 (read leases)
+//! in `docs/internals/transactions.md`.
 //!
-//! A *holder* asks the leader, and other voters if that is no quorum. Each promises not to change its vote for [`PROMISE_DURATION`], so no other leader can come; the leader also promises to
-//! commit nothing that the holder lacks ([`CommitGate`]), and names the end of its log. With promises of a quorum, the leader among them, the holder has a lease
-//! until [`LEASE_DURATION`] after it *asked*, or until it changes its own vote. This is the one place where clocks are trusted: to run, and at rates that differ by
-//! less than a tenth.
+//! The *holder* requests a promise from the leader, and from other voters if those two are not a quorum. Each promises
+//! not to change its vote for [`PROMISE_DURATION`], so no other leader can be elected. The leader also returns its last
+//! log index, and promises to commit nothing that the holder lacks (see `commit_gate`).
 //!
-//! The leader can be a holder too. Its lease then stands in for the quorum check of a read, under writes as well.
+//! With the promises of a quorum that includes the leader, the holder has a lease. It ends [`LEASE_DURATION`] after the
+//! holder sent the request, or when the holder's own vote changes. Only leases depend on clocks for safety: the clocks
+//! must keep running, at rates that differ by less than 10 %.
 //!
-//! Leases are asked for only while somebody could use one. Whatever goes wrong, there is none, and readers ask the leader.
+//! The leader can be a holder too. Its lease then replaces the quorum check of a read, even while writes are in
+//! progress.
+//!
+//! Leases are requested only while readers want them. After any failure there is no lease, and readers ask the leader.
 
 mod gate;
 
@@ -32,14 +36,14 @@ use crate::peers::Class;
 use crate::types::ElementId;
 pub(crate) use gate::CommitGate;
 
-/// How long a holder relies on promises, and how long they are kept.
+/// How long a holder relies on promises. It is 10 % shorter than [`PROMISE_DURATION`], to allow for clock drift.
 const LEASE_DURATION: Duration = Duration::from_millis(360);
 pub(crate) const PROMISE_DURATION: Duration = Duration::from_millis(400);
 
-/// Between two requests for one.
+/// The minimum time between two lease requests.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(120);
 
-/// What an element of an instance with leases has for them.
+/// The lease state of one element, both as a holder and as a leader.
 #[derive(Default)]
 pub(crate) struct Leases {
     held: Mutex<Option<Lease>>,
@@ -51,7 +55,7 @@ pub(crate) struct Leases {
 struct Lease {
     /// The leader and its term.
     vote: (ElementId, u64),
-    /// Later entries are committed only when this element has them.
+    /// The leader's last log index at the grant. Later entries are committed only once this element has them.
     floor: u64,
     requested_at: Instant,
 }
@@ -60,28 +64,30 @@ struct Lease {
 struct Request {
     holder: ElementId,
     vote: (ElementId, u64),
-    /// Among whom the holder looks for a quorum.
+    /// The voters among which the holder collects a quorum of promises.
     voters: BTreeSet<ElementId>,
 }
 
 impl Group {
-    /// Whether this element has applied all that was committed when the call began. Asks nobody: without a lease it does not know, and says no.
+    /// Whether this element has applied everything that was committed when the call began. Sends no messages, and
+    /// returns `false` without a lease.
     pub fn is_current(&self) -> bool {
         let Some(leases) = &self.inner.leases else { return false };
         let (lease, last) = (*leases.held.lock(), self.last_index());
         let applied = self.inner.leadership.last_applied();
-        // In this order: the lease must still have held when the log was looked at.
+        // The order matters: checking the lease last shows that it was still valid when the log was read.
         applied >= last && self.use_lease(leases, lease).is_some_and(|lease| applied >= lease.floor)
     }
 
-    /// Whether this element leads in `term` now, by the promises of a quorum. Asks nobody, and says no without a lease.
+    /// Whether a lease proves that this element leads in `term` now. Sends no messages, and returns `false` without a
+    /// lease.
     pub fn leads_by_lease(&self, term: u64) -> bool {
         let Some(leases) = &self.inner.leases else { return false };
         let lease = *leases.held.lock();
         self.use_lease(leases, lease).is_some_and(|lease| lease.vote == (self.element(), term))
     }
 
-    /// Returns a lease if it holds now, and has it renewed if that is due.
+    /// Returns `lease` if it is still valid, and triggers a renewal if one is due.
     fn use_lease(&self, leases: &Leases, lease: Option<Lease>) -> Option<Lease> {
         let age = lease.filter(|lease| self.vote() == Some(lease.vote)).map(|lease| lease.requested_at.elapsed());
         if age.is_none_or(|age| age >= RENEWAL_INTERVAL) {
@@ -90,18 +96,19 @@ impl Group {
         lease.filter(|_| age.is_some_and(|age| age < LEASE_DURATION))
     }
 
-    /// What a leader has to wait for before it answers anything: a holder may have shown its readers what is committed and not applied here yet.
+    /// Waits until this leader has applied every commit that it has announced; `None` if it already has. A leader must
+    /// do so before it responds, because a lease holder may already have shown those commits to its readers.
     pub fn await_announced_commits(&self) -> Option<BoxFuture<'static, ()>> {
         let announced_commit = self.inner.leases.as_ref()?.gate.announced_commit();
         (self.inner.leadership.last_applied() < announced_commit).then(|| {
             let (mut applied, stop) = (self.watch_applied(), self.inner.stop.clone());
             let is_applied = async move { applied.wait_for(|applied| *applied >= announced_commit).await.is_ok() };
-            // One that has stopped leads no more, and answers so.
+            // A stopped element no longer leads, and its response will report that.
             stop.run_until_cancelled_owned(is_applied).map(drop).boxed()
         })
     }
 
-    /// Asks for a lease whenever one is wanted.
+    /// Requests a lease whenever a reader wants one.
     pub(crate) async fn renew_leases(self, leases: Arc<Leases>) {
         loop {
             leases.wanted.notified().await;
@@ -123,7 +130,7 @@ impl Group {
             let response = self.inner.host.peers().send(instance, Class::Consensus, service::LEASE, message);
             async move { Some((voter, codec::from_bytes::<Option<u64>>(&response.await.ok()?, "promise").ok()??)) }
         };
-        // The leader first: promises to keep the vote for one that is gone would only delay its successor.
+        // Ask the leader first. If it is gone, promises from the other voters would only delay the next election.
         let floor = match vote.0 {
             leader if leader == holder => self.grant(&request)?,
             leader => request_promise(leader, *voters.instances.get(&leader)?).await?.1,
@@ -137,7 +144,8 @@ impl Group {
         Some(Lease { vote, floor, requested_at: asked })
     }
 
-    /// Answers a holder: with the end of this element's log if it promises.
+    /// Handles a holder's request. Responds with this element's last log index if it promises, and with `None`
+    /// otherwise.
     pub(crate) fn handle_lease_request(&self, message: &Bytes) -> Result<Bytes, String> {
         let request: Request = codec::from_bytes(message, "request for a lease").map_err(|e| e.to_string())?;
         let end = match request.vote.0 {
@@ -149,14 +157,15 @@ impl Group {
         ))
     }
 
-    /// Before a handover: lets all leases run out, while commits still go on, so that the election waits for no promise. Whether there may have been any.
+    /// Waits until all leases have expired, so that the election of a leadership transfer is not blocked by promises.
+    /// Commits continue meanwhile. Returns whether any lease had been granted.
     pub(crate) async fn await_lease_expiry(&self) -> bool {
         let Some(end) = self.inner.leases.as_ref().and_then(|leases| leases.gate.close()) else { return false };
         tokio::time::sleep_until(end).await;
         true
     }
 
-    /// The leader's part of a promise.
+    /// The leader's part of a promise. Returns its last log index if it grants the lease.
     fn grant(&self, Request { holder, vote: (_, term), voters }: &Request) -> Option<u64> {
         let (gate, membership) = (&self.inner.leases.as_ref()?.gate, self.inner.membership());
         let agrees = self.term() == Some(*term) && membership.membership().get_joint_config()[..] == [voters.clone()];

@@ -1,10 +1,14 @@
-//! Replica sets as Raft groups: what of Raft is ours around openraft's core.
+//! Replica sets as Raft groups: storage, networking and liveness around openraft's consensus core.
 //!
-//! One [`RaftHost`] an instance holds the shared [`log`], the [`peers`] and a [`Group`] for each element. Elements are [`StateMachine`]s over
-//! opaque commands; this crate knows nothing of SQL or transactions.
+//! Each instance has one [`RaftHost`]. It holds the shared [`log`], the connections to the [`peers`], and a [`Group`]
+//! for each element (replica) on the instance. An element is a [`StateMachine`] that applies opaque commands. This
+//! crate knows nothing of SQL or transactions.
 //!
-//! Unless leases are asked for, it relies on nobody's clock: reads are proved by asking a quorum ([`Group::confirm_leadership`]), timeouts only decide when to try something.
-//! What can no longer be trusted ends the process ([`fatal`]); its supervisor starts it again.
+//! Unless read leases are enabled, safety does not depend on clocks. Reads need a quorum check
+//! ([`Group::confirm_leadership`]), and timeouts only decide when to try something. If a replica can no longer be
+//! trusted, the process aborts ([`fatal()`]) and its supervisor restarts it.
+//!
+//! The modules are declared in layers, lowest first. A module uses only those in earlier groups.
 
 use std::io::Write as _;
 use std::panic::AssertUnwindSafe;
@@ -50,28 +54,28 @@ pub use survivor_bootstrap::{UnappliedEntries, bootstrap_raft_state};
 pub use tick::{IDLE_TICK, aligned_tick};
 pub use types::{ElementId, GroupId, InstanceId, Member};
 
-/// Target of the event with which [`fatal`] says why the process ends. Whoever writes the log has to have written it when the event returns, and must
-/// not wait for that for ever.
+/// The tracing target of the event that [`fatal`] logs. The subscriber must write the event before it returns, but must
+/// not block indefinitely.
 pub const FATAL: &str = "fatal";
 
-/// Ends the process because a replica can no longer be trusted: its disk failed, or an invariant of consensus is broken. Whatever
-/// was acknowledged is on the disks of a quorum; going on could lose it.
+/// Aborts the process because a replica can no longer be trusted: its disk failed, or a consensus invariant is broken.
+/// Every acknowledged write is on the disks of a quorum, and continuing could lose it.
 pub fn fatal(why: &str) -> ! {
     tracing::error!(target: FATAL, why, "fatal error: this instance is shutting down to protect the data");
     if !tracing::enabled!(target: FATAL, tracing::Level::ERROR) {
-        // Nobody writes a log, as in tests.
+        // There is no subscriber, as in tests.
         drop(writeln!(std::io::stderr(), "quorate: fatal: {why}"));
     }
     std::process::abort();
 }
 
-/// Work that must not stop half way while the rest of the process goes on: a panic in it ends the process.
+/// Aborts the process if `work` panics. Use it for work that must not stop halfway while the process continues.
 pub fn abort_on_panic<T>(what: &'static str, work: impl Future<Output = T>) -> impl Future<Output = T> {
-    // An async block would hold the work twice, and copy it.
+    // An async block would store `work` twice, and copy it.
     AssertUnwindSafe(work).catch_unwind().map(move |ended| ended.unwrap_or_else(|_| fatal(what)))
 }
 
-/// Ends the process if the thread that holds it panics: what it does must not stop half way while the rest goes on.
+/// A guard that aborts the process if its thread panics. The synchronous counterpart of [`abort_on_panic`].
 pub(crate) struct AbortOnPanic(pub &'static str);
 
 impl Drop for AbortOnPanic {

@@ -1,7 +1,8 @@
-//! The state machine of a group: the trait that elements implement, and its adapter for openraft.
+//! The [`StateMachine`] trait that elements implement, and its adapter for openraft.
 //!
-//! Commands and replies are opaque bytes. The machine stores `raft_state`, our opaque mark of how far it has applied and of the membership
-//! there, in the same batch as the effects of what it applied, so that a crash leaves both or neither; the log is its write-ahead log.
+//! Commands and replies are opaque bytes. So is `raft_state`, which records the last applied entry and the membership
+//! at that point. A state machine stores `raft_state` in the same batch as the effects of the entries, so that a crash
+//! keeps both or neither. The Raft log serves as the state machine's write-ahead log.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,21 +23,22 @@ use crate::leadership::Leadership;
 use crate::snapshot::OutgoingSnapshots;
 use crate::types::{RaftLogId, Replies, StoredMembership, Types};
 
-/// Most bytes of commands handed to the machine in one call.
+/// The limit on the bytes of commands in one call of [`StateMachine::apply`].
 const APPLY_BYTES_MAX: usize = 4 << 20;
 
 /// A committed entry.
 #[derive(Clone, Debug)]
 pub struct CommittedEntry {
-    /// Position in the log.
+    /// The entry's position in the log.
     pub index: u64,
-    /// Term in which it was proposed.
+    /// The term in which the entry was proposed.
     pub term: u64,
-    /// Its commands; empty for entries of the protocol itself.
+    /// The entry's commands. Empty for Raft's own blank and membership entries.
     pub commands: Vec<Bytes>,
 }
 
-/// A machine that can no longer be trusted. The process ends, unless the machine [is given up](StateMachine::is_given_up).
+/// A failure after which the state machine cannot be trusted. The process aborts, unless the state machine [is
+/// abandoned](StateMachine::is_abandoned).
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct StateMachineError(pub String);
@@ -45,20 +47,22 @@ pub struct StateMachineError(pub String);
 pub trait StateMachine: Send + Sync + 'static {
     /// The `raft_state` of the last batch that the store holds; `None` for an empty store.
     fn raft_state(&self) -> Result<Option<Bytes>, StateMachineError>;
-    /// Applies committed entries in order and stores `raft_state` in the same batch. Same entries, same replies, on every element:
-    /// no clock, no randomness. One reply a command, one list an entry.
+    /// Applies committed entries in order, and stores `raft_state` in the same batch. Returns one list of replies for
+    /// each entry, with one reply for each command. It must be deterministic, so it may use neither clocks nor
+    /// randomness.
     fn apply(&self, entries: &[CommittedEntry], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, StateMachineError>;
     /// Makes everything applied durable and returns the `raft_state` that is durable now.
     fn flush(&self) -> Result<Option<Bytes>, StateMachineError>;
-    /// Writes a copy of the store into `directory`, which does not exist yet, and returns the copy's `raft_state`.
+    /// Writes a snapshot of the store into the new directory `directory`, and returns the snapshot's `raft_state`.
     fn checkpoint(&self, directory: &Path) -> Result<Bytes, StateMachineError>;
-    /// Replaces the store by the copy in `directory`, durably; the directory may be consumed.
+    /// Durably replaces the store with the snapshot in `directory`. May move or delete that directory.
     fn install(&self, directory: &Path) -> Result<(), StateMachineError>;
-    /// This element leads in `term` and has applied every entry of earlier terms; nothing of this term was applied yet.
+    /// Called when this element leads in `term`. It has applied every entry of earlier terms, and no command of this
+    /// term yet.
     fn became_leader(&self, term: u64);
-    /// This element does not lead any more, or may not.
+    /// Called when this element has, or may have, lost its leadership.
     fn lost_leadership(&self);
-    /// Leadership is about to be transferred. Returns unreplicated state that the successor should have, if any.
+    /// Called before a leadership transfer. Returns any unreplicated state that the next leader should have.
     fn export_leader_state(&self) -> BoxFuture<'static, Option<Bytes>> {
         Box::pin(std::future::ready(None))
     }
@@ -66,33 +70,36 @@ pub trait StateMachine: Send + Sync + 'static {
     fn import_leader_state(&self, state: &[u8]) {
         let _ = state;
     }
-    /// Whether it keeps nothing but `raft_state`. Such a machine is given no commands, and neither makes nor installs copies.
+    /// Whether this is a witness, which stores only `raft_state`. A witness is given no commands, and neither creates
+    /// nor installs snapshots.
     fn is_witness(&self) -> bool {
         false
     }
-    /// Whether it has failed in a way that leaves the rest of the process sound, so that its owner shuts only this group down.
+    /// Whether the state machine has failed without harming the rest of the process. Its owner then shuts down only
+    /// this group.
     fn is_abandoned(&self) -> bool {
         false
     }
-    /// Whether followers may apply up to a heartbeat late, since whoever reads from them says what it needs ([`crate::Group::request_commit_update`]).
+    /// Whether followers may apply entries up to a heartbeat late. Their readers must then call
+    /// [`crate::Group::request_commit_update`].
     fn may_lag(&self) -> bool {
         false
     }
 }
 
-/// What openraft passes around as a snapshot: ours is made only when somebody needs it.
+/// openraft's handle for a snapshot. The files of a snapshot are created only when a follower needs them.
 #[derive(Clone)]
 pub enum SnapshotData {
-    /// The local store as it is.
+    /// The current contents of the local store.
     Local,
-    /// A copy received from the leader.
+    /// The directory of a snapshot received from the leader.
     Received(PathBuf),
 }
 
-/// How far a machine is durable: its last log id and the membership there.
+/// The last log id that a state machine has flushed, and the membership at that point.
 pub(crate) type DurableState = Arc<Mutex<Option<(Option<RaftLogId>, StoredMembership)>>>;
 
-/// The adapter.
+/// Implements openraft's state machine traits for a [`StateMachine`].
 #[derive(Clone)]
 pub(crate) struct Adapter {
     machine: Arc<dyn StateMachine>,
@@ -101,7 +108,7 @@ pub(crate) struct Adapter {
     applied: Option<RaftLogId>,
     membership: StoredMembership,
     pub durable: DurableState,
-    /// Lets the element's end wait until nothing is applied any more.
+    /// Makes the element's shutdown wait until applying has stopped.
     _token: TaskTrackerToken,
 }
 
@@ -151,7 +158,7 @@ impl Adapter {
     }
 }
 
-/// Makes the machine durable; blocks for as long as that takes.
+/// Flushes the state machine, and returns its durable state. Blocks.
 pub(crate) fn flush(machine: &dyn StateMachine) -> Result<(Option<RaftLogId>, StoredMembership), io::Error> {
     decode(machine.flush().map_err(failed)?)
 }
@@ -164,7 +171,8 @@ fn local(state: (Option<RaftLogId>, StoredMembership)) -> SnapshotOf<Types, Snap
 impl RaftSnapshotBuilder<Types> for Adapter {
     type SnapshotData = SnapshotData;
 
-    /// Reports what is durable, so that openraft may purge the log up to there; whoever triggers it has flushed.
+    /// Reports the durable state, so that openraft may purge the log up to it. The caller that triggers this has
+    /// already flushed.
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<Types, SnapshotData>, io::Error> {
         let durable = self.durable.lock().clone();
         let durable = match durable {
@@ -194,7 +202,8 @@ impl RaftStateMachine<Types> for Adapter {
         let mut bytes = 0;
         while let Some(item) = entries.next().await {
             let item = item?;
-            // The first entry of a term tells its leader that everything older is applied, so it must not share a call with what follows.
+            // Applying the first entry of a term signals that the leader is ready, so later entries need a separate
+            // call.
             let first_of_term = !matches!(item.0.payload, EntryPayload::Normal(_));
             bytes += codec::entry_size(&item.0);
             some.push(item);
@@ -219,7 +228,7 @@ impl RaftStateMachine<Types> for Adapter {
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
         let SnapshotData::Received(directory) = snapshot else {
-            // Only openraft's restart path hands our own store back to us, and the store is already where it was.
+            // openraft passes `Local` only at a restart, when the store already has that state.
             return Ok(());
         };
         let machine = self.machine.clone();
@@ -241,7 +250,7 @@ impl RaftStateMachine<Types> for Adapter {
         Ok(())
     }
 
-    /// The least that a copy sent from here will hold; nothing needs to be flushed before one is made.
+    /// Returns a lower bound on what a snapshot sent from here will contain. This needs no flush.
     async fn get_current_snapshot(&mut self) -> Result<Option<SnapshotOf<Types, SnapshotData>>, io::Error> {
         if self.applied.is_none() {
             return Ok(None);

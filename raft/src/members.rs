@@ -1,8 +1,10 @@
-//! Bringing a group to the members that are wanted, one step at a time.
+//! Changes a group's membership to a desired one, one step at a time.
 //!
-//! Each step is chosen from the membership as it is, so whoever leads next goes on where another stopped, and what is wanted may change between
-//! two steps. The voters change only once every newcomer has caught up: one that never comes costs no majority. They change by one joint
-//! step from those that are to those that are wanted, with no other majority in between.
+//! Each step is derived from the current membership. So a new leader continues where the old one stopped, and the
+//! desired membership may change between steps.
+//!
+//! The voters change only after every new member has caught up, so a member that never starts cannot cost the group its
+//! quorum. They change in a single joint-consensus step, with no intermediate set of voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,19 +18,22 @@ use crate::group::{Group, UP_TO_DATE_LAG_MAX, responded_recently};
 use crate::leadership_drain::TransferOutcome;
 use crate::types::{ElementId, InstanceId, Member, Types};
 
-/// How long a member that keeps up may take for an entry.
+/// How long an up-to-date member may take to store an entry.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The last entry that a leader knows to be on a member's disk.
+/// The last index that the leader knows to be on a member's disk.
 pub(crate) fn matched(metrics: &RaftMetrics<Types>, member: ElementId) -> Option<u64> {
     Some(metrics.replication.as_ref()?.get(&member)?.as_ref()?.index)
 }
 
 impl Group {
-    /// Takes a step towards these voters and no other members; `true` if they are committed and none is needed. Only on the leader; one that is not among
-    /// them hands over before the voters change if it can, else afterwards. Without a majority it waits; it may be given up at any moment.
+    /// Takes one step towards a membership of exactly the `wanted` voters. Returns `true` once that membership is
+    /// committed.
     ///
-    /// `needs_all`: no newcomer makes up for what those that go hold, so the voters that stay have to be up to date too.
+    /// Call it on the leader. A leader that is not in `wanted` transfers its leadership: before the voters change if it
+    /// can, and otherwise afterwards. Without a quorum the call waits. It may be cancelled at any time.
+    ///
+    /// Set `needs_all` if members are removed without replacement. The remaining voters must then be up to date too.
     pub fn step_membership<'a>(
         &'a self,
         wanted: &'a BTreeMap<ElementId, Member>,
@@ -55,7 +60,7 @@ impl Group {
             let mut missing = wanted.clone();
             missing.retain(|id, _| members.get_node(id).is_none());
             let change = if ready && members.get_joint_config().iter().ne([&voters]) {
-                // A joint step that the new voters cannot commit would stop the group.
+                // A joint configuration that the new voters cannot commit would block the group.
                 if responsive * 2 <= wanted.len()
                     || (needs_all && members.get_joint_config().len() == 1 && !self.await_caught_up(&voters).await)
                     || (!stays && self.offer_leadership(|id| voters.contains(&id)).await != TransferOutcome::Declined)
@@ -73,7 +78,7 @@ impl Group {
                 }
                 return Ok(ready && stays);
             };
-            // A leader that goes stays as a learner, or it would never hear of its successor.
+            // A leader that removes itself stays as a learner, or it would never learn who the next leader is.
             let changed = self.inner.raft.change_membership(change, !stays).await;
             changed
                 .map(|_| false)
@@ -81,39 +86,41 @@ impl Group {
         })
     }
 
-    /// Whether all that is committed now is soon on the disks of these members. One whose disk hangs still answers.
+    /// Waits briefly until `members` have stored everything that is committed now, and returns whether they have. A
+    /// recent response is not enough, because a member with a hung disk still responds.
     async fn await_caught_up(&self, members: &BTreeSet<ElementId>) -> bool {
         let committed = Some(*self.watch_applied().borrow());
         let have_it = |metrics: &RaftMetrics<Types>| members.iter().all(|id| matched(metrics, *id) >= committed);
         self.inner.raft.wait(Some(CATCH_UP_TIMEOUT)).metrics(have_it, "those that stay are up to date").await.is_ok()
     }
 
-    /// Whether an element votes in the newest membership, or in the one that it leads to if it is a step between two.
+    /// Whether `element` is a voter in the newest membership. During joint consensus, only the new set of voters
+    /// counts.
     pub fn is_target_voter(&self, element: ElementId) -> bool {
         self.voters().configs.last().is_some_and(|voters| voters.contains(&element))
     }
 
-    /// Limits the copies that this element sends to newcomers to so many bytes a second together; 0: any.
+    /// Limits the snapshots sent to `new_members` to `bandwidth` bytes per second in total. 0 means unlimited.
     pub fn limit_snapshot_bandwidth(&self, new_members: Vec<ElementId>, bandwidth: u64) {
         self.inner.outgoing_snapshots.limit(new_members, bandwidth);
     }
 
-    /// Whether this element would fill a newcomer by a copy, rather than by all of its log.
+    /// Whether this element would seed a new member with a snapshot, instead of sending its whole log.
     pub fn seeds_by_snapshot(&self) -> bool {
         self.inner.log.purged_index().is_some()
     }
 
-    /// Sees to it that it would.
+    /// Ensures that this element seeds new members with a snapshot.
     pub async fn force_seeding_by_snapshot(&self) -> Result<(), io::Error> {
         if self.seeds_by_snapshot() {
             return Ok(());
         }
-        // The first entry is enough to be missed, and members that are behind still find theirs.
+        // Purging the first entry is enough, and leaves the entries that lagging members need.
         let applied = *self.watch_applied().borrow();
         self.flush_and_purge(applied.saturating_sub(1)).await
     }
 
-    /// The instances of the voters as this element knows them: one set, or two during a change. A leader needs a majority of each.
+    /// The instances of the voters: one set, or two during joint consensus. A leader needs a majority of each set.
     pub fn voter_instance_sets(&self) -> Vec<BTreeSet<InstanceId>> {
         let voters = self.voters();
         let instances =

@@ -1,7 +1,7 @@
-//! openraft's network over the peers' connections.
+//! Implements openraft's network traits on top of the peer connections.
 //!
-//! Appends are pipelined: each request goes out as openraft produces it, and answers are handed back in order. The called side enters
-//! requests into the Raft core in the order in which they arrived (see [`crate::peers::Service::call`]).
+//! Appends are pipelined: each request is sent as soon as openraft produces it, and the responses are returned in
+//! order. The receiver passes requests to its Raft core in the order of arrival (see [`crate::peers::Service::call`]).
 
 use std::collections::VecDeque;
 use std::io;
@@ -37,8 +37,7 @@ use crate::quorum_loss::QuorumLoss;
 use crate::snapshot;
 use crate::types::{ElementId, GroupId, Member, RaftLogId, RaftVote, Types};
 
-/// Service numbers of this crate, besides those of the connections themselves (8, and 13 to 15); the server's own begin
-/// at [`FIRST_FREE_SERVICE`].
+/// Raft's service numbers. The `peers` module uses 8 and 13 to 15, and other crates begin at [`FIRST_FREE_SERVICE`].
 pub(crate) mod service {
     pub const APPEND: u8 = 1;
     pub const VOTE: u8 = 2;
@@ -52,38 +51,38 @@ pub(crate) mod service {
     pub const SHARED_HEARTBEAT: u8 = 11;
 }
 
-/// The first service number that users of this crate may take.
+/// The first service number that is available to users of this crate.
 pub const FIRST_FREE_SERVICE: u8 = 16;
 
-/// Appends under way to one follower, and how many bytes of them let no more begin: heartbeats, votes and proofs of all groups share the
-/// connection with one that catches up.
+/// The limits on the number and size of the appends in flight to one follower. A follower that is catching up shares
+/// its connection with the heartbeats, votes and quorum checks of all groups.
 const PIPELINE: usize = 64;
 const PIPELINE_BYTES: usize = 4 << 20;
 
-/// The patience with a vote, in leader leases. A late vote still counts, and under load it may be the only kind.
+/// The timeout of a vote request, in leader leases. A late vote still counts, and under load all votes may be late.
 const VOTE_TIMEOUT_LEASES: u32 = 4;
 
-/// How long a follower that could not be reached is left alone.
+/// The pause before retrying an unreachable follower.
 const BACKOFF: Duration = Duration::from_millis(50);
 
-/// Makes openraft's clients for one group.
+/// Creates openraft's clients for one group.
 #[derive(Clone)]
 pub(crate) struct Network {
     pub peers: Peers,
     pub group: GroupId,
-    /// Weak, because openraft keeps a client until its request ends, which a peer with a hung disk may put off.
+    /// Weak, because openraft keeps a client until its request ends, which can take long if the peer's disk hangs.
     pub machine: Weak<dyn StateMachine>,
     pub outgoing: Arc<snapshot::OutgoingSnapshots>,
     pub commit_requests: Arc<CommitUpdateRequests>,
     pub leases: Option<Arc<Leases>>,
-    /// Where checkpoints for others are made.
+    /// The directory for the checkpoints of outgoing snapshots.
     pub scratch: std::path::PathBuf,
-    /// What uses the machine holds a token, so that the element's end can wait for it.
+    /// Each task that uses the state machine holds a token, so that the element's shutdown can wait for it.
     pub tasks: TaskTracker,
     pub backoff: Arc<ElectionBackoff>,
     pub failover_tracker: Arc<FailoverTracker>,
     pub quorum_loss: Arc<QuorumLoss>,
-    /// `election_max`: the time for which an answered heartbeat keeps a leader in office.
+    /// How long an acknowledged heartbeat keeps the leader's authority valid (`election_max`).
     pub leader_lease: Duration,
 }
 
@@ -107,17 +106,17 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// Speaks to one element.
+/// Sends Raft messages to one element.
 pub(crate) struct Client {
     network: Network,
     target: ElementId,
     instance: u32,
-    /// That of its appends: a client serves one leader.
+    /// The term of this client's appends. A client serves only one leader.
     term: AtomicU64,
     since: Instant,
 }
 
-/// Begins a message to an element: group, element; the body follows.
+/// Starts a message with the ids of the target group and element. The caller appends the body.
 fn begin_message(group: GroupId, element: ElementId, body_bytes: usize) -> BytesMut {
     let mut out = BytesMut::with_capacity(16 + body_bytes);
     out.put_u64(group.as_u64());
@@ -125,7 +124,7 @@ fn begin_message(group: GroupId, element: ElementId, body_bytes: usize) -> Bytes
     out
 }
 
-/// A whole message to an element.
+/// Builds a complete message to an element.
 pub(crate) fn message_to(group: GroupId, element: ElementId, body: &[u8]) -> Bytes {
     let mut out = begin_message(group, element, body.len());
     out.put_slice(body);
@@ -145,8 +144,8 @@ impl Client {
         self.network.peers.send(self.instance, Class::Consensus, service, message)
     }
 
-    /// Refuses a heartbeat or a new stream of appends while the leader pauses. Without a quorum it accepts no
-    /// proposals, so a stream that is open dries up.
+    /// Refuses a heartbeat or a new append stream while a leader without a quorum pauses. An open stream needs no
+    /// check: such a leader accepts no proposals, so the stream has nothing new to send.
     fn refuse_during_quorum_loss(&self) -> Result<(), RPCError<Types>> {
         if self.network.quorum_loss.is_pausing(self.since) {
             return Err(RPCError::Unreachable(Unreachable::new(&AnyError::error("the leader has lost its quorum"))));
@@ -154,7 +153,7 @@ impl Client {
         Ok(())
     }
 
-    /// Sends an append; answers with the length of its message too.
+    /// Sends an append. Returns the pending call and the size of the message.
     fn send_append(&self, request: &AppendEntriesRequest<Types>) -> (Call, usize) {
         if let Some(leases) = &self.network.leases {
             let term = request.vote.leader_id.term;
@@ -172,7 +171,7 @@ impl Client {
         (self.network.peers.send(self.instance, class, service::APPEND, message.freeze()), bytes)
     }
 
-    /// Waits until openraft may hear that the target has the log up to an entry.
+    /// Delays the target's acknowledgement of the entries up to `has` until read leases allow them to commit.
     async fn await_lease_holders(&self, has: Option<RaftLogId>) {
         if let (Some(leases), Some(has)) = (&self.network.leases, has) {
             leases.gate.await_lease_holders(self.target, self.term.load(Ordering::Relaxed), has.index).await;
@@ -201,7 +200,7 @@ impl Client {
         self.call::<WireVoteResponse>(service, &WireVoteRequest::encode(request), limit).await.map(Into::into)
     }
 
-    /// An answer; its mark is noted before anybody counts on it.
+    /// Decodes a response. Records the peer's log mark first, before Raft relies on the response.
     fn decode<A: for<'de> Deserialize<'de>>(&self, bytes: &[u8]) -> Result<A, RPCError<Types>> {
         let (response, mark) = codec::decode_with_mark(bytes, "answer of a peer").map_err(|e| network_error(&e))?;
         self.network.peers.marks().note(self.instance, mark);
@@ -209,7 +208,7 @@ impl Client {
     }
 }
 
-/// For errors behind which openraft should wait a little before it tries again.
+/// Converts a call error. openraft backs off after `Unreachable`, and retries at once after `Network`.
 fn call_error(error: &CallError) -> RPCError<Types> {
     match error {
         CallError::NotSent { .. } | CallError::Refused { .. } => RPCError::Unreachable(Unreachable::new(error)),
@@ -232,13 +231,13 @@ fn decode_append_response(
     response.into_result(previous, last).map_err(|e| network_error(&e))
 }
 
-/// Whether an append would hold up the heartbeats of all groups, and so takes the bulk connection. It fills the
-/// pipeline by itself, so no later append can overtake it.
+/// Whether an append is large enough to delay the heartbeats of all groups, and so uses the bulk connection. Such an
+/// append fills the pipeline by itself, so no later append can overtake it.
 fn is_large(request: &AppendEntriesRequest<Types>) -> bool {
     request.entries.iter().map(codec::entry_size).sum::<usize>() > PIPELINE_BYTES + (64 << 10)
 }
 
-/// An append under way, with the log ids before and at its last entry.
+/// An append in flight, with the log id before its first entry and the log id of its last entry.
 struct InFlightAppend {
     previous: Option<RaftLogId>,
     last: Option<RaftLogId>,
@@ -247,14 +246,14 @@ struct InFlightAppend {
     response: Call,
 }
 
-/// Sends what `input` produces and hands back the answers in order; ends after the first that is not a success, since what was sent behind
-/// it is refused as well.
+/// Sends the appends from `input`, and yields their responses in order. Ends after the first failure, because the
+/// follower rejects all later appends too.
 struct Pipeline<'c, S> {
     client: &'c Client,
     input: Option<S>,
     commit_updates: CommitUpdates,
     sent: VecDeque<InFlightAppend>,
-    /// A large append that waits for the answers to earlier ones, which it could overtake on its connection.
+    /// A large append that waits for the responses to earlier ones. It could overtake them on the bulk connection.
     deferred: Option<AppendEntriesRequest<Types>>,
     /// Set once all that remains of the stream is a heartbeat.
     deadline: Option<Pin<Box<Sleep>>>,
@@ -276,8 +275,8 @@ where
         });
     }
 
-    /// Gives up a heartbeat, because openraft sends a follower no other until then. `RPCOption::soft_ttl` is less than
-    /// the heartbeat interval and would drop answers that still count, so the limit is the leader lease.
+    /// Times out a heartbeat, because openraft sends a follower no other while one is pending. The limit is the leader
+    /// lease: `RPCOption::soft_ttl` is shorter than the heartbeat interval, and would drop responses that still count.
     fn poll_deadline(
         &mut self,
         context: &mut Context<'_>,
@@ -404,7 +403,7 @@ impl RaftNetworkV2<Types> for Client {
         request: VoteRequest<Types>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        // openraft tries again after its next timeout.
+        // The back-off may refuse the pre-vote. openraft then retries after its next election timeout.
         let (backoff, is_impaired) = (&self.network.backoff, self.network.peers.is_impaired());
         if self
             .network
@@ -424,7 +423,7 @@ impl RaftNetworkV2<Types> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        // What openraft will take the target to have when this succeeds.
+        // After a successful transfer, openraft assumes that the target has everything up to this log id.
         let least = snapshot.meta.last_log_id;
         let transfer = snapshot::send(&self.network, &vote, least, self.target, self.instance);
         let response = tokio::select! {

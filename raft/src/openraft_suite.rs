@@ -1,4 +1,4 @@
-//! openraft's own tests of log stores and state machines, run on ours.
+//! Runs openraft's storage test suite against this crate's log and state machine adapter.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use crate::machine::{Adapter, CommittedEntry, SnapshotData, StateMachine, StateM
 use crate::snapshot::OutgoingSnapshots;
 use crate::types::{GroupId, RaftEntry, RaftLogId, StoredMembership, Types};
 
-/// Keeps nothing but the mark of how far it has applied.
+/// A state machine that stores only its `raft_state`.
 #[derive(Default)]
 struct EmptyMachine {
     state: Mutex<Option<Bytes>>,
@@ -59,7 +59,7 @@ impl StateMachine for EmptyMachine {
     fn lost_leadership(&self) {}
 }
 
-/// The adapter, with the step in between that is the network's: a snapshot that is sent becomes a copy of the files.
+/// Wraps the adapter, and copies each snapshot's files as the network layer would.
 #[derive(Clone)]
 struct SnapshotCopyingAdapter {
     adapter: Adapter,

@@ -1,26 +1,28 @@
-//! How many entries of a group are under way at once, from their proposal until they are applied. What comes meanwhile waits and shares the next.
+//! Limits how many of a group's entries are in flight, from proposal until apply. Commands that arrive while the window
+//! is full share the next entry.
 //!
-//! Most of what a small entry costs is messages and flushes, whatever it holds, and waiting for a quick one costs less than these: so one at a time.
-//! Large entries, slow disks and distant members need the overlap of several. So does a leader without a quorum, which can refuse only what it is given.
+//! The cost of a small entry is mostly messages and fsyncs, regardless of its contents. So while entries are small and
+//! fast, only one is in flight, which makes batches larger. Large entries, slow disks and distant members need several
+//! in flight. So does a leader without a quorum, because openraft can reject only the proposals that it is given.
 
 use std::time::{Duration, Instant};
 
 const IN_FLIGHT_MAX: usize = 3;
 
-/// Most bytes of commands in a small entry.
+/// An entry with at most this many bytes of commands is small.
 const SMALL_ENTRY_BYTES: usize = 64 << 10;
 
-/// An entry that takes no longer shows that disks and network are quick, and for so long that is believed: what takes longer meanwhile has waited
-/// for a processor, which more entries would not help.
+/// An entry that completes within this time shows that the disks and the network are fast. That result stays valid for
+/// `FAST_VALIDITY`. Slower entries in that period were probably waiting for a CPU, which a larger window would not fix.
 const FAST_ENTRY: Duration = Duration::from_millis(10);
 const FAST_VALIDITY: Duration = Duration::from_secs(1);
 
-/// An entry that is under way for so long is not waited for.
+/// The window opens when an entry has been in flight for this long.
 pub(crate) const STUCK: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 pub(crate) struct ProposalWindow {
-    /// When the newest entry began, unless it is large.
+    /// When the newest entry was proposed. `None` if it is large.
     small_since: Option<Instant>,
     fast_at: Option<Instant>,
 }
@@ -30,18 +32,18 @@ impl ProposalWindow {
         if self.small_since.is_some() && self.fast_at.is_some() { 1 } else { IN_FLIGHT_MAX }
     }
 
-    /// An entry is proposed.
+    /// Records that an entry was proposed.
     pub(crate) fn begin(&mut self, bytes: usize, now: Instant) {
         self.small_since = (bytes <= SMALL_ENTRY_BYTES).then_some(now);
     }
 
-    /// One is applied, or given up.
+    /// Records that the entry proposed at `began` was applied or has failed.
     pub(crate) fn end(&mut self, began: Instant, now: Instant) {
         self.fast_at =
             if now - began <= FAST_ENTRY { Some(now) } else { self.fast_at.filter(|at| now - *at < FAST_VALIDITY) };
     }
 
-    /// The newest is still under way.
+    /// Opens the window if the newest entry, which is still in flight, has taken too long.
     pub(crate) fn check_stuck(&mut self, now: Instant) {
         if self.small_since.is_some_and(|since| now - since >= STUCK) {
             self.fast_at = None;

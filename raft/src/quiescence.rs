@@ -1,13 +1,16 @@
-//! Idle groups share one heartbeat for each pair of instances, so that they cost almost no CPU time.
+//! Sends heartbeats. Idle groups share one heartbeat for each pair of instances, so that they cost almost no CPU time.
 //!
-//! A leader whose members have all had its whole log for [`IDLE_AFTER`] becomes *quiescent*: it sends no heartbeats of
-//! its own, and its instance lists it in the shared heartbeat. A follower that confirms its entry stops openraft's
-//! election timer, and [`run_shared_heartbeats`] times the leader's silence in its place, with the same timeouts. A proposal, a change
-//! of members or leader, or a missing confirmation wakes the leader, whose next heartbeat wakes the followers.
-//! A quiescent element also frees its cached log entries, since no member needs them.
+//! A leader becomes *quiescent* when its log has not grown for [`IDLE_AFTER`] and all members have it. It stops its own
+//! heartbeats, and its instance lists it in the shared heartbeat instead. A follower that confirms its item in the
+//! shared heartbeat stops openraft's election timer. [`run_shared_heartbeats`] then watches the leader for it, with the
+//! same timeouts. A quiescent element also frees its cached log entries, since no member needs them.
 //!
-//! Safety does not depend on any of this: quorum checks and read leases ask about votes, and never count heartbeats.
-//! For liveness, a follower's election timer is off only while [`run_shared_heartbeats`] watches that follower.
+//! A proposal, a change of membership or leader, or a missing confirmation wakes the leader. Its next heartbeat wakes
+//! the followers.
+//!
+//! Safety does not depend on this module, because quorum checks and read leases rely on votes and not on heartbeats.
+//! For liveness, a follower's election timer is off only while [`run_shared_heartbeats`] watches that follower's
+//! leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,8 +37,8 @@ use crate::quorum_loss::is_sole_voter;
 use crate::types::{ElementId, GroupId, InstanceId, Types};
 use crate::{aligned_tick, codec, slow_disk};
 
-/// Well above the time for which a member counts as heard. A leader that is handing over sends no heartbeats, and so
-/// never becomes quiescent.
+/// How long a group must be idle to become quiescent. This is well above the time for which a response counts as
+/// recent. So a leader that stops its heartbeats for a leadership transfer never becomes quiescent.
 pub(crate) const IDLE_AFTER: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, PartialEq)]
@@ -46,7 +49,7 @@ enum Mode {
         applied: u64,
     },
     Following {
-        /// The silence of the leader after which an election is due.
+        /// An election is due when the leader has been silent for this long.
         timeout: Duration,
     },
 }
@@ -54,14 +57,15 @@ enum Mode {
 #[derive(Clone, Copy)]
 struct State {
     mode: Mode,
-    /// When the leader was last woken. Shared heartbeats stand for a quorum's acknowledgement at that time.
+    /// When the leader was last woken. Until then, shared heartbeats counted as a quorum's acknowledgement.
     woken: Option<Instant>,
 }
 
-/// The quiescence of one element. Watchers hear only of changes of its mode.
+/// The quiescence state of one element. Watchers are notified only when the mode changes.
 pub(crate) struct Quiescence {
     is_allowed: AtomicBool,
-    /// The last term in which this element began a leadership transfer. If that fails, its silence causes the election.
+    /// The last term in which this element began a leadership transfer. It must not become quiescent in that term: if
+    /// the transfer fails, only its silence triggers an election.
     pub(crate) transferred_in: AtomicU64,
     state: watch::Sender<State>,
 }
@@ -81,7 +85,7 @@ impl Quiescence {
         self.state.borrow().mode
     }
 
-    /// The time since shared heartbeats last stood for a quorum, if they ever did.
+    /// The time since shared heartbeats last confirmed a quorum. `None` if they never did.
     pub(crate) fn confirmed_ago(&self) -> Option<Duration> {
         match *self.state.borrow() {
             State { mode: Mode::Leading { .. }, .. } => Some(Duration::ZERO),
@@ -89,7 +93,8 @@ impl Quiescence {
         }
     }
 
-    /// Has a quiescent leader send its own heartbeats again, the first at once. It had its quorum until `confirmed`.
+    /// Makes a quiescent leader resume its own heartbeats at once. `confirmed` is the last time at which it had a
+    /// quorum.
     pub(crate) fn wake_leader(&self, confirmed: Instant) {
         self.state.send_if_modified(|state| {
             let is_quiescent = matches!(state.mode, Mode::Leading { .. });
@@ -108,7 +113,7 @@ impl Quiescence {
 }
 
 impl Group {
-    /// Lets this element become quiescent as a leader. All instances must know shared heartbeats.
+    /// Allows this element to become quiescent when it leads. All instances must support shared heartbeats.
     pub fn allow_quiescence(&self) {
         self.inner.quiescence.is_allowed.store(true, Ordering::Relaxed);
     }
@@ -118,19 +123,19 @@ impl Group {
         self.inner.quiescence.mode() != Mode::Awake
     }
 
-    /// Completes when it is not quiescent.
+    /// Completes when this element is not quiescent.
     pub async fn awake(&self) {
         self.inner.quiescence.awake().await;
     }
 }
 
 impl Inner {
-    /// `election_max`: the time for which an answered heartbeat keeps a leader in office.
+    /// How long an acknowledged heartbeat keeps the leader's authority valid (`election_max`).
     pub(crate) fn leader_lease(&self) -> Duration {
         Duration::from_millis(self.raft.config().election_timeout_max)
     }
 
-    /// Makes a leader whose log has not grown for [`IDLE_AFTER`] quiescent, if all members have that log.
+    /// Makes an idle leader quiescent if all members have its whole log. Returns whether it did.
     pub(crate) fn try_quiesce(&self) -> bool {
         let Some(term) = self.leadership.term().filter(|_| self.quiescence.is_allowed.load(Ordering::Relaxed)) else {
             return false;
@@ -155,13 +160,14 @@ impl Inner {
             })
     }
 
-    /// Wakes a leader, and waits until openraft accepts writes again, or for a leader lease at most.
+    /// Wakes a quiescent leader, and waits until openraft accepts writes again, for at most one leader lease.
     pub(crate) async fn wake_for_writes(&self) {
         let recent = self.leader_lease() / 2;
         self.wake_until(|it| is_sole_voter(it) || it.last_quorum_acked.is_some_and(|at| at.elapsed() < recent)).await;
     }
 
-    /// The same until all members have been heard, for decisions that depend on which of them respond.
+    /// Like [`Inner::wake_for_writes`], but also waits for all members to respond. Call it before a decision that
+    /// depends on which members are responsive.
     pub(crate) async fn wake_members(&self) {
         self.wake_until(|metrics| followers(metrics).all(|member| responded_recently(metrics, member))).await;
         self.wake_for_writes().await;
@@ -173,12 +179,12 @@ impl Inner {
         };
         self.quiescence.wake_leader(Instant::now());
         let is_over = move |metrics: &RaftMetrics<Types>| metrics.replication.is_none() || is_ready(metrics);
-        // Without a quorum, the caller is refused like that of any other leader.
+        // After a timeout the caller proceeds, and is refused as by any leader without a quorum.
         drop(self.raft.wait(Some(left)).metrics(is_over, "the group is awake").await);
     }
 
-    /// Returns a quiescent follower to openraft's election timer, which is due at once unless it has just heard the
-    /// leader or voted.
+    /// Restarts openraft's election timer on a quiescent follower. The timer expires at once, unless the follower has
+    /// just received a heartbeat or voted.
     pub(crate) fn wake_follower(&self) {
         self.quiescence.state.send_if_modified(|state| {
             let is_quiescent = matches!(state.mode, Mode::Following { .. });
@@ -190,7 +196,8 @@ impl Inner {
         });
     }
 
-    /// Whether shared heartbeats show a live leader. openraft's lease, which would refuse the pre-vote, has expired.
+    /// Whether to refuse a pre-vote because shared heartbeats show that the leader is alive. openraft would grant it,
+    /// because its own lease has expired.
     pub(crate) fn refuses_pre_vote(&self) -> bool {
         match self.quiescence.mode() {
             Mode::Awake => false,
@@ -206,7 +213,7 @@ impl Inner {
         self.failover_tracker.silence().map_or(Duration::MAX, |(_, silence)| silence)
     }
 
-    /// Whether this follower is exactly where the leader believes it to be. If so, it becomes quiescent.
+    /// Returns whether this follower's vote and applied index match the leader's item. If so, it becomes quiescent.
     fn confirm(&self, entry: &Entry, now: Instant) -> bool {
         let is_current = self.leadership.votes_for(entry.leader, entry.term)
             && self.leadership.last_applied() == entry.applied
@@ -229,12 +236,12 @@ impl Inner {
     }
 }
 
-/// All members but the one whose metrics these are.
+/// All members except the element that `metrics` belongs to.
 fn followers(metrics: &RaftMetrics<Types>) -> impl Iterator<Item = ElementId> {
     metrics.membership_config.nodes().map(|(member, _)| *member).filter(|member| *member != metrics.id)
 }
 
-/// One follower's part of a shared heartbeat.
+/// One follower's item in a shared heartbeat.
 #[derive(Serialize, Deserialize)]
 struct Entry {
     group: GroupId,
@@ -244,7 +251,7 @@ struct Entry {
     applied: u64,
 }
 
-/// The shared heartbeat for one peer, and the leaders that its entries are from.
+/// The shared heartbeat for one peer. `leaders[i]` is the leader that `entries[i]` comes from.
 #[derive(Default)]
 struct SharedHeartbeat {
     entries: Vec<Entry>,
@@ -252,7 +259,7 @@ struct SharedHeartbeat {
 }
 
 impl SharedHeartbeat {
-    /// Wakes the leaders whose entries are not confirmed within `limit`.
+    /// Sends the heartbeat, and wakes the leaders whose items are not confirmed within `limit`.
     async fn send(self, peers: &Peers, to: InstanceId, limit: Duration) {
         let sent = Instant::now();
         let call = peers.send(to, Class::Consensus, service::SHARED_HEARTBEAT, codec::to_bytes(&self.entries));
@@ -265,7 +272,7 @@ impl SharedHeartbeat {
     }
 }
 
-/// Sends the shared heartbeats of an instance, and times the elections of its quiescent followers. Never returns.
+/// Sends an instance's shared heartbeats, and runs the election timers of its quiescent followers. Never returns.
 pub(crate) async fn run_shared_heartbeats(
     peers: Peers,
     groups: Arc<Groups>,
@@ -286,7 +293,7 @@ pub(crate) async fn run_shared_heartbeats(
             let (inner, leader) = (&group.inner, group.element());
             match inner.quiescence.mode() {
                 Mode::Awake => {}
-                // A proposal that came while the leader became quiescent has not woken it.
+                // A proposal that raced with the leader becoming quiescent has not woken it.
                 Mode::Leading { applied, .. } if group.last_index() > applied => {
                     inner.quiescence.wake_leader(Instant::now());
                 }
@@ -297,14 +304,15 @@ pub(crate) async fn run_shared_heartbeats(
                         shared.leaders.push(inner.quiescence.clone());
                     }
                 }
-                // Followers that began their elections on the common tick would split the votes.
+                // Each follower needs its own timer. Elections that all began on the common tick would split the vote.
                 Mode::Following { timeout } => {
                     let left = timeout.saturating_sub(inner.leader_silence());
                     timers.extend((left <= heartbeat).then(|| time_out(group.clone(), left, timeout)));
                 }
             }
         }
-        // The other half of the lease is left for the leader's own heartbeats, which another follower may answer.
+        // Wait half a lease. That leaves the other half for the leader's own heartbeats, which another follower may
+        // answer.
         calls.extend(heartbeats.into_iter().map(|(to, shared)| shared.send(&peers, to, leader_lease / 2)));
     }
 }
@@ -323,7 +331,7 @@ impl Service for Receiver {
     fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let response = codec::from_bytes::<Vec<Entry>>(&message, "shared heartbeat").map(|entries| {
             let (groups, now) = (self.0.read(), Instant::now());
-            // As with its own heartbeats, a leader must find out about a disk that hangs.
+            // Confirm nothing while the disk hangs, so that the leader notices, as it does with its own heartbeats.
             let hangs = groups
                 .values()
                 .next()

@@ -1,8 +1,8 @@
-//! A leader that has lost its quorum alternates between silence and sending. Otherwise the followers that it still
+//! Makes a leader that has lost its quorum pause its messages periodically. Otherwise the followers that it still
 //! reaches would never vote for another candidate.
 //!
-//! openraft has such pauses too, but would take the silence of a [quiescent](crate::quiescence) group for a lost
-//! quorum, and delay the first write after it.
+//! openraft has such pauses too, but it would mistake a [quiescent](super::quiescence) group for one without a quorum,
+//! and delay the next write.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use crate::quiescence::Quiescence;
 use crate::types::Types;
 
-/// The length of a pause, and of the time between two, in leader leases. A follower's lease and its longest election
-/// timeout fit into it.
+/// The length of a pause, and of the time between pauses, in leader leases. It covers a follower's lease plus its
+/// longest election timeout.
 const PERIOD: u32 = 2;
 
 /// Decides when the leader of one group must not send.
@@ -28,7 +28,7 @@ pub(crate) struct QuorumLoss {
 }
 
 impl QuorumLoss {
-    /// Whether a leader that began to replicate at `since` is in a pause.
+    /// Whether a leader that began to replicate at `since` must pause now.
     pub(crate) fn is_pausing(&self, since: Instant) -> bool {
         let Some(metrics) = self.metrics.get() else { return false };
         let confirmed = self.quiescence.confirmed_ago();
@@ -44,7 +44,7 @@ fn is_in_pause(without_quorum: Duration, leader_lease: Duration) -> bool {
     without_quorum.checked_sub(leader_lease).is_some_and(|lost| (lost.as_nanos() / period).is_multiple_of(2))
 }
 
-/// Whether the element whose metrics these are is a quorum by itself.
+/// Whether the element that `metrics` belongs to is a quorum by itself.
 pub(crate) fn is_sole_voter(metrics: &RaftMetrics<Types>) -> bool {
     metrics.membership_config.membership().get_joint_config().iter().flatten().all(|voter| *voter == metrics.id)
 }

@@ -1,24 +1,34 @@
-//! Proofs that a leader still leads, shared by everybody who waits.
+//! Quorum checks, which confirm that a leader still leads before it serves a read.
 //!
-//! A proof for (group, term) asks the group's other voters which vote they hold. A quorum, this element included, whose votes were all still
-//! for this leader's term at some moment after the proof began shows that no later leader had been elected when it began: an
-//! election needs a quorum that has issued a vote for a later term first, and any two quorums share a voter. No clock is involved, and
-//! nothing waits for a disk. One message per peer carries the questions of all groups and all callers that wait at that moment; who comes
-//! while a round is under way waits for the next one, so a proof always begins after its caller asked, and the busier an instance is the more
-//! of its callers share a round. Only as many peers are asked as a quorum needs; the others follow when one of these refuses, fails or
-//! takes its time, and such a one is asked last for a while.
+//! This is ReadIndex (Ongaro, "Consensus: Bridging Theory and Practice", section 6.4), except that the leader queries
+//! the voters' votes instead of sending heartbeats. openraft's heartbeats wait for the follower's fsync, and each
+//! covers only one group. A quorum check needs neither a clock nor a disk.
 //!
-//! This is ReadIndex (Ongaro, "Consensus: Bridging Theory and Practice", 6.4) with the heartbeat round replaced by a question about the
-//! vote: openraft's own heartbeats wait behind the follower's flush and are one per group.
+//! # Safety
 //!
-//! Callers on the runtime of the bulk connections have rounds of their own, there and over those, which wake no thread of consensus here. What such a round
-//! does not settle in the usual time is left to consensus, whose connections carry no copies and no large rows.
+//! - A check succeeds if a quorum, including the leader, still votes for the leader's term after the check began. No
+//!   later leader can have been elected before it began: that needs a quorum of votes in a later term, and any two
+//!   quorums share a voter.
+//! - A query names the element that it asks. Another element may have replaced it on the same instance, and the new
+//!   element does not know the old one's votes.
+//! - The voters are those of the newest membership in the leader's log. Another leader can have been elected under a
+//!   membership at most one step newer, and the quorums of consecutive steps overlap.
 //!
-//! A reader's own instance can answer the question before it is put, with its request ([`crate::Group::is_confirmed_by`]).
+//! # Rounds
 //!
-//! A question names the element that it asks: another element of the group may have taken its place on the same instance, and that one knows
-//! nothing of the votes that the first has given. The voters are those of the newest membership in this element's log; a leader's log is never
-//! more than one step of a change of membership behind what another leader can have been elected by, and neighbouring steps share their quorums.
+//! Checks run in rounds. A round sends one message to each peer, with the queries of all groups and all waiting
+//! callers. A caller that arrives during a round waits for the next one, so its check always begins after its call. The
+//! busier an instance is, the more callers share a round.
+//!
+//! A round first queries only as many peers as a quorum needs. It queries the others if one of those refuses, fails or
+//! is slow. A slow peer is then queried last for a while.
+//!
+//! Callers on the bulk runtime have their own rounds over the bulk connections, which avoids waking a consensus thread.
+//! A check that such a round does not resolve quickly moves to the consensus connections, which carry no snapshots or
+//! large rows.
+//!
+//! A reader can also send its own instance's vote with its request, which may make a round unnecessary (see
+//! [`crate::Group::is_confirmed_by`]).
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -40,31 +50,32 @@ use crate::peers::{CallError, Class, Identity, Peers, Service};
 use crate::tick::aligned_tick;
 use crate::types::{ElementId, GroupId, InstanceId};
 
-/// A round that has no quorum by then has failed for those who still wait.
+/// The checks that have no quorum after this time fail.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// An answer that takes longer is not waited for alone.
+/// If the first peers have not responded within this time, the remaining peers are queried too.
 const RESPONSE_EXPECTED: Duration = Duration::from_millis(5);
 
-/// A round that takes longer, all voters being asked, does not hold up the next one any more: its groups may be without a quorum.
+/// After this further time, a round no longer blocks the next one. Its groups may have no quorum.
 const ROUND_EXPECTED: Duration = Duration::from_millis(10);
 
-/// For so long is a peer asked last that has not answered in time.
+/// How long a peer that responded late is queried last.
 const SLOW_PEER_PENALTY: Duration = Duration::from_secs(1);
 
-/// For so long all is left to consensus after a round over the bulk connections was in vain: they may be congested, or the peers far away.
+/// After a failed bulk round, checks use the consensus connections for this long. The bulk connections may be
+/// congested, or the peers far away.
 const BULK_ROUND_PAUSE: Duration = Duration::from_millis(100);
 
 /// The voters of a group as its leader knows them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Voters {
-    /// The quorum systems in force: one, or two during a change of membership.
+    /// The sets of voters: one, or two during joint consensus.
     pub configs: Vec<BTreeSet<ElementId>>,
     pub instances: HashMap<ElementId, InstanceId>,
 }
 
 impl Voters {
-    /// Whether these are a majority wherever one is needed.
+    /// Whether `confirmed_by` includes a majority of each set of voters.
     pub(crate) fn is_quorum(&self, confirmed_by: &BTreeSet<ElementId>) -> bool {
         self.is_quorum_where(|voter| confirmed_by.contains(&voter))
     }
@@ -76,7 +87,7 @@ impl Voters {
         !self.configs.is_empty() && self.configs.iter().all(has_majority)
     }
 
-    /// Everybody who has a vote, with the instance.
+    /// Each voter with its instance.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (ElementId, InstanceId)> {
         let votes = |element: &ElementId| self.configs.iter().any(|config| config.contains(element));
         self.instances
@@ -86,7 +97,7 @@ impl Voters {
     }
 }
 
-/// One question: does the vote of `voter` in `group` stand for `leader` in `term`?
+/// Asks whether `voter` in `group` currently votes for `leader` in `term`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct VoteQuery {
     group: GroupId,
@@ -95,17 +106,17 @@ struct VoteQuery {
     term: u64,
 }
 
-/// For each question to one instance the number of its claim in the round, and the voter.
+/// For each query sent to one instance: the position of its check in the round, and the voter.
 type CheckPositions = Vec<(usize, ElementId)>;
 
-/// What is to be proved, and to whom.
+/// A request to confirm that `leader` leads `group` in `term`.
 struct QuorumCheck {
     group: GroupId,
     leader: ElementId,
     term: u64,
     voters: Arc<Voters>,
     leadership: Arc<Leadership>,
-    /// All who wait for the same.
+    /// The callers that wait for the result.
     waiters: Vec<oneshot::Sender<bool>>,
 }
 
@@ -118,7 +129,7 @@ impl QuorumCheck {
     }
 }
 
-/// Peers that have not answered in time, and until when each is asked last.
+/// The peers that responded late, and until when each is queried last.
 #[derive(Default)]
 struct SlowPeers(HashMap<InstanceId, Instant>);
 
@@ -132,11 +143,11 @@ impl SlowPeers {
     }
 }
 
-/// Obtains proofs.
+/// Runs the quorum checks of one instance.
 #[derive(Clone)]
 pub(crate) struct QuorumChecker {
     checks: mpsc::UnboundedSender<QuorumCheck>,
-    /// For callers on the runtime of the bulk connections.
+    /// The bulk runtime's id, and the queue for the callers on that runtime.
     bulk: Option<(runtime::Id, mpsc::UnboundedSender<QuorumCheck>)>,
 }
 
@@ -175,7 +186,7 @@ impl QuorumChecker {
 }
 
 async fn run(peers: Peers, mut waiting: mpsc::UnboundedReceiver<QuorumCheck>) {
-    // One at most.
+    // Holds at most one round.
     let mut round = FuturesUnordered::new();
     let mut slow: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
     let mut checks = Vec::new();
@@ -198,7 +209,7 @@ async fn run(peers: Peers, mut waiting: mpsc::UnboundedReceiver<QuorumCheck>) {
     }
 }
 
-/// Runs rounds over the bulk connections, and leaves what they do not settle to `consensus`.
+/// Runs rounds over the bulk connections, and forwards unresolved checks to `consensus`.
 async fn run_bulk_rounds(
     peers: Peers,
     mut waiting: mpsc::UnboundedReceiver<QuorumCheck>,
@@ -206,9 +217,10 @@ async fn run_bulk_rounds(
 ) {
     let mut slow_peers = SlowPeers::default();
     let mut failed_at: Option<Instant> = None;
-    // If consensus has ended, the callers are told so by the drop.
+    // If the consensus task has ended, dropping the check fails it for its callers.
     let leave = |check| drop(consensus.send(check));
-    // One for many rounds. While it is set, their own timers are not the earliest, and so cost no system call.
+    // One timer serves many rounds. While it is set, a round's own timer is not the earliest, and so costs no system
+    // call.
     let mut timer = std::pin::pin!(aligned_tick(RESPONSE_EXPECTED));
     let rounds = async {
         while let Some(first) = waiting.recv().await {
@@ -219,7 +231,8 @@ async fn run_bulk_rounds(
             if timer.is_elapsed() {
                 timer.set(aligned_tick(RESPONSE_EXPECTED));
             }
-            // Sessions that are ready run first and share the round, unless one of them has much to do.
+            // Yield, so that other ready sessions join this round. The timer limits the wait if one of them runs for
+            // long.
             tokio::select! {
                 biased;
                 () = &mut timer => {}
@@ -244,7 +257,8 @@ async fn run_bulk_rounds(
     }
 }
 
-/// Runs a round for the usual time. Comes back with those who did not answer in theirs, and with what is left of it.
+/// Runs a round for its expected time. Returns the peers that were late and, if the round is unfinished, a future that
+/// finishes it.
 async fn run_expected_time(mut round: Round) -> (Vec<InstanceId>, Option<BoxFuture<'static, ()>>) {
     let mut silent = Vec::new();
     if tokio::time::timeout(RESPONSE_EXPECTED, round.collect()).await.is_err() {
@@ -254,27 +268,27 @@ async fn run_expected_time(mut round: Round) -> (Vec<InstanceId>, Option<BoxFutu
     if tokio::time::timeout(ROUND_EXPECTED, round.collect()).await.is_ok() {
         return (silent, None);
     }
-    // Whoever has no quorum in the end is told so by dropping its sender.
+    // Dropping the round fails the checks that still have no quorum.
     (silent, Some(Box::pin(async move { drop(tokio::time::timeout(ROUND_TIMEOUT, round.collect()).await) })))
 }
 
-/// A claim in a round, with the voters that have confirmed it.
+/// A check in a round, with the voters that have confirmed it so far.
 struct PendingCheck {
     check: QuorumCheck,
     confirmed_by: BTreeSet<ElementId>,
 }
 
-/// The instance asked, the numbers of the claims and the elements that it was asked about, and its answer.
+/// The queried instance, the checks that it was queried for, and its response.
 type PeerResponse = (InstanceId, CheckPositions, Result<Bytes, CallError>);
 
 struct Round {
     peers: Peers,
     class: Class,
     open: Vec<Option<PendingCheck>>,
-    /// To be asked if those asked first do not do.
+    /// The queries to send if the first peers do not make a quorum.
     others: HashMap<InstanceId, (CheckPositions, Vec<VoteQuery>)>,
     responses: FuturesUnordered<BoxFuture<'static, PeerResponse>>,
-    /// Who has not answered yet.
+    /// The peers that have not responded yet.
     awaited: Vec<InstanceId>,
 }
 
@@ -293,13 +307,14 @@ impl Round {
         let mut others = first.clone();
         for check in distinct {
             let number = open.len();
-            // Its own vote is looked at whenever something is settled.
+            // `resolve` checks the leader's own vote.
             let confirmed_by = BTreeSet::from([check.leader]);
             let mut slot = Some(PendingCheck { check, confirmed_by });
             resolve(&mut slot);
             if let Some(PendingCheck { check, .. }) = &slot {
                 let mut voters: Vec<_> = check.voters.iter().filter(|(voter, _)| *voter != check.leader).collect();
-                // Each instance begins with the one behind itself, so that they are all asked equally often.
+                // Slow peers come last. Each instance starts with the next higher one, which spreads the queries
+                // evenly.
                 voters.sort_by_key(|(_, at)| (slow_peers.contains(*at, now), *at < this, *at));
                 let mut expected = BTreeSet::from([check.leader]);
                 for (voter, instance) in voters {
@@ -326,7 +341,7 @@ impl Round {
         self.responses.push(Box::pin(async move { (instance, positions, response.await) }));
     }
 
-    /// Asks those who were left out, about what is not settled yet.
+    /// Queries the remaining peers about the checks that are still open.
     fn query_remaining_peers(&mut self) {
         for (instance, (mut positions, mut queries)) in std::mem::take(&mut self.others) {
             let is_open: Vec<bool> = positions.iter().map(|(number, _)| self.open[*number].is_some()).collect();
@@ -339,7 +354,7 @@ impl Round {
         }
     }
 
-    /// Takes in answers until every claim is settled, or no answer is left to wait for. May be given up and called again.
+    /// Processes responses until every check is resolved or no response is pending. Safe to cancel and call again.
     async fn collect(&mut self) {
         while self.open.iter().any(Option::is_some)
             && let Some((instance, positions, response)) = self.responses.next().await
@@ -357,7 +372,8 @@ impl Round {
     }
 }
 
-/// Answers a claim that has its quorum, or has none to hope for: the leader's own vote counts as it is now, not as it was.
+/// Completes a check if it has a quorum, or if the leader no longer votes for itself. The leader's vote is read anew
+/// each time.
 fn resolve(slot: &mut Option<PendingCheck>) {
     let Some(open) = slot.as_ref() else { return };
     let is_confirmed = open.check.leadership.votes_for_itself(open.check.term);
@@ -366,13 +382,13 @@ fn resolve(slot: &mut Option<PendingCheck>) {
     }
     if let Some(PendingCheck { check, .. }) = slot.take() {
         for response in check.waiters {
-            // A caller that has gone needs no answer.
+            // The caller may have gone.
             let _ = response.send(is_confirmed);
         }
     }
 }
 
-/// Answers the questions of other instances.
+/// Answers the vote queries of other instances' quorum checks.
 struct VoteQueryService {
     groups: Arc<Groups>,
 }

@@ -1,8 +1,9 @@
-//! A follower whose disk is slow still answers heartbeats in time.
+//! Lets a follower with a slow disk still acknowledge heartbeats in time.
 //!
-//! openraft answers one only when all that the follower took before is on its disk; where that takes as long as the lease, a healthy leader refuses
-//! proposals. But a heartbeat asks no more than the follower has acknowledged already, to the same leader: that answer may be given again at once, as
-//! long as its vote is the same. Behind a disk that hangs it is not, so that the leader finds out.
+//! openraft acknowledges a heartbeat only after all earlier appends are on disk. If that takes as long as the leader
+//! lease, a healthy leader starts to reject proposals. But a heartbeat covers only entries that the follower has
+//! already acknowledged to the same leader. So the follower may repeat that acknowledgement at once, as long as its
+//! vote is unchanged. It stops doing so when its disk hangs, so that the leader notices.
 
 use std::time::Duration;
 
@@ -11,13 +12,13 @@ use parking_lot::Mutex;
 
 use crate::types::{ElementId, Types};
 
-/// A write that has waited for so long hangs.
+/// The disk counts as hung once a write has waited this long.
 const HUNG_WRITE: Duration = Duration::from_secs(2);
 
-/// For so long openraft's own answer is waited for.
+/// How long to wait for openraft's own response before repeating an acknowledgement.
 pub(crate) const APPEND_WAIT: Duration = Duration::from_millis(30);
 
-/// Whether a disk hangs whose current write has taken so long.
+/// Whether the disk hangs, given the duration of its current write.
 pub(crate) fn is_hung(writing: Option<Duration>) -> bool {
     writing >= Some(HUNG_WRITE)
 }
@@ -25,11 +26,11 @@ pub(crate) fn is_hung(writing: Option<Duration>) -> bool {
 /// A leader and its term.
 type Leader = (ElementId, u64);
 
-/// Up to where a follower has told a leader that it has its log.
+/// The highest log index that a follower has acknowledged, and the leader that it acknowledged it to.
 #[derive(Default)]
 pub(crate) struct Acknowledged(Mutex<Option<(Leader, u64)>>);
 
-/// Whose request it is, and up to where success acknowledges the log.
+/// The request's leader, and the index that a successful response acknowledges.
 pub(crate) fn acknowledged_position(request: &AppendEntriesRequest<Types>) -> Option<(Leader, u64)> {
     let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)?;
     Some(((request.vote.leader_id.voted_for, request.vote.leader_id.term), last.index))
@@ -43,7 +44,8 @@ impl Acknowledged {
         }
     }
 
-    /// Whether success may be said without asking openraft, by a follower with this `vote` whose disk has been `writing` for so long.
+    /// Whether the follower may acknowledge `index` to `leader` without waiting for openraft. `vote` is its current
+    /// vote, and `writing` is the duration of its current disk write.
     pub(crate) fn covers(
         &self,
         (leader, index): (Leader, u64),

@@ -1,15 +1,25 @@
-//! Copies of an element's store, streamed from its leader in checksummed chunks.
+//! Snapshots of an element's store, streamed from the leader in checksummed chunks. This module has the protocol, the
+//! leader's bookkeeping and the receiver. The sender is `network::send_snapshot`.
 //!
-//! The leader makes a checkpoint (hard links, and a flush before) only for a follower that needs one and says that it is there: openraft goes on
-//! trying with one that is away for as long as that lasts, and a checkpoint keeps log and files. Then it offers its list of files. The follower answers
-//! how much of each file it already holds from the same source, so that a broken transfer goes on where it stopped. When all files are complete and
-//! their checksums match, the follower installs the copy and answers with its vote. A chunk that does not match is asked for again.
+//! A transfer has four steps:
 //!
-//! openraft counts a follower that has installed a copy as holding everything up to the log id that it was told when the transfer began. So a
-//! checkpoint kept from a broken transfer is used again only if it reaches that far; while one is kept, openraft is told no more than it holds
-//! ([`OutgoingSnapshots::oldest_state`]). It goes on from there although the copy reaches further, so the log behind it stays until the follower has caught up
-//! ([`OutgoingSnapshots::log_needed_from`]), or each copy would be followed by another one. A copy never goes out under a vote older than its last entry: the sender may have
-//! ceased to lead meanwhile.
+//! - `Ready`: the leader checks that the follower is running. Only then does it create a *checkpoint*, which is a flush
+//!   and a directory of hard links. A checkpoint pins log entries and files, and openraft retries an absent follower
+//!   indefinitely.
+//! - `Offer`: the leader lists the files. The follower responds with how much of each it already has from this
+//!   checkpoint, so an interrupted transfer resumes.
+//! - `Chunk`: the leader sends the missing data, and resends a chunk whose checksum does not match.
+//! - `Install`: the follower installs the snapshot, and responds with its vote.
+//!
+//! After a transfer, openraft assumes that the follower has everything up to the log id that the state machine reported
+//! when the transfer began. This leads to three rules:
+//!
+//! - The checkpoint of an interrupted transfer is reused only if it reaches that log id.
+//! - While a checkpoint is retained, no later log id is reported to openraft ([`OutgoingSnapshots::oldest_state`]).
+//! - Replication resumes at that log id even if the snapshot reaches further. The later entries are kept until the
+//!   follower has caught up ([`OutgoingSnapshots::log_needed_from`]), or it would need another snapshot.
+//!
+//! A snapshot is never sent with a vote older than its last entry, because the sender may have lost its leadership.
 
 use std::collections::HashMap;
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -35,22 +45,22 @@ const CHUNK_BYTES: usize = 512 << 10;
 /// A received file is synced at this interval, so that other groups' commits never wait behind a whole file.
 const SYNC_BYTES: u64 = 8 << 20;
 
-/// Transfers that a follower remembers; older ones are removed.
+/// The number of unfinished transfers that a follower keeps. Older ones are removed.
 const OFFERS_MAX: usize = 2;
 
-/// How long a checkpoint waits for its broken transfer to go on.
+/// How long a checkpoint is retained for an interrupted transfer to resume.
 const CHECKPOINT_RETENTION: Duration = Duration::from_secs(120);
 
-/// A transfer of which nothing has come for so long counts as given up: another leader may have found that the log is enough.
+/// A transfer that is idle for this long counts as abandoned. A new leader may have found that its log is enough.
 const TRANSFER_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a copy leaves free on the disk: log and stores end the process when they cannot write.
+/// The disk space that a snapshot must leave free. The process aborts if the log or a store cannot write.
 pub const FREE_SPACE_MIN: u64 = 256 << 20;
 
-/// A copy that was refused is not made again before this: each one costs the leader's store a flush.
+/// The pause after a refused snapshot. Each new checkpoint costs the leader's store a flush.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
-/// An element so many entries behind, or fewer, follows the log.
+/// An element has caught up when it lags by at most this many entries.
 const CAUGHT_UP_LAG_MAX: u64 = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,11 +71,11 @@ struct FileOffer {
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Request<'a> {
-    /// Whether the element runs, before anything is made for it.
+    /// Asks whether the element is running, before a checkpoint is created for it.
     Ready,
-    /// What the copy consists of.
+    /// Lists the snapshot's files.
     Offer { id: Uuid, files: Vec<FileOffer> },
-    /// A piece of a file.
+    /// Carries part of a file.
     Chunk {
         id: Uuid,
         file: u32,
@@ -74,7 +84,7 @@ enum Request<'a> {
         #[serde(with = "serde_bytes")]
         data: &'a [u8],
     },
-    /// Everything was sent: install it.
+    /// Asks the follower to install the complete snapshot.
     Install {
         id: Uuid,
         vote: EncodedVote,
@@ -86,47 +96,47 @@ enum Request<'a> {
 #[derive(Debug, Serialize, Deserialize)]
 enum Response {
     Ready,
-    /// How much of each file is here.
+    /// How many bytes of each file the follower already has.
     Have(Vec<u64>),
     Taken,
     Damaged,
     Installed(EncodedVote),
-    /// Ready, and a witness: it wants no files.
+    /// The element is running, but is a witness and needs no files.
     Witness,
 }
 
-/// Checkpoints kept by a leader while transfers of them are under way, by target.
+/// A leader's checkpoints for transfers in progress, by target.
 #[derive(Default)]
 pub(crate) struct OutgoingSnapshots {
     checkpoints: Mutex<HashMap<ElementId, (Arc<Copy>, Instant)>>,
-    /// Elements that were sent a copy and do not follow the log yet.
+    /// The elements that were sent a snapshot and have not caught up with the log yet.
     catching_up: Mutex<HashMap<ElementId, CatchUp>>,
-    /// Elements, and the most bytes a second that their copies may take together; 0: any.
+    /// The targets with a bandwidth limit, and their combined limit in bytes per second. 0 means unlimited.
     limit: Mutex<(Vec<ElementId>, u64)>,
 }
 
-/// Where an element goes on in the log, and when it last got anywhere.
+/// The index after which an element needs the log, and when that index last advanced.
 struct CatchUp {
     from: u64,
     last_progress: Instant,
-    /// It has taken something from the log since it was sent its copy.
+    /// Whether the element has stored any log entries since its snapshot.
     has_log_entries: bool,
 }
 
 impl OutgoingSnapshots {
-    /// Limits the copies for these elements, also those under way; 0: not at all.
+    /// Sets the bandwidth limit, also for transfers in progress. 0 means unlimited.
     pub(crate) fn limit(&self, targets: Vec<ElementId>, bandwidth: u64) {
         *self.limit.lock() = (targets, bandwidth);
     }
 
-    /// How long so many bytes have to take.
+    /// The minimum time that sending `bytes` to `target` must take. `None` if there is no limit.
     fn time_for(&self, target: ElementId, bytes: u64) -> Option<Duration> {
         let (limited, bandwidth) = &*self.limit.lock();
         (*bandwidth > 0 && limited.contains(&target))
             .then(|| Duration::from_secs_f64(bytes as f64 * limited.len() as f64 / *bandwidth as f64))
     }
 
-    /// Removes the copies that no transfer uses, if they have expired or are obsolete for their target.
+    /// Removes the unused checkpoints that have expired or are obsolete for their target.
     fn discard(&self, is_obsolete: impl Fn(ElementId, &Copy) -> bool) {
         let mut copies = self.checkpoints.lock();
         let discarded = Vec::from_iter(copies.extract_if(|target, (checkpoint, used)| {
@@ -134,12 +144,12 @@ impl OutgoingSnapshots {
                 && (used.elapsed() >= CHECKPOINT_RETENTION || is_obsolete(*target, checkpoint))
         }));
         if !discarded.is_empty() {
-            // Their files may be the last links to gigabytes.
+            // Deleting the last hard links can free gigabytes, which is slow.
             quorate_platform::spawn_blocking(move || drop(discarded));
         }
     }
 
-    /// The applied state of the oldest copy under way. Lets go of copies whose transfer broke and did not go on.
+    /// The applied state of the oldest retained checkpoint. Discards expired checkpoints first.
     pub(crate) fn oldest_state(&self) -> Option<(Option<RaftLogId>, StoredMembership)> {
         self.discard(|_, _| false);
         let copies = self.checkpoints.lock();
@@ -147,18 +157,19 @@ impl OutgoingSnapshots {
         Some((least.last, least.membership.clone()))
     }
 
-    /// From where on the log is needed by elements that were sent a copy. `last`: its end; `matched`: how far an element is known to have it.
+    /// The index after which the receivers of snapshots still need the log. `last` is the end of the log, and `matched`
+    /// returns the last index that an element is known to have.
     pub(crate) fn log_needed_from(&self, last: u64, matched: impl Fn(ElementId) -> Option<u64>) -> Option<u64> {
         // The target may have caught up under another leader.
         self.discard(|target, checkpoint| matched(target) >= Some(checkpoint.last_index()));
         let copies = self.checkpoints.lock();
-        // Every target goes on behind the oldest copy, so a log without those entries would make it need another.
+        // Every target resumes after the oldest checkpoint. Without those entries it would need another snapshot.
         let mut needed = copies.values().map(|(checkpoint, _)| checkpoint.last_index()).min();
         self.catching_up.lock().retain(|element, place| {
             if let Some(matched) = matched(*element).filter(|matched| *matched > place.from) {
                 *place = CatchUp { from: matched, last_progress: Instant::now(), has_log_entries: true };
             }
-            // Of one that is let go of too: what is purged now must not overtake it.
+            // An element that is removed below still counts, so that this purge does not pass it.
             needed = Some(needed.map_or(place.from, |least| least.min(place.from)));
             let caught_up = place.has_log_entries && place.from + CAUGHT_UP_LAG_MAX >= last;
             copies.contains_key(element) || (!caught_up && place.last_progress.elapsed() < CHECKPOINT_RETENTION)
@@ -166,7 +177,7 @@ impl OutgoingSnapshots {
         needed
     }
 
-    /// An element goes on behind this entry once it has its copy.
+    /// Records that replication to `element` resumes after `log_id` once it has its snapshot.
     fn record_resume_point(&self, element: ElementId, log_id: &Option<RaftLogId>) {
         let from = log_id.as_ref().map_or(0, |id| id.index);
         self.catching_up
@@ -174,7 +185,7 @@ impl OutgoingSnapshots {
             .insert(element, CatchUp { from, last_progress: Instant::now(), has_log_entries: false });
     }
 
-    /// The copy kept for a target, if it holds everything up to `oldest_state`.
+    /// The checkpoint retained for `target`, if it contains everything up to `least`.
     fn reusable_checkpoint(&self, target: ElementId, least: &Option<RaftLogId>) -> Option<Arc<Copy>> {
         let copies = self.checkpoints.lock();
         copies
@@ -196,7 +207,7 @@ struct Copy {
     id: Uuid,
     directory: PathBuf,
     files: Vec<FileOffer>,
-    /// How far the copy has applied: as its state machine wrote it, and decoded.
+    /// The checkpoint's `raft_state`. The next two fields are decoded from it.
     state: Bytes,
     last: Option<RaftLogId>,
     membership: StoredMembership,
@@ -244,7 +255,8 @@ impl Copy {
     }
 }
 
-/// Sends a copy of the local store, which holds everything up to `oldest_state`, to `target` and has it installed; answers the target's vote.
+/// Sends `target` a snapshot of the local store that contains everything up to `least`. Returns the target's vote after
+/// it has installed the snapshot.
 pub(crate) async fn send(
     network: &Network,
     vote: &RaftVote,
@@ -256,15 +268,15 @@ pub(crate) async fn send(
         return Err(io::Error::other("a witness has no copy to give"));
     }
     let receiver = Target { network, element: target, instance };
-    // Before anything takes time: if the log were purged beyond `oldest_state` meanwhile, the target would need another copy. One that is away holds back
-    // only what came since the last attempt, as each begins at the newest entry applied.
+    // Pin the log first: if it were purged beyond `least` meanwhile, the target would need another snapshot. An absent
+    // target pins only recent entries, because each attempt begins at the newest applied entry.
     network.outgoing.record_resume_point(target, &least);
     let with_files = receiver.wants_files().await?;
     let token = network.tasks.token();
     let checkpoint = match network.outgoing.reusable_checkpoint(target, &least) {
         Some(checkpoint) => checkpoint,
         None => {
-            // First the old one, whose files keep disk space.
+            // Drop the old checkpoint first, to free its disk space.
             network.outgoing.drop_checkpoint(target);
             let network = network.clone();
             let checkpoint = quorate_platform::spawn_blocking(move || {
@@ -283,7 +295,7 @@ pub(crate) async fn send(
     network.outgoing.retain_checkpoint(target, checkpoint.clone());
     tracing::info!(group = %network.group, target, files = checkpoint.files.len(), "sending a copy");
     let result = receiver.send_checkpoint(&checkpoint, vote).await;
-    // A transfer that broke on the way goes on with the same copy; anything else starts afresh.
+    // After a connection failure, the next attempt resumes with this checkpoint. After other errors it starts afresh.
     match &result {
         Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {
             network.outgoing.retain_checkpoint(target, checkpoint)
@@ -302,7 +314,7 @@ pub(crate) async fn send(
     result
 }
 
-/// The element that a copy is for, as its leader reaches it.
+/// The element that receives a snapshot.
 struct Target<'n> {
     network: &'n Network,
     element: ElementId,
@@ -320,7 +332,7 @@ impl Target<'_> {
         codec::from_bytes(&bytes, "snapshot answer")
     }
 
-    /// Fails unless it runs.
+    /// Returns `false` for a witness. Fails if the element is not running.
     async fn wants_files(&self) -> Result<bool, io::Error> {
         match self.call(&Request::Ready).await? {
             Response::Ready => Ok(true),
@@ -329,7 +341,7 @@ impl Target<'_> {
         }
     }
 
-    /// Sends what it has not yet, and has it installed.
+    /// Sends the data that the target lacks, and asks it to install the snapshot.
     async fn send_checkpoint(&self, checkpoint: &Copy, vote: &RaftVote) -> Result<EncodedVote, io::Error> {
         let Response::Have(have) =
             self.call(&Request::Offer { id: checkpoint.id, files: checkpoint.files.clone() }).await?
@@ -379,7 +391,7 @@ fn read_chunk(path: &Path, offset: u64) -> Result<Vec<u8>, io::Error> {
     Ok(data)
 }
 
-/// The receiving side of one element.
+/// Receives the snapshots of one element.
 #[derive(Clone)]
 pub(crate) struct IncomingSnapshots {
     shared: Arc<Shared>,
@@ -387,19 +399,20 @@ pub(crate) struct IncomingSnapshots {
 
 struct Shared {
     directory: PathBuf,
-    /// Copies under way. Held while files are written, so that pieces that came over a broken and a new connection do not mix.
+    /// The transfers in progress. Locked while writing, so that chunks from an old and a new connection do not
+    /// interleave.
     offers: Mutex<Vec<(Uuid, Vec<FileOffer>)>>,
     progress: Mutex<SnapshotProgress>,
-    /// When the last piece came.
+    /// When the last offer or chunk arrived.
     last_progress: Mutex<Option<Instant>>,
 }
 
-/// Copies that an element has received since it was started, for displays.
+/// The snapshots that an element has received since it started, for status displays.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotProgress {
-    /// Bytes received of the copy under way, and all of its bytes.
+    /// The received and total bytes of the transfer in progress.
     pub receiving: Option<(u64, u64)>,
-    /// How many were installed.
+    /// The number of installed snapshots.
     pub installed: u64,
 }
 
@@ -423,14 +436,14 @@ impl IncomingSnapshots {
         copies
     }
 
-    /// Handles one message; `install` is given the complete copy.
+    /// Handles one request. Calls `install` when the snapshot is complete.
     pub(crate) async fn handle<I, F>(&self, message: Bytes, witness: bool, install: I) -> Result<Bytes, String>
     where
         I: FnOnce(EncodedVote, PathBuf, Bytes) -> F,
         F: Future<Output = Result<EncodedVote, String>>,
     {
         let shared = self.shared.clone();
-        // Disks are slow, and this is the network's task.
+        // Disk I/O must not block the connection's task.
         let step = quorate_platform::spawn_blocking(move || shared.step(&message)).await.map_err(|e| e.to_string())?;
         let step = step.map_err(|e| format!("{}: {e}", self.shared.directory.display()))?;
         let response = match step {
@@ -438,11 +451,12 @@ impl IncomingSnapshots {
             Step::Response(response) => response,
             Step::Install { directory, vote, state } => {
                 let response = install(vote, directory.clone(), state).await;
-                // A sender that is no leader any more has had nothing installed; another one may be sending.
+                // A different vote means that the sender was deposed and nothing was installed. Another leader may be
+                // sending.
                 let installed = response.as_ref().is_ok_and(|response| *response == vote);
                 let shared = self.shared.clone();
                 let cleared = quorate_platform::spawn_blocking(move || {
-                    // The machine may have consumed it, or not wanted it.
+                    // The state machine may already have moved or deleted the directory.
                     drop(std::fs::remove_dir_all(directory));
                     if installed {
                         shared.forget_offers();
@@ -507,7 +521,7 @@ impl Shared {
         let have: Vec<u64> = files.iter().map(have).collect();
         let missing: u64 = files.iter().zip(&have).map(|(file, have)| file.bytes.saturating_sub(*have)).sum();
         if !self.has_disk_space(missing)? {
-            // What others have begun to send goes first.
+            // Free space by removing the other unfinished transfers.
             self.remove_offers(&mut offers, |known| known != id);
             if !self.has_disk_space(missing)? {
                 self.remove_offers(&mut offers, |_| true);
@@ -528,7 +542,7 @@ impl Shared {
         let mut file = std::fs::OpenOptions::new().create(true).truncate(false).write(true).open(path)?;
         let (length, end) = (file.metadata()?.len(), offset + data.len() as u64);
         if end <= length {
-            // It came before, over a connection that broke before the answer was through.
+            // A duplicate: the chunk arrived before, but the connection broke before the response was delivered.
             return Ok(());
         }
         if length != offset || end > offer.bytes {
@@ -536,7 +550,7 @@ impl Shared {
         }
         file.seek(SeekFrom::Start(offset))?;
         if let Err(error) = file.write_all(data) {
-            // Half a piece would pass for a whole one.
+            // Remove the partial chunk, which would otherwise count as received.
             file.set_len(offset)?;
             return Err(error);
         }
@@ -554,7 +568,7 @@ impl Shared {
         Ok(quorate_files::disk_space(&self.directory)?.available >= bytes.saturating_add(FREE_SPACE_MIN))
     }
 
-    /// Removes what other leaders have begun to send: a copy has been installed, and the log goes on from there.
+    /// Removes the unfinished transfers of other leaders, which are obsolete once a snapshot is installed.
     fn forget_offers(&self) {
         self.remove_offers(&mut self.offers.lock(), |_| true);
     }
@@ -568,7 +582,7 @@ impl Shared {
         }
     }
 
-    /// The directory of a copy of which nothing is missing; it is on disk.
+    /// Checks that a snapshot is complete, syncs its directory, and returns that directory.
     fn complete(&self, id: Uuid) -> Result<PathBuf, io::Error> {
         let directory = self.snapshot_directory(id);
         let mut offers = self.offers.lock();
@@ -594,7 +608,7 @@ fn find(offers: &[(Uuid, Vec<FileOffer>)], id: Uuid) -> Result<&[FileOffer], io:
         .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "this copy was not offered"))
 }
 
-/// What openraft needs to know of a received copy, which it then installs.
+/// Describes a received snapshot for openraft to install.
 pub(crate) fn received(
     vote: &EncodedVote,
     directory: PathBuf,

@@ -1,7 +1,8 @@
-//! Founding a group from what one element of another has: its machine, and the end of its log.
+//! Bootstraps a new group from one surviving element of an old group, using its state machine and the end of its log.
 //!
-//! The new group shares nothing with the old one but the machine's state. That state says that all of the old log was applied, in term 0, and
-//! that the founder votes alone. So the new log begins behind it, and whoever joins gets a copy.
+//! The new group inherits only the state machine's contents. Its `raft_state` records the whole old log as applied in
+//! term 0, with the survivor as the only voter. The new log begins after that index, so every member that joins
+//! receives a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -14,7 +15,7 @@ use crate::log::GroupLog;
 use crate::machine::{self, CommittedEntry};
 use crate::types::{ElementId, InstanceId, Member};
 
-/// The `raft_state` of a machine that founds a group alone, having applied the entries of another up to `index`.
+/// The `raft_state` for the only member of a new group, which has applied the old group's entries up to `index`.
 pub fn bootstrap_raft_state(index: u64, first_member: ElementId, instance: InstanceId) -> Bytes {
     let last = Some(EncodedLogId { term: 0, index });
     let membership = EncodedMembership {
@@ -24,19 +25,20 @@ pub fn bootstrap_raft_state(index: u64, first_member: ElementId, instance: Insta
     codec::to_bytes(&AppliedState { last, membership_at: last, membership })
 }
 
-/// The entries of a log that a machine has not applied, a piece at a time. Nobody can tell any more which of them were committed.
+/// Reads the log entries that a state machine has not applied, in chunks. It is no longer known which of them were
+/// committed.
 pub struct UnappliedEntries {
     log: GroupLog,
     next: u64,
 }
 
 impl UnappliedEntries {
-    /// Those behind a machine's `raft_state`.
+    /// Starts after the last entry that `raft_state` records as applied.
     pub fn after(log: GroupLog, raft_state: Option<Bytes>) -> Result<Self, io::Error> {
         Ok(Self { log, next: machine::decode(raft_state)?.0.map_or(0, |id| id.index + 1) })
     }
 
-    /// The next entries; none at the end. Fails if they were purged.
+    /// Returns the next entries, or an empty list at the end. Fails if they were purged.
     pub fn next_chunk(&mut self) -> Result<Vec<CommittedEntry>, io::Error> {
         let entries = self.log.read_chunk(self.next)?;
         if self.log.purged_index() >= Some(self.next) {

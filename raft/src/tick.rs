@@ -1,7 +1,7 @@
-//! Regular work at common moments, so that an idle instance sleeps: waking a thread costs more than most of what is done then.
+//! Aligns periodic work, so that an idle instance sleeps longer. Waking a thread costs more than most periodic work.
 //!
-//! Whatever waits by [`aligned_tick`] wakes together with all else that is due, and messages to one peer share a write.
-//! openraft's heartbeat timer would fire at other moments for each group, so heartbeats are sent from here.
+//! All tasks that wait with [`aligned_tick`] wake together, and their messages to one peer share a write. Heartbeats
+//! use it too, because openraft's own timer would fire at a different moment for each group.
 
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, UNIX_EPOCH};
@@ -13,11 +13,13 @@ use tokio::time::{Instant, Sleep};
 use crate::group::Inner;
 use crate::quiescence::IDLE_AFTER;
 
-/// The period of what an instance looks at while nothing happens: two heartbeats by default, so that it is awake then anyway.
+/// The period of an idle instance's background checks. It is two default heartbeat intervals, so the instance is awake
+/// anyway.
 pub const IDLE_TICK: Duration = Duration::from_millis(300);
 
-/// Sleeps until the next multiple of `period` since 1970, so that instances whose clocks agree hear from each other while they are awake anyway.
-/// The date is read once: a clock that is wrong, or is set later, changes no interval.
+/// Sleeps until the next multiple of `period` since the Unix epoch. Instances whose clocks agree therefore receive each
+/// other's messages while they are awake anyway. The wall clock is read only once, so a wrong or adjusted clock changes
+/// no interval.
 pub fn aligned_tick(period: Duration) -> Sleep {
     static ORIGIN: LazyLock<(Instant, Duration)> =
         LazyLock::new(|| (Instant::now(), UNIX_EPOCH.elapsed().unwrap_or_default()));
@@ -28,10 +30,10 @@ fn next_multiple(period: Duration, (origin, date): (Instant, Duration), now: Ins
     now + period - Duration::from_nanos_u128((date + now.duration_since(origin)).as_nanos() % period.as_nanos())
 }
 
-/// Sends the heartbeats of an element while it leads and is not [quiescent](crate::quiescence).
+/// Sends an element's heartbeats while it leads and is not quiescent.
 pub(crate) async fn send_heartbeats(inner: Arc<Inner>, heartbeat: Duration) {
     let mut server = inner.raft.server_metrics();
-    // The end of the log, and since when it has been there.
+    // The last log index, and when it was first seen.
     let mut last = None;
     loop {
         aligned_tick(heartbeat).await;

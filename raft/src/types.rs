@@ -1,7 +1,7 @@
-//! The types with which openraft is instantiated, and the few of ours that its users see.
+//! The type configuration for openraft, and the ids and limits that the whole crate shares.
 //!
-//! openraft's own types never reach a disk or a wire: `codec` translates. Leaders are identified in the standard way, one
-//! per term, since a transaction's proposal is bound to a term.
+//! openraft's own types are never written to disk or sent: `codec` converts them. Leader ids follow standard Raft, with
+//! one leader per term, because a transaction's proposal is bound to a term.
 
 use std::fmt;
 
@@ -10,10 +10,10 @@ use openraft::impls::{LogId, leader_id_std};
 use openraft::vote::RaftLeaderId;
 use serde::{Deserialize, Serialize};
 
-/// Number of an instance in its grid, from 1.
+/// The number of an instance in its grid, starting at 1.
 pub type InstanceId = u32;
 
-/// Number of an element: a Raft node id, never reused in its grid.
+/// The number of an element, which is its Raft node id. It is never reused within a grid.
 pub type ElementId = u64;
 
 /// One Raft group. `database` 0 is the management group.
@@ -21,15 +21,15 @@ pub type ElementId = u64;
 pub struct GroupId {
     /// Number of the database in the grid, from 1; 0 for management.
     pub database: u32,
-    /// Id of the replica set in the database, from 1, and above its 20 bits the generation.
+    /// The low 20 bits are the replica set's number in the database, starting at 1. The high bits are its generation.
     pub set: u32,
 }
 
 impl GroupId {
-    /// The management group with which a grid begins; later ones have another `set`.
+    /// A grid's first management group. Later generations have a different `set`.
     pub const MANAGEMENT: GroupId = GroupId { database: 0, set: 0 };
 
-    /// The group as one number, in key order.
+    /// The group id as one number with the same ordering.
     pub fn as_u64(self) -> u64 {
         (u64::from(self.database) << 32) | u64::from(self.set)
     }
@@ -47,7 +47,7 @@ impl fmt::Display for GroupId {
     }
 }
 
-/// Where a member of a group lives.
+/// The location of a group's member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// The instance that hosts the element.
@@ -60,7 +60,8 @@ impl fmt::Display for Member {
     }
 }
 
-/// What one Raft entry carries: commands that were waiting together, so that they share one round, one fsync and one apply.
+/// The payload of one Raft entry: commands that were queued together, and share one round trip, one fsync and one
+/// apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     /// The commands, in the order in which they were proposed.
@@ -73,7 +74,7 @@ impl fmt::Display for Batch {
     }
 }
 
-/// The state machine's replies to a [`Batch`], one a command. Empty for entries without commands.
+/// The state machine's replies to a [`Batch`], one for each command. Empty for entries without commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replies(pub Vec<Bytes>);
 
@@ -84,7 +85,7 @@ impl fmt::Display for Replies {
 }
 
 openraft::declare_raft_types!(
-    /// How openraft is instantiated.
+    /// The type configuration for openraft.
     pub Types:
         D = Batch,
         R = Replies,

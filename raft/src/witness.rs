@@ -1,9 +1,11 @@
-//! Witnesses: voters that keep the log and apply none of it.
+//! Witnesses: voters that store the log but do not apply its commands.
 //!
-//! To Raft a witness is a voter like any other. It has to be electable, since it may be the only one left with a committed entry; as leader it
-//! replicates, and its owner has it hand over. It is handed the leadership only as a last resort.
-//! In place of a copy it takes the position alone, and it never gives one: a member that needs what the witness has
-//! purged waits for another, so purging can cost time but no correctness.
+//! To Raft, a witness is an ordinary voter. It must be electable, because it may be the only survivor with a committed
+//! entry. As leader it replicates its log, and the code that runs it then makes it step down. Leadership is transferred
+//! to a witness only as a last resort.
+//!
+//! A witness receives only the log position of a snapshot, and never sends a snapshot. A member that needs entries that
+//! the witness has purged must wait for another leader. So purging on a witness can cost time, but not correctness.
 
 use std::time::Duration;
 
@@ -16,16 +18,16 @@ use crate::network::{message_to, service};
 use crate::peers::Class;
 use crate::types::{ElementId, Types};
 
-/// How long a member may take to say what it holds.
+/// The timeout for a member to report its durable index.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Group {
-    /// Whether this element is one.
+    /// Whether this element is a witness.
     pub fn is_witness(&self) -> bool {
         self.inner.machine.is_witness()
     }
 
-    /// Says which members are witnesses. Only the choice of leaders rests on it, and how much log a witness keeps.
+    /// Sets which members are witnesses. This affects only the choice of leaders, and how much log a witness keeps.
     pub fn set_witnesses(&self, witnesses: &[ElementId]) {
         witnesses.clone_into(&mut self.inner.witnesses.lock());
     }
@@ -34,8 +36,8 @@ impl Group {
         self.inner.witnesses.lock().contains(&element)
     }
 
-    /// Whether this leader is giving up its leaderships and reaches no other replica. A witness may reach one, bring it
-    /// up to date and hand over to it.
+    /// Whether this leader's host is giving up its leaderships and reaches no other full replica. A witness may still
+    /// reach one, and can then bring it up to date and transfer the leadership to it.
     pub(crate) fn needs_witness_to_lead(&self, metrics: &RaftMetrics<Types>) -> bool {
         let is_other_replica = |voter: &ElementId| *voter != self.element() && !self.is_known_witness(*voter);
         self.inner.host.is_giving_up_leaderships()
@@ -46,18 +48,19 @@ impl Group {
                 .any(|voter| responded_recently(metrics, voter))
     }
 
-    /// Index of the last entry that this element's log has let go of.
+    /// The index of the last entry purged from this element's log.
     pub fn purged_index(&self) -> Option<u64> {
         self.inner.log.purged_index()
     }
 
-    /// Up to where entries are committed and on this element's disk: it will never ask for them again.
+    /// The index up to which entries are committed and on this element's disk. It will never need those entries again.
     pub(crate) fn durable_index(&self) -> Option<u64> {
         let applied = *self.watch_applied().borrow();
         self.inner.log.flushed_index().min(Some(applied))
     }
 
-    /// Asks each member that is no witness up to where it needs no entries any more; `None` for one that does not say.
+    /// Queries the durable index of each member that is not a witness. The index is `None` if the member does not
+    /// report one.
     pub async fn query_durable_indexes(&self) -> Vec<(ElementId, Option<u64>)> {
         let copies = self.members().into_iter().filter(|(element, _)| !self.is_known_witness(*element));
         let responses = copies.map(|(element, member)| async move {

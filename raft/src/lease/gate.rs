@@ -1,7 +1,10 @@
-//! The leader's side of leases: openraft hears that a follower has an entry only when all holders have it, or their leases have run out. So it commits
-//! nothing that a holder lacks. To Raft, an answer that is held back is late.
+//! The leader's side of read leases: it must commit nothing that a lease holder lacks.
 //!
-//! Promises are counted among the voters, so the entry that begins a change of these passes only when no lease is left.
+//! The gate delays each follower's acknowledgement until all holders have the entry or their leases have expired. To
+//! Raft, that is only a late response.
+//!
+//! A lease rests on promises from a quorum of the current voters. So an entry that begins a change of voters is delayed
+//! until all leases have expired.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +17,7 @@ use super::PROMISE_DURATION;
 use crate::group::UP_TO_DATE_LAG_MAX;
 use crate::types::ElementId;
 
-/// Of one element, for the last term in which it has led.
+/// The leases that one element has granted in its latest term as leader.
 #[derive(Default)]
 pub(crate) struct CommitGate {
     state: Mutex<State>,
@@ -28,13 +31,13 @@ struct State {
     members: HashMap<ElementId, Member>,
     /// The index of the last entry sent that begins a change of voters.
     voter_change_index: u64,
-    /// Nobody is admitted before.
+    /// No lease is granted before this time.
     closed_until: Option<Instant>,
 }
 
 #[derive(Default)]
 struct Member {
-    /// Up to where it has the log.
+    /// The last index that the member has acknowledged.
     matched: u64,
     grant: Option<Grant>,
 }
@@ -42,14 +45,14 @@ struct Member {
 #[derive(Clone, Copy)]
 struct Grant {
     until: Instant,
-    /// Where the log ended.
+    /// The leader's last log index at the time of the grant.
     floor: u64,
-    /// The index of the membership by which it was made.
+    /// The index of the membership under which the lease was granted.
     membership: u64,
 }
 
 impl State {
-    /// `None` if the term is over: the vote has changed, and so all its promises were kept.
+    /// The state for `term`. `None` if that term is over: the vote has then changed, so all its promises have expired.
     fn for_term(&mut self, term: u64) -> Option<&mut State> {
         if term > self.term {
             *self = State { term, ..State::default() };
@@ -57,7 +60,7 @@ impl State {
         (term == self.term).then_some(self)
     }
 
-    /// The end of a lease that keeps an entry from being committed.
+    /// When the last lease that blocks the commit of `index` expires. `None` if no lease blocks it.
     fn blocked_until(&self, index: u64) -> Option<Instant> {
         let blocks_until = |member: &Member| {
             let grant = member.grant?;
@@ -69,7 +72,8 @@ impl State {
 }
 
 impl CommitGate {
-    /// Makes a voter a holder, and gives the `end` of the log, from where on that counts. Not one that does not keep up: it would hold up all commits.
+    /// Grants `holder` a lease, and returns the last log index, which `end` supplies. The gate protects all later
+    /// entries. A lagging voter is refused, because it would delay every commit.
     pub(super) fn grant_lease(
         &self,
         holder: ElementId,
@@ -85,7 +89,7 @@ impl CommitGate {
         if is_leader {
             member.matched = u64::MAX;
         }
-        // Under the lock: what has passed before lies at or below it.
+        // Read under the lock, so every entry that has already passed the gate is at or below `floor`.
         let floor = end();
         if member.matched < floor.saturating_sub(UP_TO_DATE_LAG_MAX).max(member.grant.map_or(0, |grant| grant.floor)) {
             return None;
@@ -94,14 +98,15 @@ impl CommitGate {
         Some(floor)
     }
 
-    /// Admits nobody for as long as a handover takes, and says when the last lease ends.
+    /// Stops granting leases for long enough to transfer the leadership. Returns when the last lease expires.
     pub(super) fn close(&self) -> Option<Instant> {
         let mut state = self.state.lock();
         state.closed_until = Some(Instant::now() + 3 * PROMISE_DURATION);
         state.members.values().filter_map(|member| Some(member.grant?.until)).max()
     }
 
-    /// To be called before an append is sent, with its commit, and the index of an entry in it that begins a change of voters.
+    /// Call this before sending an append. `committed` is its commit index. `change` is the index of an entry in it
+    /// that begins a change of voters, if any.
     pub(crate) fn note_sent(&self, term: u64, committed: u64, change: Option<u64>) {
         self.announced_commit.fetch_max(committed, Ordering::SeqCst);
         if let Some(change) = change
@@ -111,12 +116,12 @@ impl CommitGate {
         }
     }
 
-    /// The highest commit that any follower may have heard of.
+    /// The highest commit index that any follower may have received.
     pub(super) fn announced_commit(&self) -> u64 {
         self.announced_commit.load(Ordering::SeqCst)
     }
 
-    /// Notes that a follower has the log up to `index`, and waits until openraft may know.
+    /// Records that `follower` has the log up to `index`, and waits until openraft may be told so.
     pub(crate) async fn await_lease_holders(&self, follower: ElementId, term: u64, index: u64) {
         if let Some(state) = self.state.lock().for_term(term) {
             let member = state.members.entry(follower).or_default();

@@ -15,7 +15,7 @@ use rocksdb::DB;
 
 use super::torn_write;
 
-/// The part of the log that is no longer where the next start looks for it.
+/// A file or directory of the log that the next start would not find.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum LostFiles {
     #[error("the log directory {0} was removed, moved or replaced while the instance was running")]
@@ -25,7 +25,7 @@ pub(super) enum LostFiles {
 }
 
 impl LostFiles {
-    /// Ends the process. If the directory is still ours, a flush first saves the entries that only a lost WAL held.
+    /// Aborts the process. If the directory is intact, a flush first saves the entries that were only in the lost WAL.
     pub(super) fn abort_process(&self, db: &DB) -> ! {
         if matches!(self, Self::File(_))
             && let Err(error) = db.flush()
@@ -96,14 +96,14 @@ impl WalWatch {
         if stat(&self.directory)?.is_none_or(|now| file_id(&now) != self.directory_id) {
             return Ok(Some(LostFiles::Directory(self.directory.clone())));
         }
-        // RocksDB trims and deletes a WAL file only after it has begun the next one. Their names are growing numbers.
+        // RocksDB trims or deletes a WAL file only after it has started the next one, which has a higher number.
         let number = torn_write::wal_number;
         let Some(newer) =
             torn_write::wal_files(&self.directory)?.pop().filter(|newest| number(newest) > number(&self.wal))
         else {
             return Ok(Some(LostFiles::File(self.wal.clone())));
         };
-        // A flush may have replaced this file too; the next check then finds its successor.
+        // A flush may have replaced this file too. The next check then finds the newer one.
         if let Some(metadata) = stat(&newer)? {
             (self.wal, self.wal_id, self.wal_length) = (newer, file_id(&metadata), metadata.len());
         }
@@ -111,7 +111,7 @@ impl WalWatch {
     }
 }
 
-/// A file other than the WAL that the log needs for its next start, and that is gone.
+/// Returns a missing file that the next start needs, if there is one. Does not check the WAL.
 pub(super) fn missing_file(db: &DB) -> Option<PathBuf> {
     let is_gone = |path: &PathBuf| matches!(stat(path), Ok(None));
     let needed = || {

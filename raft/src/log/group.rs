@@ -1,4 +1,4 @@
-//! One group's log as openraft sees it, over the shared store.
+//! [`GroupLog`], which implements openraft's log traits for one group on top of the shared store.
 //!
 //! The simulation checks Raft's safety properties against the trace events of this module and of the store.
 
@@ -22,26 +22,26 @@ use super::writer::{Operation, Priority};
 use crate::codec::{self, EncodedLogId, EncodedVote};
 use crate::types::{ElementId, GroupId, RaftEntry, RaftLogId, RaftVote, Types};
 
-/// Most bytes that one read for replication or for applying returns (one entry may exceed it); more follow in the next.
+/// The limit on the bytes that one read for replication or applying returns. The last entry may exceed it.
 const READ_BYTES_MAX: usize = 1 << 20;
 
-/// The commit position is stored with an append after this many bytes of entries. At a start, openraft replays the log
-/// up to there in small steps, and reads all later entries into memory at once.
+/// The commit index is stored with an append after this many bytes of entries. At startup, openraft replays the log up
+/// to that index in small steps, but reads all later entries into memory at once.
 const COMMITTED_EVERY_BYTES: usize = 1 << 20;
 
-/// Entries deleted by one step of a purge, which is as much as an append waits for.
+/// The number of entries that one step of a purge deletes. An append waits for at most one step.
 pub(super) const PURGE_STEP: u64 = 1024;
 
-/// What all handles of one group share.
+/// The state that all handles of one group's log share.
 pub(super) struct GroupState {
     tail: Mutex<Tail>,
-    /// Apart from the tail, since proofs ask for it all the time.
+    /// Locked separately from the tail, because quorum checks read it constantly.
     vote: Mutex<Vote>,
 }
 
 struct Vote {
     issued: Option<EncodedVote>,
-    /// No vote for anybody else, or in another term, is answered before.
+    /// A promise for a read lease: saving a vote for another candidate or term waits until this time.
     promised_until: Option<Instant>,
 }
 
@@ -51,19 +51,19 @@ impl Vote {
     }
 }
 
-/// The end of a group's log in memory.
+/// The bounds of a group's log, and a cache of its newest entries.
 struct Tail {
     purged: Option<RaftLogId>,
-    /// Index of the first entry, or of the one that may come first.
+    /// The index of the first entry. In an empty log, the index that the first entry will have.
     first: u64,
     last: Option<RaftLogId>,
-    /// Consecutive entries that end at `last`, with the sizes of their forms; never without those that are not flushed yet.
+    /// Consecutive entries that end at `last`, with their encoded sizes. Always includes every unflushed entry.
     entries: VecDeque<(RaftEntry, usize)>,
     bytes: usize,
-    /// Index up to which entries are on disk.
+    /// The index up to which entries are on disk.
     flushed: Option<u64>,
     committed: Option<RaftLogId>,
-    /// Appended since `committed` was last stored.
+    /// The bytes appended since `committed` was last stored.
     bytes_since_committed: usize,
 }
 
@@ -72,7 +72,7 @@ impl Tail {
         self.entries.front().map(|(e, _)| e.log_id.index)
     }
 
-    /// Lets go of what is on disk and beyond `bytes_max`.
+    /// Evicts flushed entries until the cache has at most `bytes_max` bytes.
     fn shrink(&mut self, bytes_max: usize) {
         while self.bytes > bytes_max
             && let Some((entry, size)) = self.entries.front()
@@ -83,7 +83,7 @@ impl Tail {
         }
     }
 
-    /// Cheap invariants, checked after each change.
+    /// Asserts the invariants that are cheap enough to check after every change. [`GroupState::check`] has the others.
     fn check(&self) {
         if let (Some((first, _)), Some(last)) = (self.entries.front(), &self.last) {
             assert_eq!(
@@ -125,7 +125,7 @@ impl GroupState {
     }
 }
 
-/// The log of one group; clones share it.
+/// A handle to the log of one group. Clones share the same state.
 #[derive(Clone)]
 pub struct GroupLog {
     store: Arc<LogStore>,
@@ -143,12 +143,13 @@ impl GroupLog {
         self.state.tail.lock().last.as_ref().map(|id| id.index)
     }
 
-    /// Term and index of the last entry, by which the logs of one group are compared.
+    /// The term and index of the last entry. Of two logs of one group, the one with the greater pair is more up to
+    /// date.
     pub fn last_id(&self) -> Option<(u64, u64)> {
         self.state.tail.lock().last.as_ref().map(|id| (id.committed_leader_id().term, id.index))
     }
 
-    /// Some consecutive entries from `start` on, or from behind the purged ones; none at the end.
+    /// Reads a limited number of consecutive entries from `start`, skipping purged ones. Empty at the end of the log.
     pub(crate) fn read_chunk(&self, start: u64) -> Result<Vec<RaftEntry>, io::Error> {
         self.read(start, u64::MAX, READ_BYTES_MAX)
     }
@@ -170,13 +171,14 @@ impl GroupLog {
         self.state.purged_index()
     }
 
-    /// The vote that this element holds, as it was last issued, durable or not. Never older than what any peer was told, so it can prove
-    /// leadership (see `proof`).
+    /// This element's latest vote, which may not be durable yet. It is never older than a vote that a peer has seen, so
+    /// quorum checks can rely on it (see `read_index`).
     pub(crate) fn issued_vote(&self) -> Option<EncodedVote> {
         self.state.vote.lock().issued
     }
 
-    /// Promises to answer no other vote before `until`, if the one that it holds is for this leader and term.
+    /// Promises not to change the vote before `until`. Returns `false` unless the current vote is for the leader and
+    /// term in `of`.
     pub(crate) fn promise_vote(&self, of: (ElementId, u64), until: Instant) -> bool {
         let mut vote = self.state.vote.lock();
         let holds = vote.is_for(of);
@@ -186,12 +188,12 @@ impl GroupLog {
         holds
     }
 
-    /// When its last promise ends, or has ended.
+    /// When the latest promise expires, which may be in the past.
     pub(crate) fn vote_promised_until(&self) -> Option<Instant> {
         self.state.vote.lock().promised_until
     }
 
-    /// Writes and waits until it is durable.
+    /// Submits a write, and waits until it is durable.
     async fn write(&self, puts: Vec<(Vec<u8>, Bytes)>, deletes: Vec<Vec<u8>>) -> Result<(), io::Error> {
         let (done, written) = oneshot::channel();
         let done = Box::new(move |result| drop(done.send(result)));
@@ -199,7 +201,7 @@ impl GroupLog {
         written.await.map_err(|_| io::Error::other("the log writer has ended"))?
     }
 
-    /// Consecutive entries from the range, up to about `bytes_max` bytes. They begin at `start`, or behind the purged ones.
+    /// Reads consecutive entries from `start..end`, up to about `bytes_max` bytes. Skips purged entries.
     fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<RaftEntry>, io::Error> {
         let mut cached = Vec::new();
         let (start, disk_end) = {
@@ -260,12 +262,13 @@ impl RaftLogReader<Types> for GroupLog {
         range: RB,
     ) -> Result<Vec<RaftEntry>, io::Error> {
         let (start, end) = bounds(&range);
-        // The replay at a start calls this in a loop, on a thread that the running groups need.
+        // The replay at startup calls this in a loop, on a thread that the running groups need too.
         tokio::task::yield_now().await;
         self.read(start, end, usize::MAX)
     }
 
-    /// For applying. Unlike the default, which calls the function above, it does not yield.
+    /// Streams entries for applying. The default implementation calls `try_get_log_entries`, which would yield each
+    /// time.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<RaftEntry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -288,9 +291,11 @@ impl RaftLogReader<Types> for GroupLog {
         })
     }
 
-    /// openraft does not purge entries that a replication stream may read, so a gap is an error: replication must not
-    /// take what follows for what it asked for. But it may truncate them while a deposed leader's stream still reads,
-    /// and then discards the result. An error there would stop a healthy member.
+    /// Reads entries for replication. openraft never purges entries that a replication stream may read, so a gap at the
+    /// start is an error. Otherwise the stream would mistake later entries for the requested ones.
+    ///
+    /// An empty result is not an error. openraft may truncate the log while a deposed leader's stream still reads it,
+    /// and then discards the result. An error would stop a healthy member.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<RaftEntry>, io::Error> {
         let entries = self.read(start, end, READ_BYTES_MAX)?;
         if entries.first().is_some_and(|e| e.log_id.index != start) {
@@ -325,7 +330,8 @@ impl RaftLogStorage<Types> for GroupLog {
 
     async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), io::Error> {
         let encoded = EncodedVote::from(vote);
-        // Visible before it is durable and before any peer hears of it, so that a leadership proof can only err on the safe side.
+        // Publish the vote before it is durable and before any peer sees it, so that a quorum check errs on the safe
+        // side.
         let promised_until = {
             let mut vote = self.state.vote.lock();
             let changes = !vote.is_for((encoded.leader, encoded.term));
@@ -378,7 +384,7 @@ impl RaftLogStorage<Types> for GroupLog {
         {
             let mut tail = self.state.tail.lock();
             tail.bytes_since_committed += bytes;
-            // In the same write as later entries, it costs no fsync and is never ahead of the log.
+            // Written together with later entries, the commit index costs no extra fsync and is never ahead of the log.
             if let Some(committed) = tail.committed.filter(|_| tail.bytes_since_committed >= COMMITTED_EVERY_BYTES) {
                 puts.push((committed_key(self.id), codec::to_bytes(&EncodedLogId::from(&committed))));
                 tail.bytes_since_committed = 0;
@@ -407,7 +413,8 @@ impl RaftLogStorage<Types> for GroupLog {
         let done = Box::new(move |result: Result<(), io::Error>| {
             if result.is_ok() {
                 let mut tail = state.tail.lock();
-                // Whatever cut this append's entries off again comes behind it in the queue, and waits for it.
+                // A truncation may have removed these entries meanwhile. Its write is queued after this one, and it
+                // waits for both.
                 tail.flushed = last.max(tail.flushed).min(tail.last.as_ref().map(|id| id.index));
                 tail.shrink(tail_bytes);
             }
@@ -434,14 +441,14 @@ impl RaftLogStorage<Types> for GroupLog {
             tail.flushed = tail.flushed.min(last_log_id.as_ref().map(|id| id.index));
             tail.last = last_log_id;
             tail.check();
-            // From the end backwards, so that a cut write leaves no hole.
+            // Delete from the end, so that an interrupted write leaves no hole.
             (keep_to..=last).rev().map(|index| entry_key(self.id, index)).collect()
         };
         self.write(Vec::new(), deletes).await
     }
 
-    /// Does not wait for the disk: the consensus core would wait with it, and what a crash leaves below the purge mark, or the whole purge
-    /// undone, harms nobody.
+    /// Does not wait for the disk, because that would block the Raft core. A crash may undo the purge or leave entries
+    /// below the purged log id, and both are harmless.
     async fn purge(&mut self, log_id: RaftLogId) -> Result<(), io::Error> {
         let (mut from, end) = {
             let mut tail = self.state.tail.lock();
@@ -464,7 +471,7 @@ impl RaftLogStorage<Types> for GroupLog {
         let submit = |priority, puts, deletes| {
             self.store.writer.submit(priority, Operation { puts, deletes, done: Box::new(drop) });
         };
-        // The mark first: entries below it are gone for every reader, whatever a crash leaves of them.
+        // Write the purged log id first. Readers ignore entries up to it, even if a crash leaves some of them.
         submit(Priority::Fast, vec![(purged_key(self.id), codec::to_bytes(&EncodedLogId::from(&log_id)))], Vec::new());
         while from < end {
             let to = end.min(from + PURGE_STEP);

@@ -1,5 +1,7 @@
-//! The note that a process may have promised to keep its votes ([`crate::lease`]). Promises are in memory, so whoever finds the note waits until all
-//! that could have been made are over. It is durable, since a virtual machine may be back sooner.
+//! A marker file that makes promises for read leases (see `lease`) hold across a restart.
+//!
+//! Promises are kept only in memory. So a process that finds the marker waits until every promise of the previous
+//! process has expired. The marker is synced, because a virtual machine can reboot within that time.
 
 use std::fs::File;
 use std::io;
@@ -10,7 +12,8 @@ use crate::lease::PROMISE_DURATION;
 
 const MARKER_FILE: &str = "PROMISES";
 
-/// To be called once no other process has the log in `directory`, and before any vote changes.
+/// Waits for the previous process's promises, then creates or removes the marker according to `will_promise`. Call it
+/// after locking the log in `directory`, and before any vote changes.
 pub(super) fn await_previous_promises(directory: &Path, will_promise: bool) -> Result<(), io::Error> {
     let path = directory.join(MARKER_FILE);
     let was_noted = path.try_exists().map_err(|error| with_path(&path, &error))?;

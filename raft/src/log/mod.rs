@@ -1,16 +1,19 @@
-//! The log of an instance: one RocksDB that holds the entries and votes of all its groups.
+//! The Raft log of an instance: one RocksDB database with the entries and votes of all its groups.
 //!
-//! One ordered writer thread takes appends, votes, truncations and purges of every group from one queue; what waits together is
-//! one RocksDB batch and one fsync (group commit over groups). Callbacks run in order and only after the fsync, which is left out
-//! only for a batch of nothing but entries that may do without, of groups that are relaxed ([`unsynced`]). Invariants:
+//! One writer thread takes the appends, votes, truncations and purges of all groups from one queue. Operations that are
+//! queued together share one batch and one fsync (group commit). Their callbacks run in order, after the fsync. Only
+//! *relaxed* groups can skip the fsync (see `unsynced`).
 //!
-//! - Writes of one group become durable in the order in which openraft issued them; a vote is durable before it is answered and with it
-//!   everything issued before.
-//! - An entry is readable as soon as `append` has returned: the tail of each group is kept in memory until it is flushed.
-//! - No holes: `purged < first entry`, entries are consecutive up to `last`.
+//! Invariants (see also [`LogStore::check`]):
 //!
-//! Purging deletes entry by entry (range tombstones cost every later read). Any error of the disk ends the process through
-//! [`crate::fatal`]: a replica in doubt about its log must not go on. So does the removal of its files ([`files`]).
+//! - The writes of one group become durable in the order in which openraft issued them. A vote is durable before it is
+//!   acknowledged, and so is every earlier write.
+//! - An entry is readable as soon as `append` returns, because it stays in memory at least until it is flushed.
+//! - There are no holes: the entries are consecutive from the last purged one to the last one.
+//!
+//! A purge deletes entries one by one, because range tombstones would slow down every later read. Any disk error aborts
+//! the process through [`crate::fatal()`], because a replica that cannot trust its log must not continue. So does the
+//! removal of the log's files (see `files`).
 
 mod files;
 mod group;

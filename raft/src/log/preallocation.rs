@@ -1,8 +1,11 @@
-//! Room at the end of the write-ahead log, so that small writes go into blocks that the file has already.
+//! Preallocates space at the end of RocksDB's write-ahead log, so that small writes go into existing blocks.
 //!
-//! An fsync of a file that has grown writes its inode and the map of blocks too, which takes over half as long again. So zeros are appended ahead of RocksDB, which writes
-//! at its own offset and, like [`super::torn_write`], reads zeros at the end as nothing. They only ever go behind the end of the file: a wrong estimate, a file that RocksDB has
-//! left, or an error costs speed and nothing else.
+//! An fsync of a file that has grown also writes its inode and block map, which makes it over 50 % slower. So this
+//! module appends zeros ahead of RocksDB, which writes at its own offset. Both RocksDB and [`super::torn_write`] ignore
+//! trailing zeros.
+//!
+//! Zeros are only ever appended, so they never overwrite data. A wrong estimate, an error, or appending to a file that
+//! RocksDB no longer uses costs only speed.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -12,15 +15,15 @@ use super::torn_write;
 
 const PREALLOCATION_BYTES: usize = 256 << 10;
 
-/// A larger write would only be written twice.
+/// Larger writes are not preallocated, because that would only write their bytes twice.
 const SMALL_WRITE_BYTES: usize = 16 << 10;
 
-/// About how many bytes of zeros lie ahead.
+/// An estimate of the preallocated bytes that remain.
 #[derive(Default)]
 pub(super) struct Preallocation(usize);
 
 impl Preallocation {
-    /// To be called before each write to the log in `directory`.
+    /// Call this before each write to the log in `directory`.
     pub(super) fn reserve(&mut self, bytes: usize, is_synced: bool, directory: &Path) {
         let bytes = bytes + torn_write::HEADER_BYTES;
         if self.0 < bytes && bytes <= SMALL_WRITE_BYTES && is_synced {

@@ -1,9 +1,15 @@
-//! Opening the shared log, its keys, and reads of it.
+//! [`LogStore`], which opens the shared log, defines its keys and reads from it.
 //!
-//! Keys: group (8 bytes), kind (1), index (8, entries only), all big-endian, so that a group's entries are one range; the key `format` holds the format,
-//! `load_marks` how far the logs of other instances were.
-//! Kind 1: vote, kind 2: last purged log id, kind 3: entry, kind 4: entries that were acknowledged may be forgotten,
-//! kind 5: a committed log id.
+//! A key consists of the group (8 bytes), a kind (1) and, for entries, the index (8). All are big-endian, so a group's
+//! entries form one key range. The kinds are:
+//!
+//! - 1: the vote
+//! - 2: the last purged log id
+//! - 3: an entry
+//! - 4: a flag that acknowledged entries may have been lost
+//! - 5: a committed log id
+//!
+//! Two keys belong to no group: `format` holds the format version, and `marks` the log marks of other instances.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -34,13 +40,14 @@ const KIND_ENTRY: u8 = 3;
 const KIND_LOST_WRITES: u8 = 4;
 const KIND_COMMITTED: u8 = 5;
 
-/// Most files that the log keeps open. Old entries are read only for members that are behind.
+/// The limit on open files. Old entries are read only for lagging members.
 const OPEN_FILES: i32 = 128;
 
 /// Flushes and compactions start writeback after this many bytes, so that a commit never waits behind a whole file.
 const WRITEBACK_BYTES: u64 = 1 << 20;
 
-/// Unless groups are relaxed, every write has an fsync of its own, so that a loss of power can cut off the last one only ([`torn_write`]).
+/// Options for a synced write. Unless groups are relaxed, every write is synced, so a power loss can tear only the last
+/// one (see [`torn_write`]).
 pub(super) fn synced() -> WriteOptions {
     let mut options = WriteOptions::default();
     options.set_sync(true);
@@ -54,18 +61,19 @@ pub struct LogOptions {
     pub write_buffer: usize,
     /// How much of each group's tail is kept in memory for replication, in bytes.
     pub tail_bytes: usize,
-    /// Called on the writer's thread before each write with its fsync; for failpoints and measurements.
+    /// Called on the writer's thread before each write, for failpoints and measurements.
     pub before_sync: Option<fn()>,
-    /// Acknowledge without the fsync, to show that tests notice. False in every real log.
+    /// Acknowledges writes without an fsync, to verify that tests detect the resulting loss. Always false in
+    /// production.
     pub skips_sync: bool,
     /// Whether a command of a relaxed group may be acknowledged before it is synced.
     pub is_relaxable: fn(&Bytes) -> bool,
-    /// See [`quorate_platform::boot_id`]. Without one no group is ever relaxed.
+    /// The [`quorate_platform::boot_id`]. Without one, no group is ever relaxed.
     pub boot: Option<String>,
     /// Whether the elements of this log hold and grant read leases ([`Group::is_current`](crate::Group::is_current)).
     pub leases: bool,
-    /// End the process instead of acknowledging a write to a removed file. True in every real log; tests may remove
-    /// their directories while the log is open.
+    /// Aborts the process instead of acknowledging a write to a removed file. Always true in production. Tests may
+    /// remove their directories while the log is open.
     pub checks_files: bool,
 }
 
@@ -91,13 +99,13 @@ pub struct LogStore {
     pub(super) options: LogOptions,
     path: PathBuf,
     groups: Mutex<HashMap<GroupId, Arc<GroupState>>>,
-    /// Held while they change.
+    /// The relaxed groups. Locked for the whole duration of a change.
     relaxed: Mutex<BTreeSet<GroupId>>,
     pub(super) appended_bytes: AtomicU64,
 }
 
 impl LogStore {
-    /// Opens or creates the log in `path`. Fails with a message that names the file if it is damaged or of another format.
+    /// Opens or creates the log in `path`. If the log is corrupt or has another format, the error names the file.
     pub fn open(path: &Path, options: LogOptions) -> Result<Arc<Self>, io::Error> {
         // Otherwise the blocks of deleted files stay in the cache until it is full.
         let db_options = Options::default().get_options_from_string("uncache_aggressiveness=10000");
@@ -117,9 +125,10 @@ impl LogStore {
         db_options.set_stats_dump_period_sec(0);
         db_options.set_max_manifest_file_size(32 << 20);
         db_options.set_max_open_files(OPEN_FILES);
-        // With several shards, a file is opened anew for each read once its own shard is full.
+        // With several shards, a file would be reopened for each read once its shard is full.
         db_options.set_table_cache_num_shard_bits(0);
-        // What the end may lack is looked at before. (This rules out recycling WAL files: in a recycled file the end cannot be told from damage.)
+        // `find_torn_write` below validates the end of the log. It rules out recycling WAL files, because the end of a
+        // recycled file looks like corruption.
         db_options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&Cache::new_lru_cache(8 << 20));
@@ -127,10 +136,12 @@ impl LogStore {
         db_options.set_block_based_table_factory(&table);
         let unsynced_groups = unsynced::groups_with_lost_writes(path, options.boot.as_deref())?;
         let mut torn = torn_write::find_torn_write(path, !unsynced_groups.is_empty())?;
-        // RocksDB would pass over what is missing. No process of this boot has got further than here, or the note would be gone.
+        // After a reboot with relaxed groups, truncate before opening, because RocksDB would skip the missing data.
+        // That is safe without the lock: any process that had opened the log since the reboot would have removed the
+        // marker.
         torn.take_if(|_| !unsynced_groups.is_empty()).map_or(Ok(()), torn_write::TornWrite::truncate)?;
         let db = match (DB::open(&db_options, path), torn) {
-            // Only now is it sure that no other process writes there.
+            // RocksDB got the directory's lock, so it is now certain that no other process writes to the log.
             (Err(error), Some(torn)) if error.kind() == ErrorKind::Corruption => {
                 tracing::warn!(path = %path.display(), %error, "discarded an incomplete write at the end of the log; it was never acknowledged");
                 torn.truncate()?;
@@ -157,7 +168,7 @@ impl LogStore {
             tracing::warn!(%group, "the machine stopped at durability 0: this copy may have lost acknowledged commits");
             record_lost_writes(&db, group).map_err(|e| db_error(path, "note what may be forgotten", e))?;
         }
-        // Opening has synced whatever was found.
+        // Opening the database has synced all recovered writes.
         unsynced::write_marker(path, "", &BTreeSet::new())?;
         lease_marker::await_previous_promises(path, options.leases)?;
         let db = Arc::new(db);
@@ -187,11 +198,12 @@ impl LogStore {
         Ok(GroupLog::new(self.clone(), id, state))
     }
 
-    /// Removes everything of a group that was destroyed, durably. Its elements must not run any more. Blocks for the time of a write.
+    /// Durably removes all data of a destroyed group, whose element must be stopped. Blocks for the duration of a
+    /// write.
     pub fn remove_group(&self, id: GroupId) -> Result<(), io::Error> {
         self.groups.lock().remove(&id);
         tracing::trace!(group = id.as_u64(), "group removed");
-        // What the group left in the writer's queue must not be written behind the removal: another element of the group may come.
+        // Drain the queue first. A later write would leave data for the group's next element to find.
         self.writer.drain()?;
         let start = id.as_u64().to_be_bytes().to_vec();
         let mut read = ReadOptions::default();
@@ -208,9 +220,10 @@ impl LogStore {
         self.db.write_opt(batch, &synced()).map_err(|e| db_error(&self.path, "remove a group from the log", e))
     }
 
-    /// Gives the room of purged entries back now, if `has_disk_space` allows so many bytes to be written for that. Blocks for as long as it takes to read the log.
+    /// Compacts the log to free the disk space of purged entries. `has_disk_space` is asked whether the compaction may
+    /// write the given number of bytes. Blocks for as long as it takes to read the log.
     pub fn reclaim(&self, has_disk_space: &dyn Fn(u64) -> bool) {
-        // An error of the disk shows with the next write.
+        // The next write reports any disk error.
         let Ok(files) = self.db.flush().and_then(|()| self.db.live_files()) else { return };
         let kept: Vec<_> = (self.groups.lock().iter())
             .map(|(id, state)| {
@@ -220,14 +233,16 @@ impl LogStore {
         let kept: Vec<_> = kept.iter().map(|(first, last)| Range::new(first, last)).collect();
         let left: u64 = self.db.get_approximate_sizes(&kept).iter().sum();
         let all: u64 = files.iter().map(|file| file.size as u64).sum();
-        // It is not written anew for the sake of a few entries. Those of groups that are not loaded look purged, but have no deletions.
+        // Compact only if that frees at least a quarter. The entries of groups that are not loaded look purged, so also
+        // require deletions.
         let is_due = left <= all - all / 4 && files.iter().any(|file| file.num_deletions > 0);
         if is_due && has_disk_space(left) {
             self.db.compact_range(None::<&[u8]>, None::<&[u8]>);
         }
     }
 
-    /// These groups are relaxed from now on; when it returns, all others have synced what they have acknowledged. Blocks for some writes if that is a change.
+    /// Sets the relaxed groups. When this returns, all other groups have synced everything that they acknowledged. A
+    /// change blocks for a few writes.
     pub fn relax(&self, groups: BTreeSet<GroupId>) -> Result<(), io::Error> {
         let mut relaxed = self.relaxed.lock();
         let Some(boot) = self.options.boot.as_deref().filter(|_| *relaxed != groups) else { return Ok(()) };
@@ -241,27 +256,29 @@ impl LogStore {
         Ok(())
     }
 
-    /// Whether a group was relaxed when the machine stopped. Its element must never vote or acknowledge again; this ends with [`LogStore::remove_group`].
+    /// Whether the group was relaxed when the machine crashed or rebooted. Its element must then never vote or
+    /// acknowledge again. [`LogStore::remove_group`] clears the flag.
     pub fn may_have_lost_writes(&self, id: GroupId) -> Result<bool, io::Error> {
         Ok(self.db.get(key(id, KIND_LOST_WRITES)).map_err(|e| db_error(&self.path, "read the log", e))?.is_some())
     }
 
-    /// Keys put and deleted durably since the log was made; `None` for a log that promises nothing.
+    /// The number of durable puts and deletes since the log was created. `None` if the log skips fsyncs.
     pub(crate) fn durable_write_count(&self) -> Option<u64> {
         (!self.options.skips_sync).then(|| self.writer.synced())
     }
 
-    /// What was last kept by [`LogStore::save_marks`].
+    /// The last value that [`LogStore::save_marks`] has stored.
     pub(crate) fn load_marks(&self) -> Result<Option<Vec<u8>>, io::Error> {
         self.db.get(MARKS_KEY).map_err(|e| db_error(&self.path, "read the log", e))
     }
 
-    /// Keeps the marks of other instances with the next write, at no fsync of their own.
+    /// Stores the log marks of other instances with the next synced write, so that they need no fsync of their own.
     pub(crate) fn save_marks(&self, marks: Bytes) {
         self.writer.add_to_next(MARKS_KEY, marks);
     }
 
-    /// Begins a write with an fsync, unless one is under way: it takes the marks of others along, and shows by [`LogStore::current_write_duration`] if the disk hangs.
+    /// Starts an empty synced write, unless a write is in progress. It stores pending log marks, and makes a hung disk
+    /// visible in [`LogStore::current_write_duration`].
     pub fn probe(&self) {
         if self.current_write_duration().is_none() {
             self.writer
@@ -269,7 +286,7 @@ impl LogStore {
         }
     }
 
-    /// Ends the process if a file that the next start needs is gone. The WAL is checked with every write instead.
+    /// Aborts the process if a file that the next start needs is gone. The WAL is checked with every write instead.
     pub fn check_files(&self) {
         if let Some(file) = files::missing_file(&self.db) {
             crate::fatal(&files::LostFiles::File(file).to_string());
@@ -280,12 +297,12 @@ impl LogStore {
         self.options.leases
     }
 
-    /// Writes made since the log was opened, each with one fsync.
+    /// The number of synced writes since the log was opened.
     pub fn syncs(&self) -> u64 {
         self.writer.syncs()
     }
 
-    /// For how long the write that is under way has waited for the disk.
+    /// How long the write in progress has waited for the disk.
     pub fn current_write_duration(&self) -> Option<std::time::Duration> {
         self.writer.current_write_duration()
     }
@@ -325,7 +342,7 @@ impl LogStore {
             }
             None => None,
         };
-        // A purge that was cut short leaves entries below its mark, never a hole above it.
+        // An interrupted purge can leave purged entries behind, but never a hole after them.
         if last.is_some() && self.db.get(entry_key(id, first)).map_err(fail)?.is_none() {
             return Err(self.damaged(id, first, "is missing"));
         }
@@ -333,12 +350,12 @@ impl LogStore {
             Some(bytes) => Some(codec::from_bytes::<EncodedLogId>(&bytes, "committed log id").map_err(named)?.into()),
             None => None,
         };
-        // A log that was not synced may have lost the entry since.
+        // An unsynced log may have lost the committed entry. The commit index is then ignored.
         let last = last.map(|entry| entry.log_id);
         Ok(GroupState::new(vote, purged, last, committed.filter(|committed| Some(*committed) <= last)))
     }
 
-    /// Deletes the entries below `first` that a crash in the middle of a purge has left.
+    /// Deletes the entries below `first` that an interrupted purge has left.
     fn remove_purged(&self, id: GroupId, first: u64) -> Result<(), io::Error> {
         let mut read = ReadOptions::default();
         read.set_iterate_upper_bound(entry_key(id, first));
@@ -353,7 +370,8 @@ impl LogStore {
         self.db.write_opt(batch, &synced()).map_err(|e| db_error(&self.path, "remove purged entries", e))
     }
 
-    /// Consecutive entries of `start..end`. The first may be missing, if it has been purged meanwhile; a hole behind it is an error.
+    /// Reads consecutive entries from `start..end`. Leading entries may be missing after a concurrent purge. Any later
+    /// hole is an error.
     pub(super) fn read(
         &self,
         id: GroupId,
@@ -401,7 +419,8 @@ impl LogStore {
     }
 }
 
-/// Ends the log of a group at its first hole, too: a file may have lost its end while the next one has reached the disk.
+/// Flags a group as having possibly lost writes, and truncates its log at the first hole. A hole arises if one WAL file
+/// lost its end while the next one reached the disk.
 fn record_lost_writes(db: &DB, id: GroupId) -> Result<(), rocksdb::Error> {
     let (mut batch, mut read) = (WriteBatch::default(), ReadOptions::default());
     read.set_iterate_upper_bound(key(id, KIND_ENTRY + 1));
@@ -447,7 +466,7 @@ pub(super) fn entry_key(id: GroupId, index: u64) -> Vec<u8> {
     key
 }
 
-/// Index in an entry's key.
+/// Extracts the index from an entry's key.
 fn index_of(key: &[u8]) -> u64 {
     key.last_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }

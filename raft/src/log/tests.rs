@@ -1,4 +1,4 @@
-//! Tests of the shared log: order, durability, what survives an end at any moment, and what damage looks like.
+//! Tests of the shared log: ordering, durability, crash recovery and the detection of corruption.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -60,7 +60,7 @@ fn temporary() -> (TempDir, PathBuf) {
     (directory, path)
 }
 
-/// What a process that is killed at this moment leaves behind.
+/// Copies the log's files as a kill at this moment would leave them.
 fn copy_crash_image(path: &Path, to: &Path) {
     std::fs::create_dir(to).unwrap();
     for file in std::fs::read_dir(path).unwrap() {
@@ -71,7 +71,7 @@ fn copy_crash_image(path: &Path, to: &Path) {
     }
 }
 
-/// Where writers of gated stores stop before their next write while a test keeps it closed.
+/// While a test keeps this gate closed, the writer of a gated store blocks before its next write.
 struct Gate {
     closed: Mutex<bool>,
     opened: Condvar,
@@ -80,7 +80,7 @@ struct Gate {
 
 static GATE: Gate = Gate { closed: Mutex::new(false), opened: Condvar::new(), arrived: AtomicU64::new(0) };
 
-/// There is one gate, so its tests run one after the other.
+/// Serializes the tests that use the gate.
 static GATE_IN_USE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 struct Closed;
@@ -102,7 +102,7 @@ fn gated(path: &Path) -> Arc<LogStore> {
     LogStore::open(path, LogOptions { before_sync: Some(stop_at_gate), ..LogOptions::default() }).unwrap()
 }
 
-/// Closes the gate and waits until the writer stands before it, so that everything submitted from now on waits together.
+/// Closes the gate and waits until the writer blocks at it, so that all later operations are queued together.
 async fn close_gate(log: &mut GroupLog) -> (Closed, Flushed) {
     let before = GATE.arrived.load(Ordering::SeqCst);
     *GATE.closed.lock() = true;
@@ -204,13 +204,13 @@ async fn flushed_writes_survive_a_kill() {
     assert_eq!(log.last_index(), Some(41));
 }
 
-/// The WAL with the newest name.
+/// The newest WAL file.
 fn last_wal(path: &Path) -> PathBuf {
     let files = std::fs::read_dir(path).unwrap().map(|f| f.unwrap().path());
     files.filter(|f| f.extension().is_some_and(|e| e == "log")).max().unwrap()
 }
 
-/// What is written in it, without the room behind.
+/// The contents of a WAL file without the preallocated zeros.
 fn written(wal: &Path) -> Vec<u8> {
     let mut bytes = std::fs::read(wal).unwrap();
     bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1);
@@ -277,7 +277,7 @@ async fn a_torn_write_is_truncated_and_earlier_corruption_is_an_error() {
     let mut left = open(&torn).group(ONE).unwrap();
     assert_eq!(all(&mut left).await, entries(1, 0..19), "only the torn write is missing");
 
-    // The start after that was cut off too, behind its first record: a whole one of kind 1, without operations, or a part of that.
+    // The next start crashed too. It left a new WAL file with all or part of its first record, which is an empty write.
     let number: u64 = last_wal(&twice).file_stem().unwrap().to_str().unwrap().parse().unwrap();
     let next = twice.join(format!("{:06}.log", number + 2));
     let write = [&[1][..], &21_u64.to_le_bytes(), &0_u32.to_le_bytes()].concat();
@@ -292,18 +292,18 @@ async fn a_torn_write_is_truncated_and_earlier_corruption_is_an_error() {
     append(&mut left, entries(1, 19..22)).await;
     drop(left);
     assert_eq!(all(&mut open(&twice).group(ONE).unwrap()).await, entries(1, 0..22));
-    // A later file that was written to makes it damage.
+    // If a later file contains real writes, the torn write counts as corruption.
     let (old, new) = (guard.path().join("old"), last_wal(&path));
     copy_crash_image(&path, &old);
     std::fs::OpenOptions::new().write(true).open(last_wal(&old)).unwrap().set_len(length - 5).unwrap();
     std::fs::copy(new, old.join(format!("{:06}.log", number + 2))).unwrap();
     assert!(LogStore::open(&old, LogOptions::default()).is_err());
 
-    // A page of the last write that never reached the disk, though the file is as long as it should be.
+    // The file has its full length, but part of the last write never reached the disk.
     append(&mut log, vec![entry(1, 20, 200_000)]).await;
     let whole = std::fs::read(last_wal(&path)).unwrap();
     let page = written(&last_wal(&path)).len() / 2 / 4096 * 4096;
-    // One page in the middle, or all that did not fit into the first block.
+    // Either one page in the middle is missing, or everything after the first block.
     for (name, missing) in [("page", page..page + 4096), ("rest", 32 << 10..whole.len())] {
         let holed = guard.path().join(name);
         copy_crash_image(&path, &holed);
@@ -321,7 +321,7 @@ async fn a_torn_write_is_truncated_and_earlier_corruption_is_an_error() {
     let damaged = guard.path().join("damaged");
     copy_crash_image(&path, &damaged);
     let wal = last_wal(&damaged);
-    // In one of the writes before the last, and in the last, which was acknowledged.
+    // Flip a bit in an earlier write, and then in the last write, which was acknowledged.
     for at in [1500, page] {
         let mut bytes = whole.clone();
         bytes[at] ^= 0x10;
@@ -348,18 +348,18 @@ async fn corruption_that_resembles_the_end_of_the_log_is_an_error() {
         std::fs::write(last_wal(&damaged), bytes).unwrap();
         LogStore::open(&damaged, LogOptions::default()).err().expect("damage is noticed").to_string()
     };
-    // A write whose length reaches beyond the end of the file, though others follow.
+    // A record's length points beyond the end of the file, although other records follow it.
     let mut bytes = whole[..20_000].to_vec();
     bytes[second + 5] = 0x7f;
     let error = refused(bytes);
     assert!(error.ends_with(&format!(".log: damaged at byte {second}")), "{error}");
-    // A page that reads as never written, where a block begins.
+    // The first page of a block is all zeros, as if it had never been written.
     let mut bytes = whole;
     bytes[..4096].fill(0);
     assert!(refused(bytes).ends_with(".log: damaged at byte 0"));
 }
 
-/// Changes a closed log behind its back.
+/// Modifies a closed log directly through RocksDB.
 fn tamper(path: &Path, change: impl FnOnce(&DB)) {
     let db = DB::open_default(path).unwrap();
     change(&db);
@@ -402,7 +402,7 @@ async fn an_entry_of_a_later_version_is_not_reported_as_corruption() {
         db.put(entry_key(ONE, 2), value).unwrap();
     });
     let error = open(&path).group(ONE).err().expect("the last entry is read when a group is opened");
-    // Elements with damaged files are replaced by copies.
+    // The kind matters: after `InvalidData`, the element would be rebuilt from a snapshot.
     assert_eq!(error.kind(), std::io::ErrorKind::Unsupported);
     assert!(error.to_string().ends_with("entry 2: log entry has format version 2; this version reads 1"), "{error}");
 }
@@ -470,7 +470,7 @@ async fn an_append_does_not_wait_for_a_long_purge() {
         let store = open(&path);
         let mut log = store.group(ONE).unwrap();
         append(&mut log, (0..=END).map(|index| entry(1, index, 1)).collect()).await;
-        // The writer stands still until all is queued, and again when it reports what came behind the purge.
+        // Block the writer until everything is queued, and again in the callback of the operation after the purge.
         let stop_writer = || {
             let ((reached, is_reached), (go, held)) = (mpsc::channel(), mpsc::channel::<()>());
             let done = Box::new(move |_| {
@@ -528,7 +528,7 @@ async fn a_replication_read_of_purged_entries_is_an_error() {
 #[tokio::test]
 async fn reads_are_the_same_from_memory_and_disk() {
     let (_guard, path) = temporary();
-    // About every second entry fits into the tail.
+    // Only some of the entries fit into the cache.
     let store = LogStore::open(&path, LogOptions { tail_bytes: 2000, ..LogOptions::default() }).unwrap();
     let mut log = store.group(ONE).unwrap();
     for start in (0..40).step_by(4) {
@@ -567,7 +567,7 @@ async fn truncated_entries_do_not_come_back() {
     let store = LogStore::open(&path, LogOptions { tail_bytes: 500, ..LogOptions::default() }).unwrap();
     let mut log = store.group(ONE).unwrap();
     for round in 0..6u64 {
-        // Not waiting for the flush: the cut comes while the append is under way.
+        // Do not wait for the flush, so that the truncation arrives while the append is in progress.
         let flushed = submit(&mut log, entries(2 * round + 1, 10 * round..10 * round + 20)).await;
         log.truncate_after(Some(log_id(2 * round + 1, 10 * round + 9))).await.unwrap();
         flushed.await.unwrap().unwrap();
@@ -595,7 +595,7 @@ async fn a_removed_group_leaves_nothing_and_others_stay() {
         log.save_vote(&RaftVote::new(5, 1)).await.unwrap();
     }
     let removed = GroupId { database: 2, set: 2 };
-    // What is still in the queue must not come after the removal.
+    // A write that is still queued must not be applied after the removal.
     let mut last_words = store.group(removed).unwrap();
     drop(submit(&mut last_words, entries(5, 10..500)).await);
     drop(last_words);
@@ -646,7 +646,7 @@ async fn a_write_that_waits_for_the_disk_is_reported() {
     assert!(meanwhile.is_some() && store.current_write_duration().is_none());
 }
 
-/// Commands of term 1 may do without an fsync.
+/// Opens the log with the given boot id. Commands of term 1 may skip the fsync.
 fn open_in_boot(path: &Path, boot: &str) -> Arc<LogStore> {
     let is_relaxable = |command: &Bytes| command.len() == 8 || command[0] == 1;
     LogStore::open(path, LogOptions { is_relaxable, boot: Some(boot.to_owned()), ..LogOptions::default() }).unwrap()

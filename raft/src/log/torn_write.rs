@@ -1,48 +1,56 @@
-//! A log that lost power in the middle of a write, and how to tell it from one that was damaged.
+//! Distinguishes a torn write, which a power loss causes, from corruption of RocksDB's write-ahead log (WAL).
 //!
-//! When power fails, a file may end within the last write, or have its length already ([`super::preallocation`]) while some sectors of that write never reached the disk and read
-//! as zeros. Nobody was told that this write had succeeded. Here each write is one record with an fsync of its own, so that only the last record can be
-//! incomplete. It is taken for that if nothing whole begins behind it, and what is wrong in it is missing as an unwritten sector or the end of a file is.
-//! Anything else is damage, which must not shorten the log. RocksDB alone does not keep them apart: it takes a damaged length for the end, passes over a
-//! sector of zeros in silence, and refuses a log whose last write lacks a sector. Damage to a last record that has a sector of zeros, or ends with zeros in one, cannot be told from a cut.
+//! After a power loss, the file may end in the middle of the last write. It may also have its full length (see
+//! [`super::preallocation`]), while some sectors of that write never reached the disk and read as zeros. Such a write
+//! was never acknowledged, so it can be discarded.
 //!
-//! While groups were relaxed, any number of writes at the end may be incomplete, and the log ends with the first that lacks a sector or its end. Only
-//! damage that looks just so is taken for it; the marks of the other instances tell if that has cost something that was synced.
+//! Each write is one record with its own fsync, so only the last record can be torn. A broken record counts as torn if
+//! no intact record begins after it, and if unwritten sectors or the end of the file explain the breakage. Anything
+//! else is corruption, which must not silently shorten the log.
+//!
+//! RocksDB does not make this distinction. It mistakes a corrupt length for the end of the log, silently skips a sector
+//! of zeros, and rejects a log whose last write lacks a sector. One ambiguity remains here too: corruption looks like a
+//! torn write if the last record contains a sector of zeros, or ends with zeros.
+//!
+//! If groups were relaxed (see `unsynced`), any number of final writes may be torn. The log then ends at the first
+//! record with an unwritten part. If that was really corruption and synced writes are lost, the log marks that other
+//! instances keep reveal it (see `peers::log_marks`).
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Records of RocksDB's write-ahead log are cut into fragments, none of which crosses a boundary of these blocks.
+/// RocksDB splits WAL records into fragments, so that no fragment crosses the boundary of a block of this size.
 const BLOCK: usize = 32 << 10;
 
-/// Before each fragment: a checksum of the rest (4 bytes), the length of its data (2), its kind (1).
+/// The size of a fragment's header: a checksum of the kind and data (4 bytes), the data's length (2) and the kind (1).
 pub(super) const HEADER_BYTES: usize = 7;
 
-/// Kinds of fragments: a whole record, or the first part of one; then the middle parts and the last.
+/// The kinds of fragments: a whole record, or the first, a middle (3) or the last part of one.
 const WHOLE: u8 = 1;
 const FIRST: u8 = 2;
 const LAST: u8 = 4;
 
-/// What reaches the disk or does not.
+/// The unit that a disk writes atomically.
 const SECTOR: usize = 512;
 
-/// Fewer zeros at the end of a sector may be data.
+/// A partial sector needs this many zeros to count as unwritten. Fewer may be real data.
 const ZEROS_MIN: usize = 8;
 
-/// Bytes of a write without operations. RocksDB puts one at the beginning of a new file behind a log whose end was missing.
+/// The size of a write without operations. RocksDB starts a new file with one after it has recovered a torn log.
 const EMPTY_WRITE: usize = 12;
 
-/// A last write that is incomplete.
+/// An incomplete write at the end of the log.
 pub(super) struct TornWrite {
     file: PathBuf,
-    /// Where it begins.
+    /// The offset of the write in `file`.
     start: u64,
-    /// The files behind it, in which nothing was synced.
+    /// The later files, which contain no synced writes.
     later: Vec<PathBuf>,
 }
 
 impl TornWrite {
-    /// Takes it off the log. Being ended meanwhile does no harm: the file is either as it was or ends with a whole record.
+    /// Removes the write from the log. A crash meanwhile is harmless: the file is either unchanged or ends with a whole
+    /// record.
     pub(super) fn truncate(self) -> Result<(), io::Error> {
         let cut = |path: &Path, length| {
             let file = std::fs::OpenOptions::new().write(true).open(path)?;
@@ -55,11 +63,12 @@ impl TornWrite {
     }
 }
 
-/// Reads the write-ahead log in a directory, which nobody writes to, and looks whether it is whole but for its last write; or, if it `was_relaxed`
-/// when the machine stopped, up to where it is.
+/// Scans the WAL in `directory` for a torn write. No process may be writing to it. Set `was_relaxed` if groups were
+/// relaxed when the machine stopped, so that more than the last write may be torn.
 ///
 /// # Errors
-/// `InvalidData` with the file and the place if it is damaged; what reading reports.
+///
+/// `InvalidData` with the file and offset if the log is corrupt, or any error from reading it.
 pub(super) fn find_torn_write(directory: &Path, was_relaxed: bool) -> Result<Option<TornWrite>, io::Error> {
     let files = wal_files(directory)?;
     for (n, file) in files.iter().enumerate() {
@@ -68,7 +77,7 @@ pub(super) fn find_torn_write(directory: &Path, was_relaxed: bool) -> Result<Opt
         if (was_relaxed && is_unwritten(&bytes, broken.fragment))
             || (is_torn(&bytes, &broken) && is_unused(&files[n + 1..])?)
         {
-            // An fsync covers all files before its own.
+            // An fsync also covers all earlier files, so nothing in the later files can have been synced.
             let later = if was_relaxed { files[n + 1..].to_vec() } else { Vec::new() };
             return Ok(Some(TornWrite { file: file.clone(), start: broken.record as u64, later }));
         }
@@ -78,7 +87,7 @@ pub(super) fn find_torn_write(directory: &Path, was_relaxed: bool) -> Result<Opt
     Ok(None)
 }
 
-/// Those of the write-ahead log in a directory, the oldest first.
+/// The WAL files in a directory, oldest first.
 pub(super) fn wal_files(directory: &Path) -> Result<Vec<PathBuf>, io::Error> {
     let mut files: Vec<PathBuf> = Vec::new();
     let entries = match std::fs::read_dir(directory) {
@@ -95,7 +104,7 @@ pub(super) fn wal_files(directory: &Path) -> Result<Vec<PathBuf>, io::Error> {
     Ok(files)
 }
 
-/// The number that RocksDB names a file after.
+/// The number in a WAL file's name.
 pub(super) fn wal_number(path: &Path) -> Option<u64> {
     path.file_stem()?.to_str()?.parse().ok()
 }
@@ -104,8 +113,8 @@ fn read(file: &Path) -> Result<Vec<u8>, io::Error> {
     std::fs::read(file).map_err(|error| with_path(file, &error))
 }
 
-/// Whether nothing was written to these files yet: a start that found the end of the log missing was itself cut off, before it had removed the old
-/// file.
+/// Whether the files contain no real writes. That happens if a recovery from a torn write crashed before it removed the
+/// old file.
 fn is_unused(files: &[PathBuf]) -> Result<bool, io::Error> {
     for file in files {
         let bytes = read(file)?;
@@ -126,17 +135,17 @@ pub(super) fn with_path(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
-/// Whether the broken record is a last write that did not reach the disk whole.
+/// Whether the broken record is the last write, and only partly reached the disk.
 fn is_torn(bytes: &[u8], broken: &BrokenRecord) -> bool {
     let next_block = |at: usize| (at / BLOCK + 1) * BLOCK;
-    // Its fragments from the first wrong one on: each fills its block, or is the last.
+    // Visit its fragments from the first broken one. Each either fills its block or is the last.
     let mut starts = std::iter::successors(Some(broken.fragment), |at| Some(next_block(*at)));
     let explained = (starts.by_ref().take_while(|start| *start < bytes.len()))
         .all(|start| fragment(bytes, start).is_some() || is_unwritten(bytes, start));
     explained && (broken.fragment + 1..bytes.len()).all(|at| !matches!(fragment(bytes, at), Some((WHOLE | FIRST, _))))
 }
 
-/// Whether a part of the fragment that begins there has not reached the disk, whatever comes behind it.
+/// Whether part of the fragment at `start` never reached the disk. Ignores what follows the fragment.
 fn is_unwritten(bytes: &[u8], start: usize) -> bool {
     let sector_end = |at: usize| at.next_multiple_of(SECTOR).min(bytes.len());
     ends_early(bytes, start) || bytes[start..sector_end(start + 1)].iter().all(|byte| *byte == 0) || {
@@ -145,7 +154,7 @@ fn is_unwritten(bytes: &[u8], start: usize) -> bool {
     }
 }
 
-/// Whether the file ends within the fragment that begins there.
+/// Whether the file ends inside the fragment at `start`.
 fn ends_early(bytes: &[u8], start: usize) -> bool {
     match bytes.get(start..start + HEADER_BYTES) {
         Some(head) => start + HEADER_BYTES + usize::from(u16::from_le_bytes([head[4], head[5]])) > bytes.len(),
@@ -153,7 +162,7 @@ fn ends_early(bytes: &[u8], start: usize) -> bool {
     }
 }
 
-/// Whether a sector, or the part of it from `start` or up to the end, is nothing but zeros.
+/// Whether any sector from `start` on is all zeros. The first and the last sector may be partial.
 fn has_unwritten_sector(bytes: &[u8], start: usize) -> bool {
     let mut sectors = std::iter::successors(Some(start), |start| Some((start / SECTOR + 1) * SECTOR));
     sectors.by_ref().take_while(|start| *start < bytes.len()).any(|start| {
@@ -162,19 +171,19 @@ fn has_unwritten_sector(bytes: &[u8], start: usize) -> bool {
     })
 }
 
-/// The first record that is not what was written.
+/// A record that is incomplete or fails its checksum.
 struct BrokenRecord {
-    /// Where it begins.
+    /// The offset of the record.
     record: usize,
-    /// Where its first fragment begins that is wrong.
+    /// The offset of its first broken fragment.
     fragment: usize,
 }
 
-/// `None` if all records are whole, up to the end or to nothing but zeros.
+/// `None` if all records are intact, up to the end of the file or to trailing zeros.
 fn first_broken_record(bytes: &[u8]) -> Option<BrokenRecord> {
     let (mut at, mut record, mut inside) = (0, 0, false);
     while at < bytes.len() {
-        // What is left of a block is filled up if no head fits into it.
+        // The rest of a block is padding if no header fits into it.
         if BLOCK - at % BLOCK < HEADER_BYTES {
             at = (at / BLOCK + 1) * BLOCK;
             continue;
@@ -196,7 +205,7 @@ fn first_broken_record(bytes: &[u8]) -> Option<BrokenRecord> {
     None
 }
 
-/// The kind of the fragment that begins there, and where it ends; `None` if there is none, or not all of it.
+/// The kind and the end offset of the fragment at `at`. `None` if there is no intact fragment there.
 fn fragment(bytes: &[u8], at: usize) -> Option<(u8, usize)> {
     let head = bytes.get(at..at + HEADER_BYTES)?;
     let (kind, length) = (head[6], usize::from(u16::from_le_bytes([head[4], head[5]])));
@@ -208,7 +217,7 @@ fn fragment(bytes: &[u8], at: usize) -> Option<(u8, usize)> {
     (checksum(bytes.get(at + 6..end)?) == wanted).then_some((kind, end))
 }
 
-/// Of a fragment's kind and data. RocksDB masks checksums, so that those of data that holds checksums differ from them.
+/// The checksum of a fragment's kind and data. RocksDB masks the CRC, because the data may itself contain CRCs.
 pub(super) fn checksum(bytes: &[u8]) -> u32 {
     crc32c::crc32c(bytes).rotate_right(15).wrapping_add(0xa282_ead8)
 }

@@ -1,7 +1,8 @@
-//! The note that the logs of some groups are *relaxed*: their entries may be acknowledged before they are synced.
+//! A marker file that lists the *relaxed* groups, whose entries may be acknowledged before they are synced.
 //!
-//! It is a file beside the log, durable before the first such entry and until all are synced. Its first line names the boot of the machine, the others
-//! the groups. What a process has written outlives it, so only a note of another boot means that something may be *forgotten*.
+//! The marker is durable before the first such entry is written, and stays until all of them are synced. Its first line
+//! is the machine's boot id, and each further line is a group. Unsynced writes survive a crash of the process, so only
+//! a marker from an earlier boot means that writes may have been lost.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -13,7 +14,7 @@ use crate::types::GroupId;
 
 const MARKER_FILE: &str = "UNSYNCED";
 
-/// The groups that were relaxed when the machine last stopped, if that was since.
+/// The groups in the marker, if the machine has rebooted since the marker was written.
 pub(super) fn groups_with_lost_writes(directory: &Path, boot: Option<&str>) -> Result<Vec<GroupId>, io::Error> {
     let path = directory.join(MARKER_FILE);
     let note = match fs::read_to_string(&path) {
@@ -32,7 +33,7 @@ pub(super) fn groups_with_lost_writes(directory: &Path, boot: Option<&str>) -> R
     groups.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, format!("{}: damaged", path.display())))
 }
 
-/// Replaces the note, durably. Without groups there is none.
+/// Durably replaces the marker, or removes it if `groups` is empty.
 pub(super) fn write_marker(directory: &Path, boot: &str, groups: &BTreeSet<GroupId>) -> Result<(), io::Error> {
     let path = directory.join(MARKER_FILE);
     let replace = || {

@@ -1,6 +1,8 @@
-//! The one thread that writes the log: takes all that waits, writes it as one batch with one fsync, then reports in order.
+//! The thread that writes the log. It takes all queued operations, writes them as one batch with one fsync, and then
+//! runs their callbacks in order.
 //!
-//! What nobody is in a hurry for goes by the [`Priority::Slow`], one operation a write, so that commits never wait behind much of it.
+//! Background work uses [`Priority::Slow`]. Each write includes at most one such operation, so commits never wait long
+//! behind them.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -22,31 +24,31 @@ use super::store::{LogOptions, synced};
 use crate::AbortOnPanic;
 use crate::types::GroupId;
 
-/// Most bytes in one write, so that nobody waits behind an endless batch.
+/// A batch is closed at this size, which bounds the wait for the next one.
 const WRITE_BYTES_MAX: usize = 8 << 20;
 
-/// Room for the headers of a typical batch, which would otherwise be reallocated as it grows.
+/// Extra capacity for the headers of a typical batch, which would otherwise be reallocated as it grows.
 const FRAMING_BYTES: usize = 128;
 
 /// A synced write is slow if it takes this long, plus a microsecond for each [`SLOW_BYTES_PER_MICROSECOND`].
 const SLOW_WRITE: Duration = Duration::from_millis(100);
 const SLOW_BYTES_PER_MICROSECOND: usize = 20;
-/// The disk is slow after so many slow writes in a row, which have taken so long together.
+/// The disk counts as slow after this many consecutive slow writes, if they also took this long in total.
 const SLOW_DISK: (u32, Duration) = (3, Duration::from_secs(2));
 
 /// Called once, after the fsync that covers the operation, with its result.
 pub(super) type Callback = Box<dyn FnOnce(Result<(), io::Error>) + Send>;
 
-/// Operations of one lane are never reordered, and none is written before a fast one that was submitted earlier.
+/// Operations of the same priority are never reordered, and no operation overtakes an earlier fast one.
 #[derive(Clone, Copy)]
 pub(super) enum Priority {
     Fast,
-    /// Fast, and done without an fsync if the group is relaxed.
+    /// Like `Fast`, but skips the fsync if the group is relaxed.
     Relaxable(GroupId),
     Slow,
 }
 
-/// One step for the writer.
+/// Puts and deletes that are written atomically.
 pub(super) struct Operation {
     pub puts: Vec<(Vec<u8>, Bytes)>,
     pub deletes: Vec<Vec<u8>>,
@@ -81,14 +83,14 @@ enum Driver {
 #[derive(Default)]
 struct Progress {
     syncs: AtomicU64,
-    /// RocksDB's sequence number after the last of those.
+    /// RocksDB's sequence number after the last synced write.
     synced: AtomicU64,
     relaxed: Mutex<BTreeSet<GroupId>>,
-    /// When the write began that is under way.
+    /// When the write in progress began.
     writing_since: Mutex<Option<Instant>>,
     /// The number and the total time of the slow synced writes since the last fast one.
     slow_writes: Mutex<(u32, Duration)>,
-    /// A key and its value that wait for the next write.
+    /// A key and value to add to the next synced write.
     piggybacked_put: Mutex<Option<(&'static [u8], Bytes)>>,
 }
 
@@ -130,7 +132,7 @@ impl Writer {
         self.progress.synced.load(Ordering::Relaxed)
     }
 
-    /// Holds for all writes that begin from now on.
+    /// Sets the relaxed groups for all later writes.
     pub(super) fn relax(&self, groups: BTreeSet<GroupId>) {
         *self.progress.relaxed.lock() = groups;
     }
@@ -144,7 +146,7 @@ impl Writer {
         count >= SLOW_DISK.0 && time >= SLOW_DISK.1
     }
 
-    /// Has a key put with the next write that is synced, whenever that is, in place of one that still waits.
+    /// Adds a put to the next synced write, whenever that happens. Replaces a put that is still pending.
     pub(super) fn add_to_next(&self, key: &'static [u8], value: Bytes) {
         *self.progress.piggybacked_put.lock() = Some((key, value));
     }
@@ -185,7 +187,7 @@ impl Drop for Writer {
     }
 }
 
-// `bench/instructions` counts it by its name.
+// `bench/instructions` finds this function by its name.
 #[inline(never)]
 fn run(mut batches: BatchWriter) {
     let _watch = AbortOnPanic("the log writer panicked");
@@ -264,7 +266,7 @@ impl BatchWriter {
         }
     }
 
-    /// Writes the batch that was formed, and reports to its operations.
+    /// Writes the collected batch, and runs its callbacks.
     fn write(&mut self) {
         if self.batch.is_empty() {
             return;
@@ -285,7 +287,7 @@ impl BatchWriter {
         if let Some(hook) = self.before_sync {
             hook();
         }
-        // Also before the write, which could extend a truncated file past its old length and so hide the gap.
+        // Check before the write too, because it could extend a truncated file past its old length and hide the gap.
         self.check_wal();
         let bytes = batch.size_in_bytes();
         self.preallocation.reserve(bytes, syncs, self.db.path());

@@ -1,8 +1,10 @@
-//! Frames and handshakes on a peer connection.
+//! The wire format of a peer connection. Sizes are in bytes, and integers are big-endian.
 //!
-//! Handshake of the caller: preface (4 bytes), wire version (2), class (1), grid (16), instance (4), incarnation (4), called instance (4). Answer:
-//! wire version (2), length of a refusal (2; 0 = accepted), its text. Then frames in both directions: length of the rest (4), kind (1), service (1),
-//! call number (8), message. Integers are big-endian.
+//! - The caller sends a *hello*: preface (4), wire version (2), class (1), grid (16), instance (4), incarnation (4) and
+//!   the called instance (4).
+//! - The called side responds with its wire version (2), the length of a refusal (2) and the refusal's text. A length
+//!   of 0 accepts the connection.
+//! - Then both sides send *frames*: length of the rest (4), kind (1), service (1), call number (8) and the message.
 
 use std::io;
 use std::task::Poll;
@@ -16,7 +18,7 @@ use crate::types::InstanceId;
 
 const HEADER_BYTES: usize = 10;
 
-/// Class byte of a single call before instances have numbers.
+/// The class byte of a connection for a single call from a non-member (see `non_members`).
 pub(super) const CLASS_SINGLE_CALL: u8 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +26,7 @@ pub(super) enum Kind {
     Request = 0,
     Response = 1,
     Refusal = 2,
-    /// Asks for a [`Kind::Pong`], to notice a peer that hangs.
+    /// Requests a [`Kind::Pong`], to detect a hung peer.
     Ping = 3,
     Pong = 4,
 }
@@ -64,7 +66,7 @@ impl Frame {
         Self::take_up_to(MESSAGE_BYTES_MAX, buffer)
     }
 
-    /// Reads a frame whose message has at most `max` bytes; what follows it stays in `buffer`.
+    /// Reads a frame whose message has at most `max` bytes. Any further bytes stay in `buffer`.
     pub(super) async fn read(
         stream: &mut (impl AsyncRead + Unpin),
         buffer: &mut BytesMut,
@@ -78,7 +80,7 @@ impl Frame {
         }
     }
 
-    /// Whether the frame at the front of `buffer` is a request to this service; `None` if too little has come to say.
+    /// Whether the first frame in `buffer` is a request to `service`. `None` if too few bytes have arrived to tell.
     pub(super) fn begins_request(buffer: &BytesMut, service: u8) -> Option<bool> {
         Some(*buffer.get(4)? == Kind::Request as u8 && *buffer.get(5)? == service)
     }
@@ -104,7 +106,7 @@ impl Frame {
     }
 }
 
-/// Reads some more; an error if there is nothing to come.
+/// Reads more bytes into `buffer`. The end of the stream is an error.
 pub(super) async fn fill(stream: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut) -> Result<(), io::Error> {
     match stream.read_buf(buffer).await? {
         0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was closed")),
@@ -112,18 +114,18 @@ pub(super) async fn fill(stream: &mut (impl AsyncRead + Unpin), buffer: &mut Byt
     }
 }
 
-/// Room for reading: what a buffer has at first, and at least before each read.
+/// The initial capacity of a read buffer, and the free capacity that it must have before each read.
 pub(super) const READ_BYTES: usize = 64 << 10;
 pub(super) const READ_RESERVE: usize = 16 << 10;
 
-/// How many bytes of frames wait for one write.
+/// A write buffer counts as full at this size.
 const WRITE_BYTES: usize = 256 << 10;
 
-/// Frames on their way out, all that are ready in one write.
+/// Collects outgoing frames, so that all ready frames share one write.
 #[derive(Default)]
 pub(super) struct WriteBuffer {
     bytes: BytesMut,
-    /// TLS may have kept some of what it has taken.
+    /// Whether the TLS layer may still be buffering written bytes.
     is_unflushed: bool,
 }
 
@@ -140,12 +142,12 @@ impl WriteBuffer {
         self.bytes.len()
     }
 
-    /// Nothing should be added before some of it was written.
+    /// Whether the caller should stop adding frames until some are written.
     pub(super) fn is_full(&self) -> bool {
         self.bytes.len() >= WRITE_BYTES
     }
 
-    /// Writes some; nothing is lost if the future is dropped.
+    /// Writes some of the buffered bytes. Safe to cancel.
     pub(super) async fn write(&mut self, stream: &mut (impl AsyncWrite + Unpin)) -> Result<(), io::Error> {
         if !self.bytes.is_empty() && stream.write_buf(&mut self.bytes).await? == 0 {
             return Err(io::ErrorKind::WriteZero.into());
@@ -162,11 +164,11 @@ impl WriteBuffer {
     }
 }
 
-/// Lets the tasks that are ready run first, so that what they send shares the next write. Only where one thread runs them all: elsewhere it would
-/// wake another.
+/// Lets other ready tasks run first, so that their frames share the next write. Does nothing on a runtime with several
+/// threads, where yielding would wake another thread.
 pub(super) async fn yield_to_ready_tasks() {
     let mut waits = tokio::runtime::Handle::current().metrics().num_workers() == 1;
-    // Not tokio's `yield_now`, which has the sockets polled too.
+    // tokio's `yield_now` would also poll the sockets.
     std::future::poll_fn(|context| {
         if !std::mem::take(&mut waits) {
             return Poll::Ready(());
@@ -177,7 +179,7 @@ pub(super) async fn yield_to_ready_tasks() {
     .await;
 }
 
-/// What a caller says first.
+/// The first message that a caller sends.
 #[derive(Debug)]
 pub(super) struct Hello {
     pub class: u8,
@@ -205,7 +207,7 @@ impl Hello {
         stream.write_all(&out).await
     }
 
-    /// Reads a hello, or the wire version of one that this program does not speak.
+    /// Reads a hello. The inner error is the caller's wire version, if this binary does not support it.
     pub(super) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<Result<Self, u16>, io::Error> {
         let mut preface = [0; 4];
         stream.read_exact(&mut preface).await?;
@@ -226,10 +228,10 @@ impl Hello {
     }
 }
 
-/// Length of a hello of this wire version, its preface included.
+/// The length of a hello in this wire version, including the preface.
 pub const HELLO_BYTES: usize = 35;
 
-/// Whether a connection that began with these bytes may be a peer's that cannot be answered before more have come.
+/// Whether `first` may be the beginning of a hello, with more bytes needed before it can be answered.
 pub fn is_partial_hello(first: &[u8]) -> bool {
     let Some(rest) = first.strip_prefix(PREFACE) else { return PREFACE.starts_with(first) };
     rest.first_chunk().is_none_or(|version| u16::from_be_bytes(*version) == WIRE_VERSION && first.len() < HELLO_BYTES)
@@ -247,7 +249,7 @@ pub(super) async fn write_hello_response(
     stream.write_all(&out).await
 }
 
-/// Reads the answer to a hello; a refusal is an error of kind `PermissionDenied` with the peer's text.
+/// Reads the response to a hello. A refusal becomes a `PermissionDenied` error with the peer's text.
 pub(super) async fn read_hello_response(stream: &mut (impl AsyncRead + Unpin)) -> Result<(), io::Error> {
     let version = stream.read_u16().await?;
     let length = stream.read_u16().await?;

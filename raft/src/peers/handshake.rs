@@ -1,17 +1,23 @@
-//! Introductions: what two instances tell each other first on every connection between them.
+//! The handshake: the first request on every connection between two members of a grid.
 //!
-//! Handshake and frames stay as they are, so that programs of different ages understand each other. Whatever is newer is said here, in JSON
-//! whose unknown fields are ignored. Whoever answers that there is no such service, or begins with another request, runs a program of
-//! [`FIRST_LEVEL`] and is spoken with all the same.
+//! The formats of the hello and of frames are frozen, so that different versions can communicate. Newer information
+//! goes into the handshake, which is JSON whose unknown fields are ignored. A peer that lacks this service, or that
+//! begins with another request, runs a binary of [`FIRST_LEVEL`]. It is still served.
 //!
-//! Two things rest on it. The grid may have been upgraded to a *feature level* at which older programs cannot work. And a process may run on
-//! an old copy of its data directory, in which votes and entries are missing that the others count on. An instance counts its starts, but a
-//! copy goes on counting from where it was made; so each start also draws a random number. Everybody remembers the newest start of each other,
-//! and says it. A process that is told of a start that its own directory has not seen is *overtaken*, and ends before anything else is exchanged.
-//! So is one whose log has gone back within a start (see the `marks` module).
+//! The handshake detects two problems:
 //!
-//! A start is remembered only when its process goes on after it was told what is known of it, and a process asks everybody before it does
-//! anything else ([`Peers::check_startup`](super::Peers::enter)). Else a copy that ends in a moment would be remembered, and the right directory refused in its place.
+//! - The peer's binary is too old for the grid's *feature level*.
+//! - A process runs on a *stale copy* of its data directory, which lacks votes and entries that other instances rely
+//!   on.
+//!
+//! An instance counts its starts, and that count is its *incarnation*. A stale copy counts on from where it was made,
+//! so each start also gets a random number. Every instance remembers the newest start of each peer, and sends it back
+//! to that peer in the handshake. If a process receives a start that its directory does not know, it is a stale copy,
+//! and exits before it exchanges anything else. The same applies if its log was rolled back (see `log_marks`).
+//!
+//! Peers record a start only if its process continues after the handshake. A starting process also checks with all
+//! peers before it does anything else (see [`Peers::check_startup`](super::Peers::check_startup)). Otherwise the peers
+//! would record a stale copy that is about to exit, and then refuse the correct directory.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
@@ -32,54 +38,54 @@ use super::log_marks::{LogMark, LogMarks};
 use super::{Identity, SILENCE_MAX, ServiceId, Shared};
 use crate::types::InstanceId;
 
-/// The number of this service; members of a grid have it without registering it.
+/// The service number of the handshake. The service is built in, and is not registered.
 pub(super) const SERVICE: ServiceId = 14;
 
-/// Largest introduction in bytes.
+/// The largest handshake message, in bytes.
 const BYTES_MAX: usize = 64 << 10;
 
-/// How an older program says that it knows no introductions.
+/// The beginning of an older binary's refusal when it lacks the handshake service.
 const NO_SERVICE: &str = "there is no service";
 
 /// One start of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessStart {
-    /// How many starts the data directory counts, with this one.
+    /// The number of starts that the data directory has seen, including this one.
     pub incarnation: u32,
-    /// Drawn at random for this start; `None` where nobody has said it.
+    /// A random number that identifies this start. `None` if it is not known.
     #[serde(default)]
     pub number: Option<u64>,
 }
 
-/// Draws the number of a start.
+/// Generates the random number of a start.
 #[must_use]
 pub fn random_start_number() -> u64 {
-    // The lower half has two fixed bits.
+    // This half of a random UUID has only two fixed bits.
     Uuid::new_v4().as_u64_pair().1
 }
 
-/// What is said, by the caller and in the answer.
+/// The message that both sides send.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(default)]
 struct Handshake {
-    /// Version of the program, for people.
+    /// The sender's version, for display only.
     #[serde(rename = "program")]
     version: String,
-    /// The highest feature level at which the program can work.
+    /// The highest feature level that the sender supports.
     level: u32,
-    /// The start of who speaks.
+    /// With `start`, identifies the sender's current start.
     incarnation: u32,
     start: Option<u64>,
-    /// The newest start of the other that is known here.
+    /// The receiver's newest start that the sender knows.
     #[serde(rename = "knows")]
     known_start: Option<ProcessStart>,
-    /// How far the log of the other is known to have been written.
+    /// The receiver's highest log mark that the sender knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     mark: Option<LogMark>,
-    /// Who speaks still asks around whether it may start at all: nothing is served yet.
+    /// Whether the sender is still running its startup check, and so serves no requests yet.
     #[serde(rename = "asks")]
     is_starting: bool,
-    /// Why nothing else will be served.
+    /// Why the sender refuses the connection, if it does.
     refusal: Option<String>,
 }
 
@@ -112,11 +118,12 @@ impl Handshake {
     }
 }
 
-/// Who is at the other end of a connection.
+/// The process at the other end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Peer {
     pub(super) instance: InstanceId,
-    /// Its start; callers without introductions say the incarnation alone, and whom we call nothing.
+    /// The peer's start. Without a handshake, only an inbound peer's incarnation is known, and nothing about an
+    /// outbound peer's.
     start: Option<ProcessStart>,
     level: u32,
 }
@@ -128,10 +135,10 @@ impl Peer {
     }
 }
 
-/// Why two instances do not speak with each other.
+/// Why a connection could not be established.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HandshakeError {
-    /// There is no connection, or nothing is served yet.
+    /// The connection failed, or one side is still starting.
     #[error(transparent)]
     Disconnected(#[from] io::Error),
     /// The peer refuses us.
@@ -142,10 +149,10 @@ pub(super) enum HandshakeError {
     RefusedLocally(String),
 }
 
-/// What is known of the other instances, and of the starts of this one.
+/// The known starts and feature levels of the peers, and this instance's own starts.
 pub(super) struct PeerRegistry {
     own: ProcessStart,
-    /// Numbers of the starts of this data directory, by incarnation; those of old ones may be missing.
+    /// The random numbers of this data directory's starts, by incarnation. Old ones may be missing.
     starts: BTreeMap<u32, u64>,
     state: Mutex<State>,
     is_stale_copy: watch::Sender<bool>,
@@ -163,7 +170,8 @@ struct State {
 struct PeerRecord {
     newest: Option<ProcessStart>,
     level: Option<u32>,
-    /// The incarnation of a caller that did not introduce itself: it is refused in the handshake, which is where such programs hear of it.
+    /// The incarnation of a caller that sent no handshake. If it must be refused, that is done in response to its next
+    /// hello, because such a binary reports refusals only there.
     incarnation_without_handshake: Option<u32>,
 }
 
@@ -176,7 +184,7 @@ impl State {
 }
 
 impl PeerRegistry {
-    /// The number of the current start is drawn if `starts` has none.
+    /// Generates the current start's random number if `starts` lacks it.
     pub(super) fn new(incarnation: u32, mut starts: BTreeMap<u32, u64>) -> Self {
         let number = *starts.entry(incarnation).or_insert_with(random_start_number);
         Self {
@@ -196,7 +204,7 @@ impl PeerRegistry {
         self.is_stale_copy.subscribe()
     }
 
-    /// While this instance asks around, others hear what is known here and nothing else.
+    /// While this instance is starting, it answers handshakes but serves no requests.
     pub(super) fn set_starting(&self, is_starting: bool) {
         self.state.lock().is_starting = is_starting;
     }
@@ -211,7 +219,8 @@ impl PeerRegistry {
         self.state.lock().peers.iter().filter_map(|(peer, known)| Some((*peer, known.level?))).collect()
     }
 
-    /// Takes note of what others know of this instance; `false` if it is overtaken.
+    /// Compares a peer's record of this instance with the local one. Returns `false` if this process runs on a stale
+    /// copy.
     pub(super) fn check_own_start(&self, newest: Option<ProcessStart>, mark: Option<LogMark>) -> bool {
         if mark.is_some_and(|mark| self.marks.is_rolled_back(mark))
             || newest.is_some_and(|newest| is_stale_copy(self.own.incarnation, &self.starts, newest))
@@ -221,12 +230,13 @@ impl PeerRegistry {
         !*self.is_stale_copy.borrow()
     }
 
-    /// Takes note of an instance's newest start. Of two with the same incarnation this one counts. Says whether it is news.
+    /// Records an instance's newest start, replacing one with the same incarnation. Returns whether the record changed.
     pub(super) fn record_start(&self, instance: InstanceId, start: ProcessStart) -> bool {
         self.state.lock().record_start(instance, start)
     }
 
-    /// Takes note of a peer that goes on although it knows what is known of it here, or says why it may not. Says whether that is news.
+    /// Records the start of a peer that has continued after the handshake, and returns whether the record changed.
+    /// Fails with the reason if the peer must be refused.
     pub(super) fn admit(&self, peer: &Peer) -> Result<bool, String> {
         let mut state = self.state.lock();
         match self.refusal_in(&state, peer) {
@@ -235,7 +245,7 @@ impl PeerRegistry {
         }
     }
 
-    /// Why nothing may be exchanged with a peer.
+    /// Why the peer must be refused, if it must.
     pub(super) fn refusal(&self, peer: &Peer) -> Option<String> {
         self.refusal_in(&self.state.lock(), peer)
     }
@@ -262,7 +272,7 @@ impl PeerRegistry {
         })
     }
 
-    /// Why a caller is refused that has not introduced itself before, and would not do so now.
+    /// Why a caller must be refused, if it is known not to send handshakes.
     pub(super) fn refusal_without_handshake(&self, from: Identity) -> Option<String> {
         let silent = self.state.lock().peers.get(&from.instance).and_then(|known| known.incarnation_without_handshake);
         (silent == Some(from.incarnation)).then(|| self.refusal(&Peer::without_handshake(from))).flatten()
@@ -282,7 +292,7 @@ impl PeerRegistry {
         }
     }
 
-    /// Takes note of the level that a peer says, whether it may go on or not.
+    /// Records a peer's feature level, even if the peer is refused for that level.
     fn note_level(&self, peer: &Peer) {
         let mut state = self.state.lock();
         let known = state.peers.entry(peer.instance).or_default();
@@ -298,7 +308,7 @@ impl PeerRegistry {
     }
 }
 
-/// The newer one of two starts of an instance.
+/// The newer of two starts of an instance.
 fn newer(known: Option<ProcessStart>, received: ProcessStart) -> ProcessStart {
     let Some(known) = known else { return received };
     match received.incarnation.cmp(&known.incarnation) {
@@ -308,7 +318,8 @@ fn newer(known: Option<ProcessStart>, received: ProcessStart) -> ProcessStart {
     }
 }
 
-/// Whether a start is not the newest one of its instance. The newest one is known with its number if it introduced itself, which it always does then.
+/// Whether `start` belongs to a different process than `newest`, and is not later. A process that once sent its random
+/// number always sends it, so a missing number counts as a different one.
 fn is_superseded(start: ProcessStart, newest: ProcessStart) -> bool {
     match start.incarnation.cmp(&newest.incarnation) {
         Ordering::Less => true,
@@ -317,13 +328,14 @@ fn is_superseded(start: ProcessStart, newest: ProcessStart) -> bool {
     }
 }
 
-/// Whether a directory with these starts lacks the newest one that others know. What older programs have written has no numbers.
+/// Whether a directory with these `starts` lacks the `newest` start that a peer knows. Starts by older binaries have no
+/// random number.
 fn is_stale_copy(incarnation: u32, starts: &BTreeMap<u32, u64>, newest: ProcessStart) -> bool {
     let differs = |number| starts.get(&newest.incarnation).is_some_and(|own| *own != number);
     newest.incarnation > incarnation || newest.number.is_some_and(differs)
 }
 
-/// Introduces us to the peer that we have connected to.
+/// Performs the handshake on an outbound connection.
 pub(super) async fn initiate(
     shared: &Shared,
     stream: &mut Stream,
@@ -355,7 +367,7 @@ pub(super) async fn initiate(
     known.refusal(&peer).map_or(Ok(peer), |reason| Err(HandshakeError::RefusedLocally(reason)))
 }
 
-/// Lets a caller introduce itself. What follows in `buffer` is for others.
+/// Performs the handshake on an inbound connection. Any further bytes stay in `buffer`.
 pub(super) async fn accept(
     shared: &Shared,
     stream: &mut Stream,
@@ -398,7 +410,8 @@ async fn respond(
     if response.is_starting {
         return Err(io::Error::new(io::ErrorKind::NotConnected, "this instance is being started").into());
     }
-    // Callers that go on say something at once; one that was overtaken, or only asked, has gone.
+    // A caller that continues sends a frame at once. A stale copy, or a caller that only ran its startup check,
+    // disconnects.
     while buffer.is_empty() {
         fill(stream, buffer).await?;
     }
@@ -417,8 +430,8 @@ mod tests {
         ProcessStart { incarnation, number: None }
     }
 
-    /// A start whose directory has these starts meets peers that know another one as the newest: whether it finds itself overtaken, and whether they
-    /// take it for over.
+    /// Simulates a handshake between a process with these `starts` and a peer that knows `newest`. Returns whether the
+    /// process detects that it is a stale copy, and whether the peer refuses it.
     fn detect_stale_copy(starts: &[(u32, u64)], newest: Option<ProcessStart>) -> (bool, bool) {
         let own = PeerRegistry::new(starts.last().unwrap().0, starts.iter().copied().collect());
         let others = PeerRegistry::new(1, BTreeMap::new());
@@ -439,7 +452,7 @@ mod tests {
             ("restarted several times", &starts[..], Some(start(4, 40)), (false, false)),
             ("a copy made before the last start", &[(4, 40), (5, 51)], Some(start(5, 50)), (true, true)),
             ("a copy that is two starts old", &[(4, 40), (5, 51)], Some(start(6, 60)), (true, true)),
-            // Its incarnation looks like that of a later start.
+            // The peer does not refuse this one, because its incarnation looks like a later start.
             ("a copy started twice while cut off", &[(4, 40), (5, 51), (6, 61)], Some(start(5, 50)), (true, false)),
             ("a peer that knows the incarnation alone", &starts[..], Some(unnumbered(6)), (false, false)),
             ("the same, and there was a later start", &starts[..], Some(unnumbered(7)), (true, true)),

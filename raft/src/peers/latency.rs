@@ -1,6 +1,6 @@
-//! The round-trip times of the pings on the consensus connections, which show whether this host is the slow one.
+//! Tracks the round-trip times of pings on the consensus connections, to detect that this host is slow.
 //!
-//! They include the time for which either side waits for a CPU, but no disk. The time that a ping may have waited
+//! A round trip includes waiting for a CPU on either side, but not for a disk. The time that a ping may have queued
 //! behind other messages is deducted, so that a bulk load does not depose its own leader.
 
 use std::collections::HashMap;
@@ -11,15 +11,16 @@ use tokio::time::Instant;
 
 use crate::types::InstanceId;
 
-/// A peer's latency is the shortest of so many successive round trips, so that a single stall does not count.
+/// A peer's latency is the minimum of this many consecutive round trips, so that a single stall does not count.
 const SAMPLES: usize = 3;
-/// Without a sample for so long, a peer is silent, and says nothing about latency.
+/// A peer whose last sample is older than this is silent, and its samples are ignored.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(3);
-/// A host counts as slow for this long after the last sign, so that leaderships do not go back and forth.
+/// A host still counts as slow for this long after it was last found slow, so that leaderships do not move back and
+/// forth.
 const SLOW_HOLD_TIME: Duration = Duration::from_secs(10);
 /// Shorter round trips are not slow, however short the heartbeat interval is. A busy machine can cause them.
 const LIMIT_MIN: Duration = Duration::from_millis(150);
-/// The lowest rate at which a sound link is assumed to carry the messages ahead of a ping.
+/// The assumed minimum rate at which a healthy link carries the messages ahead of a ping.
 const BYTES_PER_SECOND: f64 = 2e6;
 
 #[derive(Default)]
@@ -34,12 +35,12 @@ struct State {
 }
 
 impl Latencies {
-    /// Round trips are slow from the heartbeat interval on.
+    /// Sets the heartbeat interval. A round trip that takes at least this long is slow.
     pub(super) fn set_heartbeat(&self, interval: Duration) {
         self.0.lock().heartbeat = interval;
     }
 
-    /// The pong has arrived for a ping that was `sent` then, behind up to so many bytes.
+    /// Records the pong for a ping that was sent at `sent`, behind at most `bytes_ahead` bytes of other messages.
     pub(super) fn note(&self, peer: InstanceId, sent: Instant, bytes_ahead: usize) {
         let allowance = Duration::from_secs_f64(bytes_ahead as f64 / BYTES_PER_SECOND);
         let (mut state, now) = (self.0.lock(), Instant::now());
@@ -50,7 +51,7 @@ impl Latencies {
         }
     }
 
-    /// Whether one of the last round trips to a peer was slow, or none has ended lately.
+    /// Whether one of the last round trips to a peer was slow, or none has completed recently.
     pub(super) fn has_lagged(&self, peer: InstanceId) -> bool {
         let state = self.0.lock();
         let limit = state.heartbeat.max(LIMIT_MIN);
@@ -59,7 +60,8 @@ impl Latencies {
         })
     }
 
-    /// Whether the round trips to most peers were lately slow. With only one, the cause could be on either side.
+    /// Whether the round trips to most peers were recently slow. One slow peer is not enough, because it could be the
+    /// cause.
     pub(super) fn are_most_slow(&self) -> bool {
         let State { peers, slow_at, heartbeat } = &mut *self.0.lock();
         let limit = LIMIT_MIN.max(*heartbeat);
@@ -82,7 +84,8 @@ mod tests {
         Instant::now() - Duration::from_millis(ms)
     }
 
-    /// Whether the host is slow after each round, in which the first peers answer after so many milliseconds.
+    /// Returns whether the host is slow after each round. A round lists the round-trip times of peers 1, 2, … in
+    /// milliseconds.
     async fn slow_after_each_round(latencies: &Latencies, rounds: &[&[u64]]) -> Vec<bool> {
         let mut verdicts = Vec::new();
         for times in rounds {

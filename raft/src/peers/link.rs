@@ -1,4 +1,4 @@
-//! The calling side of a peer connection: connects, reconnects, matches answers to calls.
+//! The calling side of a peer connection. It connects, reconnects, and matches responses to calls.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -29,22 +29,22 @@ use crate::types::InstanceId;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(250);
-/// The longest pause when a peer is there and one of us refuses the other: that takes an operator to change.
+/// The longest pause between attempts while either side refuses the other. Only an operator can fix that.
 const RETRY_REFUSED: Duration = Duration::from_secs(1);
 const PING_INTERVAL: Duration = crate::IDLE_TICK.saturating_mul(2);
-/// On a slow link, a ping may wait behind a longer message in the socket's buffer although nothing is lost.
+/// On a slow link, a healthy ping may be delayed in the socket's buffer behind a message longer than this.
 const LONG_BYTES: usize = 32 << 10;
 
-/// Calls that wait for their answers. Frames are queued, and calls ended, under its lock: so a call that was told that it was
-/// not sent is never sent later.
+/// The calls that await responses. Frames are queued and calls are failed under this lock, so a call that failed with
+/// `NotSent` is never sent later.
 #[derive(Default)]
 struct Calls {
     waiting: HashMap<u64, oneshot::Sender<Result<Bytes, CallError>>>,
     last: u64,
     connected: bool,
-    /// Who is at the other end, as it introduced itself.
+    /// The peer, as identified by the handshake.
     peer: Option<Peer>,
-    /// Why the last attempt to connect failed, or the connection broke that is not back.
+    /// While the link is down: why the connection broke or the last attempt to connect failed.
     down: Option<String>,
     closed: bool,
 }
@@ -76,12 +76,12 @@ impl Link {
         self.calls.lock().down.is_some()
     }
 
-    /// Who is at the other end, if anybody is.
+    /// The connected peer, if any.
     pub(super) fn peer(&self) -> Option<Peer> {
         self.calls.lock().peer
     }
 
-    /// Whether the peer has welcomed us and the connection has not ended since.
+    /// Whether the peer has accepted the connection and it is still open.
     pub(super) fn is_connected(&self) -> bool {
         self.calls.lock().connected
     }
@@ -112,7 +112,7 @@ impl Link {
     }
 }
 
-/// A call under way: a future of its answer. Dropping it forgets the call; the peer may see the message all the same.
+/// The future of a call's response. Dropping it abandons the call, but the peer may still receive the request.
 #[must_use = "a call's answer says whether it was sent"]
 pub struct Call {
     state: State,
@@ -165,8 +165,8 @@ struct Task {
     shared: Weak<Shared>,
 }
 
-/// How long to wait before the next attempt to connect: longer each time, as long as the attempts fail in the same way. So a refused peer that
-/// has been restarted is found quickly.
+/// The pause before the next attempt to connect. It grows while attempts keep failing in the same way. It resets when
+/// refusals begin or end, so a refused peer is found quickly after its restart.
 struct ReconnectBackoff {
     next: Duration,
     refused: bool,
@@ -214,7 +214,7 @@ impl Task {
                         Err(error) => error.to_string(),
                     };
                     tracing::debug!(peer = self.to, %reason, "connection lost");
-                    // It may have stalled, and broken before a ping could show that.
+                    // The connection may have stalled, and then broken before a ping could detect the stall.
                     if !self.calls.lock().waiting.is_empty()
                         && let Some(shared) = self.shared.upgrade()
                     {
@@ -222,14 +222,14 @@ impl Task {
                     }
                     self.end_calls(frames, &reason, |to, reason| CallError::Lost { to, reason });
                     if since.elapsed() > RETRY_MAX {
-                        // It worked for a while: no need to be patient.
+                        // The connection worked for a while, so reconnect at once.
                         pause = ReconnectBackoff::new(false);
                         continue;
                     }
                     false
                 }
                 Err(failure) => {
-                    // Nothing queued can have been sent.
+                    // None of the queued requests was sent.
                     self.end_calls(frames, &failure.to_string(), |to, reason| CallError::NotSent { to, reason });
                     self.warn_refused(&failure);
                     matches!(failure, HandshakeError::RefusedByPeer(reason) | HandshakeError::RefusedLocally(reason) if reason != server::NO_GRID)
@@ -239,9 +239,9 @@ impl Task {
         }
     }
 
-    /// Connects, and learns who is there.
+    /// Connects, performs the handshake and admits the peer.
     async fn connect_and_admit(&self, buffer: &mut BytesMut) -> Result<Stream, HandshakeError> {
-        // Without connections of this instance there is nobody left who wants this one.
+        // If `Peers` has been dropped, this connection is no longer needed.
         let shared = self.shared.upgrade().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
         let on_accepted = || {
             shared.exited.send_if_modified(|gone| gone.remove(&self.to));
@@ -255,7 +255,7 @@ impl Task {
                     shared.exited.send_if_modified(|gone| gone.insert(self.to));
                 }
             })?;
-        // First, so that it is among those that are looked through when something new is known of a peer.
+        // Set the peer before admitting it, so that a concurrent `drop_refused_connections` sees this connection.
         self.calls.lock().peer = Some(peer);
         shared.admit(&peer).map_err(HandshakeError::RefusedLocally)?;
         Ok(stream)
@@ -285,14 +285,14 @@ impl Task {
         let mut out = WriteBuffer::default();
         let mut ping = std::pin::pin!(aligned_tick(PING_INTERVAL));
         let mut heard = Instant::now();
-        // A ping's number is the time since then in microseconds, which its pong repeats.
+        // A ping's call number is its send time in microseconds since `opened`. The pong echoes it.
         let opened = heard;
         let is_timed = self.hello.class == Hello::class(Class::Consensus);
-        // Since the last look.
+        // Whether a request was sent since the last ping tick.
         let mut has_called = false;
         // When the oldest unanswered ping was sent.
         let mut pinged: Option<Instant> = None;
-        // Pending only while that ping is overdue.
+        // Checks whether the peer responds through a relay. Runs only while that ping is overdue.
         let mut detour: Option<BoxFuture<'static, bool>> = None;
         // When a long message was last taken from the queue, or partly written.
         let mut sent_long: Option<Instant> = None;
@@ -303,7 +303,8 @@ impl Task {
             tokio::select! {
                 written = out.write(&mut writer), if !out.is_empty() => {
                     written?;
-                    // A peer that keeps taking in a long message is not silent; short ones fit into the buffers of one that hangs.
+                    // A peer that keeps reading a long message is alive. Short messages prove nothing, because they fit
+                    // into the socket buffers of a hung peer.
                     if !out.is_empty() {
                         heard = Instant::now();
                         (sent_long, detour) = (Some(heard), None);
@@ -362,7 +363,7 @@ impl Task {
                             detour = Some(relay::responds_via_relay(Peers { shared }, self.to).boxed());
                         }
                     }
-                    // Hearing is not enough: the other side listens for silence as well.
+                    // Ping even if the peer is responsive, because it drops a connection on which it receives nothing.
                     let needs_ping = !std::mem::take(&mut has_called) || heard.elapsed() > PING_INTERVAL / 2;
                     if needs_ping {
                         pinged.get_or_insert_with(Instant::now);
@@ -391,7 +392,7 @@ impl Task {
         }
     }
 
-    /// Ends all calls, sent or queued; new ones fail until the connection is back.
+    /// Fails all sent and queued calls. New calls fail until the link reconnects.
     fn end_calls(
         &self,
         frames: &mut mpsc::UnboundedReceiver<Frame>,
@@ -409,7 +410,7 @@ impl Task {
     }
 }
 
-/// Connects as a member of the grid, and says and hears who is there.
+/// Connects as a member of the grid, and performs the handshake.
 pub(super) async fn connect_with_handshake(
     shared: &Shared,
     address: &str,
@@ -418,7 +419,7 @@ pub(super) async fn connect_with_handshake(
     on_accepted: impl FnOnce(),
 ) -> Result<(Stream, Peer), HandshakeError> {
     let mut stream = connect(shared, address, hello, on_accepted).await.map_err(|error| match error.kind() {
-        // The latter is what TLS says of a certificate that either side does not take.
+        // TLS reports `InvalidData` when either side rejects a certificate.
         io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidData => {
             HandshakeError::RefusedByPeer(error.to_string())
         }
@@ -429,7 +430,8 @@ pub(super) async fn connect_with_handshake(
     Ok((stream, peer))
 }
 
-/// Connects and says hello. `on_accepted` is called once somebody has taken the connection, even if the hello is refused then.
+/// Connects and sends the hello. Calls `on_accepted` once the TCP connection is established, even if the hello is then
+/// refused.
 pub(super) async fn connect(
     shared: &Shared,
     address: &str,

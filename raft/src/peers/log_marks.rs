@@ -1,9 +1,15 @@
-//! How far the log of each instance has been written, as the others remember it: what tells a disk that was set back within one start.
+//! Log marks, which detect that an instance's disk was rolled back to an earlier point of the same incarnation.
 //!
-//! A [`LogMark`] counts what is durable in an instance's log, so it never falls. It travels with appends and with the answers to them and to votes, so
-//! whoever counts on an instance knows what for; those who only share a group with it are told a little later. An introduction hands it back, and a
-//! process whose log was shorter at the next start after that mark is *overtaken* before anything else is exchanged. So every majority that it is part of has confirmed
-//! its log. Marks of others ride along with the next write of the own log: losing one loses a check, and never accuses anybody.
+//! A [`LogMark`] counts the durable writes in an instance's log, so it never decreases. An instance sends its mark with
+//! appends, append responses and vote responses. So a peer that relies on its log always knows how much was written.
+//! The other voters of its groups receive the mark shortly afterwards, by broadcast.
+//!
+//! Peers return the mark in the handshake. If the log had fewer writes at the next start after that mark, the process
+//! is a stale copy, and exits before it exchanges anything else. Every quorum that includes an instance has therefore
+//! checked its log.
+//!
+//! Received marks are saved with the next write of the local log. Losing one loses a check, but never causes a false
+//! alarm.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,45 +26,45 @@ use crate::log::LogStore;
 use crate::types::InstanceId;
 use crate::{aligned_tick, codec};
 
-/// Tells a mark.
+/// The service that receives broadcast marks.
 pub(crate) const SERVICE: ServiceId = 8;
 
-/// Between two rounds of telling, which by default share their writes with heartbeats.
+/// The interval between broadcasts. It equals the default heartbeat interval, so both share their socket writes.
 const BROADCAST_INTERVAL: Duration = Duration::from_millis(150);
-/// How long a round waits for its answers.
+/// How long a broadcast waits for responses.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// How much one start of an instance had in its log.
+/// The number of durable writes in an instance's log, as reported by one incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LogMark {
     incarnation: u32,
     written: u64,
 }
 
-/// The marks of this instance and of the others.
+/// The log marks of this instance and of its peers.
 #[derive(Default)]
 pub(crate) struct LogMarks {
     /// The log, and the incarnation that writes it.
     log: OnceLock<(Weak<LogStore>, u32)>,
-    /// How much each start found in it, by incarnation.
+    /// The number of writes that each start found in the log, by incarnation.
     at_start: OnceLock<BTreeMap<u32, u64>>,
     pub(super) are_sent: AtomicBool,
     others: Mutex<BTreeMap<InstanceId, LogMark>>,
 }
 
 impl LogMarks {
-    /// This instance's, to be sent.
+    /// This instance's current mark, if marks are enabled.
     pub(crate) fn own(&self) -> Option<LogMark> {
         let (log, incarnation) = self.log.get().filter(|_| self.are_sent.load(Ordering::Relaxed))?;
         Some(LogMark { written: log.upgrade()?.durable_write_count()?, incarnation: *incarnation })
     }
 
-    /// The highest that an instance has sent.
+    /// The highest mark received from an instance.
     pub(super) fn of(&self, instance: InstanceId) -> Option<LogMark> {
         self.others.lock().get(&instance).copied()
     }
 
-    /// Takes note of what came with a message. It is durable with the next write of the log.
+    /// Records a received mark. It becomes durable with the next write of the log.
     pub(crate) fn note(&self, instance: InstanceId, mark: Option<LogMark>) {
         let Some(mark) = mark else { return };
         let log = self.log.get().and_then(|(log, _)| log.upgrade());
@@ -71,7 +77,8 @@ impl LogMarks {
         }
     }
 
-    /// Whether a start had written more than the next one found. Later ones tell nothing: the log may have grown again.
+    /// Whether the first start after the mark found fewer writes than the mark counts. Later starts prove nothing,
+    /// because the log may have grown again.
     pub(super) fn is_rolled_back(&self, told: LogMark) -> bool {
         let next = self.at_start.get().and_then(|found| found.iter().find(|(start, _)| **start > told.incarnation));
         next.is_some_and(|(_, found)| told.written > *found)
@@ -86,8 +93,11 @@ impl Service for LogMarks {
 }
 
 impl Peers {
-    /// Has others confirm that this log has not gone back, and recalls from it how far theirs were. Before [`Peers::check_startup`], and before it is written.
-    /// `at_start` is how long it was at each start; this one is added, and has to be durable before the log is written too.
+    /// Enables log marks for `log`, and loads the peers' marks from it. Call it before [`Peers::check_startup`], and
+    /// before writing to the log.
+    ///
+    /// `found` maps each incarnation to the number of writes that it found at startup. This adds the current one, and
+    /// the caller must make it durable before the log is written.
     pub fn attach_log(&self, log: &Arc<LogStore>, found: &mut BTreeMap<u32, u64>) -> Result<(), std::io::Error> {
         if let Some(kept) = log.load_marks()? {
             *self.marks().others.lock() = codec::from_bytes(&kept, "the marks in the log")?;
@@ -106,14 +116,15 @@ impl Peers {
     }
 }
 
-/// Tells this instance's mark to its `voter_instances` until it is dropped. Followers exchange nothing else before they elect one of them.
+/// Periodically sends this instance's mark to `voter_instances`. Followers otherwise exchange no messages until they
+/// hold an election. Never returns.
 pub(crate) async fn broadcast(peers: Peers, voter_instances: impl Fn() -> BTreeSet<InstanceId>) {
     let marks = peers.marks();
     let mut incoming = peers.incoming();
     let mut confirmed = BTreeMap::new();
     loop {
         aligned_tick(BROADCAST_INTERVAL).await;
-        // A peer that connects anew may have been started anew, and has forgotten what it had not written.
+        // A peer that reconnects may have restarted and lost the marks that it had not saved.
         if incoming.borrow_and_update().has_changed() {
             confirmed.clear();
         }
@@ -121,7 +132,7 @@ pub(crate) async fn broadcast(peers: Peers, voter_instances: impl Fn() -> BTreeS
         let others = voter_instances().into_iter().filter(|instance| *instance != peers.identity().instance);
         let send_mark = async |other| {
             let told = peers.send(other, Class::Consensus, SERVICE, codec::to_bytes(&mark));
-            // Whoever misses it is told again.
+            // A peer that does not confirm the mark gets it again in the next broadcast.
             matches!(tokio::time::timeout(RESPONSE_TIMEOUT, told).await, Ok(Ok(_))).then_some((other, mark))
         };
         let told = join_all(others.filter(|other| confirmed.get(other) != Some(&mark)).map(send_mark)).await;

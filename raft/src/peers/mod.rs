@@ -1,17 +1,19 @@
 //! Connections between the instances of a grid.
 //!
-//! Each instance keeps two connections to each peer, one for consensus (appends, votes, leadership proofs), one for bulk (SQL requests,
-//! snapshots), so that neither waits behind the other. A connection carries many requests at once; messages that are ready together go out
-//! in one write. Requests of one connection reach their service in the order in which they were sent; answers come in any order.
+//! Each instance opens two connections to each peer, so that small urgent messages do not wait behind large ones. The
+//! *consensus* connection carries appends, votes and quorum checks. The *bulk* connection carries SQL requests and
+//! snapshots. A connection carries many calls at once, and messages that are ready together share one write. Requests
+//! reach their service in the order in which they were sent on the connection. Responses return in any order.
 //!
-//! A call that fails says whether the peer can have seen it: [`CallError::NotSent`] certainly not, [`CallError::Lost`] perhaps. The connection is
-//! dropped, and all its calls are lost, when the socket breaks or when the peer is silent for [`REPORT_TIMEOUT`] although it was asked.
-//! A silent bulk connection is dropped sooner if the peer answers through a third instance.
-//! [`Peers::call_with_relay`] finds its way by a third instance where there is no connection, or one that loses large
-//! messages ([`mtu_probe`]).
+//! A failed call reports whether the peer may have received it: [`CallError::NotSent`] means no, and
+//! [`CallError::Lost`] means possibly. All calls on a connection are lost when its socket breaks, or when the peer
+//! ignores pings for [`SILENCE_MAX`]. A silent bulk connection is dropped sooner if the peer responds through a third
+//! instance. [`Peers::call_with_relay`] goes through a third instance if the direct connection is down or loses large
+//! packets (see `mtu_probe`).
 //!
-//! Handshakes carry the wire version, the grid's UUID and the instance numbers: a stranger is refused by name. Then both sides introduce
-//! themselves ([`handshake`]): a peer whose program is too old for the grid, or whose data directory is an old copy, is refused too.
+//! A connection begins with a hello, which carries the wire version, the grid's UUID and both instance numbers. A
+//! mismatch is refused with a reason. The handshake follows (see `handshake`). It refuses a peer whose binary is too
+//! old for the grid, or whose data directory is a stale copy.
 
 mod frame;
 mod handshake;
@@ -51,45 +53,45 @@ pub use frame::{HELLO_BYTES, is_partial_hello};
 pub use handshake::{ProcessStart, random_start_number};
 pub use link::Call;
 
-/// A peer that is asked and silent for this long is taken for unreachable.
+/// A peer that ignores pings for this long is considered unreachable.
 pub const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// Largest message in bytes; larger ones are refused before they are sent.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 
-/// Version of handshake and frames.
+/// The version of the hello and frame formats.
 pub const WIRE_VERSION: u16 = 4;
 
-/// How long others are asked whether this instance may start; those whose machine is off or cut off say nothing.
+/// How long the startup check waits for peers. A peer whose host is down or partitioned never responds.
 const STARTUP_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// First bytes of a peer connection; nothing in HTTP/2 begins like this, so both can share a port.
+/// The first bytes of a peer connection. No HTTP/2 connection begins with them, so both protocols can share a port.
 pub const PREFACE: &[u8; 4] = b"QRM1";
 
-/// Which of the two connections of a pair carries a message.
+/// Selects one of the two connections to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Class {
-    /// Small and urgent.
+    /// For small, urgent messages.
     Consensus,
-    /// Large or many.
+    /// For large or numerous messages.
     Bulk,
 }
 
-/// Who an instance is, for handshakes.
+/// Identifies an instance to its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// The grid; nil before it exists.
     pub grid: Uuid,
     /// This instance; 0 before the grid exists.
     pub instance: InstanceId,
-    /// Incarnation of this instance.
+    /// The number of times that this instance has been started.
     pub incarnation: u32,
 }
 
-/// Why a call has no answer.
+/// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// The peer cannot have seen the message.
+    /// The peer has certainly not received the request.
     #[error("instance {to} cannot be reached: {reason}")]
     NotSent {
         /// The peer.
@@ -97,7 +99,7 @@ pub enum CallError {
         /// What failed.
         reason: String,
     },
-    /// The peer may have seen the message, and may even have done what it asks.
+    /// The peer may have received the request, and may have executed it.
     #[error("connection to instance {to} broke before it answered: {reason}")]
     Lost {
         /// The peer.
@@ -105,7 +107,7 @@ pub enum CallError {
         /// What failed.
         reason: String,
     },
-    /// The peer answered with an error of the service.
+    /// The peer's service returned an error.
     #[error("instance {to} answered: {message}")]
     Refused {
         /// The peer.
@@ -115,10 +117,10 @@ pub enum CallError {
     },
 }
 
-/// Something that answers messages of peers.
+/// A handler for requests from peers.
 pub trait Service: Send + Sync + 'static {
-    /// Answers one message. The future is polled once, in the order in which messages arrived, before the next one is
-    /// taken; work that takes long must be spawned. An `Err` reaches the caller as [`CallError::Refused`].
+    /// Handles one request. Requests are started in their order of arrival: each future is polled once before the next
+    /// request is taken. Long-running work must be spawned. An `Err` reaches the caller as [`CallError::Refused`].
     fn call(&self, from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>>;
 
     /// Whether callers outside the grid may call it (see [`Peers::call_address`]).
@@ -127,10 +129,10 @@ pub trait Service: Send + Sync + 'static {
     }
 }
 
-/// Number of a service in messages.
+/// The number that identifies a service in a request.
 pub type ServiceId = u8;
 
-/// The connections of one instance. Clones share them.
+/// A handle to the peer connections of one instance. Clones share the same connections.
 #[derive(Clone)]
 pub struct Peers {
     shared: Arc<Shared>,
@@ -141,29 +143,29 @@ pub(crate) struct Shared {
     services: RwLock<HashMap<ServiceId, Arc<dyn Service>>>,
     links: Mutex<HashMap<(InstanceId, Class), Arc<Link>>>,
     addresses: RwLock<HashMap<InstanceId, String>>,
-    /// Connections that peers opened to us, by peer; a peer without one is down or cut off.
+    /// The number of inbound connections from each peer. A peer without any is down or partitioned.
     incoming: watch::Sender<HashMap<InstanceId, usize>>,
-    /// Peers at whose address nobody listens.
+    /// The peers whose address refuses connections.
     exited: watch::Sender<BTreeSet<InstanceId>>,
     inbound: Mutex<InboundConnections>,
     registry: PeerRegistry,
     warnings: WarningLimiter,
     mtu_probes: MtuProbeResults,
     latencies: latency::Latencies,
-    /// Places for those who belong to no grid.
+    /// Limits the concurrent calls from non-members.
     non_member_permits: Semaphore,
-    /// The member of a grid that last connected while this instance belonged to none, and when.
+    /// The last grid member that connected before this instance had joined a grid, and when.
     early_caller: Mutex<Option<(Identity, tokio::time::Instant)>>,
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
     runtime: OnceLock<tokio::runtime::Handle>,
     bulk_runtime: OnceLock<tokio::runtime::Handle>,
-    /// Peers are called with TLS, by these.
+    /// If set, outbound connections use TLS with these credentials.
     credentials: OnceLock<Arc<Credentials>>,
 }
 
 impl Shared {
-    /// Spawns on the runtime of consensus, whoever calls.
+    /// Spawns a task on the consensus runtime, regardless of the caller's runtime.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         match self.runtime.get() {
             Some(runtime) => drop(self.tasks.spawn_on(task, runtime)),
@@ -171,14 +173,14 @@ impl Shared {
         }
     }
 
-    /// Takes note of what a peer knows of this instance.
+    /// Checks a peer's record of this instance, and drops all connections if this process runs on a stale copy.
     fn check_own_start(&self, newest: Option<ProcessStart>, mark: Option<log_marks::LogMark>) {
         if !self.registry.check_own_start(newest, mark) {
             self.drop_refused_connections();
         }
     }
 
-    /// Takes note of a peer that is there to stay, or says why it is not wanted.
+    /// Records a peer that has completed the handshake, or returns why it is refused.
     fn admit(&self, peer: &Peer) -> Result<(), String> {
         if self.registry.admit(peer)? {
             self.drop_refused_connections();
@@ -186,7 +188,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Ends the connections with peers that are refused by now.
+    /// Closes the connections to and from peers that are now refused.
     fn drop_refused_connections(&self) {
         let wanted = |peer: &Peer| self.registry.refusal(peer).is_none();
         self.links.lock().retain(|_, link| link.peer().is_none_or(|peer| wanted(&peer)));
@@ -195,13 +197,13 @@ impl Shared {
 }
 
 impl Peers {
-    /// No connection is made before somebody calls.
+    /// Creates the handle. Each connection is opened by its first call.
     pub fn new(identity: Identity) -> Self {
         Self::with_starts(identity, BTreeMap::new())
     }
 
-    /// The same for an instance whose directory remembers its starts: their numbers by incarnation, with that of the current one. Only so is it
-    /// noticed if the directory is an old copy.
+    /// Like [`Peers::new`], but able to detect that the data directory is a stale copy. `starts` maps the directory's
+    /// incarnations, including the current one, to their random numbers.
     pub fn with_starts(identity: Identity, starts: BTreeMap<u32, u64>) -> Self {
         Self {
             shared: Arc::new(Shared {
@@ -227,45 +229,47 @@ impl Peers {
         }
     }
 
-    /// Makes all calls use TLS; before the first. Whether those who call have to is for whoever accepts them to say.
+    /// Makes all outbound connections use TLS. Call it before the first call. The listener decides whether inbound
+    /// connections need TLS.
     pub fn use_tls(&self, credentials: Arc<Credentials>) {
         assert!(self.shared.credentials.set(credentials).is_ok(), "it is said once");
     }
 
-    /// Tells a peer why it is not served.
+    /// Refuses an inbound connection, and sends the peer the reason.
     pub async fn refuse(&self, mut stream: Stream, from: SocketAddr, reason: &str) -> io::Result<()> {
         server::warn_refused(&self.shared, from, reason);
-        // What is left unread would take the answer back.
+        // Closing a socket with unread data resets the connection, which would discard the response.
         Hello::read(&mut stream).await?.ok();
         frame::write_hello_response(&mut stream, Some(reason)).await
     }
 
-    /// Who we are.
+    /// This instance's identity.
     pub fn identity(&self) -> Identity {
         *self.shared.identity.read()
     }
 
-    /// Sets who we are once the grid exists. Connections made before carry the old identity and are dropped.
+    /// Sets the identity once the grid exists. Drops the outbound connections, which carry the old identity.
     pub fn set_identity(&self, identity: Identity) {
         assert_eq!(identity.incarnation, self.start().incarnation, "a process is one start of its instance");
         *self.shared.identity.write() = identity;
         self.shared.links.lock().clear();
     }
 
-    /// Lets callers know that this instance is being started, for as long as it takes to get to [`Peers::check_startup`].
+    /// Sets the identity, and reports this instance as starting until [`Peers::check_startup`] completes.
     pub fn begin_startup(&self, identity: Identity) {
         self.shared.registry.set_starting(true);
         self.set_identity(identity);
     }
 
-    /// Sets who we are as [`Peers::set_identity`] does, but asks all peers with an address first whether this start is the newest one that
-    /// they know; nothing else is served or called meanwhile. It takes a second at most. `false` if the instance must end, see [`Peers::await_stale_copy`].
+    /// Like [`Peers::set_identity`], but also asks all known peers whether this process runs on a stale copy of its
+    /// data directory. Nothing else is served or called meanwhile. Takes at most a second. Returns `false` if the
+    /// instance must exit (see [`Peers::await_stale_copy`]).
     pub async fn check_startup(&self, identity: Identity) -> bool {
         self.begin_startup(identity);
         let others = self.addresses().into_iter().filter(|(to, _)| *to != identity.instance);
         let asked = join_all(others.map(|(to, address)| async move {
             let hello = Hello { class: Hello::class(Class::Consensus), from: identity, to };
-            // Whoever cannot be asked now is when there is a connection.
+            // A peer that is unreachable now runs the same check when it connects later.
             drop(link::connect_with_handshake(&self.shared, &address, &hello, &mut BytesMut::new(), || {}).await);
         }));
         tokio::select! {
@@ -276,8 +280,8 @@ impl Peers {
         !*self.shared.registry.watch_stale_copy().borrow()
     }
 
-    /// Completes when a peer has said that another copy of this instance's data directory has been in use since: what is here is out of date, nobody
-    /// speaks with this process any more, and the directory must not be started again.
+    /// Completes when a peer reveals that a newer copy of this instance's data directory has been in use. This process
+    /// can then no longer communicate, and its directory must not be used again.
     pub async fn await_stale_copy(&self) {
         let mut overtaken = self.shared.registry.watch_stale_copy();
         if overtaken.wait_for(|overtaken| *overtaken).await.is_err() {
@@ -290,8 +294,8 @@ impl Peers {
         self.shared.registry.own_start()
     }
 
-    /// Takes note of the newest start of an instance, as the grid has recorded it; with its number if that is known. Connections to other
-    /// processes that run as this instance end.
+    /// Records an instance's newest start according to the grid's records, with its random number if known. Closes the
+    /// connections to any other process that runs as that instance.
     pub fn record_start(&self, instance: InstanceId, incarnation: u32, number: Option<u64>) {
         let start = ProcessStart { incarnation, number };
         if instance == self.identity().instance {
@@ -301,13 +305,13 @@ impl Peers {
         }
     }
 
-    /// From now on only peers whose program can work at this feature level are served or called; a lower level than before changes nothing.
+    /// From now on, refuses peers that do not support this feature level. The required level never decreases.
     pub fn require_level(&self, level: u32) {
         self.shared.registry.require_level(level);
         self.shared.drop_refused_connections();
     }
 
-    /// The highest feature level at which the program of each peer can work, as it said last; without those that were never heard.
+    /// The highest feature level that each peer last reported. Omits peers that have never been connected.
     pub fn levels(&self) -> HashMap<InstanceId, u32> {
         self.shared.registry.levels()
     }
@@ -320,7 +324,7 @@ impl Peers {
         }
     }
 
-    /// Calls an instance no more that has left the grid.
+    /// Removes the address and the outbound connections of an instance that has left the grid.
     pub fn forget(&self, instance: InstanceId) {
         if self.shared.addresses.write().remove(&instance).is_none() {
             return;
@@ -333,7 +337,7 @@ impl Peers {
         self.shared.addresses.read().clone()
     }
 
-    /// Makes `service` answer the messages with this number. Register everything before [`Peers::accept`].
+    /// Registers the handler for a service number. Register all services before calling [`Peers::accept`].
     pub fn register(&self, id: ServiceId, service: Arc<dyn Service>) {
         let before = self.shared.services.write().insert(id, service);
         assert!(before.is_none(), "service {id} is registered once");
@@ -357,8 +361,8 @@ impl Peers {
         })
     }
 
-    /// Sends a message and waits for its answer without a limit other than the connection's life; wrap it in a timeout, and take
-    /// the outcome for unknown if that fires.
+    /// Sends a request and waits for its response, for as long as the connection lives. Callers should add a timeout,
+    /// and treat the outcome as unknown if it expires.
     pub async fn call(
         &self,
         to: InstanceId,
@@ -369,8 +373,8 @@ impl Peers {
         self.send(to, class, service, message).await
     }
 
-    /// Like [`Peers::call`] on the bulk connection, but goes by way of a third instance while there is no connection to the peer.
-    /// The service is told that the third instance calls.
+    /// Like [`Peers::call`] on the bulk connection, but goes through a third instance if the peer is not directly
+    /// reachable. The service then sees the third instance as the caller.
     pub async fn call_with_relay(
         &self,
         to: InstanceId,
@@ -380,7 +384,7 @@ impl Peers {
         if self.is_lossy(to) {
             let direct = CallError::NotSent { to, reason: "large packets are lost on the way".into() };
             match Box::pin(relay::call(self, to, service, &message, direct)).await {
-                // A small message still passes.
+                // No relay is available. Try directly, because a small message still gets through.
                 Err(CallError::NotSent { .. }) => {}
                 result => return result,
             }
@@ -391,7 +395,7 @@ impl Peers {
         }
     }
 
-    /// Like [`Peers::call`]; the message is queued before this returns, so calls made one after the other arrive in order.
+    /// Like [`Peers::call`], but queues the request before it returns, so consecutive requests arrive in order.
     pub fn send(&self, to: InstanceId, class: Class, service: ServiceId, message: Bytes) -> Call {
         match self.link(to, class) {
             Ok(link) => link.send(service, message),
@@ -399,51 +403,52 @@ impl Peers {
         }
     }
 
-    /// One call over a connection of its own to an address, before instances have numbers.
+    /// Makes a single call to an address over a new connection. This works before the instances belong to a grid.
     pub async fn call_address(&self, address: &str, service: ServiceId, message: Bytes) -> Result<Bytes, io::Error> {
         non_members::call(&self.shared, address, service, message).await
     }
 
-    /// A member of a grid that has lately taken this instance for a member too, although it belongs to no grid. A
-    /// running member repeats that several times a second.
+    /// A grid member that has recently connected to this instance, although this instance has not joined a grid yet. A
+    /// running member retries several times a second.
     pub fn early_caller(&self) -> Option<Identity> {
         self.shared.early_caller.lock().filter(|(_, at)| at.elapsed() < SILENCE_MAX).map(|(caller, _)| caller)
     }
 
-    /// The peers whose machine answers that nobody listens at their address: their process has ended. A machine that is cut off or off
-    /// says nothing, and is not among them.
+    /// Watches the peers whose host refuses connections, which means that their process has exited. A host that is down
+    /// or partitioned does not respond at all, and is not included.
     pub(crate) fn watch_exited(&self) -> watch::Receiver<BTreeSet<InstanceId>> {
         self.shared.exited.subscribe()
     }
 
-    /// Whether a peer's machine refuses connections, as it does once its process has ended.
+    /// Whether a peer's host refuses connections, as it does once the peer's process has exited.
     pub fn has_exited(&self, instance: InstanceId) -> bool {
         self.shared.exited.borrow().contains(&instance)
     }
 
-    /// The peers that have a connection to us open, by number of connections; changes are seen through the watch.
+    /// Watches the number of inbound connections from each peer.
     pub fn incoming(&self) -> watch::Receiver<HashMap<InstanceId, usize>> {
         self.shared.incoming.subscribe()
     }
 
-    /// Connects to a peer if no connection to it was wanted so far.
+    /// Opens the consensus connection to a peer, unless it already exists.
     pub fn dial(&self, instance: InstanceId) {
-        // An instance without an address is no peer any more.
+        // This fails only for an instance without an address, which is no longer a peer.
         drop(self.link(instance, Class::Consensus));
     }
 
-    /// Whether one peer has a connection to another, or to us; `None` if it does not say, for it cannot be reached.
+    /// Asks the peer `from` whether it has a connection to `to`, which may be this instance. `None` if `from` is
+    /// unreachable.
     pub(crate) async fn reaches(&self, from: InstanceId, to: InstanceId) -> Option<bool> {
         // Leadership transfers wait for the answer, and the bulk connection may have stalled.
         relay::reaches(self, (from, Class::Consensus), to).await
     }
 
-    /// Whether `from` has a connection to a peer; `None` if it does not say.
+    /// Asks `peer` whether it has an inbound connection from `from`. `None` if `peer` is unreachable.
     pub(crate) async fn has_connection_from(&self, peer: InstanceId, from: InstanceId) -> Option<bool> {
         relay::has_connection_from(self, peer, from).await
     }
 
-    /// Sets the time from which a round trip is slow.
+    /// Sets the heartbeat interval. A round trip that takes at least this long is slow.
     pub(crate) fn set_heartbeat(&self, interval: Duration) {
         self.shared.latencies.set_heartbeat(interval);
     }
@@ -453,12 +458,13 @@ impl Peers {
         self.shared.latencies.are_most_slow()
     }
 
-    /// Whether a peer has lately taken longer than the heartbeat interval to answer a ping. Its load does not count.
+    /// Whether a peer has recently taken longer than the heartbeat interval to answer a ping. Time that the ping spent
+    /// behind other messages does not count.
     pub fn has_lagged(&self, peer: InstanceId) -> bool {
         self.shared.latencies.has_lagged(peer)
     }
 
-    /// Whether the last attempt to reach a peer found nobody; `None` if nothing was tried yet.
+    /// Whether the last attempt to reach a peer failed. `None` if there has been no attempt.
     pub fn unreachable(&self, instance: InstanceId) -> Option<bool> {
         let links = self.shared.links.lock();
         links
@@ -467,7 +473,7 @@ impl Peers {
             .map(|link| link.is_down())
     }
 
-    /// Whether the bulk connection to a peer stands, and carries any message. One that was not wanted so far is begun.
+    /// Whether the bulk connection to a peer is up and carries large messages. Starts to open it if it does not exist.
     fn is_connected(&self, instance: InstanceId) -> bool {
         !self.is_lossy(instance) && self.link(instance, Class::Bulk).is_ok_and(|link| link.is_connected())
     }
@@ -496,23 +502,26 @@ impl Peers {
         });
     }
 
-    /// Has the calling side of bulk connections run where most of its callers do, so that neither a request nor its answer has to wake another thread;
-    /// before the first call. If all threads there are held up for [`REPORT_TIMEOUT`], those connections break, with copies and relayed calls under way; consensus goes on.
+    /// Runs the calling side of the bulk connections on `runtime`, which should be where most of their callers run.
+    /// Requests and responses then need not wake another thread. Call it before the first call.
+    ///
+    /// If all threads of that runtime are blocked for [`SILENCE_MAX`], the bulk connections break, along with any
+    /// snapshots and relayed calls. Consensus is not affected.
     pub fn set_bulk_runtime(&self, runtime: tokio::runtime::Handle) {
         assert!(self.shared.bulk_runtime.set(runtime).is_ok(), "it is said once");
     }
 
-    /// That runtime, if there is one.
+    /// The runtime set by [`Peers::set_bulk_runtime`], if any.
     pub(crate) fn bulk_runtime(&self) -> Option<&tokio::runtime::Handle> {
         self.shared.bulk_runtime.get()
     }
 
-    /// Makes all other connections run on this runtime, also those that tasks of another one need first.
+    /// Sets the runtime for all other connections, regardless of which runtime first uses them.
     pub(crate) fn set_runtime(&self, runtime: tokio::runtime::Handle) {
         self.shared.runtime.get_or_init(|| runtime);
     }
 
-    /// Tasks that end with the connections.
+    /// The tasks that [`Peers::shut_down`] waits for.
     pub(crate) fn tasks(&self) -> &TaskTracker {
         &self.shared.tasks
     }

@@ -1,13 +1,16 @@
-//! Finds the peers with which small messages pass and large ones do not, as with a wrong MTU.
+//! Detects peers with which small packets get through but large ones do not, as happens with a wrong MTU.
 //!
-//! TCP hides such a fault: a connection stalls at its first large message, and the next one works until it meets one
-//! too. Nothing is sent while all connections make progress. A stall starts an examination of that peer and a few
-//! others, and makes the stalled peer examine its own. A peer is *lossy* if it keeps answering small probes while a
-//! large one stays unanswered. A peer that answers nothing is not lossy: elections and relays already deal with it.
+//! TCP hides such a fault: a connection stalls at its first large message, and a new connection works until it carries
+//! one too. No probes are sent while all connections make progress. After a stall, this instance probes that peer and a
+//! few others, and asks that peer to probe its own peers.
 //!
-//! Calls go around a lossy peer if they can. An instance with which most responding peers are lossy is *impaired*,
-//! and gives up its leaderships. So does one that is *flapping*: its connections to several peers have lately stalled
-//! although others reached those peers. A wrong finding costs only speed.
+//! - A peer is *lossy* if it keeps answering small probes while a large probe stays unanswered. Calls to it use a relay
+//!   if possible. A peer that answers nothing is not lossy, because elections and relays already handle that case.
+//! - An instance is *impaired* if most of its responding peers are lossy.
+//! - An instance is *flapping* if its connections to several peers have recently stalled, although a relay reached
+//!   those peers. Dropping such a connection in favor of a relay is called a *detour*.
+//!
+//! An impaired or flapping instance gives up its leaderships. A false alarm costs only speed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,33 +26,33 @@ use super::link::Link;
 use super::{Call, CallError, Class, Peers, ServiceId};
 use crate::types::InstanceId;
 
-/// Echoes its message. Members of a grid have it without registering it.
+/// The service that echoes a probe. It is built in, and is not registered.
 pub(super) const SERVICE: ServiceId = 13;
 
-/// The message that asks its receiver to examine its own peers.
+/// The message that asks its receiver to probe its own peers.
 const PROBE_YOUR_PEERS: &[u8] = b"?";
 
-/// Begins the message that names an instance which has given up its connection to the receiver for a detour.
+/// The prefix of a message that reports a detour to its receiver. The sender's instance number follows.
 const DETOUR: &[u8] = b"!";
 
-/// More than a jumbo frame.
+/// Larger than a jumbo frame.
 static LARGE_PROBE: [u8; 12 << 10] = [0; 12 << 10];
 
-/// A peer is lossy if it answers this many small probes in a row, with these pauses, before the large one.
+/// A peer is lossy if it answers this many small probes in a row, `PROBE_PAUSE` apart, before it answers the large one.
 const SMALL_PROBES: usize = 4;
 const PROBE_PAUSE: Duration = Duration::from_millis(200);
 /// A peer that takes longer for a small probe is slow or silent, and not lossy.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 const RESEND_PAUSE: Duration = Duration::from_millis(30);
-/// The number of unsuspected peers in an examination. They show on which side the fault is.
+/// The number of unsuspected peers that each round also probes. They show which side has the fault.
 const CONTROL_PEERS: usize = 3;
-/// The pause between two examinations while any peer is lossy.
+/// The pause between two rounds of probes while any peer is lossy.
 const REPROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// For this long, a connection that was given up for a detour is a sign of flapping.
+/// How long a detour counts as a sign of flapping.
 const DETOUR_WINDOW: Duration = Duration::from_secs(10);
 
-/// The results of the examinations.
+/// The results of the probes.
 #[derive(Default)]
 pub(super) struct MtuProbeResults {
     state: Mutex<State>,
@@ -58,27 +61,27 @@ pub(super) struct MtuProbeResults {
 
 #[derive(Default)]
 struct State {
-    /// The peers whose connections have stalled since the last examination began.
+    /// The peers whose connections have stalled since the last round of probes began.
     suspects: BTreeSet<InstanceId>,
     lossy: BTreeSet<InstanceId>,
     is_impaired: bool,
-    /// When a connection to or from a peer was last given up for a detour.
+    /// The time of the last detour with each peer, in either direction.
     detours: BTreeMap<InstanceId, Instant>,
 }
 
 impl MtuProbeResults {
-    /// A connection to this peer has stalled.
+    /// Records that a connection to `peer` has stalled, and triggers a round of probes.
     pub(super) fn suspect(&self, peer: InstanceId) {
         self.state.lock().suspects.insert(peer);
         self.wanted.notify_one();
     }
 
-    /// A connection with this peer has stalled, while a third instance reaches both.
+    /// Records that a connection with `peer` has stalled although a third instance reaches both.
     pub(super) fn note_detour(&self, peer: InstanceId) {
         self.state.lock().detours.insert(peer, Instant::now());
     }
 
-    /// The service's answer.
+    /// Handles a request to the probe service.
     pub(super) fn echo(&self, message: Bytes) -> Bytes {
         if message == PROBE_YOUR_PEERS {
             self.wanted.notify_one();
@@ -93,12 +96,12 @@ pub(super) fn detour_message(own: InstanceId) -> Bytes {
     [DETOUR, &own.to_be_bytes()].concat().into()
 }
 
-/// Whether a probe reached its peer and came back. An older binary refuses it, which shows as much of the way there.
+/// Succeeds if the peer responded. An older binary refuses the probe, which also shows that the probe arrived.
 async fn has_response(call: Call) -> Result<(), ()> {
     if matches!(call.await, Ok(_) | Err(CallError::Refused { .. })) { Ok(()) } else { Err(()) }
 }
 
-/// Repeats a probe whose connection breaks, which shows nothing about the size of packets.
+/// Resends a probe if its connection breaks, because a broken connection reveals nothing about packet sizes.
 async fn probe_until_response(link: &Link, probe: Bytes) {
     while has_response(link.send(SERVICE, probe.clone())).await.is_err() {
         sleep(RESEND_PAUSE).await;
@@ -106,7 +109,7 @@ async fn probe_until_response(link: &Link, probe: Bytes) {
 }
 
 impl Peers {
-    /// The peers with which large messages are lost.
+    /// The peers to or from which large messages are lost.
     pub fn lossy(&self) -> BTreeSet<InstanceId> {
         self.shared.mtu_probes.state.lock().lossy.clone()
     }
@@ -116,13 +119,13 @@ impl Peers {
         self.shared.mtu_probes.state.lock().lossy.contains(&peer)
     }
 
-    /// Whether large messages are lost with most of the examined peers that answered. If there is only one peer, the
-    /// fault could be on either side, and neither is impaired.
+    /// Whether most of the probed peers that responded are lossy. With only one peer, the fault could be on either
+    /// side, so neither is impaired.
     pub fn is_impaired(&self) -> bool {
         self.shared.mtu_probes.state.lock().is_impaired
     }
 
-    /// Whether the links to several peers have lately failed. With only one, the fault could be on either side.
+    /// Whether there were recent detours with several peers. With only one, the fault could be on either side.
     pub(crate) fn is_flapping(&self) -> bool {
         let detours = &mut self.shared.mtu_probes.state.lock().detours;
         detours.retain(|_, at| at.elapsed() < DETOUR_WINDOW);
@@ -131,7 +134,7 @@ impl Peers {
 
     /// Whether a peer is lossy; `None` if it does not answer small probes either.
     async fn probe_peer(&self, peer: InstanceId, address: String, is_suspect: bool) -> Option<bool> {
-        // A connection is of no more use once it has stalled.
+        // Use new connections, because a stalled connection carries nothing more.
         let [small, large] = [(); 2].map(|()| Link::open(&self.shared, peer, Class::Consensus, address.clone()));
         let passes = async {
             probe_until_response(&large, Bytes::from_static(&LARGE_PROBE)).await;
@@ -143,7 +146,7 @@ impl Peers {
                     sleep(PROBE_PAUSE).await;
                 }
                 let probe = Bytes::from_static(if is_suspect && number == 0 { PROBE_YOUR_PEERS } else { b"" });
-                // The handshake of a new connection may itself be too large.
+                // Also try the existing connections, because the handshake of a new one may itself be too large.
                 let open_links =
                     [Class::Consensus, Class::Bulk].map(|class| self.send(peer, class, SERVICE, probe.clone()));
                 let open_links = open_links.map(|call| has_response(call).boxed());
@@ -159,7 +162,8 @@ impl Peers {
         }
     }
 
-    /// Examines the peers whenever there is a reason. Never returns.
+    /// Runs a round of probes whenever a connection stalls, a peer requests one, or a peer is still lossy. Never
+    /// returns.
     pub(crate) async fn run_mtu_probes(self) {
         let mtu_probes = &self.shared.mtu_probes;
         for round in 0_u32.. {
@@ -192,7 +196,7 @@ impl Peers {
         };
         for &peer in lossy.difference(&before) {
             tracing::warn!(peer, "large packets to or from another instance are lost: check the MTU and firewalls");
-            // Its calls end as lost now, and are sent again another way.
+            // Dropping the link fails its calls as lost, so that their callers retry through a relay.
             self.shared.links.lock().remove(&(peer, Class::Bulk));
         }
         for &peer in before.difference(&lossy) {

@@ -1,7 +1,8 @@
-//! Single calls of somebody who may belong to no grid: while one is founded, and when an instance joins.
+//! Single calls from processes that may not belong to the grid. They are used to bootstrap a grid and to join one.
 //!
-//! Anybody who reaches the port can make them, so they get little: one short message on a connection, a limit on the time that everything takes
-//! together, and few connections at once. None of it is taken from members.
+//! Any client that reaches the port can make such a call, so they are strictly limited: one short request for each
+//! connection, a deadline for the whole exchange, and few connections at once. Members' connections do not count
+//! against these limits.
 
 use std::io;
 use std::time::Duration;
@@ -13,16 +14,16 @@ use tokio::io::AsyncWriteExt as _;
 use super::frame::{CLASS_SINGLE_CALL, Frame, Hello, Kind};
 use super::{Identity, Shared, link};
 
-/// Largest message in bytes: a grid's founders in full take less.
+/// The largest request, in bytes. The full list of a grid's initial members is smaller.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
-/// How long an exchange may take from the welcome on; to let an instance in takes a round of consensus.
+/// The deadline for an exchange after the hello. It allows for a round of consensus, which admitting an instance needs.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Exchanges at a time.
+/// The limit on concurrent exchanges.
 pub(super) const CONCURRENT_CALLS_MAX: usize = 64;
 
-/// The caller's part.
+/// Makes a single call to `address`.
 pub(super) async fn call(shared: &Shared, address: &str, service: u8, message: Bytes) -> Result<Bytes, io::Error> {
     if message.len() > MESSAGE_BYTES_MAX {
         let text = format!("a message of {} bytes is too long for a single call", message.len());
@@ -41,7 +42,7 @@ pub(super) async fn call(shared: &Shared, address: &str, service: u8, message: B
     }
 }
 
-/// Answers one call and ends the connection.
+/// Serves one call, and closes the connection.
 pub(super) async fn serve(shared: &Shared, mut stream: Stream, from: Identity) -> Result<(), io::Error> {
     let exchange = async {
         let request = Frame::read(&mut stream, &mut BytesMut::new(), MESSAGE_BYTES_MAX).await?;

@@ -1,6 +1,7 @@
-//! Warnings about peers that are refused: they try again all the time, and a log is to be read.
+//! Rate-limits the warnings about refused peers, which retry constantly and would flood the log.
 //!
-//! Each reason is said once for each peer, and again only after a pause that grows from a minute to an hour, with the number of tries.
+//! Each reason is logged once for each peer. It is logged again, with the number of attempts, after a pause that grows
+//! from a minute to an hour.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,7 +12,8 @@ use tokio::time::Instant;
 const PAUSE_FIRST: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
-/// Reasons that are remembered. Some hold what a stranger said; when there are too many, new ones are not said.
+/// The limit on remembered warnings, because a reason can contain text from a non-member. At the limit, new warnings
+/// are dropped.
 const ENTRIES_MAX: usize = 1000;
 
 #[derive(Default)]
@@ -21,14 +23,15 @@ pub(super) struct WarningLimiter {
 
 struct LoggedWarning {
     at: Instant,
-    /// Until it may be said again.
+    /// The time after `at` at which the warning may be logged again.
     pause: Duration,
-    /// Tries since then.
+    /// The attempts since `at`.
     tries: u64,
 }
 
 impl WarningLimiter {
-    /// Counts a try of `peer`. If its reason is to be said now: the tries since it was last said.
+    /// Counts an attempt by `peer`. If the warning should be logged now, returns the number of attempts since it was
+    /// last logged.
     pub(super) fn count(&self, peer: &str, reason: &str) -> Option<u64> {
         let mut logged = self.logged.lock();
         let key = (peer.to_owned(), reason.to_owned());

@@ -1,11 +1,13 @@
-//! Calls by way of a third instance, for two that cannot speak to each other although both speak to the rest.
+//! Relays calls through a third instance when two instances cannot reach each other, but both reach the rest.
 //!
-//! Such partial partitions (a route that is missing, a firewall rule, a link that carries one direction only) would otherwise stop every
-//! transaction that needs the pair, and with the locks that it keeps the work of the others. An overlay over the instances that are still
-//! connected is the general remedy: Alfatafta et al., "Toward a Generic Fault Tolerance Technique for Partial Network Partitioning", OSDI 2020.
+//! Such a partial partition comes from a missing route, a firewall rule or a one-way link. It would block every
+//! transaction that needs both instances, and their locks would block others. The general remedy is an overlay network
+//! over the connected instances. See Alfatafta et al., "Toward a Generic Fault Tolerance Technique for Partial Network
+//! Partitioning", OSDI 2020.
 //!
-//! The third instance calls the target directly and never passes on to a fourth, so nothing goes round in circles. A call is made through
-//! another third instance only if the one before it certainly did not send it: it reaches the target at most once, as a direct one does.
+//! The relay calls the target directly, never through another relay, so there are no loops. The caller tries another
+//! relay only if the previous one certainly did not send the request. So a relayed request arrives at most once, like a
+//! direct one.
 
 use std::future::ready;
 use std::time::Duration;
@@ -17,33 +19,35 @@ use futures::future::BoxFuture;
 use super::{CallError, Class, Peers, ServiceId, mtu_probe};
 use crate::types::InstanceId;
 
-/// The number of this service; members of a grid have it without registering it.
+/// The service number of the relay. The service is built in, and is not registered.
 pub(super) const SERVICE: ServiceId = 15;
 
-/// Third instances that are tried for one call.
+/// The number of relays to try for one call.
 const RELAYS_MAX: usize = 4;
 
-/// Before a longer message is sent to a third instance, that one is asked whether it reaches the target: while a leader is looked for, this
-/// happens many times a second, and mostly in vain.
+/// Before sending a relay a longer message, ask whether it reaches the target. During a search for a leader, such calls
+/// are made many times a second, and most of them fail.
 const UNCHECKED_BYTES_MAX: usize = 16 << 10;
 
-/// A peer that resumes after a pause answers on all connections at about the same time, in any order.
+/// How long to wait for the direct connection after a relayed response. A peer that resumes after a pause responds on
+/// all connections at about the same time, in any order.
 const DIRECT_RESPONSE_LAG: Duration = Duration::from_millis(200);
 
-/// Target and service in front of a message.
+/// The size of the target and the service number that precede a relayed message.
 const HEADER_BYTES: usize = 5;
 
-/// The message that asks about connections from the target instead of to it.
+/// The query that asks about a connection from the target instead of to it.
 const INCOMING: &[u8] = b"<";
 
-/// First byte of a refusal: what became of the call between the third instance and the target.
+/// The first byte of a relay's refusal. It tells how the relay's call to the target failed.
 const NOT_SENT: u8 = b'n';
 const LOST: u8 = b'l';
 const REFUSED: u8 = b'r';
 
-/// Calls `to` through others. `direct` is why it could not be called directly, and what is returned if nobody else can reach it.
+/// Calls `to` through a relay. `direct` is the error of the direct call, and is returned if no relay reaches `to`.
 ///
-/// Only connections that stand are used, at both ends: to wait until one is made would take longer than to find another leader.
+/// Both hops use only established connections, because waiting for a new one would take longer than finding another
+/// leader.
 pub(super) async fn call(
     peers: &Peers,
     to: InstanceId,
@@ -58,7 +62,7 @@ pub(super) async fn call(
     if others.is_empty() {
         return Err(direct);
     }
-    // Each pair begins with another one, so that no instance carries what all others lack.
+    // Different pairs start with different relays, so that no instance carries all relayed traffic.
     others.sort_unstable_by_key(|other| other.wrapping_sub(own.max(to)));
     let passed = envelope(to, service, message);
     for other in others.into_iter().take(RELAYS_MAX) {
@@ -79,8 +83,8 @@ pub(super) async fn call(
     Err(direct)
 }
 
-/// Whether a peer answers by way of a third instance. A direct connection that is still stalled when this returns
-/// `true` is at fault itself, and its calls need not wait for [`REPORT_TIMEOUT`](super::SILENCE_MAX).
+/// Whether a peer responds through a relay. If it does and the direct connection is still stalled, that connection is
+/// at fault, and its calls need not wait for [`SILENCE_MAX`](super::SILENCE_MAX).
 pub(super) async fn responds_via_relay(peers: Peers, to: InstanceId) -> bool {
     let direct = CallError::NotSent { to, reason: "the connection has stalled".into() };
     // An older binary refuses the probe.
@@ -88,19 +92,20 @@ pub(super) async fn responds_via_relay(peers: Peers, to: InstanceId) -> bool {
     let responds = matches!(response, Ok(_) | Err(CallError::Refused { .. }));
     if responds {
         tokio::time::sleep(DIRECT_RESPONSE_LAG).await;
-        // The fault may be the peer's, and its own connections need not have stalled at the same time.
+        // Notify the peer. The fault may be on its side, and its own connections may not have stalled.
         let (sender, notice) = (peers.clone(), mtu_probe::detour_message(peers.identity().instance));
         peers.run(async move { drop(call(&sender, to, mtu_probe::SERVICE, &notice, direct).await) });
     }
     responds
 }
 
-/// Whether another instance has a connection to `to`; `None` if it does not say. One that was not wanted there so far is begun.
+/// Asks the instance `other` whether it has a connection to `to`. `None` if `other` is unreachable. If it has never
+/// tried to connect, it starts to.
 pub(super) async fn reaches(peers: &Peers, other: (InstanceId, Class), to: InstanceId) -> Option<bool> {
     query_connection(peers, other, to, &[]).await
 }
 
-/// Whether `from` has a connection to another instance, as that instance sees it. An older binary answers as to
+/// Asks the instance `other` whether it has an inbound connection from `from`. An older binary treats this as
 /// [`reaches`].
 pub(super) async fn has_connection_from(peers: &Peers, other: InstanceId, from: InstanceId) -> Option<bool> {
     // Failovers wait for the answer, so it must not queue behind SQL requests.
@@ -120,7 +125,8 @@ async fn query_connection(
     }
 }
 
-/// What the third instance does. A message for this service itself asks whether it reaches the target.
+/// Forwards a request to its target. A request for the relay service itself is not forwarded: it only asks whether
+/// there is a connection.
 pub(super) fn forward(peers: Peers, mut message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
     if message.len() < HEADER_BYTES {
         return ready(Err(refusal(NOT_SENT, "the message is cut short"))).boxed();

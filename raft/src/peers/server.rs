@@ -1,4 +1,4 @@
-//! The called side of a peer connection.
+//! The called side of a peer connection. It validates the caller, and dispatches its requests to the services.
 
 use std::collections::HashMap;
 use std::io;
@@ -26,19 +26,19 @@ use super::{Identity, MESSAGE_BYTES_MAX, Peers, SILENCE_MAX, Shared, WIRE_VERSIO
 use crate::aligned_tick;
 use crate::types::InstanceId;
 
-/// A peer that connects has this long to say who it is.
+/// The time that a caller has to send its hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Most answers under way on one connection; beyond, reading pauses until some are done.
+/// The limit on requests in progress on one connection. At the limit, reading pauses until some complete.
 const CALLS_MAX: usize = 16_384;
 
-/// Most bytes of answers that wait for a peer that does not read them; beyond, reading pauses.
+/// The limit on buffered response bytes for a peer that does not read them. At the limit, reading pauses.
 const OUT_BYTES_MAX: usize = 64 << 20;
 
-/// Why an instance refuses members that waits for a grid itself. They soon try again.
+/// The refusal that members get from an instance that has not joined a grid yet. They retry soon.
 pub(super) const NO_GRID: &str = "this instance does not belong to a grid yet";
 
-/// Serves a connection until it ends; `end` ends it when its peer is no longer wanted.
+/// Serves a connection until it closes. `end` is cancelled if the peer is refused later.
 pub(super) async fn serve(
     shared: &Arc<Shared>,
     mut stream: Stream,
@@ -85,7 +85,7 @@ pub(super) async fn serve(
             return Ok(());
         }
     };
-    // First, so that it is among those that are looked through when something new is known of a peer.
+    // Register before admitting the peer, so that a concurrent `drop_refused_connections` sees this connection.
     let _registration = Registration::new(shared, peer, end);
     if let Err(reason) = shared.admit(&peer) {
         warn_refused(shared, address, &reason);
@@ -96,14 +96,14 @@ pub(super) async fn serve(
 
 pub(super) fn warn_refused(shared: &Shared, address: SocketAddr, reason: &str) {
     if shared.identity.read().grid.is_nil() {
-        // Nobody here knows yet who belongs to it: whoever calls tells its own operator.
+        // Before it joins a grid, this instance cannot know who should be calling. The caller logs its own warning.
         tracing::debug!(%address, reason, "refused a peer connection");
     } else if let Some(tries) = shared.warnings.count(&address.ip().to_string(), reason) {
         tracing::warn!(%address, reason, tries, "refused a peer connection");
     }
 }
 
-/// Counts a peer's connection for as long as it lives.
+/// Keeps an inbound connection registered until it is dropped.
 struct Registration<'a> {
     shared: &'a Shared,
     instance: InstanceId,
@@ -133,7 +133,7 @@ impl Drop for Registration<'_> {
     }
 }
 
-/// The connections that peers opened to us, with what ends each.
+/// The inbound connections, each with the token that closes it.
 #[derive(Default)]
 pub(super) struct InboundConnections {
     open: HashMap<u64, (Peer, CancellationToken)>,
@@ -151,7 +151,7 @@ impl InboundConnections {
         self.open.remove(&number);
     }
 
-    /// Ends the connections of all others.
+    /// Closes the connections of the peers that do not satisfy `wanted`.
     pub(super) fn retain(&self, wanted: impl Fn(&Peer) -> bool) {
         self.open.values().filter(|(peer, _)| !wanted(peer)).for_each(|(_, end)| end.cancel());
     }
@@ -205,7 +205,8 @@ async fn run_connection(
             }
             () = &mut timer => {
                 timer.set(aligned_tick(SILENCE_MAX / 4));
-                // Peers call or ping all the time; one that was cut off leaves a connection that never ends.
+                // A live peer sends requests or pings constantly. Without this timeout, a partitioned peer's connection
+                // would stay open.
                 if !reads {
                     heard = Instant::now();
                 } else if heard.elapsed() > SILENCE_MAX {
@@ -216,7 +217,7 @@ async fn run_connection(
     }
 }
 
-/// An answer under way.
+/// A request in progress.
 struct PendingResponse {
     service: u8,
     call: u64,
@@ -227,15 +228,16 @@ impl Future for PendingResponse {
     type Output = Frame;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Frame> {
-        // Not part of the task's budget: with none left a request would not even start, and others behind it would overtake it.
+        // Bypass tokio's cooperative budget. If it were used up, this request would not start, and later ones could
+        // overtake it.
         let work = std::pin::pin!(tokio::task::unconstrained(&mut self.work));
         let Poll::Ready(result) = work.poll(context) else { return Poll::Pending };
         Poll::Ready(response_frame(self.service, self.call, result))
     }
 }
 
-/// Starts a request. Services are polled at once, so that requests start in the order in which they came; an answer that is ready by then
-/// is sent without a detour.
+/// Starts a request by polling it once, so that requests start in their order of arrival. A response that is already
+/// ready goes straight to `out`.
 fn dispatch(shared: &Arc<Shared>, from: Identity, frame: Frame, out: &mut WriteBuffer) -> Option<PendingResponse> {
     let Frame { kind, service, call, message } = frame;
     match kind {

@@ -1,4 +1,4 @@
-//! Leadership: who has it, who proves it, who only believes it.
+//! Tests of elections, leadership transfers and quorum checks.
 
 use std::time::{Duration, Instant};
 
@@ -30,7 +30,7 @@ fn an_isolated_deposed_leader_fails_the_quorum_check() {
             let third = grid.group(6 - old - new, SET);
             assert_eq!(third.vote(), Some((element(1, new), new_term)), "nor can anybody vouch for it");
             assert!(!grid.group(new, SET).confirm_leadership(term).await, "nor does a proof hold for another term");
-            // Everybody is back: what it was told meanwhile, and never acknowledged, is gone.
+            // After the partition heals, the old leader's unacknowledged proposal is discarded.
             grid.isolate(old, Mode::Open);
             until("it hears of its successor", || group.term().is_none()).await;
             let ended = tokio::time::timeout(TIMEOUT, blind).await.expect("the blind proposal ends");
@@ -46,7 +46,7 @@ fn an_isolated_deposed_leader_fails_the_quorum_check() {
 #[test]
 fn an_exited_leader_is_replaced_before_the_election_timeout() {
     simulate(async || {
-        // Silence would not lead to an election before twice this time has passed.
+        // An ordinary election would begin only after twice this time.
         let election_timeout = Duration::from_secs(4);
         let slow_elections = RaftTimeouts {
             heartbeat: Duration::from_millis(60),
@@ -74,7 +74,7 @@ fn an_exited_leader_is_replaced_before_the_election_timeout() {
             assert_ne!(successor, ended);
             grid.propose(*set, 2).await;
         }
-        // Where both of the others tried at the same moment, one tries again.
+        // Allow for a retry, in case both remaining voters campaigned at the same moment.
         assert!(killed.elapsed() < 2 * election_timeout, "it took {:?}", killed.elapsed());
         grid.stop().await;
     });
@@ -87,7 +87,7 @@ fn a_follower_whose_connections_to_the_leader_are_refused_does_not_depose_it() {
         let term = grid.move_leader(SET, 1).await;
         grid.converged_commands(SET).await;
         grid.links[&(1, 2)].set(Mode::Cut);
-        // Nobody listens there.
+        // This address refuses connections.
         grid.running(2).peers.set_address(1, "127.0.0.1:1");
         until("it takes the leader's process for ended", || grid.running(2).peers.has_exited(1)).await;
         tokio::time::sleep(Duration::from_secs(3)).await;
@@ -108,7 +108,8 @@ fn a_leader_that_has_lost_its_quorum_does_not_keep_the_others_from_electing() {
         grid.propose(SET, 1).await;
         let (old, _) = grid.leader(SET).await;
         let others: Vec<u32> = (1..=5).filter(|instance| *instance != old).collect();
-        // One follower is down, one hears the leader, and two do not, which need the vote of the one that does.
+        // One follower is down, and one still reaches the leader. The other two are cut off from it, and need that
+        // follower's vote.
         grid.kill(others[0]).await;
         for other in &others[2..] {
             grid.links[&(old, *other)].set(Mode::Cut);
@@ -126,7 +127,7 @@ fn a_leader_that_has_lost_its_quorum_does_not_keep_the_others_from_electing() {
     });
 }
 
-/// Nobody can connect to an instance any more, which itself goes on calling the others.
+/// Sets the mode of the links to an instance. Its outbound links are unaffected.
 fn set_inbound_links(grid: &Grid, instance: u32, mode: Mode) {
     grid.links.iter().filter(|((_, to), _)| *to == instance).for_each(|(_, link)| link.set(mode));
 }
@@ -156,10 +157,10 @@ fn a_leader_without_inbound_connections_stays_if_no_other_voter_is_electable() {
         set_inbound_links(&grid, alone, Mode::Cut);
         let began = Instant::now();
         let (mut number, mut applied) = (1, 0);
-        // Longer than it takes to make way.
+        // Longer than an unreachable leader takes to step down.
         while began.elapsed() < Duration::from_secs(6) {
             number += 1;
-            // Raft takes nothing for a moment when the only other member is slow to answer.
+            // Some proposals may fail: Raft briefly rejects them when the only other member responds slowly.
             applied += u64::from(grid.group(alone, SET).propose(term, command(number, b"")).await.is_ok());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -172,7 +173,7 @@ fn a_leader_without_inbound_connections_stays_if_no_other_voter_is_electable() {
 #[test]
 fn an_interrupted_leadership_transfer_ends_with_a_leader() {
     simulate(async || {
-        // The request to take over, the votes that its target asks for, and the first that it says as leader.
+        // Lose the transfer request, the target's vote request, or its first append as leader.
         for lost in [TRANSFER, VOTE, APPEND] {
             let grid = Grid::with_sets(1).await;
             grid.propose(SET, 1).await;
@@ -181,14 +182,14 @@ fn an_interrupted_leadership_transfer_ends_with_a_leader() {
             let links = || grid.links.iter().filter(|((from, to), _)| [*from, *to].contains(&target));
             let carries = |from: u32| if lost == TRANSFER { from == old } else { from == target };
             links().filter(|((from, _), _)| carries(*from)).for_each(|(_, link)| link.cut_at(lost, 1));
-            // It is refused until the leader has heard from its successor.
+            // The transfer is refused until the target has responded to the leader.
             let transfer = async || grid.group(old, SET).transfer_leader(element(1, target)).await.ok();
             eventually("a handover begins", transfer).await;
             until("the handover is cut off", || links().any(|((from, _), link)| carries(*from) && link.has_cut()))
                 .await;
             grid.isolate(target, Mode::Cut);
             let cut = Instant::now();
-            // The old leader leads until it is succeeded, but takes nothing any more.
+            // The old leader remains leader until it is replaced, but accepts no more proposals.
             eventually("a command is applied", async || {
                 let (leader, term) = grid.leader_other_than(SET, Some(target)).await;
                 let applied = grid.group(leader, SET).propose(term, command(2, b""));
@@ -338,7 +339,8 @@ fn leadership_is_not_transferred_to_a_draining_instance_that_responds_late() {
 #[test]
 fn a_restarted_leader_does_not_lead_in_its_old_term() {
     simulate(async || {
-        // Alone it is always elected again; among three it may be, and is looked at from its first moment.
+        // A sole voter is always re-elected. One of three may be, so the second half checks it immediately after its
+        // restart.
         let mut grid = Grid::start(1).await;
         grid.start_element(1, SET, 5).await.initialize([(5, Member { instance: 1 })].into()).await.unwrap();
         let mut last = 0;
@@ -399,7 +401,7 @@ fn a_reconnected_follower_does_not_depose_the_leader() {
         let away = leader % 3 + 1;
         grid.isolate(away, Mode::Cut);
         grid.propose(SET, 1).await;
-        // Long enough to have tried several elections, none of which may raise a term that would depose the leader.
+        // Wait for several election attempts. None of them may raise the term, which would depose the leader.
         let began = tokio::time::Instant::now();
         eventually("time passes", async || (began.elapsed() > Duration::from_secs(4)).then_some(())).await;
         grid.isolate(away, Mode::Open);
@@ -415,7 +417,7 @@ async fn bulk_traffic_does_not_depose_a_leader() {
     let (leader, term) = grid.leader(SET).await;
     let began = std::time::Instant::now();
     let message = bytes::Bytes::from(vec![1; 32 << 20]);
-    // No service answers it, but it has to travel all the same.
+    // There is no service 200, but the message is still transmitted.
     while began.elapsed() < Duration::from_secs(2) {
         let to = leader % 3 + 1;
         let response = grid.running(leader).peers.call(to, Class::Bulk, 200, message.clone()).await;
@@ -446,7 +448,7 @@ fn a_leader_accepts_proposals_although_every_fsync_outlasts_its_lease() {
     });
 }
 
-/// openraft sends a follower no further heartbeat while one is open, and the connection itself stays alive.
+/// openraft sends a follower no further heartbeat while one is pending, and here the connection stays open.
 #[test]
 fn heartbeats_continue_after_a_lost_response() {
     simulate(async || {

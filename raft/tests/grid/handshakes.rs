@@ -1,4 +1,4 @@
-//! What peers say of themselves before anything else: programs of different ages, and processes on copies of a data directory.
+//! Tests of the handshake: peers of different versions, and processes on stale copies of a data directory.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use crate::support::{eventually, until};
 
 const HANDSHAKE: u8 = 14;
 
-/// Bytes of a hello behind the preface and the version.
+/// The length of a hello after the preface and the version.
 const HELLO_REST: usize = 29;
 
 const CONSENSUS: u8 = 0;
@@ -27,11 +27,11 @@ const REFUSAL: u8 = 2;
 const PING: u8 = 3;
 const PONG: u8 = 4;
 
-/// A peer connection of some other program, byte by byte.
+/// A hand-written peer connection that imitates a binary of another version.
 struct RawConnection(TcpStream);
 
 impl RawConnection {
-    /// Says hello to instance 2 as a start of instance 1; gives the refusal, if there is one.
+    /// Sends a hello from instance 1 to instance 2. The error is the text of the refusal.
     async fn connect(address: SocketAddr, class: u8, incarnation: u32) -> Result<Self, String> {
         let mut stream = TcpStream::connect(address).await.unwrap();
         let mut out = PREFACE.to_vec();
@@ -54,7 +54,7 @@ impl RawConnection {
         self.0.write_all(&out).await.unwrap();
     }
 
-    /// Kind, service, call and message of the next frame; `None` when the connection has ended.
+    /// The kind, service, call number and message of the next frame. `None` if the connection has closed.
     async fn receive(&mut self) -> Option<(u8, u8, u64, Vec<u8>)> {
         let length = self.0.read_u32().await.ok()? as usize;
         let (kind, service, call) =
@@ -78,7 +78,7 @@ impl RawConnection {
     }
 }
 
-/// A called program of the first level: it knows no introductions, and answers all else with what it was sent.
+/// Starts an imitation of a binary of the first feature level. It refuses the handshake, and echoes all other requests.
 async fn start_level_1_peer() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -109,7 +109,7 @@ async fn start_level_1_peer() -> SocketAddr {
 
 fn refusal(call: &Result<Bytes, CallError>) -> &str {
     match call {
-        // Calls that find the peer down are told why it is.
+        // A call on a link that is already down gets the reason with a prefix.
         Err(CallError::NotSent { reason, .. }) => {
             reason.strip_prefix("the last attempt to connect failed: ").unwrap_or(reason)
         }
@@ -139,7 +139,7 @@ async fn a_level_1_binary_is_called_and_served_until_the_grid_is_upgraded() {
     assert_eq!(RawConnection::connect(address, CONSENSUS, 1).await.err(), Some(text(1)), "where that program notes it");
     until("the connection to the other one ends", || peers.unreachable(3) != Some(false)).await;
     assert_eq!(refusal(&peers.call(3, Class::Bulk, ECHO, number(6)).await), text(3));
-    // One that has been started since is asked who it is.
+    // A restarted peer may have been upgraded, so its hello is accepted once more.
     let mut older = RawConnection::connect(address, CONSENSUS, 2).await.unwrap();
     assert_eq!(older.call(ECHO, &number(2)).await, None);
     assert_eq!(RawConnection::connect(address, CONSENSUS, 2).await.err(), Some(text(1)));
@@ -181,7 +181,7 @@ async fn a_peer_with_another_wire_version_is_refused_without_affecting_members()
     let member = Peers::new(identity(1));
     member.set_address(2, &address.to_string());
     member.call(2, Class::Bulk, ECHO, number(1)).await.unwrap();
-    // It answers in a form of its own.
+    // This peer responds in the format of an unknown wire version.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     member.set_address(3, &listener.local_addr().unwrap().to_string());
     let newer = tokio::spawn(async move {
@@ -201,7 +201,8 @@ async fn a_peer_with_another_wire_version_is_refused_without_affecting_members()
     member.call(2, Class::Bulk, ECHO, number(2)).await.unwrap();
 }
 
-/// A start of instance 3, with the numbers of this one and those before.
+/// Creates a process of instance 3. `starts` lists incarnations with their random numbers, and ends with the current
+/// one.
 fn third_instance<const N: usize>(starts: [(u32, u64); N]) -> (Peers, Identity) {
     let member = Identity { incarnation: starts[N - 1].0, ..identity(3) };
     let non_member = Identity { grid: uuid::Uuid::nil(), instance: 0, ..member };
@@ -210,7 +211,7 @@ fn third_instance<const N: usize>(starts: [(u32, u64); N]) -> (Peers, Identity) 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_process_on_a_stale_directory_copy_is_refused_before_any_request() {
-    // The first has met the last start of instance 3, the second was started since and knows nothing.
+    // `first` will see the latest start of instance 3. `second` will know nothing about it.
     let (first, second) = (Peers::new(identity(1)), Peers::new(identity(2)));
     let ((first_notes, first_at), (second_notes, second_at)) = (listen(&first).await, listen(&second).await);
     let know = |peers: &Peers| {
@@ -243,7 +244,7 @@ async fn a_process_on_a_stale_directory_copy_is_refused_before_any_request() {
         assert!(copy_notes.arrived.lock().is_empty());
         copy.shut_down().await;
     }
-    // The right directory is welcome, also where nobody had known of it.
+    // The correct directory is accepted, also by the peer that did not know it.
     let (next, member) = third_instance([(4, 40), (5, 50), (6, 60)]);
     know(&next);
     assert!(next.check_startup(member).await);
@@ -260,7 +261,7 @@ async fn a_stale_directory_copy_is_detected_after_an_isolated_start() {
     let (copy, member) = third_instance([(5, 51)]);
     let (copy_notes, copy_at) = listen(&copy).await;
     assert!(copy.check_startup(member).await, "there is nobody to ask");
-    // It has been taken for right here, until the grid says which start it has recorded.
+    // The stale copy is accepted until the grid's record of the real start arrives.
     first.set_address(3, &copy_at.to_string());
     first.call(3, Class::Bulk, ECHO, number(1)).await.unwrap();
     copy.set_address(1, &address.to_string());
@@ -279,7 +280,7 @@ async fn a_stale_directory_copy_is_detected_after_an_isolated_start() {
 async fn non_member_calls_are_limited_and_do_not_block_members() {
     let peers = Peers::new(identity(2));
     let (_, address) = listen(&peers).await;
-    // It promises more than it may send.
+    // Announce a frame that exceeds the size limit.
     let mut greedy = RawConnection::connect(address, SINGLE_CALL, 0).await.unwrap();
     greedy.0.write_all(&(2_u32 << 20).to_be_bytes()).await.unwrap();
     assert_eq!(greedy.receive().await, None);

@@ -1,4 +1,4 @@
-//! A host with a failing network or disk gives up its leaderships, whatever else is wrong with it.
+//! Tests that a host with a failing network or disk gives up its leaderships, also when faults are combined.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -34,7 +34,8 @@ async fn connect_bulk(grid: &Grid) {
     }
 }
 
-/// Gives host 1 a large entry to replicate, and requires that it soon finds itself impaired and another host leads.
+/// Gives host 1 a large entry to replicate. Asserts that it soon detects that it is impaired, and that another host
+/// leads.
 async fn assert_transfers_leadership(grid: &Grid, term: u64) {
     let _stalled = grid.group(1, SET).propose(term, command(1, &LARGE));
     let impaired = until("it is impaired", || grid.running(1).peers.is_impaired());
@@ -59,7 +60,7 @@ fn connection_resets_do_not_hide_large_packet_loss() {
     simulate(async || {
         let (grid, term) = grid().await;
         let set = |mode| [2, 3].into_iter().for_each(|peer| grid.links[&(1, peer)].set(mode));
-        // Sooner than a ping could show that a connection has stalled.
+        // Reset the connections before a ping can detect that they have stalled.
         let resets = async {
             loop {
                 sleep(Duration::from_millis(400)).await;
@@ -86,7 +87,7 @@ fn a_leading_witness_waits_for_the_healthy_replica_to_catch_up() {
             grid.running(impaired).raft.set_unhealthy(true);
             grid.links[&(1, sound)].set(Mode::Frozen);
             witness.propose(term, command(1, b"")).await.unwrap();
-            // Only now, because a witness replies to no command.
+            // Become a witness only now, because a witness does not reply to commands.
             grid.machine(1, SET).is_witness.store(true, Ordering::Relaxed);
             let thaw = async {
                 sleep(Duration::from_millis(50)).await;
@@ -132,7 +133,7 @@ fn an_impaired_leader_that_reaches_only_the_witness_transfers_leadership_to_it()
         grid.group(1, SET).set_witnesses(&[element(1, 2)]);
         set_both_ways(&grid, (1, 3), Mode::Frozen);
         set_both_ways(&grid, (1, 2), Mode::LargePacketLoss);
-        // The log has nothing large, so heartbeats go on.
+        // Stall only the bulk connection. The log has no large entry, so heartbeats continue.
         let _stalled = grid.running(1).peers.send(2, Class::Bulk, 200, Bytes::from_static(&LARGE));
         assert_eq!(timeout(TRANSFER_TIMEOUT, grid.leader_other_than(SET, Some(1))).await.unwrap(), (2, term + 1));
         grid.stop().await;
@@ -181,7 +182,7 @@ fn repeated_leadership_transfers_back_off() {
         let (grid, term) = grid().await;
         connect_bulk(&grid).await;
         set_both_ways(&grid, (1, 3), Mode::Cut);
-        // A leader that is unfit itself hands over to anybody, as a witness does.
+        // Host 2 keeps returning the leadership. Marking it unhealthy lets it transfer to any voter, as a witness does.
         let hand_back = async {
             loop {
                 until("host 2 leads", || grid.group(2, SET).term().is_some()).await;

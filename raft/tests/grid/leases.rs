@@ -1,4 +1,5 @@
-//! Read leases: an element that calls itself current has all that was acknowledged before, whatever happens to links, leaders and members.
+//! Tests of read leases: an element that reports itself as current has every acknowledged write, despite partitions,
+//! leader changes and membership changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use tokio::task::JoinSet;
 use crate::simulate;
 use crate::support::{Grid, Mode, SET, command, element, eventually, until};
 
-/// Three elements, whose readers ask all the time whether they are current, and check it.
+/// Three elements, each with a reader that constantly checks the result of `is_current`.
 struct LeaseGrid {
     grid: Grid,
     acknowledged: Arc<AtomicU64>,
@@ -41,7 +42,8 @@ impl LeaseGrid {
         until("it has a lease", || self.grid.group(instance, SET).is_current()).await;
     }
 
-    /// Has a command committed, of which an element that is cut off must not be taken to know.
+    /// Commits a command without the instance `absent`, and asserts that this instance no longer reports itself as
+    /// current.
     async fn write_without(&self, absent: u32) {
         let number = self.acknowledged.load(SeqCst) + 1;
         eventually("it is committed", async || {
@@ -85,7 +87,7 @@ fn no_new_leader_is_elected_while_a_lease_lasts() {
             let leader = leased.grid.leader(SET).await.0;
             let (holder, successor) = (leader % 3 + 1, (leader + 1) % 3 + 1);
             leased.until_current(holder).await;
-            // A handover needs no silence.
+            // A leadership transfer starts an election without waiting for an election timeout.
             leased.grid.isolate(holder, Mode::Frozen);
             leased.grid.move_leader(SET, successor).await;
             leased.write_without(holder).await;

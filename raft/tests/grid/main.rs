@@ -1,4 +1,4 @@
-//! Replica sets with several hosts in one process, each with its own log, peers and state machines.
+//! Tests of replica sets on several hosts in one process. Each host has its own log, connections and state machines.
 //!
 //! Tests that depend on timeouts run in the simulator. The others use real threads and sockets.
 

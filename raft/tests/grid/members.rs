@@ -1,4 +1,4 @@
-//! Changes of who votes.
+//! Tests of changes to the set of voters.
 
 use std::collections::BTreeMap;
 

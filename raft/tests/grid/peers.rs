@@ -1,4 +1,4 @@
-//! Connections between instances: identity, order, silence, and what a failed call says.
+//! Tests of the connections between instances: identity, ordering, timeouts, relays and the errors of failed calls.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub const GRID: Uuid = Uuid::from_u128(0xabcd);
 /// The number that [`EchoService`] does not answer.
 const UNANSWERED: u64 = u64::MAX;
 
-/// Notes what arrives, and answers with it. Numbers that are divisible by three take a while.
+/// Records and echoes the numbers that it receives. It delays multiples of three, and refuses numbers that end in 999.
 #[derive(Default)]
 pub struct EchoService {
     pub arrived: Mutex<Vec<u64>>,
@@ -76,14 +76,14 @@ pub fn identity(instance: InstanceId) -> Identity {
     Identity { grid: GRID, instance, incarnation: 1 }
 }
 
-/// Serves an instance on an address of its own.
+/// Starts an instance that listens on a new address.
 async fn serve(identity: Identity) -> (Peers, Arc<EchoService>, std::net::SocketAddr) {
     let peers = Peers::new(identity);
     let (notes, address) = listen(&peers).await;
     (peers, notes, address)
 }
 
-/// Serves these connections on an address of their own.
+/// Registers the test services with `peers`, and accepts connections on a new address.
 pub async fn listen(peers: &Peers) -> (Arc<EchoService>, std::net::SocketAddr) {
     let notes = Arc::new(EchoService::default());
     peers.register(ECHO, notes.clone());
@@ -148,7 +148,7 @@ async fn a_pair_has_two_connections_in_each_direction() {
     grid.stop().await;
 }
 
-/// Says hello byte by byte as an instance of some other program would, and returns the refusal.
+/// Sends a hand-written hello, and returns the text of the refusal.
 async fn hello(address: std::net::SocketAddr, version: u16, grid: Uuid, to: InstanceId) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let mut out = PREFACE.to_vec();
@@ -178,7 +178,7 @@ async fn non_members_are_refused_with_a_reason() {
     stream.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
     assert_eq!(stream.read(&mut [0; 10]).await.unwrap_or(0), 0, "whoever speaks something else gets no answer");
 
-    // The same through the calling side: the reason reaches whoever calls.
+    // The same refusals through `Peers`: the caller gets the reason.
     for (caller, to, reason) in [
         (Identity { grid: other, ..identity(1) }, 2, "belongs to grid"),
         (identity(1), 7, "this is instance 2, not instance 7"),
@@ -206,7 +206,7 @@ async fn only_open_services_respond_before_the_grid_exists() {
     member.set_address(2, &address);
     let error = member.call(2, Class::Bulk, OPEN, Bytes::new()).await.unwrap_err();
     assert!(error.to_string().contains("does not belong to a grid yet"), "{error}");
-    // Once it has joined, members reach it, and strangers no more than before.
+    // After the instance joins, members can call it, and non-members are still restricted.
     called.set_identity(identity(2));
     until("it answers members", || member.unreachable(2) == Some(false)).await;
     member.call(2, Class::Bulk, ECHO, number(1)).await.unwrap();
@@ -224,7 +224,7 @@ async fn a_hung_peer_is_detected_and_does_not_stall_calls_to_other_peers() {
     caller.set_address(3, &well_address.to_string());
     caller.call(2, Class::Consensus, ECHO, number(1)).await.unwrap();
     until("it is counted", || hung.incoming().borrow().get(&1) == Some(&1)).await;
-    // A peer may take its time to answer, as long as it is there.
+    // A slow response does not break the connection, as long as the peer answers pings.
     let slow = caller.send(2, Class::Consensus, SILENT, Bytes::new());
     let waited = tokio::time::timeout(SILENCE_MAX + Duration::from_secs(1), slow).await;
     assert!(waited.is_err(), "no answer, but the connection lives");
@@ -241,13 +241,13 @@ async fn a_hung_peer_is_detected_and_does_not_stall_calls_to_other_peers() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let response = call.await.unwrap();
-    // Both sides look for silence, and whichever notices first ends the connection.
+    // Both sides have a silence timeout, and the first one to expire closes the connection.
     assert!(matches!(&response, Err(CallError::Lost { to: 2, .. })), "{response:?}");
     assert!(began.elapsed() > SILENCE_MAX - Duration::from_secs(1), "it was given time");
     assert!(slowest < SILENCE_MAX / 2, "the other peer answered within {slowest:?}");
     assert_eq!(caller.unreachable(2), Some(true));
     assert!(matches!(caller.call(2, Class::Consensus, ECHO, number(5)).await, Err(CallError::NotSent { .. })));
-    // The hung one's side does not count on a connection that says nothing any more either.
+    // The called side drops the silent connection too.
     until("the called side notices", || hung.incoming().borrow().is_empty()).await;
     proxy.set(Mode::Open);
     until("it is back", || caller.unreachable(2) == Some(false)).await;
@@ -361,7 +361,7 @@ async fn messages_above_the_size_limit_are_refused() {
 async fn a_relayed_call_reaches_its_target_at_most_once() {
     let (target, notes, address) = serve(identity(2)).await;
     let (between, _, way) = serve(identity(3)).await;
-    // Nobody listens at the address that the caller has for its peer.
+    // The caller's address for its peer refuses connections.
     let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
     let caller = Peers::new(identity(1));
     caller.set_address(2, &closed);
@@ -378,7 +378,7 @@ async fn a_relayed_call_reaches_its_target_at_most_once() {
     let refused = caller.call_with_relay(2, ECHO, number(999)).await;
     assert_eq!(refused, Err(CallError::Refused { to: 2, message: "999 is refused".into() }));
     assert_eq!(*notes.arrived.lock(), [0, 3, 999]);
-    // A long one finds the way as well.
+    // A long message is relayed too.
     let long = Bytes::from(vec![7; 1 << 20]);
     let response = caller.call_with_relay(2, OPEN, long.clone()).await.unwrap();
     assert!(
@@ -386,7 +386,7 @@ async fn a_relayed_call_reaches_its_target_at_most_once() {
         "the third instance is the one that calls"
     );
 
-    // What is under way when the target ends may have been seen.
+    // A call that is in progress when the target stops may have been received.
     let waiting = tokio::spawn({
         let caller = caller.clone();
         async move { caller.call_with_relay(2, ECHO, number(UNANSWERED)).await }

@@ -1,4 +1,4 @@
-//! Proposals: order, replies, terms, and what survives the end of a leader.
+//! Tests of proposals: ordering, replies, terms, and durability when a leader fails.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ async fn proposals_are_applied_in_the_order_of_the_calls_everywhere() {
         assert_eq!(applied[..2000], (0..2000).collect::<Vec<u64>>());
         assert_eq!(applied.len(), 2001);
     }
-    // 2000 commands shared entries, and entries shared requests.
+    // Commands are batched into entries, and entries into requests.
     let sent: u64 = grid.links.values().map(|l| l.requests(APPEND)).sum();
     assert!(sent < 4000, "{sent} requests for 4000 commands");
     grid.stop().await;
@@ -70,7 +70,7 @@ async fn all_restart_at_once_and_nothing_is_lost() {
     for number in 0..50 {
         grid.propose(SET, number).await;
     }
-    // One has flushed a part, so that machines begin at different places.
+    // Flush one state machine, so that the elements restart from different positions.
     let (leader, _) = grid.leader(SET).await;
     grid.group(leader, SET).flush_and_purge(10).await.unwrap();
     for number in 50..80 {
@@ -117,7 +117,7 @@ async fn a_proposal_of_another_term_is_lost_and_never_applied() {
         Err(OutcomeUnknown),
         "not the leader of this term"
     );
-    // Proposals of both terms in one batch do not take each other along.
+    // When proposals of both terms are queued together, only those of the current term succeed.
     let mixed: Vec<_> =
         (10..30).map(|n| group.propose(if n % 2 == 0 { term } else { old_term }, command(n, b""))).collect();
     for (number, reply) in (10..30).zip(join_all(mixed).await) {
@@ -135,7 +135,7 @@ async fn proposals_end_when_the_element_is_shut_down() {
     let mut grid = Grid::with_sets(1).await;
     let (leader, term) = grid.leader(SET).await;
     let group = grid.group(leader, SET);
-    // Nobody acknowledges: the proposals can only wait.
+    // No follower can acknowledge, so the proposals stay pending.
     for ((from, _), link) in &grid.links {
         if *from == leader {
             link.set(Mode::Frozen);
@@ -154,7 +154,7 @@ async fn large_commands_are_replicated_intact() {
     let grid = Grid::with_sets(1).await;
     let (leader, term) = grid.leader(SET).await;
     let group = grid.group(leader, SET);
-    // Larger than an entry's usual bound, than a pipe's buffers and than one read of the log.
+    // Larger than the batch limit, the socket buffers and one read of the log.
     let payload: Vec<u8> = (0..3_000_000u32).map(|i| (i % 251) as u8).collect();
     let replies: Vec<_> = (0..6).map(|n| group.propose(term, command(n, &payload))).collect();
     assert!(join_all(replies).await.iter().all(Result::is_ok));
@@ -231,7 +231,7 @@ async fn a_follower_gets_a_commit_update_on_request_or_with_a_later_entry() {
     group.request_eager_commit_updates(other);
     grid.propose(SET, 31).await;
     until("the next entry says it", || has(other, 30)).await;
-    // Some belong to the beginning of the term.
+    // The limit allows for a few appends at the beginning of the term.
     let appends = grid.links[&(leader, other)].requests(APPEND) - before;
     assert!(appends < 40, "{appends} appends for 31 entries");
     drop(group);
@@ -253,7 +253,7 @@ async fn a_stuck_entry_does_not_block_the_next_append() {
     let next = group.propose(term, command(22, b""));
     tokio::select! {
         () = until("the next is in the log too", || group.last_index() > before + 1) => {}
-        // The machine stood still for as long as the leader's lease.
+        // On an overloaded test machine, the leader lease may expire first, and the proposal is rejected.
         refused = tokio::time::timeout(TIMEOUT, next) => assert_eq!(refused, Ok(Err(OutcomeUnknown))),
     }
     drop(group);

@@ -1,4 +1,4 @@
-//! New and stale elements: copies of the store, membership, and what the log is kept for.
+//! Tests of new and lagging elements: snapshots, member replacement and log retention.
 
 use std::collections::BTreeMap;
 
@@ -62,7 +62,7 @@ fn a_stale_element_gets_a_snapshot_and_an_interrupted_transfer_resumes() {
         let away = leader % 3 + 1;
         grid.propose(SET, 1).await;
         grid.kill(away).await;
-        // 12 MiB: 24 pieces of half a megabyte, and more in smaller files.
+        // About 12 MiB: 24 chunks of 512 KiB, plus a few for the smaller files.
         fill(&grid, SET, 1000, 200, 64 << 10).await;
         for instance in (1..=3).filter(|i| *i != away) {
             purge(&grid, instance, SET).await;
@@ -70,15 +70,14 @@ fn a_stale_element_gets_a_snapshot_and_an_interrupted_transfer_resumes() {
         let (leader, _) = grid.leader(SET).await;
         let link = &grid.links[&(leader, away)];
         let before = link.requests(SNAPSHOT);
-        // The question whether it runs, the offer, then the pieces: this is the 15th or so. The next one breaks the
-        // connection while the answer is under way.
+        // The readiness check and the offer come first, so the connection breaks about halfway through the chunks.
         link.cut_at(SNAPSHOT, 16);
         grid.restart(away, &[(SET, element(1, away))]).await;
         let link = &grid.links[&(leader, away)];
         until("the connection was cut", || link.has_cut()).await;
-        // It has applied all that its own log holds, and knows that this is not everything.
+        // The element has applied its whole log, but knows that it has not caught up.
         assert_ne!(grid.group(away, SET).left_to_apply(), Some(0));
-        // More is applied meanwhile: the kept copy is now behind what openraft would like to send.
+        // Apply more, so that the retained checkpoint is older than the leader's current state.
         fill(&grid, SET, 2000, 20, 10).await;
         let applied = grid.converged_commands(SET).await;
         assert_eq!(applied.len(), 222);
@@ -96,8 +95,8 @@ fn a_stale_element_gets_a_snapshot_and_an_interrupted_transfer_resumes() {
         let outgoing = grid.host(leader).directory.join(format!("element{}/scratch/outgoing", element(1, leader)));
         until("the checkpoint is gone", || std::fs::read_dir(&outgoing).map_or(0, Iterator::count) == 0).await;
 
-        // It is a full member again: with the third one away it makes the quorum, and after a restart it has
-        // everything.
+        // The element is a full member again: it forms a quorum without the third one, and keeps its data across a
+        // restart.
         let third = (1..=3).find(|i| *i != leader && *i != away).unwrap();
         grid.kill(third).await;
         grid.propose(SET, 3000).await;
@@ -123,13 +122,13 @@ fn an_absent_member_pins_no_log_and_causes_no_checkpoints() {
         for instance in &staying {
             purge(&grid, *instance, SET).await;
         }
-        // Its host is back, its element is not.
+        // Restart the host without its element.
         grid.restart(away, &[]).await;
         let (leader, _) = grid.leader(SET).await;
         let link = &grid.links[&(leader, away)];
         until("a copy was offered, again and again", || link.requests(SNAPSHOT) > 5).await;
         assert_eq!(grid.machine(leader, SET).checkpoints(), 0, "nobody is there to take one");
-        // Then the host is away too, and the others go on and let go of their logs.
+        // Stop the host too. The other members continue, and purge their logs.
         grid.kill(away).await;
         for round in 2..6 {
             fill(&grid, SET, 100 * round, 100, 10).await;
@@ -161,7 +160,7 @@ fn a_snapshot_sent_during_proposals_misses_no_command() {
             grid.restart(away, &[(SET, element(1, away))]).await;
             let mut number = 10_000 * (round + 1);
             let machine = grid.machine(away, SET);
-            // Purging goes on as well, as it would in life.
+            // Keep purging during the transfer, as a real instance does.
             while machine.installs() == 0 || number % 100 != 0 {
                 grid.propose(SET, number).await;
                 number += 1;
@@ -175,7 +174,8 @@ fn a_snapshot_sent_during_proposals_misses_no_command() {
             assert!(machine.payload() == grid.machine(leader, SET).payload());
             grid.kill(away).await;
             std::fs::remove_dir_all(grid.host(away).directory.join(format!("element{}/store", element(1, away)))).ok();
-            // Its log must be gone with its store: an element without memory would vote.
+            // Remove the log with the store. The element must not keep voting with a log that its store no longer
+            // matches.
             std::fs::remove_dir_all(grid.host(away).directory.join("log")).unwrap();
             fill(&grid, SET, 10_000 * (round + 1) + 5000, 30, 100).await;
         }
@@ -198,7 +198,7 @@ fn one_snapshot_is_enough_despite_concurrent_writes() {
         grid.restart(away, &[(SET, element(1, away))]).await;
         let machine = grid.machine(away, SET);
         let mut number = 1000;
-        // On for a while after the copy is there: the log behind it is needed until the element has caught up.
+        // Continue after the snapshot is installed, because the element needs the later entries until it has caught up.
         let mut left = 100;
         while left > 0 {
             grid.propose(SET, number).await;
@@ -240,7 +240,8 @@ fn a_new_element_replaces_one_that_is_gone() {
         assert!(members.contains_key(&99) && !members.contains_key(&element(1, gone)), "{members:?}");
         assert_eq!(grid.machine(4, SET).installs(), 1);
         grid.converged_commands(SET).await;
-        // The new one counts: with another one away there still is a quorum, proofs and leadership included.
+        // The new element is a full voter: it counts for commits and quorum checks when another member is down, and it
+        // can lead.
         let other = (1..=3).find(|i| *i != leader && *i != gone).unwrap();
         grid.kill(other).await;
         grid.propose(SET, 1000).await;
@@ -248,7 +249,7 @@ fn a_new_element_replaces_one_that_is_gone() {
         assert!(grid.group(leader, SET).confirm_leadership(term).await);
         grid.move_leader(SET, 4).await;
         grid.propose(SET, 1001).await;
-        // The replaced one comes back and belongs nowhere: it disturbs nobody.
+        // The replaced element restarts, and does not disturb the group.
         let (leader, term) = grid.leader(SET).await;
         grid.restart(gone, &[(SET, element(1, gone))]).await;
         grid.propose(SET, 1002).await;
@@ -300,18 +301,18 @@ fn a_new_element_that_is_lost_before_it_caught_up_is_replaced_too() {
         let (leader, _) = grid.leader(SET).await;
         let group = grid.group(leader, SET);
         let old = element(1, leader % 3 + 1);
-        // Nothing runs there, so this one never catches up.
+        // Instance 4 runs no element, so this learner never catches up.
         let waiting = tokio::spawn({
             let group = group.clone();
             async move { group.replace_member(old, 98, Member { instance: 4 }).await }
         });
         until("it is a learner", || group.members().contains_key(&98)).await;
         waiting.abort();
-        // One change after the other: this one is committed once something behind it is.
+        // The previous membership change must be committed first. Committing a later entry ensures that.
         grid.propose(SET, 5000).await;
         grid.start_element(5, SET, 99).await;
         group.replace_member(old, 99, Member { instance: 5 }).await.unwrap();
-        // Its leader finds it among the members still, as it would after a change of leader.
+        // The abandoned learner is still a member, as a new leader would find it. Remove it too.
         group.replace_member(98, 99, Member { instance: 5 }).await.unwrap();
         let left: Vec<_> = group.members().into_keys().collect();
         let mut expected: Vec<_> = (1..=3).map(|i| element(1, i)).filter(|id| *id != old).chain([99]).collect();

@@ -1,4 +1,5 @@
-//! Everything at once for a while: hosts are killed and restarted, links cut, leaders moved, logs purged, while clients propose.
+//! A stress test: while clients propose, hosts are killed and restarted, links are cut, leaders move and logs are
+//! purged.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use quorate_raft::{Group, GroupId};
 
 use crate::support::{Grid, Mode, command, element, until};
 
-/// A small generator, so that a run can be repeated from its seed as far as threads allow.
+/// A small random number generator, so that a seed reproduces a run as far as thread scheduling allows.
 struct Rng(u64);
 
 impl Rng {
@@ -22,7 +23,7 @@ impl Rng {
 
 const SETS: u32 = 2;
 
-/// The running elements, for clients; changes with every kill.
+/// The running elements, in which clients look for leaders. Updated after every kill and restart.
 type Directory = Arc<RwLock<HashMap<(u32, GroupId), Group>>>;
 
 fn publish(grid: &Grid, directory: &Directory) {
@@ -31,7 +32,7 @@ fn publish(grid: &Grid, directory: &Directory) {
         running.flat_map(|(i, r)| r.groups.iter().map(move |(id, (group, _))| ((i, *id), group.clone()))).collect();
 }
 
-/// Proposes commands, each once, until told to stop; answers those that were acknowledged.
+/// Proposes distinct commands until `stop` is set. Returns the acknowledged ones.
 async fn client(
     worker: u64,
     directory: Directory,
@@ -75,7 +76,7 @@ async fn acknowledged_commands_are_applied_exactly_once_despite_kills_and_partit
         .map(|worker| tokio::spawn(client(worker, directory.clone(), stop.clone(), acknowledged.clone())))
         .collect();
     let ids: Vec<GroupId> = (1..=SETS).map(|set| GroupId { database: 1, set }).collect();
-    // Some seeds strike faster than an election takes. Such faults would never meet a command.
+    // Some seeds inject faults faster than elections complete. Wait for progress, so that faults also hit commands.
     let progress = async || {
         let before = acknowledged.load(Ordering::Relaxed);
         until("commands are acknowledged", || acknowledged.load(Ordering::Relaxed) > before + 100).await;
@@ -119,7 +120,7 @@ async fn acknowledged_commands_are_applied_exactly_once_despite_kills_and_partit
             4 => {
                 for id in &ids {
                     let keep = rng.below(50);
-                    // It fails where nothing was applied yet, or no leader is known: fine.
+                    // This may fail if nothing is applied yet or no leader is known.
                     drop(grid.group(instance, *id).flush_and_purge(keep).await);
                 }
             }

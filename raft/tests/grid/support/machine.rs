@@ -1,4 +1,5 @@
-//! A state machine that keeps the list of all commands it has applied. On disk only what was flushed, as a real store without its own log.
+//! A state machine that records every command that it applies. Like a real store without its own write-ahead log, it
+//! keeps only flushed state across a restart.
 
 use std::collections::HashSet;
 use std::io;
@@ -9,7 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
 use quorate_raft::{CommittedEntry, StateMachine, StateMachineError};
 
-/// A numbered command with some ballast.
+/// A command that consists of a number and a payload.
 pub fn command(number: u64, payload: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(8 + payload.len());
     out.put_u64(number);
@@ -23,24 +24,24 @@ struct State {
     /// Numbers of the commands in the order in which they were applied.
     commands: Vec<u64>,
     known: HashSet<u64>,
-    /// Ballast of all commands.
+    /// The concatenated payloads of all commands.
     payload: Vec<u8>,
 }
 
-/// See the module.
+/// Records the applied commands, leadership changes and snapshots.
 pub struct RecordingMachine {
     directory: PathBuf,
     state: Mutex<State>,
-    /// Terms in which it was told that it leads; 0 for a loss.
+    /// The terms passed to `became_leader`, with a 0 for each lost leadership.
     leaderships: Mutex<Vec<u64>>,
-    /// How many copies were installed, and how many checkpoints made for others.
+    /// The numbers of installed snapshots and of created checkpoints.
     installs: Mutex<u32>,
     checkpoints: Mutex<u32>,
     pub is_witness: AtomicBool,
 }
 
 impl RecordingMachine {
-    /// Opens what was flushed there, or begins empty.
+    /// Loads the flushed state from `directory`, or starts empty.
     pub fn open(directory: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(directory)?;
         let state = if directory.join("raft").exists() { read(directory)? } else { State::default() };
@@ -54,7 +55,7 @@ impl RecordingMachine {
         })
     }
 
-    /// What was applied, in order.
+    /// The numbers of the applied commands, in order.
     pub fn commands(&self) -> Vec<u64> {
         self.state.lock().commands.clone()
     }
@@ -90,7 +91,7 @@ fn read(directory: &Path) -> io::Result<State> {
     Ok(State { raft, known, commands, payload: std::fs::read(directory.join("ballast"))? })
 }
 
-/// Writes the state; `raft` last, by renaming, since its presence makes the rest valid.
+/// Writes the state. The file `raft` is renamed into place last, because its presence marks the other files as valid.
 fn write(directory: &Path, state: &State) -> io::Result<()> {
     std::fs::create_dir_all(directory)?;
     let commands: Vec<u8> = state.commands.iter().flat_map(|c| c.to_be_bytes()).collect();

@@ -1,4 +1,4 @@
-//! A small grid in one process: hosts that can be killed and started again, links that can be cut, and a state machine that remembers.
+//! A small grid in one process, with hosts that can be killed and restarted, and links that can be cut.
 
 mod machine;
 mod proxy;
@@ -23,14 +23,14 @@ use uuid::Uuid;
 pub use machine::{RecordingMachine, command};
 pub use proxy::{Mode, Proxy};
 
-/// Numbers of the services in frames, as the wire fixes them.
+/// The service numbers of the wire protocol.
 pub const APPEND: u8 = 1;
 pub const VOTE: u8 = 2;
 pub const TRANSFER: u8 = 4;
 pub const QUORUM_CHECK: u8 = 5;
 pub const SNAPSHOT: u8 = 6;
 
-/// How long a test waits for what must happen; far more than it takes on an idle machine.
+/// How long a test waits for an expected event. Far longer than needed on an idle machine.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub const SET: GroupId = GroupId { database: 1, set: 1 };
@@ -43,7 +43,7 @@ pub fn times() -> RaftTimeouts {
     }
 }
 
-/// Waits until `check` finds something.
+/// Polls `check` until it returns a value.
 pub async fn eventually<T, F>(what: &str, mut check: impl FnMut() -> F) -> T
 where
     F: Future<Output = Option<T>>,
@@ -63,7 +63,7 @@ pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     eventually(what, || std::future::ready(holds().then_some(()))).await;
 }
 
-/// One host while it runs.
+/// The parts of a host that exist only while it runs.
 pub struct Running {
     pub raft: RaftHost,
     pub peers: Peers,
@@ -72,21 +72,21 @@ pub struct Running {
     acceptor: JoinHandle<()>,
 }
 
-/// One host: what lasts of it, and what runs.
+/// One host, which may be running or stopped.
 pub struct Host {
     pub instance: InstanceId,
     pub directory: PathBuf,
     pub running: Option<Running>,
     incarnation: u32,
-    /// The log of the last run.
+    /// The log of the previous run, which must be closed before a restart.
     log: Weak<LogStore>,
 }
 
-/// Hosts 1 to n, each of which reaches each other through a proxy.
+/// Hosts 1 to n, with a proxy for each direction between each pair.
 pub struct Grid {
     pub id: Uuid,
     pub hosts: Vec<Host>,
-    /// By caller and called.
+    /// The proxies, by calling and called instance.
     pub links: BTreeMap<(InstanceId, InstanceId), Proxy>,
     times: RaftTimeouts,
     leases: bool,
@@ -121,12 +121,12 @@ impl Grid {
         grid
     }
 
-    /// Three hosts with an element of `sets` groups on each: element numbers are 10 * set + instance.
+    /// Three hosts, each with one element of each of `sets` groups. [`element`] gives their ids.
     pub async fn with_sets(sets: u32) -> Self {
         Self::with_sets_and_times(sets, times()).await
     }
 
-    /// The same with other times.
+    /// Like [`Grid::with_sets`], with other timeouts.
     pub async fn with_sets_and_times(sets: u32, times: RaftTimeouts) -> Self {
         Self::start_with(3, times, false).await.bootstrap(sets).await
     }
@@ -149,7 +149,7 @@ impl Grid {
         grid
     }
 
-    /// Cuts or opens all links of an instance, in both directions.
+    /// Sets the mode of all links of an instance, in both directions.
     pub fn isolate(&self, instance: InstanceId, mode: Mode) {
         for ((from, to), link) in &self.links {
             if *from == instance || *to == instance {
@@ -158,7 +158,7 @@ impl Grid {
         }
     }
 
-    /// Leaves the proxies out from now on.
+    /// Bypasses the proxies from now on.
     pub fn connect_directly(&self) {
         for (from, to) in self.links.keys() {
             self.running(*from).peers.set_address(*to, &self.running(*to).address.to_string());
@@ -198,7 +198,7 @@ impl Grid {
                 link.set_target(Some(address));
             }
         }
-        // Nobody holds the log of the last run any more, but closing it takes a moment, in which its directory is still locked.
+        // The previous log keeps its directory locked for a moment after its last handle is dropped.
         let path = host.directory.join("log");
         let log = eventually("the log of the last run is closed", async || {
             if host.log.strong_count() > 0 {
@@ -210,7 +210,7 @@ impl Grid {
             }
         })
         .await;
-        // Proofs go another way then.
+        // Give half of the hosts a bulk runtime, so that both kinds of quorum check rounds are tested.
         if peers.identity().instance % 2 == 1 {
             peers.set_bulk_runtime(tokio::runtime::Handle::current());
         }
@@ -237,8 +237,8 @@ impl Grid {
         group
     }
 
-    /// Ends a host as a kill would: what its machines have not flushed is gone. Before it starts again, all handles of its groups must be
-    /// dropped, or its log stays open.
+    /// Stops a host as a kill would, losing the unflushed state of its state machines. Drop all handles of its groups
+    /// before restarting it, or its log stays open.
     pub async fn kill(&mut self, instance: InstanceId) {
         for ((_, to), link) in &self.links {
             if *to == instance {
@@ -254,7 +254,7 @@ impl Grid {
         self.hosts[instance as usize - 1].log = Arc::downgrade(running.raft.log());
     }
 
-    /// Starts a host again with the elements it had.
+    /// Restarts a host with the given elements.
     pub async fn restart(&mut self, instance: InstanceId, elements: &[(GroupId, ElementId)]) {
         self.start_host(instance).await;
         for (id, element) in elements {
@@ -262,14 +262,14 @@ impl Grid {
         }
     }
 
-    /// Waits for a leader of a group among the running hosts other than `not`; answers its instance and term.
+    /// Waits until the group has a leader on a running host other than `not`. Returns its instance and term.
     pub async fn leader_other_than(&self, id: GroupId, not: Option<InstanceId>) -> (InstanceId, u64) {
         eventually("a leader", async || {
             let found = self.hosts.iter().filter(|h| Some(h.instance) != not).find_map(|host| {
                 let term = host.running.as_ref()?.groups.get(&id)?.0.term()?;
                 Some((host.instance, term))
             });
-            // A hint that can be outdated, unless it proves itself.
+            // `term` may be out of date, so confirm it with a quorum check.
             let (instance, term) = found?;
             self.group(instance, id).confirm_leadership(term).await.then_some((instance, term))
         })
@@ -280,7 +280,7 @@ impl Grid {
         self.leader_other_than(id, None).await
     }
 
-    /// Moves the leadership of a group; answers the new term.
+    /// Moves a group's leadership to an instance, and returns the new term.
     pub async fn move_leader(&self, id: GroupId, to: InstanceId) -> u64 {
         eventually("leadership moves", async || {
             let (leader, term) = self.leader(id).await;
@@ -298,7 +298,7 @@ impl Grid {
         .await
     }
 
-    /// Proposes until it is acknowledged, wherever the leader is.
+    /// Proposes a command to the current leader, and retries until it is acknowledged.
     pub async fn propose(&self, id: GroupId, number: u64) -> Bytes {
         let deadline = Instant::now() + TIMEOUT;
         loop {
@@ -311,9 +311,10 @@ impl Grid {
         }
     }
 
-    /// Waits until all running elements of a group hold the same, and answers it.
+    /// Waits until all running elements of a group have applied the same commands, and returns them. This adds one
+    /// command.
     pub async fn converged_commands(&self, id: GroupId) -> Vec<u64> {
-        // Another one each time: one whose answer is lost may be there all the same.
+        // Use a new number for each attempt, because a command whose reply was lost may still have been applied.
         let number = eventually("a last command is applied", async || {
             let number = u64::MAX - unique_number();
             let (instance, term) = self.leader(id).await;
@@ -331,7 +332,7 @@ impl Grid {
         contents.into_iter().next().expect("some host runs")
     }
 
-    /// Ends everything, so that nothing of one test disturbs the next.
+    /// Stops all hosts, so that they do not disturb the next test.
     pub async fn stop(mut self) {
         for instance in 1..=self.hosts.len() as u32 {
             if self.host(instance).running.is_some() {
@@ -341,12 +342,12 @@ impl Grid {
     }
 }
 
-/// The element of a set on an instance.
+/// The id of a set's element on an instance.
 pub fn element(set: u32, instance: InstanceId) -> ElementId {
     u64::from(10 * set + instance)
 }
 
-/// Some number that is not used twice.
+/// A random number that is unique in practice.
 fn unique_number() -> u64 {
     Uuid::new_v4().as_u64_pair().0 >> 16
 }

@@ -1,4 +1,4 @@
-//! A TCP proxy that cuts, freezes and counts.
+//! A TCP proxy that injects network faults and counts requests.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,17 +9,17 @@ use quorate_platform::{Listener, Socket};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
 use tokio::sync::watch;
 
-/// What a proxy does with its connections.
+/// How a proxy treats its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     Open,
-    /// Connections break, and new ones break at once.
+    /// Existing connections break, and new ones break immediately.
     Cut,
-    /// Connections stay and take bytes, but nothing comes through.
+    /// Connections stay open and accept bytes, but deliver nothing.
     Frozen,
-    /// As with a wrong MTU: a connection stalls for good at its first request that is larger than a packet.
+    /// Imitates a wrong MTU: a connection stalls permanently at its first request that is larger than a packet.
     LargePacketLoss,
-    /// Everything takes at least 100 ms.
+    /// All data is delayed by at least 100 ms.
     Slow,
 }
 
@@ -32,13 +32,13 @@ struct Shared {
     requests: [AtomicU64; 256],
     connections: AtomicU64,
     open: AtomicU64,
-    /// Cut the connection at this request of this service, counted down.
+    /// A service, and a countdown of its requests. The connection is cut when the count reaches zero.
     cut_at: Mutex<Option<(u8, u64)>>,
-    /// The next request of this service gets no answer.
+    /// The service whose next response is to be lost.
     unanswered: Mutex<Option<u8>>,
 }
 
-/// One proxy; its address stays when the target moves.
+/// A proxy. Its address stays the same when its target changes.
 pub struct Proxy {
     pub address: String,
     shared: Arc<Shared>,
@@ -69,7 +69,7 @@ impl Proxy {
         Self { address, shared, accepting }
     }
 
-    /// Where connections lead; without a target they break.
+    /// Sets the address that connections are forwarded to. Without one, they break.
     pub fn set_target(&self, target: Option<SocketAddr>) {
         *self.shared.target.lock() = target;
     }
@@ -78,17 +78,17 @@ impl Proxy {
         self.shared.mode.send_replace(mode);
     }
 
-    /// Cuts the connection that carries the `count`th request of `service` from now on, instead of that request.
+    /// Drops the `count`th request to `service` from now on, and cuts its connection.
     pub fn cut_at(&self, service: u8, count: u64) {
         *self.shared.cut_at.lock() = Some((service, count));
     }
 
-    /// Whether the cut that was asked for has happened.
+    /// Whether the cut requested by [`Proxy::cut_at`] has happened.
     pub fn has_cut(&self) -> bool {
         self.shared.cut_at.lock().is_none()
     }
 
-    /// Changes the call number of the next request of `service`, so that its answer reaches nobody.
+    /// Changes the call number of the next request to `service`, so that the caller ignores the response.
     pub fn lose_next_response(&self, service: u8) {
         *self.shared.unanswered.lock() = Some(service);
     }
@@ -97,7 +97,7 @@ impl Proxy {
         self.shared.requests[usize::from(service)].load(Ordering::SeqCst)
     }
 
-    /// Connections made in all, and those open now.
+    /// The total number of connections, and the number that are open now.
     pub fn connections(&self) -> (u64, u64) {
         (self.shared.connections.load(Ordering::SeqCst), self.shared.open.load(Ordering::SeqCst))
     }
@@ -138,7 +138,7 @@ async fn forward(mut from: ReadHalf<Socket>, mut to: WriteHalf<Socket>, shared: 
             Ok(0) | Err(_) => return,
             Ok(length) => length,
         };
-        // Looked at behind the reading, so that nothing that was sent after a change gets through as if before it.
+        // Check the mode after reading, so that data sent after a mode change is always subject to it.
         match mode.wait_for(|mode| *mode != Mode::Frozen).await {
             Ok(now) if *now != Mode::Cut => {}
             _ => return,
@@ -159,7 +159,7 @@ async fn forward(mut from: ReadHalf<Socket>, mut to: WriteHalf<Socket>, shared: 
 }
 
 impl Shared {
-    /// Counts a request; `false` if it is the one at which to cut.
+    /// Counts a request. Returns `false` if the connection must be cut at this request.
     fn count(&self, service: u8) -> bool {
         self.requests[usize::from(service)].fetch_add(1, Ordering::SeqCst);
         let mut cut_at = self.cut_at.lock();
@@ -176,14 +176,15 @@ impl Shared {
     }
 }
 
-/// Follows the frames of a connection: a hello of 35 bytes, then frames of length (4), kind (1), service (1) and the rest.
+/// Parses the stream of a connection: a 35-byte hello, then frames that begin with a length (4), kind (1) and service
+/// (1).
 #[derive(Default)]
 struct Frames {
     seen: usize,
     head: Vec<u8>,
     /// Bytes of the current frame still to come.
     rest: usize,
-    /// The next byte, which begins the call number, is to be changed.
+    /// Whether to change the next byte, which is the first of the call number.
     is_misnumbered: bool,
 }
 
