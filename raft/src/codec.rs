@@ -21,8 +21,7 @@ use openraft::vote::RaftLeaderIdExt;
 use openraft::{EntryPayload, Membership};
 use serde::{Deserialize, Serialize};
 
-use crate::peers::log_marks::LogMark;
-use crate::types::{Batch, ElementId, Member, RaftEntry, RaftLogId, RaftVote, StoredMembership, Types};
+use crate::types::{Batch, ElementId, LogMark, Member, RaftEntry, RaftLogId, RaftVote, StoredMembership, Types};
 
 const ENTRY_VERSION: u8 = 1;
 /// The size of an entry's version, term, index and kind.
@@ -356,6 +355,13 @@ impl WireVoteRequest {
         request.leadership_transfer_from = from.filter(|_| wire_request.transfer).map(Into::into);
         Ok(request)
     }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct WireTransferRequest {
+    pub from: EncodedVote,
+    pub to: ElementId,
+    pub last: Option<EncodedLogId>,
 }
 
 #[derive(Serialize, Deserialize)]

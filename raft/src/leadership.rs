@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::log::GroupLog;
-use crate::machine::StateMachine;
+use crate::state_machine::StateMachine;
 use crate::types::ElementId;
 
 /// The leadership state of one element.

@@ -14,8 +14,6 @@
 //!
 //! Leases are requested only while readers want them. After any failure there is no lease, and readers ask the leader.
 
-mod gate;
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,41 +22,20 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::codec;
-use crate::group::Group;
-use crate::network::{message_to, service};
+use crate::group::{Group, Lease, Leases};
+use crate::messages::{message_to, service};
 use crate::peers::Class;
-use crate::types::ElementId;
-pub(crate) use gate::CommitGate;
+use crate::types::{ElementId, PROMISE_DURATION};
 
 /// How long a holder relies on promises. It is 10 % shorter than [`PROMISE_DURATION`], to allow for clock drift.
 const LEASE_DURATION: Duration = Duration::from_millis(360);
-pub(crate) const PROMISE_DURATION: Duration = Duration::from_millis(400);
 
 /// The minimum time between two lease requests.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(120);
-
-/// The lease state of one element, both as a holder and as a leader.
-#[derive(Default)]
-pub(crate) struct Leases {
-    held: Mutex<Option<Lease>>,
-    wanted: Notify,
-    pub(crate) gate: CommitGate,
-}
-
-#[derive(Clone, Copy)]
-struct Lease {
-    /// The leader and its term.
-    vote: (ElementId, u64),
-    /// The leader's last log index at the grant. Later entries are committed only once this element has them.
-    floor: u64,
-    requested_at: Instant,
-}
 
 #[derive(Serialize, Deserialize)]
 struct Request {

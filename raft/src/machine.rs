@@ -1,15 +1,13 @@
-//! The [`StateMachine`] trait that elements implement, and its adapter for openraft.
+//! Adapts a [`StateMachine`] to openraft's traits for applying entries and handling snapshots.
 //!
-//! Commands and replies are opaque bytes. So is `raft_state`, which records the last applied entry and the membership
-//! at that point. A state machine stores `raft_state` in the same batch as the effects of the entries, so that a crash
-//! keeps both or neither. The Raft log serves as the state machine's write-ahead log.
+//! Entries are applied exactly once and in order, and a leader learns of its leadership before any reply of its term is
+//! sent.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
@@ -17,75 +15,15 @@ use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::AbortOnPanic;
-use crate::codec::{self, AppliedState};
+use crate::codec::{self, AppliedState, EncodedVote};
+use crate::fatal::AbortOnPanic;
 use crate::leadership::Leadership;
 use crate::snapshot::OutgoingSnapshots;
+use crate::state_machine::{CommittedEntry, StateMachine, StateMachineError};
 use crate::types::{RaftLogId, Replies, StoredMembership, Types};
 
 /// The limit on the bytes of commands in one call of [`StateMachine::apply`].
 const APPLY_BYTES_MAX: usize = 4 << 20;
-
-/// A committed entry.
-#[derive(Clone, Debug)]
-pub struct CommittedEntry {
-    /// The entry's position in the log.
-    pub index: u64,
-    /// The term in which the entry was proposed.
-    pub term: u64,
-    /// The entry's commands. Empty for Raft's own blank and membership entries.
-    pub commands: Vec<Bytes>,
-}
-
-/// A failure after which the state machine cannot be trusted. The process aborts, unless the state machine [is
-/// abandoned](StateMachine::is_abandoned).
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct StateMachineError(pub String);
-
-/// A replicated, deterministic state machine with its own durable store.
-pub trait StateMachine: Send + Sync + 'static {
-    /// The `raft_state` of the last batch that the store holds; `None` for an empty store.
-    fn raft_state(&self) -> Result<Option<Bytes>, StateMachineError>;
-    /// Applies committed entries in order, and stores `raft_state` in the same batch. Returns one list of replies for
-    /// each entry, with one reply for each command. It must be deterministic, so it may use neither clocks nor
-    /// randomness.
-    fn apply(&self, entries: &[CommittedEntry], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, StateMachineError>;
-    /// Makes everything applied durable and returns the `raft_state` that is durable now.
-    fn flush(&self) -> Result<Option<Bytes>, StateMachineError>;
-    /// Writes a snapshot of the store into the new directory `directory`, and returns the snapshot's `raft_state`.
-    fn checkpoint(&self, directory: &Path) -> Result<Bytes, StateMachineError>;
-    /// Durably replaces the store with the snapshot in `directory`. May move or delete that directory.
-    fn install(&self, directory: &Path) -> Result<(), StateMachineError>;
-    /// Called when this element leads in `term`. It has applied every entry of earlier terms, and no command of this
-    /// term yet.
-    fn became_leader(&self, term: u64);
-    /// Called when this element has, or may have, lost its leadership.
-    fn lost_leadership(&self);
-    /// Called before a leadership transfer. Returns any unreplicated state that the next leader should have.
-    fn export_leader_state(&self) -> BoxFuture<'static, Option<Bytes>> {
-        Box::pin(std::future::ready(None))
-    }
-    /// Receives the result of the leader's [`StateMachine::export_leader_state`]. The transfer may still fail.
-    fn import_leader_state(&self, state: &[u8]) {
-        let _ = state;
-    }
-    /// Whether this is a witness, which stores only `raft_state`. A witness is given no commands, and neither creates
-    /// nor installs snapshots.
-    fn is_witness(&self) -> bool {
-        false
-    }
-    /// Whether the state machine has failed without harming the rest of the process. Its owner then shuts down only
-    /// this group.
-    fn is_abandoned(&self) -> bool {
-        false
-    }
-    /// Whether followers may apply entries up to a heartbeat late. Their readers must then call
-    /// [`crate::Group::request_commit_update`].
-    fn may_lag(&self) -> bool {
-        false
-    }
-}
 
 /// openraft's handle for a snapshot. The files of a snapshot are created only when a follower needs them.
 #[derive(Clone)]
@@ -270,4 +208,18 @@ pub(crate) fn decode(state: Option<Bytes>) -> Result<(Option<RaftLogId>, StoredM
 fn failed(error: StateMachineError) -> io::Error {
     tracing::error!(%error, "a state machine failed");
     io::Error::other(error.0)
+}
+
+/// Describes a received snapshot for openraft to install.
+pub(crate) fn received_snapshot(
+    vote: &EncodedVote,
+    directory: PathBuf,
+    state: Bytes,
+) -> Result<SnapshotOf<Types, SnapshotData>, io::Error> {
+    let (last_log_id, last_membership) = decode(Some(state))?;
+    if last_log_id.as_ref().is_some_and(|id| id.committed_leader_id().term > vote.term) {
+        return Err(io::Error::other("the copy holds entries of a later term than its sender's"));
+    }
+    let meta = SnapshotMetaOf::<Types> { last_log_id, last_membership };
+    Ok(Snapshot { meta, snapshot: SnapshotData::Received(directory) })
 }

@@ -14,19 +14,46 @@ use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{ChangeMembers, RaftMetrics};
 
-use crate::group::{Group, UP_TO_DATE_LAG_MAX, responded_recently};
-use crate::leadership_drain::TransferOutcome;
-use crate::types::{ElementId, InstanceId, Member, Types};
+use crate::group::{Group, matched, responded_recently};
+use crate::liveness::transfer::TransferOutcome;
+use crate::types::{ElementId, InstanceId, Member, Types, UP_TO_DATE_LAG_MAX};
 
 /// How long an up-to-date member may take to store an entry.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The last index that the leader knows to be on a member's disk.
-pub(crate) fn matched(metrics: &RaftMetrics<Types>, member: ElementId) -> Option<u64> {
-    Some(metrics.replication.as_ref()?.get(&member)?.as_ref()?.index)
-}
-
 impl Group {
+    /// Replaces the member `remove` with the new element `add`, which first joins as a learner and catches up. There is
+    /// no time limit. Call it on the leader. It may be cancelled and called again, also with a different new element.
+    pub async fn replace_member(
+        &self,
+        remove: ElementId,
+        add: ElementId,
+        member: Member,
+    ) -> Result<(), std::io::Error> {
+        let fail =
+            |e: &dyn std::fmt::Display| std::io::Error::other(format!("change members of {}: {e}", self.inner.id));
+        let raft = &self.inner.raft;
+        self.inner.wake_for_writes().await;
+        let joined = raft.add_learner(add, member, false).await.map_err(|e| fail(&e))?.log_id.index;
+        let caught_up = |metrics: &RaftMetrics<Types>| {
+            let has =
+                metrics.replication.as_ref().map(|all| all.get(&add).and_then(|id| id.as_ref()).map(|id| id.index));
+            // Without replication metrics, this element no longer leads, and the change below is refused.
+            has.is_none_or(|index| index >= Some(joined))
+        };
+        raft.wait(None).metrics(caught_up, "the new element has caught up").await.map_err(|e| fail(&e))?;
+        let change = ChangeMembers::ReplaceAllVoters(
+            raft.voter_ids().filter(|id| *id != remove).chain([add]).collect::<BTreeSet<_>>(),
+        );
+        let changed = raft.change_membership(change, false).await.map_err(|e| fail(&e))?;
+        // Replacing the voters does not remove a learner, such as one whose own join was cancelled.
+        if changed.membership.is_some_and(|members| members.get_node(&remove).is_some()) {
+            let change = ChangeMembers::RemoveNodes(BTreeSet::from([remove]));
+            raft.change_membership(change, false).await.map_err(|e| fail(&e))?;
+        }
+        Ok(())
+    }
+
     /// Takes one step towards a membership of exactly the `wanted` voters. Returns `true` once that membership is
     /// committed.
     ///

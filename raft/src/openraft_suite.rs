@@ -18,8 +18,9 @@ use tokio_util::task::TaskTracker;
 use crate::codec;
 use crate::leadership::Leadership;
 use crate::log::{GroupLog, LogOptions, LogStore};
-use crate::machine::{Adapter, CommittedEntry, SnapshotData, StateMachine, StateMachineError};
+use crate::machine::{Adapter, SnapshotData};
 use crate::snapshot::OutgoingSnapshots;
+use crate::state_machine::{CommittedEntry, StateMachine, StateMachineError};
 use crate::types::{GroupId, RaftEntry, RaftLogId, StoredMembership, Types};
 
 /// A state machine that stores only its `raft_state`.

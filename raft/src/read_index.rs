@@ -43,10 +43,9 @@ use tokio::runtime::{self, Handle};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::codec;
-use crate::host::Groups;
 use crate::leadership::Leadership;
-use crate::network::service;
-use crate::peers::{CallError, Class, Identity, Peers, Service};
+use crate::messages::service;
+use crate::peers::{CallError, Class, Peers};
 use crate::tick::aligned_tick;
 use crate::types::{ElementId, GroupId, InstanceId};
 
@@ -99,11 +98,11 @@ impl Voters {
 
 /// Asks whether `voter` in `group` currently votes for `leader` in `term`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct VoteQuery {
-    group: GroupId,
-    voter: ElementId,
-    leader: ElementId,
-    term: u64,
+pub(crate) struct VoteQuery {
+    pub(crate) group: GroupId,
+    pub(crate) voter: ElementId,
+    pub(crate) leader: ElementId,
+    pub(crate) term: u64,
 }
 
 /// For each query sent to one instance: the position of its check in the round, and the voter.
@@ -152,8 +151,7 @@ pub(crate) struct QuorumChecker {
 }
 
 impl QuorumChecker {
-    pub(crate) fn start(peers: &Peers, groups: Arc<Groups>) -> Self {
-        peers.register(service::QUORUM_CHECK, Arc::new(VoteQueryService { groups }));
+    pub(crate) fn start(peers: &Peers) -> Self {
         let (checks, waiting) = mpsc::unbounded_channel();
         peers.tasks().spawn(run(peers.clone(), waiting));
         let bulk = peers.bulk_runtime().map(|runtime| {
@@ -385,27 +383,5 @@ fn resolve(slot: &mut Option<PendingCheck>) {
             // The caller may have gone.
             let _ = response.send(is_confirmed);
         }
-    }
-}
-
-/// Answers the vote queries of other instances' quorum checks.
-struct VoteQueryService {
-    groups: Arc<Groups>,
-}
-
-impl VoteQueryService {
-    fn holds_vote(&self, query: &VoteQuery) -> bool {
-        let groups = self.groups.read();
-        let group = groups.get(&query.group);
-        group.is_some_and(|g| g.element() == query.voter && g.inner.leadership.votes_for(query.leader, query.term))
-    }
-}
-
-impl Service for VoteQueryService {
-    fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        let response = codec::from_bytes::<Vec<VoteQuery>>(&message, "probe")
-            .map(|queries| codec::to_bytes(&queries.iter().map(|q| self.holds_vote(q)).collect::<Vec<bool>>()))
-            .map_err(|e| e.to_string());
-        Box::pin(futures::future::ready(response))
     }
 }

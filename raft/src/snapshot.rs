@@ -22,25 +22,18 @@
 //! A snapshot is never sent with a vote older than its last entry, because the sender may have lost its leadership.
 
 use std::collections::HashMap;
-use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self, Seek, SeekFrom, Write};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use openraft::storage::Snapshot;
-use openraft::type_config::alias::SnapshotMetaOf;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::codec::{self, EncodedVote};
-use crate::machine::{self, SnapshotData};
-use crate::network::{Network, message_to, service};
-use crate::peers::{CallError, Class};
-use crate::types::{ElementId, RaftLogId, RaftVote, StoredMembership, Types};
-
-const CHUNK_BYTES: usize = 512 << 10;
+use crate::types::{ElementId, RaftLogId, StoredMembership};
 
 /// A received file is synced at this interval, so that other groups' commits never wait behind a whole file.
 const SYNC_BYTES: u64 = 8 << 20;
@@ -57,20 +50,17 @@ const TRANSFER_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The disk space that a snapshot must leave free. The process aborts if the log or a store cannot write.
 pub const FREE_SPACE_MIN: u64 = 256 << 20;
 
-/// The pause after a refused snapshot. Each new checkpoint costs the leader's store a flush.
-const REFUSED_PAUSE: Duration = Duration::from_secs(1);
-
 /// An element has caught up when it lags by at most this many entries.
 const CAUGHT_UP_LAG_MAX: u64 = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct FileOffer {
-    name: String,
-    bytes: u64,
+pub(crate) struct FileOffer {
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Request<'a> {
+pub(crate) enum Request<'a> {
     /// Asks whether the element is running, before a checkpoint is created for it.
     Ready,
     /// Lists the snapshot's files.
@@ -94,7 +84,7 @@ enum Request<'a> {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Response {
+pub(crate) enum Response {
     Ready,
     /// How many bytes of each file the follower already has.
     Have(Vec<u64>),
@@ -108,7 +98,7 @@ enum Response {
 /// A leader's checkpoints for transfers in progress, by target.
 #[derive(Default)]
 pub(crate) struct OutgoingSnapshots {
-    checkpoints: Mutex<HashMap<ElementId, (Arc<Copy>, Instant)>>,
+    checkpoints: Mutex<HashMap<ElementId, (Arc<Checkpoint>, Instant)>>,
     /// The elements that were sent a snapshot and have not caught up with the log yet.
     catching_up: Mutex<HashMap<ElementId, CatchUp>>,
     /// The targets with a bandwidth limit, and their combined limit in bytes per second. 0 means unlimited.
@@ -130,14 +120,14 @@ impl OutgoingSnapshots {
     }
 
     /// The minimum time that sending `bytes` to `target` must take. `None` if there is no limit.
-    fn time_for(&self, target: ElementId, bytes: u64) -> Option<Duration> {
+    pub(crate) fn time_for(&self, target: ElementId, bytes: u64) -> Option<Duration> {
         let (limited, bandwidth) = &*self.limit.lock();
         (*bandwidth > 0 && limited.contains(&target))
             .then(|| Duration::from_secs_f64(bytes as f64 * limited.len() as f64 / *bandwidth as f64))
     }
 
     /// Removes the unused checkpoints that have expired or are obsolete for their target.
-    fn discard(&self, is_obsolete: impl Fn(ElementId, &Copy) -> bool) {
+    fn discard(&self, is_obsolete: impl Fn(ElementId, &Checkpoint) -> bool) {
         let mut copies = self.checkpoints.lock();
         let discarded = Vec::from_iter(copies.extract_if(|target, (checkpoint, used)| {
             Arc::strong_count(checkpoint) == 1
@@ -178,7 +168,7 @@ impl OutgoingSnapshots {
     }
 
     /// Records that replication to `element` resumes after `log_id` once it has its snapshot.
-    fn record_resume_point(&self, element: ElementId, log_id: &Option<RaftLogId>) {
+    pub(crate) fn record_resume_point(&self, element: ElementId, log_id: &Option<RaftLogId>) {
         let from = log_id.as_ref().map_or(0, |id| id.index);
         self.catching_up
             .lock()
@@ -186,7 +176,7 @@ impl OutgoingSnapshots {
     }
 
     /// The checkpoint retained for `target`, if it contains everything up to `least`.
-    fn reusable_checkpoint(&self, target: ElementId, least: &Option<RaftLogId>) -> Option<Arc<Copy>> {
+    pub(crate) fn reusable_checkpoint(&self, target: ElementId, least: &Option<RaftLogId>) -> Option<Arc<Checkpoint>> {
         let copies = self.checkpoints.lock();
         copies
             .get(&target)
@@ -194,26 +184,27 @@ impl OutgoingSnapshots {
             .map(|(checkpoint, _)| checkpoint.clone())
     }
 
-    fn retain_checkpoint(&self, target: ElementId, checkpoint: Arc<Copy>) {
+    pub(crate) fn retain_checkpoint(&self, target: ElementId, checkpoint: Arc<Checkpoint>) {
         self.checkpoints.lock().insert(target, (checkpoint, Instant::now()));
     }
 
-    fn drop_checkpoint(&self, target: ElementId) {
+    pub(crate) fn drop_checkpoint(&self, target: ElementId) {
         self.checkpoints.lock().remove(&target);
     }
 }
 
-struct Copy {
-    id: Uuid,
-    directory: PathBuf,
-    files: Vec<FileOffer>,
+/// The files of one snapshot on the leader. Dropping it removes them.
+pub(crate) struct Checkpoint {
+    pub(crate) id: Uuid,
+    pub(crate) directory: PathBuf,
+    pub(crate) files: Vec<FileOffer>,
     /// The checkpoint's `raft_state`. The next two fields are decoded from it.
-    state: Bytes,
-    last: Option<RaftLogId>,
-    membership: StoredMembership,
+    pub(crate) state: Bytes,
+    pub(crate) last: Option<RaftLogId>,
+    pub(crate) membership: StoredMembership,
 }
 
-impl Drop for Copy {
+impl Drop for Checkpoint {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.directory) {
             tracing::warn!(directory = %self.directory.display(), %error, "could not remove a checkpoint");
@@ -221,174 +212,10 @@ impl Drop for Copy {
     }
 }
 
-impl Copy {
+impl Checkpoint {
     fn last_index(&self) -> u64 {
         self.last.as_ref().map_or(0, |id| id.index)
     }
-
-    fn create(network: &Network, target: ElementId, with_files: bool) -> Result<Self, io::Error> {
-        let (id, machine) = (Uuid::new_v4(), network.machine()?);
-        std::fs::create_dir_all(&network.scratch)?;
-        let directory = network.scratch.join(format!("checkpoint-{target}-{id}"));
-        let state = if with_files {
-            machine.checkpoint(&directory)
-        } else {
-            std::fs::create_dir(&directory)?;
-            machine.raft_state().map(Option::unwrap_or_default)
-        };
-        let state = match state {
-            Ok(state) => state,
-            Err(error) => {
-                drop(std::fs::remove_dir_all(&directory));
-                return Err(io::Error::other(error.0));
-            }
-        };
-        let mut files = Vec::new();
-        for entry in std::fs::read_dir(&directory)? {
-            let entry = entry?;
-            let name = entry.file_name().into_string().map_err(|_| io::Error::other("file name is not UTF-8"))?;
-            files.push(FileOffer { name, bytes: entry.metadata()?.len() });
-        }
-        files.sort_by(|a, b| a.name.cmp(&b.name));
-        let (last, membership) = machine::decode(Some(state.clone()))?;
-        Ok(Self { id, directory, files, state, last, membership })
-    }
-}
-
-/// Sends `target` a snapshot of the local store that contains everything up to `least`. Returns the target's vote after
-/// it has installed the snapshot.
-pub(crate) async fn send(
-    network: &Network,
-    vote: &RaftVote,
-    least: Option<RaftLogId>,
-    target: ElementId,
-    instance: u32,
-) -> Result<EncodedVote, io::Error> {
-    if network.machine()?.is_witness() {
-        return Err(io::Error::other("a witness has no copy to give"));
-    }
-    let receiver = Target { network, element: target, instance };
-    // Pin the log first: if it were purged beyond `least` meanwhile, the target would need another snapshot. An absent
-    // target pins only recent entries, because each attempt begins at the newest applied entry.
-    network.outgoing.record_resume_point(target, &least);
-    let with_files = receiver.wants_files().await?;
-    let token = network.tasks.token();
-    let checkpoint = match network.outgoing.reusable_checkpoint(target, &least) {
-        Some(checkpoint) => checkpoint,
-        None => {
-            // Drop the old checkpoint first, to free its disk space.
-            network.outgoing.drop_checkpoint(target);
-            let network = network.clone();
-            let checkpoint = quorate_platform::spawn_blocking(move || {
-                let _token = token;
-                Copy::create(&network, target, with_files)
-            });
-            Arc::new(checkpoint.await??)
-        }
-    };
-    if checkpoint.last < least {
-        return Err(io::Error::other("the copy lacks entries that were applied before it was made"));
-    }
-    if checkpoint.last.as_ref().is_some_and(|id| id.committed_leader_id().term > vote.leader_id.term) {
-        return Err(io::Error::other("this element does not lead any more"));
-    }
-    network.outgoing.retain_checkpoint(target, checkpoint.clone());
-    tracing::info!(group = %network.group, target, files = checkpoint.files.len(), "sending a copy");
-    let result = receiver.send_checkpoint(&checkpoint, vote).await;
-    // After a connection failure, the next attempt resumes with this checkpoint. After other errors it starts afresh.
-    match &result {
-        Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {
-            network.outgoing.retain_checkpoint(target, checkpoint)
-        }
-        Err(error) => {
-            tracing::warn!(group = %network.group, target, %error, "could not send a copy of the element");
-            network.outgoing.drop_checkpoint(target);
-            drop(checkpoint);
-            tokio::time::sleep(REFUSED_PAUSE).await;
-        }
-        Ok(_) => {
-            network.outgoing.record_resume_point(target, &least);
-            network.outgoing.drop_checkpoint(target);
-        }
-    }
-    result
-}
-
-/// The element that receives a snapshot.
-struct Target<'n> {
-    network: &'n Network,
-    element: ElementId,
-    instance: u32,
-}
-
-impl Target<'_> {
-    async fn call(&self, wire_request: &Request<'_>) -> Result<Response, io::Error> {
-        let message = message_to(self.network.group, self.element, &codec::to_bytes(wire_request));
-        let call = self.network.peers.call(self.instance, Class::Bulk, service::SNAPSHOT, message);
-        let bytes = call.await.map_err(|e| match e {
-            CallError::NotSent { .. } | CallError::Lost { .. } => io::Error::new(io::ErrorKind::ConnectionAborted, e),
-            CallError::Refused { .. } => io::Error::other(e),
-        })?;
-        codec::from_bytes(&bytes, "snapshot answer")
-    }
-
-    /// Returns `false` for a witness. Fails if the element is not running.
-    async fn wants_files(&self) -> Result<bool, io::Error> {
-        match self.call(&Request::Ready).await? {
-            Response::Ready => Ok(true),
-            Response::Witness => Ok(false),
-            response => Err(io::Error::other(format!("unexpected answer to the question for readiness: {response:?}"))),
-        }
-    }
-
-    /// Sends the data that the target lacks, and asks it to install the snapshot.
-    async fn send_checkpoint(&self, checkpoint: &Copy, vote: &RaftVote) -> Result<EncodedVote, io::Error> {
-        let Response::Have(have) =
-            self.call(&Request::Offer { id: checkpoint.id, files: checkpoint.files.clone() }).await?
-        else {
-            return Err(io::Error::other("unexpected answer to an offer"));
-        };
-        let mut sent = Instant::now();
-        for (number, (file, have)) in checkpoint.files.iter().zip(have).enumerate() {
-            let mut offset = have;
-            while offset < file.bytes {
-                let path = checkpoint.directory.join(&file.name);
-                let data = quorate_platform::spawn_blocking(move || read_chunk(&path, offset)).await??;
-                if data.is_empty() {
-                    return Err(io::Error::other(format!("{} is shorter than its offer", file.name)));
-                }
-                let length = data.len() as u64;
-                if let Some(time) = self.network.outgoing.time_for(self.element, length) {
-                    tokio::time::sleep(time.saturating_sub(sent.elapsed())).await;
-                }
-                sent = Instant::now();
-                let checksum = crc32fast::hash(&data);
-                match self
-                    .call(&Request::Chunk { id: checkpoint.id, file: number as u32, offset, checksum, data: &data })
-                    .await?
-                {
-                    Response::Taken => offset += length,
-                    Response::Damaged => {
-                        let group = self.network.group;
-                        tracing::warn!(%group, file = file.name, offset, "a chunk of a copy failed its checksum in transit")
-                    }
-                    response => return Err(io::Error::other(format!("unexpected answer to a chunk: {response:?}"))),
-                }
-            }
-        }
-        match self.call(&Request::Install { id: checkpoint.id, vote: vote.into(), state: &checkpoint.state }).await? {
-            Response::Installed(vote) => Ok(vote),
-            response => Err(io::Error::other(format!("unexpected answer to an install: {response:?}"))),
-        }
-    }
-}
-
-fn read_chunk(path: &Path, offset: u64) -> Result<Vec<u8>, io::Error> {
-    let mut file = std::fs::File::open(path)?;
-    file.seek(SeekFrom::Start(offset))?;
-    let mut data = Vec::with_capacity(CHUNK_BYTES);
-    file.take(CHUNK_BYTES as u64).read_to_end(&mut data)?;
-    Ok(data)
 }
 
 /// Receives the snapshots of one element.
@@ -606,18 +433,4 @@ fn find(offers: &[(Uuid, Vec<FileOffer>)], id: Uuid) -> Result<&[FileOffer], io:
     offer
         .map(|(_, files)| files.as_slice())
         .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "this copy was not offered"))
-}
-
-/// Describes a received snapshot for openraft to install.
-pub(crate) fn received(
-    vote: &EncodedVote,
-    directory: PathBuf,
-    state: Bytes,
-) -> Result<openraft::type_config::alias::SnapshotOf<Types, SnapshotData>, io::Error> {
-    let (last_log_id, last_membership) = machine::decode(Some(state))?;
-    if last_log_id.as_ref().is_some_and(|id| id.committed_leader_id().term > vote.term) {
-        return Err(io::Error::other("the copy holds entries of a later term than its sender's"));
-    }
-    let meta = SnapshotMetaOf::<Types> { last_log_id, last_membership };
-    Ok(Snapshot { meta, snapshot: SnapshotData::Received(directory) })
 }

@@ -12,7 +12,8 @@ use openraft::EntryPayload;
 
 use crate::codec::{self, AppliedState, EncodedLogId, EncodedMembership};
 use crate::log::GroupLog;
-use crate::machine::{self, CommittedEntry};
+use crate::machine;
+use crate::state_machine::CommittedEntry;
 use crate::types::{ElementId, InstanceId, Member};
 
 /// The `raft_state` for the only member of a new group, which has applied the old group's entries up to `index`.

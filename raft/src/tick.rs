@@ -3,15 +3,10 @@
 //! All tasks that wait with [`aligned_tick`] wake together, and their messages to one peer share a write. Heartbeats
 //! use it too, because openraft's own timer would fire at a different moment for each group.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use std::time::{Duration, UNIX_EPOCH};
 
-use openraft::ServerState;
-use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, Sleep};
-
-use crate::group::Inner;
-use crate::quiescence::IDLE_AFTER;
 
 /// The period of an idle instance's background checks. It is two default heartbeat intervals, so the instance is awake
 /// anyway.
@@ -28,32 +23,6 @@ pub fn aligned_tick(period: Duration) -> Sleep {
 
 fn next_multiple(period: Duration, (origin, date): (Instant, Duration), now: Instant) -> Instant {
     now + period - Duration::from_nanos_u128((date + now.duration_since(origin)).as_nanos() % period.as_nanos())
-}
-
-/// Sends an element's heartbeats while it leads and is not quiescent.
-pub(crate) async fn send_heartbeats(inner: Arc<Inner>, heartbeat: Duration) {
-    let mut server = inner.raft.server_metrics();
-    // The last log index, and when it was first seen.
-    let mut last = None;
-    loop {
-        aligned_tick(heartbeat).await;
-        if server.borrow_watched().state != ServerState::Leader {
-            last = None;
-            if server.changed().await.is_err() {
-                return;
-            }
-            continue;
-        }
-        let index = inner.log.last_index();
-        last.take_if(|(known, _)| *known != index);
-        if last.get_or_insert_with(|| (index, Instant::now())).1.elapsed() >= IDLE_AFTER && inner.try_quiesce() {
-            inner.quiescence.awake().await;
-            last = None;
-        }
-        if inner.raft.trigger().heartbeat().await.is_err() {
-            return;
-        }
-    }
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 //! one leader per term, because a transaction's proposal is bound to a term.
 
 use std::fmt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::impls::{LogId, leader_id_std};
@@ -15,6 +16,12 @@ pub type InstanceId = u32;
 
 /// The number of an element, which is its Raft node id. It is never reused within a grid.
 pub type ElementId = u64;
+
+/// A member counts as up to date if it lags by at most this many entries.
+pub(crate) const UP_TO_DATE_LAG_MAX: u64 = 64;
+
+/// How long a voter keeps its vote unchanged after it has promised that for a read lease.
+pub(crate) const PROMISE_DURATION: Duration = Duration::from_millis(400);
 
 /// One Raft group. `database` 0 is the management group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -58,6 +65,13 @@ impl fmt::Display for Member {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "instance {}", self.instance)
     }
+}
+
+/// The number of durable writes in an instance's log, as reported by one incarnation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct LogMark {
+    pub(crate) incarnation: u32,
+    pub(crate) written: u64,
 }
 
 /// The payload of one Raft entry: commands that were queued together, and share one round trip, one fsync and one

@@ -14,7 +14,7 @@ use openraft::RaftMetrics;
 
 use crate::codec;
 use crate::group::{Group, responded_recently};
-use crate::network::{message_to, service};
+use crate::messages::{message_to, service};
 use crate::peers::Class;
 use crate::types::{ElementId, Types};
 

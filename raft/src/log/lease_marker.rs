@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use super::torn_write::with_path;
-use crate::lease::PROMISE_DURATION;
+use crate::types::PROMISE_DURATION;
 
 const MARKER_FILE: &str = "PROMISES";
 

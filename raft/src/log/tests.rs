@@ -20,7 +20,7 @@ use super::store::entry_key;
 use super::writer::{Operation, Priority};
 use super::{GroupLog, LogOptions, LogStore};
 use crate::codec::{encode_entry, log_id};
-use crate::types::{Batch, GroupId, RaftEntry, RaftVote, Types};
+use crate::types::{Batch, GroupId, PROMISE_DURATION, RaftEntry, RaftVote, Types};
 
 const ONE: GroupId = GroupId { database: 1, set: 1 };
 
@@ -248,7 +248,7 @@ async fn small_writes_use_preallocated_space_and_a_torn_write_in_it_is_detected(
 async fn a_vote_change_waits_for_lease_promises_even_across_a_restart() {
     let (_directory, path) = temporary();
     let store = LogStore::open(&path, LogOptions { leases: true, ..LogOptions::default() }).unwrap();
-    let (mut log, until) = (store.group(ONE).unwrap(), tokio::time::Instant::now() + crate::lease::PROMISE_DURATION);
+    let (mut log, until) = (store.group(ONE).unwrap(), tokio::time::Instant::now() + PROMISE_DURATION);
     log.save_vote(&RaftVote::new(1, 7)).await.unwrap();
     assert!(!log.promise_vote((8, 1), until) && log.promise_vote((7, 1), until));
     log.save_vote(&RaftVote::new(2, 8)).await.unwrap();
@@ -256,7 +256,7 @@ async fn a_vote_change_waits_for_lease_promises_even_across_a_restart() {
     drop((log, store));
     let began = std::time::Instant::now();
     drop(open(&path));
-    assert!(began.elapsed() >= crate::lease::PROMISE_DURATION && !path.join("PROMISES").exists());
+    assert!(began.elapsed() >= PROMISE_DURATION && !path.join("PROMISES").exists());
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::files::WalWatch;
 use super::preallocation::Preallocation;
 use super::store::{LogOptions, synced};
-use crate::AbortOnPanic;
+use crate::fatal::AbortOnPanic;
 use crate::types::GroupId;
 
 /// A batch is closed at this size, which bounds the wait for the next one.

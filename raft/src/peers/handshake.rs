@@ -34,9 +34,9 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use super::frame::{Frame, Kind, fill};
-use super::log_marks::{LogMark, LogMarks};
+use super::log_marks::LogMarks;
 use super::{Identity, SILENCE_MAX, ServiceId, Shared};
-use crate::types::InstanceId;
+use crate::types::{InstanceId, LogMark};
 
 /// The service number of the handshake. The service is built in, and is not registered.
 pub(super) const SERVICE: ServiceId = 14;

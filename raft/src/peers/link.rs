@@ -23,7 +23,7 @@ use super::frame::{
 };
 use super::handshake::{self, HandshakeError, Peer};
 use super::{CallError, Class, MESSAGE_BYTES_MAX, Peers, SILENCE_MAX, Shared, relay, server};
-use crate::aligned_tick;
+use crate::tick::{IDLE_TICK, aligned_tick};
 use crate::types::InstanceId;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,7 +31,7 @@ const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(250);
 /// The longest pause between attempts while either side refuses the other. Only an operator can fix that.
 const RETRY_REFUSED: Duration = Duration::from_secs(1);
-const PING_INTERVAL: Duration = crate::IDLE_TICK.saturating_mul(2);
+const PING_INTERVAL: Duration = IDLE_TICK.saturating_mul(2);
 /// On a slow link, a healthy ping may be delayed in the socket's buffer behind a message longer than this.
 const LONG_BYTES: usize = 32 << 10;
 

@@ -19,12 +19,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 
 use super::{Class, Identity, Peers, Service, ServiceId};
+use crate::codec;
 use crate::log::LogStore;
-use crate::types::InstanceId;
-use crate::{aligned_tick, codec};
+use crate::tick::aligned_tick;
+use crate::types::{InstanceId, LogMark};
 
 /// The service that receives broadcast marks.
 pub(crate) const SERVICE: ServiceId = 8;
@@ -33,13 +33,6 @@ pub(crate) const SERVICE: ServiceId = 8;
 const BROADCAST_INTERVAL: Duration = Duration::from_millis(150);
 /// How long a broadcast waits for responses.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(250);
-
-/// The number of durable writes in an instance's log, as reported by one incarnation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct LogMark {
-    incarnation: u32,
-    written: u64,
-}
 
 /// The log marks of this instance and of its peers.
 #[derive(Default)]

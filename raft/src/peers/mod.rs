@@ -41,7 +41,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-use crate::types::InstanceId;
+use crate::types::{InstanceId, LogMark};
 use frame::Hello;
 use handshake::{Peer, PeerRegistry};
 use link::Link;
@@ -174,7 +174,7 @@ impl Shared {
     }
 
     /// Checks a peer's record of this instance, and drops all connections if this process runs on a stale copy.
-    fn check_own_start(&self, newest: Option<ProcessStart>, mark: Option<log_marks::LogMark>) {
+    fn check_own_start(&self, newest: Option<ProcessStart>, mark: Option<LogMark>) {
         if !self.registry.check_own_start(newest, mark) {
             self.drop_refused_connections();
         }

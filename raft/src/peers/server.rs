@@ -23,7 +23,7 @@ use super::frame::{
 };
 use super::handshake::{self, HandshakeError, Peer};
 use super::{Identity, MESSAGE_BYTES_MAX, Peers, SILENCE_MAX, Shared, WIRE_VERSION, mtu_probe, non_members, relay};
-use crate::aligned_tick;
+use crate::tick::aligned_tick;
 use crate::types::InstanceId;
 
 /// The time that a caller has to send its hello.

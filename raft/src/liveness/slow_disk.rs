@@ -8,9 +8,9 @@
 use std::time::Duration;
 
 use openraft::raft::AppendEntriesRequest;
-use parking_lot::Mutex;
 
-use crate::types::{ElementId, Types};
+use crate::liveness_state::{Acknowledged, Leader};
+use crate::types::Types;
 
 /// The disk counts as hung once a write has waited this long.
 const HUNG_WRITE: Duration = Duration::from_secs(2);
@@ -22,13 +22,6 @@ pub(crate) const APPEND_WAIT: Duration = Duration::from_millis(30);
 pub(crate) fn is_hung(writing: Option<Duration>) -> bool {
     writing >= Some(HUNG_WRITE)
 }
-
-/// A leader and its term.
-type Leader = (ElementId, u64);
-
-/// The highest log index that a follower has acknowledged, and the leader that it acknowledged it to.
-#[derive(Default)]
-pub(crate) struct Acknowledged(Mutex<Option<(Leader, u64)>>);
 
 /// The request's leader, and the index that a successful response acknowledges.
 pub(crate) fn acknowledged_position(request: &AppendEntriesRequest<Types>) -> Option<(Leader, u64)> {

@@ -3,6 +3,8 @@
 //! Appends are pipelined: each request is sent as soon as openraft produces it, and the responses are returned in
 //! order. The receiver passes requests to its Raft core in the order of arrival (see [`crate::peers::Service::call`]).
 
+mod send_snapshot;
+
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
@@ -11,7 +13,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{FutureExt, Stream, StreamExt};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -22,37 +24,22 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{AnyError, EntryPayload, OptionalSend};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tokio::time::{Instant, Sleep};
 use tokio_util::task::TaskTracker;
 
-use crate::backoff::ElectionBackoff;
-use crate::codec::{self, EncodedLogId, EncodedVote, WireAppendResponse, WireVoteRequest, WireVoteResponse};
+use crate::codec::{self, WireAppendResponse, WireTransferRequest, WireVoteRequest, WireVoteResponse};
 use crate::commit_updates::{CommitUpdateRequests, CommitUpdates};
 use crate::failover::FailoverTracker;
-use crate::lease::Leases;
-use crate::machine::{SnapshotData, StateMachine};
+use crate::group::Leases;
+use crate::liveness::quorum_loss::QuorumLoss;
+use crate::liveness_state::ElectionBackoff;
+use crate::machine::SnapshotData;
+use crate::messages::{begin_message, message_to, service};
 use crate::peers::{Call, CallError, Class, Peers};
-use crate::quorum_loss::QuorumLoss;
-use crate::snapshot;
+use crate::snapshot::OutgoingSnapshots;
+use crate::state_machine::StateMachine;
 use crate::types::{ElementId, GroupId, Member, RaftLogId, RaftVote, Types};
-
-/// Raft's service numbers. The `peers` module uses 8 and 13 to 15, and other crates begin at [`FIRST_FREE_SERVICE`].
-pub(crate) mod service {
-    pub const APPEND: u8 = 1;
-    pub const VOTE: u8 = 2;
-    pub const PRE_VOTE: u8 = 3;
-    pub const TRANSFER: u8 = 4;
-    pub const QUORUM_CHECK: u8 = 5;
-    pub const SNAPSHOT: u8 = 6;
-    pub const DURABLE_INDEX: u8 = 7;
-    pub const LEASE: u8 = 9;
-    pub const LEADER_STATE: u8 = 10;
-    pub const SHARED_HEARTBEAT: u8 = 11;
-}
-
-/// The first service number that is available to users of this crate.
-pub const FIRST_FREE_SERVICE: u8 = 16;
 
 /// The limits on the number and size of the appends in flight to one follower. A follower that is catching up shares
 /// its connection with the heartbeats, votes and quorum checks of all groups.
@@ -72,7 +59,7 @@ pub(crate) struct Network {
     pub group: GroupId,
     /// Weak, because openraft keeps a client until its request ends, which can take long if the peer's disk hangs.
     pub machine: Weak<dyn StateMachine>,
-    pub outgoing: Arc<snapshot::OutgoingSnapshots>,
+    pub outgoing: Arc<OutgoingSnapshots>,
     pub commit_requests: Arc<CommitUpdateRequests>,
     pub leases: Option<Arc<Leases>>,
     /// The directory for the checkpoints of outgoing snapshots.
@@ -114,28 +101,6 @@ pub(crate) struct Client {
     /// The term of this client's appends. A client serves only one leader.
     term: AtomicU64,
     since: Instant,
-}
-
-/// Starts a message with the ids of the target group and element. The caller appends the body.
-fn begin_message(group: GroupId, element: ElementId, body_bytes: usize) -> BytesMut {
-    let mut out = BytesMut::with_capacity(16 + body_bytes);
-    out.put_u64(group.as_u64());
-    out.put_u64(element);
-    out
-}
-
-/// Builds a complete message to an element.
-pub(crate) fn message_to(group: GroupId, element: ElementId, body: &[u8]) -> Bytes {
-    let mut out = begin_message(group, element, body.len());
-    out.put_slice(body);
-    out.freeze()
-}
-
-#[derive(Serialize, Deserialize)]
-pub(crate) struct WireTransferRequest {
-    pub from: EncodedVote,
-    pub to: ElementId,
-    pub last: Option<EncodedLogId>,
 }
 
 impl Client {
@@ -425,7 +390,7 @@ impl RaftNetworkV2<Types> for Client {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         // After a successful transfer, openraft assumes that the target has everything up to this log id.
         let least = snapshot.meta.last_log_id;
-        let transfer = snapshot::send(&self.network, &vote, least, self.target, self.instance);
+        let transfer = send_snapshot::send(&self.network, &vote, least, self.target, self.instance);
         let response = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
             response = transfer => response,

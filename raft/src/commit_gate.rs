@@ -13,9 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::PROMISE_DURATION;
-use crate::group::UP_TO_DATE_LAG_MAX;
-use crate::types::ElementId;
+use crate::types::{ElementId, PROMISE_DURATION, UP_TO_DATE_LAG_MAX};
 
 /// The leases that one element has granted in its latest term as leader.
 #[derive(Default)]
@@ -74,7 +72,7 @@ impl State {
 impl CommitGate {
     /// Grants `holder` a lease, and returns the last log index, which `end` supplies. The gate protects all later
     /// entries. A lagging voter is refused, because it would delay every commit.
-    pub(super) fn grant_lease(
+    pub(crate) fn grant_lease(
         &self,
         holder: ElementId,
         is_leader: bool,
@@ -99,7 +97,7 @@ impl CommitGate {
     }
 
     /// Stops granting leases for long enough to transfer the leadership. Returns when the last lease expires.
-    pub(super) fn close(&self) -> Option<Instant> {
+    pub(crate) fn close(&self) -> Option<Instant> {
         let mut state = self.state.lock();
         state.closed_until = Some(Instant::now() + 3 * PROMISE_DURATION);
         state.members.values().filter_map(|member| Some(member.grant?.until)).max()
@@ -117,7 +115,7 @@ impl CommitGate {
     }
 
     /// The highest commit index that any follower may have received.
-    pub(super) fn announced_commit(&self) -> u64 {
+    pub(crate) fn announced_commit(&self) -> u64 {
         self.announced_commit.load(Ordering::SeqCst)
     }
 

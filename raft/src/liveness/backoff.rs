@@ -8,28 +8,19 @@
 //!
 //! The delay is bounded. It never applies to a leadership transfer or a fast failover. Safety does not depend on it.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::tick::{IDLE_TICK, aligned_tick};
+use crate::liveness_state::{EPISODES_TOLERATED, ElectionBackoff, History};
 
-/// How long an election or a stall is remembered.
-const HISTORY_WINDOW: Duration = Duration::from_secs(30);
-/// Elections this close together count as one *episode*. They have one cause, such as a failed host that led several
-/// groups.
-const EPISODE: Duration = Duration::from_secs(2);
-/// This many episodes within [`HISTORY_WINDOW`] cause no delay.
-const EPISODES_TOLERATED: usize = 2;
-/// The instance counts as starved of CPU time after this many stalls within [`HISTORY_WINDOW`].
-const STALLS_STARVED: usize = 3;
-/// The delay added by each episode beyond [`EPISODES_TOLERATED`]. This and the following times are in election
-/// timeouts.
+// These times are in election timeouts.
+
+/// The delay added by each episode of elections beyond [`EPISODES_TOLERATED`].
 const STEP: u32 = 2;
+/// How long elections are delayed after a stall. A leader that stalled too pauses for two timeouts before it resumes.
 const AFTER_STALL: u32 = 3;
+/// The longest delay on a host that is not impaired.
 const DELAY_MAX: u32 = 4;
 /// The delay on an impaired host.
 const DELAY_IMPAIRED: u32 = DELAY_MAX + 4;
@@ -37,79 +28,14 @@ const DELAY_IMPAIRED: u32 = DELAY_MAX + 4;
 /// resumes.
 const SERIES_GAP: u32 = 6;
 
-/// The recent elections and stalls of one instance, shared by all its groups. `liveness::backoff` derives a delay from
-/// them.
-pub(crate) struct ElectionBackoff {
-    /// The election timeout (`election_max`).
-    timeout: Duration,
-    state: Mutex<State>,
-}
-
-struct State {
-    /// When [`ElectionBackoff::watch`] last ran.
-    ticked: Instant,
-    /// When recent stalls ended, oldest first.
-    stalls: VecDeque<Instant>,
-    episodes: VecDeque<Instant>,
-}
-
 impl ElectionBackoff {
-    pub(crate) fn new(timeout: Duration) -> ElectionBackoff {
-        let state = State { ticked: Instant::now(), stalls: VecDeque::new(), episodes: VecDeque::new() };
-        ElectionBackoff { timeout, state: Mutex::new(state) }
-    }
-
-    /// Returns the up-to-date history. Also detects a stall, because an election timer may fire before the overdue
-    /// tick.
-    fn current(&self) -> parking_lot::MutexGuard<'_, State> {
-        let (mut state, now) = (self.state.lock(), Instant::now());
-        if now - state.ticked > IDLE_TICK + self.timeout {
-            state.stalls.push_back(now);
-            state.ticked = now;
-        }
-        state.stalls.retain(|at| now - *at < HISTORY_WINDOW);
-        state.episodes.retain(|at| now - *at < HISTORY_WINDOW);
-        state
-    }
-
-    /// Detects stalls of the runtime that it runs on. Never returns.
-    pub(crate) async fn watch(self: Arc<Self>) {
-        loop {
-            aligned_tick(IDLE_TICK).await;
-            self.current().ticked = Instant::now();
-        }
-    }
-
-    /// Records that a leader was replaced after an election timeout.
-    pub(crate) fn note_election(&self) {
-        let mut state = self.current();
-        if state.episodes.back().is_some_and(|at| at.elapsed() < EPISODE) {
-            return;
-        }
-        state.episodes.push_back(Instant::now());
-        if state.episodes.len() == EPISODES_TOLERATED + 1 {
-            drop(state);
-            tracing::warn!("leaders keep changing, so elections now wait longer: check the CPU load and the network");
-        }
-    }
-
-    /// Whether leaders keep changing.
-    pub(crate) fn has_leader_churn(&self) -> bool {
-        self.current().episodes.len() > EPISODES_TOLERATED
-    }
-
-    /// Whether this instance keeps stalling for longer than the election timeout.
-    pub(crate) fn is_starved(&self) -> bool {
-        self.current().stalls.len() >= STALLS_STARVED
-    }
-
     /// Election attempts less than this far apart share one delay, even if the leader made contact between them. Zero
     /// after a stall of this instance, which is then the likelier cause of the missed heartbeats.
     pub(crate) fn series_gap(&self) -> Duration {
         if self.has_recently_stalled(&self.current()) { Duration::ZERO } else { self.timeout * SERIES_GAP }
     }
 
-    fn has_recently_stalled(&self, state: &State) -> bool {
+    fn has_recently_stalled(&self, state: &History) -> bool {
         state.stalls.back().is_some_and(|at| at.elapsed() < self.timeout * AFTER_STALL)
     }
 
@@ -128,9 +54,12 @@ impl ElectionBackoff {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use tokio::time::{advance, sleep};
 
     use super::*;
+    use crate::liveness_state::{EPISODE, HISTORY_WINDOW};
 
     const TIMEOUT: Duration = Duration::from_millis(600);
 

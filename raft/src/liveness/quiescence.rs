@@ -14,7 +14,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,94 +23,24 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::AsyncRuntimeOf;
-use openraft::{Instant as _, RaftMetrics};
+use openraft::{Instant as _, RaftMetrics, ServerState};
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::group::{Group, Inner, responded_recently};
-use crate::host::Groups;
-use crate::members::matched;
-use crate::network::service;
+use super::quorum_loss::is_sole_voter;
+use super::slow_disk;
+use crate::codec;
+use crate::group::host::Groups;
+use crate::group::{Group, Inner, matched, responded_recently};
+use crate::liveness_state::{Mode, Quiescence};
+use crate::messages::service;
 use crate::peers::{Class, Identity, Peers, Service};
-use crate::quorum_loss::is_sole_voter;
+use crate::tick::aligned_tick;
 use crate::types::{ElementId, GroupId, InstanceId, Types};
-use crate::{aligned_tick, codec, slow_disk};
 
 /// How long a group must be idle to become quiescent. This is well above the time for which a response counts as
 /// recent. So a leader that stops its heartbeats for a leadership transfer never becomes quiescent.
-pub(crate) const IDLE_AFTER: Duration = Duration::from_secs(3);
-
-#[derive(Clone, Copy, PartialEq)]
-enum Mode {
-    Awake,
-    Leading {
-        term: u64,
-        applied: u64,
-    },
-    Following {
-        /// An election is due when the leader has been silent for this long.
-        timeout: Duration,
-    },
-}
-
-#[derive(Clone, Copy)]
-struct State {
-    mode: Mode,
-    /// When the leader was last woken. Until then, shared heartbeats counted as a quorum's acknowledgement.
-    woken: Option<Instant>,
-}
-
-/// The quiescence state of one element. Watchers are notified only when the mode changes.
-pub(crate) struct Quiescence {
-    is_allowed: AtomicBool,
-    /// The last term in which this element began a leadership transfer. It must not become quiescent in that term: if
-    /// the transfer fails, only its silence triggers an election.
-    pub(crate) transferred_in: AtomicU64,
-    state: watch::Sender<State>,
-}
-
-impl Default for Quiescence {
-    fn default() -> Self {
-        Self {
-            is_allowed: AtomicBool::new(false),
-            transferred_in: AtomicU64::new(0),
-            state: watch::Sender::new(State { mode: Mode::Awake, woken: None }),
-        }
-    }
-}
-
-impl Quiescence {
-    fn mode(&self) -> Mode {
-        self.state.borrow().mode
-    }
-
-    /// The time since shared heartbeats last confirmed a quorum. `None` if they never did.
-    pub(crate) fn confirmed_ago(&self) -> Option<Duration> {
-        match *self.state.borrow() {
-            State { mode: Mode::Leading { .. }, .. } => Some(Duration::ZERO),
-            State { woken, .. } => woken.map(|at| at.elapsed()),
-        }
-    }
-
-    /// Makes a quiescent leader resume its own heartbeats at once. `confirmed` is the last time at which it had a
-    /// quorum.
-    pub(crate) fn wake_leader(&self, confirmed: Instant) {
-        self.state.send_if_modified(|state| {
-            let is_quiescent = matches!(state.mode, Mode::Leading { .. });
-            if is_quiescent {
-                *state = State { mode: Mode::Awake, woken: Some(confirmed) };
-            }
-            is_quiescent
-        });
-    }
-
-    /// Completes when the element is not quiescent.
-    pub(crate) async fn awake(&self) {
-        // The sender is `self`, so the wait cannot fail.
-        drop(self.state.subscribe().wait_for(|state| state.mode == Mode::Awake).await);
-    }
-}
+const IDLE_AFTER: Duration = Duration::from_secs(3);
 
 impl Group {
     /// Allows this element to become quiescent when it leads. All instances must support shared heartbeats.
@@ -130,13 +60,8 @@ impl Group {
 }
 
 impl Inner {
-    /// How long an acknowledged heartbeat keeps the leader's authority valid (`election_max`).
-    pub(crate) fn leader_lease(&self) -> Duration {
-        Duration::from_millis(self.raft.config().election_timeout_max)
-    }
-
     /// Makes an idle leader quiescent if all members have its whole log. Returns whether it did.
-    pub(crate) fn try_quiesce(&self) -> bool {
+    fn try_quiesce(&self) -> bool {
         let Some(term) = self.leadership.term().filter(|_| self.quiescence.is_allowed.load(Ordering::Relaxed)) else {
             return false;
         };
@@ -236,6 +161,32 @@ impl Inner {
     }
 }
 
+/// Sends an element's heartbeats while it leads and is not quiescent.
+pub(crate) async fn send_heartbeats(inner: Arc<Inner>, heartbeat: Duration) {
+    let mut server = inner.raft.server_metrics();
+    // The last log index, and when it was first seen.
+    let mut last = None;
+    loop {
+        aligned_tick(heartbeat).await;
+        if server.borrow_watched().state != ServerState::Leader {
+            last = None;
+            if server.changed().await.is_err() {
+                return;
+            }
+            continue;
+        }
+        let index = inner.log.last_index();
+        last.take_if(|(known, _)| *known != index);
+        if last.get_or_insert_with(|| (index, Instant::now())).1.elapsed() >= IDLE_AFTER && inner.try_quiesce() {
+            inner.quiescence.awake().await;
+            last = None;
+        }
+        if inner.raft.trigger().heartbeat().await.is_err() {
+            return;
+        }
+    }
+}
+
 /// All members except the element that `metrics` belongs to.
 fn followers(metrics: &RaftMetrics<Types>) -> impl Iterator<Item = ElementId> {
     metrics.membership_config.nodes().map(|(member, _)| *member).filter(|member| *member != metrics.id)
@@ -325,9 +276,9 @@ async fn time_out(group: Group, after: Duration, timeout: Duration) {
 }
 
 /// Answers the shared heartbeats of other instances.
-pub(crate) struct Receiver(pub(crate) Arc<Groups>);
+pub(crate) struct SharedHeartbeatService(pub(crate) Arc<Groups>);
 
-impl Service for Receiver {
+impl Service for SharedHeartbeatService {
     fn call(&self, _from: Identity, message: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
         let response = codec::from_bytes::<Vec<Entry>>(&message, "shared heartbeat").map(|entries| {
             let (groups, now) = (self.0.read(), Instant::now());

@@ -5,13 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt as _;
+use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use openraft::async_runtime::WatchReceiver;
+use openraft::raft::TransferLeaderRequest;
 
-use crate::group::Group;
-use crate::host::Groups;
+use crate::failover::Trigger;
+use crate::group::host::Groups;
+use crate::group::{Group, Inner};
 use crate::peers::Peers;
+use crate::tick::{IDLE_TICK, aligned_tick};
 use crate::types::{ElementId, GroupId, InstanceId};
 
 /// The time limit of one fast failover. After that, the election timeout will soon expire anyway.
@@ -21,10 +25,13 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const RECHECK_PAUSE: Duration = Duration::from_millis(20);
 
 /// How often an instance without inbound connections asks its peers whether they can reach it.
-const REACHABILITY_INTERVAL: Duration = crate::IDLE_TICK.saturating_mul(3);
+const REACHABILITY_INTERVAL: Duration = IDLE_TICK.saturating_mul(3);
 
 /// The instance steps down after this many failed checks in a row. A connection that merely broke is back much sooner.
 const UNREACHABLE_CHECKS_MAX: u32 = 3;
+
+/// In a fast failover, how long each voter waits for the previous one to win. A few times the duration of an election.
+const FAILOVER_TURN: Duration = Duration::from_millis(120);
 
 /// Starts elections in the groups whose leader's process has exited.
 pub(crate) async fn replace_exited_leaders(peers: Peers, groups: Arc<Groups>) {
@@ -67,11 +74,54 @@ pub(crate) async fn replace_exited_leaders(peers: Peers, groups: Arc<Groups>) {
     }
 }
 
+impl Group {
+    /// Starts an election because the leader's instance is in `gone`. It acts like a leadership transfer to this
+    /// element, so voters do not refuse on the grounds of recent contact with the leader.
+    ///
+    /// To avoid a split vote, the remaining voters take turns in an order that each computes for itself. The next voter
+    /// tries if the previous one lost, for example because it lacked entries.
+    async fn campaign_after_leader_exit(&self, gone: &BTreeSet<InstanceId>) {
+        let Inner { id, element, raft, .. } = &*self.inner;
+        let is_left = |voter: &ElementId| {
+            let instance = self.inner.voters().instances.get(voter).copied();
+            instance.is_some_and(|instance| !gone.contains(&instance))
+        };
+        let metrics = raft.metrics().borrow_watched().clone();
+        let mut left: Vec<ElementId> = metrics.membership_config.voter_ids().filter(is_left).collect();
+        if left.is_empty() {
+            return;
+        }
+        self.inner.failover_tracker.record_trigger(Trigger::ProcessEnded);
+        if let Some((_, leader)) = self.leader_hint().filter(|(_, leader)| gone.contains(leader)) {
+            await_quorum_disconnected(self.inner.host.peers(), self, leader).await;
+        }
+        let first = id.set as usize % left.len();
+        left.rotate_left(first);
+        left.sort_by_key(|voter| self.is_known_witness(*voter));
+        let Some(turn) = left.iter().position(|voter| voter == element) else { return };
+        // A voter cannot campaign while it has promised its vote for a read lease, so the turns begin after that.
+        let free =
+            self.inner.log.vote_promised_until().map_or(Duration::ZERO, |until| until - tokio::time::Instant::now());
+        tokio::time::sleep(free + FAILOVER_TURN * turn as u32).await;
+        let metrics = raft.metrics().borrow_watched().clone();
+        if metrics.current_leader.is_some_and(|leader| is_left(&leader)) {
+            return;
+        }
+        tracing::debug!(group = %id, "the leader's process has ended");
+        let request = TransferLeaderRequest::new(metrics.vote, *element, None);
+        match raft.handle_transfer_leader(request).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::debug!(group = %id, %error, "cannot succeed the leader now"),
+            Err(error) => tracing::warn!(group = %id, %error, "could not start an election after the leader stopped"),
+        }
+    }
+}
+
 /// Waits until a quorum of voters has no connection from the instance `leader`. This may never happen.
 ///
 /// A firewall can refuse connections exactly as a host does after the process has exited. A fast failover skips the
 /// pre-vote, so without this check one voter behind such a firewall would depose a healthy leader.
-pub(crate) async fn await_quorum_disconnected(peers: &Peers, group: &Group, leader: InstanceId) {
+async fn await_quorum_disconnected(peers: &Peers, group: &Group, leader: InstanceId) {
     let (voters, own) = (group.voters(), group.element());
     let has_lost = async |(voter, instance): (ElementId, InstanceId)| {
         while voter != own && peers.has_connection_from(instance, leader).await != Some(false) {
@@ -101,7 +151,7 @@ pub(crate) async fn step_down_if_unreachable(peers: Peers, groups: Arc<Groups>) 
     let own = peers.identity().instance;
     let mut unreachable_checks = 0;
     loop {
-        crate::aligned_tick(REACHABILITY_INTERVAL).await;
+        aligned_tick(REACHABILITY_INTERVAL).await;
         let led: Vec<Group> = match incoming.borrow().is_empty() {
             true => groups.read().values().filter(|group| group.term().is_some()).cloned().collect(),
             false => Vec::new(),

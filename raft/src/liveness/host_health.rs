@@ -12,12 +12,14 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use crate::fast_failover::has_quorum_without_us;
+use super::fast_failover::has_quorum_without_us;
+use super::leadership_drain::{Readiness, query_readiness};
+use super::transfer::{Precheck, TransferOutcome};
 use crate::group::Group;
-use crate::host::{Groups, RaftHost};
-use crate::leadership_drain::{Precheck, Readiness, ReadinessFlags, TransferOutcome, query_readiness};
+use crate::group::host::{Groups, RaftHost};
+use crate::liveness_state::ReadinessFlags;
+use crate::tick::{IDLE_TICK, aligned_tick};
 use crate::types::{ElementId, GroupId, InstanceId};
-use crate::{IDLE_TICK, aligned_tick};
 
 /// The disk counts as hung once a log write has waited this long. Reads of the stores will soon block too.
 const HUNG_DISK: Duration = Duration::from_secs(3);

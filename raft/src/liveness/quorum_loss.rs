@@ -12,7 +12,7 @@ use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{Instant as _, RaftMetrics};
 use tokio::time::Instant;
 
-use crate::quiescence::Quiescence;
+use crate::liveness_state::Quiescence;
 use crate::types::Types;
 
 /// The length of a pause, and of the time between pauses, in leader leases. It covers a follower's lease plus its

@@ -1,0 +1,30 @@
+//! The policies that decide when to elect a leader or to transfer a leadership. Safety depends on none of them.
+//!
+//! By default, a follower starts a pre-vote after an election timeout, and a leader keeps its leadership. Each policy
+//! changes that in one situation. Where two policies disagree, the one in the higher row wins:
+//!
+//! | Policy | Situation | Effect | Precedence |
+//! |---|---|---|---|
+//! | [`leadership_drain`] | Instance stops | Transfers away; refuses transfers | Only a witness may transfer to it |
+//! | [`host_health`] | Bad disk or network | Transfers to a healthier host | Never picks a draining target |
+//! | [`fast_failover`] | No inbound connections | Transfers to an electable voter | Obeys the target's readiness |
+//! | [`fast_failover`] | Leader's process exited | Elects at once | Skips the pre-vote, and so the back-off |
+//! | [`quiescence`] | Group is idle | Shares heartbeats; refuses pre-votes | Counts as a quorum; a transfer ends it |
+//! | [`slow_disk`] | Follower's disk is slow | Still acknowledges heartbeats | Keeps the quorum until the disk hangs |
+//! | [`quorum_loss`] | Leader has no quorum | Pauses, so followers can elect | Its pauses do not restart the back-off |
+//! | [`backoff`] | Churn, stall, packet loss | Delays pre-votes, for a bounded time | Never delays a transfer |
+//!
+//! The first three rows move a live leader through [`transfer`]. They restrict only transfers: a draining or unhealthy
+//! instance can still win an election. Read leases come before every policy, because a vote cannot change until its
+//! promises have expired.
+//!
+//! The state that hosts and groups keep for these policies is in `liveness_state`.
+
+mod backoff;
+pub(crate) mod fast_failover;
+pub(crate) mod host_health;
+pub(crate) mod leadership_drain;
+pub(crate) mod quiescence;
+pub(crate) mod quorum_loss;
+pub(crate) mod slow_disk;
+pub(crate) mod transfer;

@@ -1,0 +1,183 @@
+//! The state that hosts and groups keep for the policies in `liveness`. The decisions are made there.
+//!
+//! None of it is durable, and safety does not depend on it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::tick::{IDLE_TICK, aligned_tick};
+use crate::types::ElementId;
+
+/// How long an election or a stall is remembered.
+pub(crate) const HISTORY_WINDOW: Duration = Duration::from_secs(30);
+/// Elections this close together count as one *episode*. They have one cause, such as a failed host that led several
+/// groups.
+pub(crate) const EPISODE: Duration = Duration::from_secs(2);
+/// This many episodes within [`HISTORY_WINDOW`] cause no delay.
+pub(crate) const EPISODES_TOLERATED: usize = 2;
+/// The instance counts as starved of CPU time after this many stalls within [`HISTORY_WINDOW`].
+const STALLS_STARVED: usize = 3;
+
+/// The recent elections and stalls of one instance, shared by all its groups. `liveness::backoff` derives a delay from
+/// them.
+pub(crate) struct ElectionBackoff {
+    /// The election timeout (`election_max`).
+    pub(crate) timeout: Duration,
+    state: Mutex<History>,
+}
+
+pub(crate) struct History {
+    /// When [`ElectionBackoff::watch`] last ran.
+    ticked: Instant,
+    /// When recent stalls ended, oldest first.
+    pub(crate) stalls: VecDeque<Instant>,
+    /// When recent episodes began, oldest first.
+    pub(crate) episodes: VecDeque<Instant>,
+}
+
+impl ElectionBackoff {
+    pub(crate) fn new(timeout: Duration) -> ElectionBackoff {
+        let state = History { ticked: Instant::now(), stalls: VecDeque::new(), episodes: VecDeque::new() };
+        ElectionBackoff { timeout, state: Mutex::new(state) }
+    }
+
+    /// Returns the up-to-date history. Also detects a stall, because an election timer may fire before the overdue
+    /// tick.
+    pub(crate) fn current(&self) -> parking_lot::MutexGuard<'_, History> {
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        if now - state.ticked > IDLE_TICK + self.timeout {
+            state.stalls.push_back(now);
+            state.ticked = now;
+        }
+        state.stalls.retain(|at| now - *at < HISTORY_WINDOW);
+        state.episodes.retain(|at| now - *at < HISTORY_WINDOW);
+        state
+    }
+
+    /// Detects stalls of the runtime that it runs on. Never returns.
+    pub(crate) async fn watch(self: Arc<Self>) {
+        loop {
+            aligned_tick(IDLE_TICK).await;
+            self.current().ticked = Instant::now();
+        }
+    }
+
+    /// Records that a leader was replaced after an election timeout.
+    pub(crate) fn note_election(&self) {
+        let mut state = self.current();
+        if state.episodes.back().is_some_and(|at| at.elapsed() < EPISODE) {
+            return;
+        }
+        state.episodes.push_back(Instant::now());
+        if state.episodes.len() == EPISODES_TOLERATED + 1 {
+            drop(state);
+            tracing::warn!("leaders keep changing, so elections now wait longer: check the CPU load and the network");
+        }
+    }
+
+    /// Whether leaders keep changing.
+    pub(crate) fn has_leader_churn(&self) -> bool {
+        self.current().episodes.len() > EPISODES_TOLERATED
+    }
+
+    /// Whether this instance keeps stalling for longer than the election timeout.
+    pub(crate) fn is_starved(&self) -> bool {
+        self.current().stalls.len() >= STALLS_STARVED
+    }
+}
+
+/// The conditions that determine whether this instance should receive leaderships.
+#[derive(Default)]
+pub(crate) struct ReadinessFlags {
+    pub(crate) is_draining: AtomicBool,
+    pub(crate) is_unhealthy: AtomicBool,
+    /// Whether `liveness::host_health` has found a problem, and is transferring this instance's leaderships.
+    pub(crate) is_impaired: AtomicBool,
+    /// Whether that problem is only slow round trips to most peers.
+    pub(crate) is_only_slow: AtomicBool,
+}
+
+/// A leader and its term.
+pub(crate) type Leader = (ElementId, u64);
+
+/// The highest log index that a follower has acknowledged, and the leader that it acknowledged it to.
+#[derive(Default)]
+pub(crate) struct Acknowledged(pub(crate) Mutex<Option<(Leader, u64)>>);
+
+/// Whether an element is quiescent, and in which role (see `liveness::quiescence`).
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Mode {
+    Awake,
+    Leading {
+        term: u64,
+        applied: u64,
+    },
+    Following {
+        /// An election is due when the leader has been silent for this long.
+        timeout: Duration,
+    },
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct QuiescenceState {
+    pub(crate) mode: Mode,
+    /// When the leader was last woken. Until then, shared heartbeats counted as a quorum's acknowledgement.
+    woken: Option<Instant>,
+}
+
+/// The quiescence state of one element. Watchers are notified only when the mode changes.
+pub(crate) struct Quiescence {
+    pub(crate) is_allowed: AtomicBool,
+    /// The last term in which this element began a leadership transfer. It must not become quiescent in that term: if
+    /// the transfer fails, only its silence triggers an election.
+    pub(crate) transferred_in: AtomicU64,
+    pub(crate) state: watch::Sender<QuiescenceState>,
+}
+
+impl Default for Quiescence {
+    fn default() -> Self {
+        Self {
+            is_allowed: AtomicBool::new(false),
+            transferred_in: AtomicU64::new(0),
+            state: watch::Sender::new(QuiescenceState { mode: Mode::Awake, woken: None }),
+        }
+    }
+}
+
+impl Quiescence {
+    pub(crate) fn mode(&self) -> Mode {
+        self.state.borrow().mode
+    }
+
+    /// The time since shared heartbeats last confirmed a quorum. `None` if they never did.
+    pub(crate) fn confirmed_ago(&self) -> Option<Duration> {
+        match *self.state.borrow() {
+            QuiescenceState { mode: Mode::Leading { .. }, .. } => Some(Duration::ZERO),
+            QuiescenceState { woken, .. } => woken.map(|at| at.elapsed()),
+        }
+    }
+
+    /// Makes a quiescent leader resume its own heartbeats at once. `confirmed` is the last time at which it had a
+    /// quorum.
+    pub(crate) fn wake_leader(&self, confirmed: Instant) {
+        self.state.send_if_modified(|state| {
+            let is_quiescent = matches!(state.mode, Mode::Leading { .. });
+            if is_quiescent {
+                *state = QuiescenceState { mode: Mode::Awake, woken: Some(confirmed) };
+            }
+            is_quiescent
+        });
+    }
+
+    /// Completes when the element is not quiescent.
+    pub(crate) async fn awake(&self) {
+        // The sender is `self`, so the wait cannot fail.
+        drop(self.state.subscribe().wait_for(|state| state.mode == Mode::Awake).await);
+    }
+}

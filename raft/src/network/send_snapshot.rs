@@ -1,0 +1,187 @@
+//! The sending side of a snapshot transfer. `snapshot` describes the protocol and its invariants.
+
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use uuid::Uuid;
+
+use super::Network;
+use crate::codec::{self, EncodedVote};
+use crate::machine;
+use crate::messages::{message_to, service};
+use crate::peers::{CallError, Class};
+use crate::snapshot::{Checkpoint, FileOffer, Request, Response};
+use crate::types::{ElementId, RaftLogId, RaftVote};
+
+const CHUNK_BYTES: usize = 512 << 10;
+
+/// The pause after a refused snapshot. Each new checkpoint costs the leader's store a flush.
+const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+
+/// Sends `target` a snapshot of the local store that contains everything up to `least`. Returns the target's vote after
+/// it has installed the snapshot.
+pub(super) async fn send(
+    network: &Network,
+    vote: &RaftVote,
+    least: Option<RaftLogId>,
+    target: ElementId,
+    instance: u32,
+) -> Result<EncodedVote, io::Error> {
+    if network.machine()?.is_witness() {
+        return Err(io::Error::other("a witness has no copy to give"));
+    }
+    let receiver = Target { network, element: target, instance };
+    // Pin the log first: if it were purged beyond `least` meanwhile, the target would need another snapshot. An absent
+    // target pins only recent entries, because each attempt begins at the newest applied entry.
+    network.outgoing.record_resume_point(target, &least);
+    let with_files = receiver.wants_files().await?;
+    let token = network.tasks.token();
+    let checkpoint = match network.outgoing.reusable_checkpoint(target, &least) {
+        Some(checkpoint) => checkpoint,
+        None => {
+            // Drop the old checkpoint first, to free its disk space.
+            network.outgoing.drop_checkpoint(target);
+            let network = network.clone();
+            let checkpoint = quorate_platform::spawn_blocking(move || {
+                let _token = token;
+                Checkpoint::create(&network, target, with_files)
+            });
+            Arc::new(checkpoint.await??)
+        }
+    };
+    if checkpoint.last < least {
+        return Err(io::Error::other("the copy lacks entries that were applied before it was made"));
+    }
+    if checkpoint.last.as_ref().is_some_and(|id| id.committed_leader_id().term > vote.leader_id.term) {
+        return Err(io::Error::other("this element does not lead any more"));
+    }
+    network.outgoing.retain_checkpoint(target, checkpoint.clone());
+    tracing::info!(group = %network.group, target, files = checkpoint.files.len(), "sending a copy");
+    let result = receiver.send_checkpoint(&checkpoint, vote).await;
+    // After a connection failure, the next attempt resumes with this checkpoint. After other errors it starts afresh.
+    match &result {
+        Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {
+            network.outgoing.retain_checkpoint(target, checkpoint)
+        }
+        Err(error) => {
+            tracing::warn!(group = %network.group, target, %error, "could not send a copy of the element");
+            network.outgoing.drop_checkpoint(target);
+            drop(checkpoint);
+            tokio::time::sleep(REFUSED_PAUSE).await;
+        }
+        Ok(_) => {
+            network.outgoing.record_resume_point(target, &least);
+            network.outgoing.drop_checkpoint(target);
+        }
+    }
+    result
+}
+
+impl Checkpoint {
+    fn create(network: &Network, target: ElementId, with_files: bool) -> Result<Self, io::Error> {
+        let (id, machine) = (Uuid::new_v4(), network.machine()?);
+        std::fs::create_dir_all(&network.scratch)?;
+        let directory = network.scratch.join(format!("checkpoint-{target}-{id}"));
+        let state = if with_files {
+            machine.checkpoint(&directory)
+        } else {
+            std::fs::create_dir(&directory)?;
+            machine.raft_state().map(Option::unwrap_or_default)
+        };
+        let state = match state {
+            Ok(state) => state,
+            Err(error) => {
+                drop(std::fs::remove_dir_all(&directory));
+                return Err(io::Error::other(error.0));
+            }
+        };
+        let mut files = Vec::new();
+        for entry in std::fs::read_dir(&directory)? {
+            let entry = entry?;
+            let name = entry.file_name().into_string().map_err(|_| io::Error::other("file name is not UTF-8"))?;
+            files.push(FileOffer { name, bytes: entry.metadata()?.len() });
+        }
+        files.sort_by(|a, b| a.name.cmp(&b.name));
+        let (last, membership) = machine::decode(Some(state.clone()))?;
+        Ok(Self { id, directory, files, state, last, membership })
+    }
+}
+
+/// The element that receives a snapshot.
+struct Target<'n> {
+    network: &'n Network,
+    element: ElementId,
+    instance: u32,
+}
+
+impl Target<'_> {
+    async fn call(&self, wire_request: &Request<'_>) -> Result<Response, io::Error> {
+        let message = message_to(self.network.group, self.element, &codec::to_bytes(wire_request));
+        let call = self.network.peers.call(self.instance, Class::Bulk, service::SNAPSHOT, message);
+        let bytes = call.await.map_err(|e| match e {
+            CallError::NotSent { .. } | CallError::Lost { .. } => io::Error::new(io::ErrorKind::ConnectionAborted, e),
+            CallError::Refused { .. } => io::Error::other(e),
+        })?;
+        codec::from_bytes(&bytes, "snapshot answer")
+    }
+
+    /// Returns `false` for a witness. Fails if the element is not running.
+    async fn wants_files(&self) -> Result<bool, io::Error> {
+        match self.call(&Request::Ready).await? {
+            Response::Ready => Ok(true),
+            Response::Witness => Ok(false),
+            response => Err(io::Error::other(format!("unexpected answer to the question for readiness: {response:?}"))),
+        }
+    }
+
+    /// Sends the data that the target lacks, and asks it to install the snapshot.
+    async fn send_checkpoint(&self, checkpoint: &Checkpoint, vote: &RaftVote) -> Result<EncodedVote, io::Error> {
+        let Response::Have(have) =
+            self.call(&Request::Offer { id: checkpoint.id, files: checkpoint.files.clone() }).await?
+        else {
+            return Err(io::Error::other("unexpected answer to an offer"));
+        };
+        let mut sent = Instant::now();
+        for (number, (file, have)) in checkpoint.files.iter().zip(have).enumerate() {
+            let mut offset = have;
+            while offset < file.bytes {
+                let path = checkpoint.directory.join(&file.name);
+                let data = quorate_platform::spawn_blocking(move || read_chunk(&path, offset)).await??;
+                if data.is_empty() {
+                    return Err(io::Error::other(format!("{} is shorter than its offer", file.name)));
+                }
+                let length = data.len() as u64;
+                if let Some(time) = self.network.outgoing.time_for(self.element, length) {
+                    tokio::time::sleep(time.saturating_sub(sent.elapsed())).await;
+                }
+                sent = Instant::now();
+                let checksum = crc32fast::hash(&data);
+                match self
+                    .call(&Request::Chunk { id: checkpoint.id, file: number as u32, offset, checksum, data: &data })
+                    .await?
+                {
+                    Response::Taken => offset += length,
+                    Response::Damaged => {
+                        let group = self.network.group;
+                        tracing::warn!(%group, file = file.name, offset, "a chunk of a copy failed its checksum in transit")
+                    }
+                    response => return Err(io::Error::other(format!("unexpected answer to a chunk: {response:?}"))),
+                }
+            }
+        }
+        match self.call(&Request::Install { id: checkpoint.id, vote: vote.into(), state: &checkpoint.state }).await? {
+            Response::Installed(vote) => Ok(vote),
+            response => Err(io::Error::other(format!("unexpected answer to an install: {response:?}"))),
+        }
+    }
+}
+
+fn read_chunk(path: &Path, offset: u64) -> Result<Vec<u8>, io::Error> {
+    let mut file = std::fs::File::open(path)?;
+    file.seek(SeekFrom::Start(offset))?;
+    let mut data = Vec::with_capacity(CHUNK_BYTES);
+    file.take(CHUNK_BYTES as u64).read_to_end(&mut data)?;
+    Ok(data)
+}
