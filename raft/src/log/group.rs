@@ -102,6 +102,35 @@ impl GroupState {
         self.tail.lock().purged.as_ref().map(|id| id.index)
     }
 
+    /// Asserts the invariants of one group's log. See [`LogStore::check`].
+    pub(super) fn check(&self, store: &LogStore, id: GroupId) {
+        // Purges and truncations update the tail before they delete, so the lock also keeps its entries on disk.
+        let tail = self.tail.lock();
+        tail.check();
+        let last = tail.last.as_ref().map(|last| last.index);
+        assert!(tail.flushed <= last, "{id}: only entries in the log count as flushed");
+        let first_unflushed = tail.flushed.map_or(0, |index| index + 1).max(tail.first);
+        let first_cached = tail.first_cached().or(last.map(|index| index + 1));
+        assert!(first_cached <= Some(first_unflushed), "{id}: every unflushed entry is cached");
+        assert_eq!(tail.bytes, tail.entries.iter().map(|(_, size)| size).sum::<usize>(), "{id}: the cache's size");
+
+        let cached = || tail.entries.iter().map(|(entry, _)| &entry.log_id);
+        assert!(cached().is_sorted_by(|a, b| a.index + 1 == b.index), "{id}: the cached entries are consecutive");
+        assert!(tail.purged.iter().chain(cached()).map(term_of).is_sorted(), "{id}: terms never decrease");
+        if let (Some(vote), Some(newest)) = (self.vote.lock().issued, cached().next_back()) {
+            assert!(term_of(newest) <= vote.term, "{id}: no appended entry has a later term than the vote");
+        }
+
+        // Only both ends are read, which bounds the cost. Every ordinary read detects holes between them.
+        let Some(flushed) = tail.flushed.filter(|flushed| *flushed >= tail.first) else { return };
+        for index in [tail.first, flushed] {
+            let stored = store.read(id, index, index + 1, 0);
+            let Ok([stored]) = stored.as_deref() else { panic!("{id}: entry {index} is not on disk: {stored:?}") };
+            let cached = tail.entries.iter().find(|(entry, _)| entry.log_id.index == index);
+            assert!(cached.is_none_or(|(entry, _)| entry == stored), "{id}: entry {index} differs from its cache");
+        }
+    }
+
     pub(super) fn new(
         vote: Option<EncodedVote>,
         purged: Option<RaftLogId>,
@@ -136,6 +165,12 @@ pub struct GroupLog {
 impl GroupLog {
     pub(super) fn new(store: Arc<LogStore>, id: GroupId, state: Arc<GroupState>) -> Self {
         Self { store, id, state }
+    }
+
+    /// The store that holds this log.
+    #[cfg(test)]
+    pub(super) fn store(&self) -> &LogStore {
+        &self.store
     }
 
     /// Index of the last entry, if there is any.

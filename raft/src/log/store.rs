@@ -293,6 +293,18 @@ impl LogStore {
         }
     }
 
+    /// Checks the invariants of every loaded group, for tests and simulations. Safe to call while the groups run.
+    ///
+    /// The entries must be consecutive, with terms that never decrease and do not exceed the vote's. Unflushed entries
+    /// must be cached. The first and the last flushed entry must be on disk, and equal to their cached copies.
+    ///
+    /// # Panics
+    ///
+    /// If an invariant is violated.
+    pub fn check(&self) {
+        self.groups.lock().iter().for_each(|(id, state)| state.check(self, *id));
+    }
+
     pub(crate) fn has_leases(&self) -> bool {
         self.options.leases
     }

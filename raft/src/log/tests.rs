@@ -39,6 +39,7 @@ type Flushed = oneshot::Receiver<Result<(), std::io::Error>>;
 async fn submit(log: &mut GroupLog, entries: Vec<RaftEntry>) -> Flushed {
     let (done, flushed) = Types::oneshot();
     log.append(entries, IOFlushed::signal(done)).await.unwrap();
+    log.store().check();
     flushed
 }
 
@@ -47,6 +48,7 @@ async fn append(log: &mut GroupLog, entries: Vec<RaftEntry>) {
 }
 
 async fn all(log: &mut GroupLog) -> Vec<RaftEntry> {
+    log.store().check();
     log.try_get_log_entries(..).await.unwrap()
 }
 
@@ -420,6 +422,18 @@ async fn an_entry_under_the_wrong_index_is_detected() {
 }
 
 #[tokio::test]
+#[should_panic(expected = "entry 2 is not on disk")]
+async fn the_invariant_check_detects_a_lost_entry() {
+    let (_guard, path) = temporary();
+    let store = open(&path);
+    append(&mut store.group(ONE).unwrap(), entries(1, 0..3)).await;
+    let deletes = vec![entry_key(ONE, 2)];
+    store.writer.submit(Priority::Fast, Operation { puts: Vec::new(), deletes, done: Box::new(drop) });
+    store.writer.drain().unwrap();
+    store.check();
+}
+
+#[tokio::test]
 async fn a_hole_is_an_error() {
     let (_guard, path) = temporary();
     append(&mut open(&path).group(ONE).unwrap(), entries(1, 0..9)).await;
@@ -663,7 +677,7 @@ async fn only_relaxable_entries_of_relaxed_groups_skip_the_fsync() {
     append(&mut log, entries(1, 0..3)).await;
     assert_eq!((syncs(), store.durable_write_count()), (0, mark));
     append(&mut other, entries(1, 0..1)).await;
-    log.save_vote(&RaftVote::new(1, 1)).await.unwrap();
+    log.save_vote(&RaftVote::new(2, 1)).await.unwrap();
     append(&mut log, vec![RaftEntry { payload: EntryPayload::Blank, ..entry(1, 3, 1) }]).await;
     assert_eq!(syncs(), 3);
     store.relax(BTreeSet::new()).unwrap();

@@ -489,15 +489,15 @@ mod tests {
     #[test]
     fn a_peer_below_the_required_feature_level_is_refused() {
         let known = PeerRegistry::new(1, BTreeMap::new());
-        let peer = Peer { instance: 3, start: None, level: 1 };
+        let peer = Peer { instance: 3, start: None, level: FIRST_LEVEL };
         assert_eq!(known.refusal(&peer), None);
-        known.require_level(2);
-        known.require_level(1);
+        known.require_level(FIRST_LEVEL + 1);
+        known.require_level(FIRST_LEVEL);
         let refusal = "instance 3 supports only feature level 1, but this grid has been upgraded to level 2: \
                        install the newer version there";
         assert_eq!(known.refusal(&peer).as_deref(), Some(refusal));
-        assert_eq!(known.refusal(&Peer { level: 2, ..peer }), None);
-        assert_eq!(known.refusal(&Peer { level: 3, ..peer }), None);
+        assert_eq!(known.refusal(&Peer { level: FIRST_LEVEL + 1, ..peer }), None);
+        assert_eq!(known.refusal(&Peer { level: NEWEST_LEVEL, ..peer }), None);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use quorate_levels::NEWEST_LEVEL;
+use quorate_levels::{FIRST_LEVEL, NEWEST_LEVEL};
 use quorate_raft::peers::{CallError, Class, Identity, PREFACE, Peers, WIRE_VERSION};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -126,9 +126,9 @@ async fn a_level_1_binary_is_called_and_served_until_the_grid_is_upgraded() {
     assert_eq!(peers.call(3, Class::Bulk, ECHO, number(5)).await, Ok(number(5)));
     let mut old = RawConnection::connect(address, CONSENSUS, 1).await.unwrap();
     assert_eq!(old.call(ECHO, &number(1)).await, Some((RESPONSE, number(1).to_vec())));
-    assert_eq!(peers.levels(), HashMap::from([(1, 1), (3, 1)]));
+    assert_eq!(peers.levels(), HashMap::from([(1, FIRST_LEVEL), (3, FIRST_LEVEL)]));
 
-    peers.require_level(2);
+    peers.require_level(FIRST_LEVEL + 1);
     assert_eq!(old.receive().await, None, "its connection ends");
     let text = |instance| {
         format!(
@@ -147,7 +147,7 @@ async fn a_level_1_binary_is_called_and_served_until_the_grid_is_upgraded() {
     let response = newer.handshake(&json!({"program": "9.1", "level": 7, "start": 30, "of": "the future"})).await;
     assert_eq!((&response["level"], &response["refusal"]), (&json!(NEWEST_LEVEL), &Value::Null));
     assert_eq!(newer.call(ECHO, &number(3)).await, Some((RESPONSE, number(3).to_vec())));
-    assert_eq!(peers.levels(), HashMap::from([(1, 7), (3, 1)]));
+    assert_eq!(peers.levels(), HashMap::from([(1, 7), (3, FIRST_LEVEL)]));
     assert_eq!(*notes.arrived.lock(), [1, 3]);
 }
 

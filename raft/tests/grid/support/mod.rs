@@ -246,6 +246,7 @@ impl Grid {
             }
         }
         let running = self.hosts[instance as usize - 1].running.take().expect("the host runs");
+        running.raft.log().check();
         running.acceptor.abort();
         for (group, _) in running.groups.values() {
             group.shut_down().await;
@@ -265,6 +266,7 @@ impl Grid {
     /// Waits until the group has a leader on a running host other than `not`. Returns its instance and term.
     pub async fn leader_other_than(&self, id: GroupId, not: Option<InstanceId>) -> (InstanceId, u64) {
         eventually("a leader", async || {
+            self.hosts.iter().flat_map(|host| &host.running).for_each(|running| running.raft.log().check());
             let found = self.hosts.iter().filter(|h| Some(h.instance) != not).find_map(|host| {
                 let term = host.running.as_ref()?.groups.get(&id)?.0.term()?;
                 Some((host.instance, term))
