@@ -33,7 +33,7 @@ where
     let workers: Vec<_> = (0..workers).map(|worker| tokio::spawn(job(worker))).collect();
     let mut took = Vec::new();
     for worker in workers {
-        took.extend(worker.await.expect("a lane does not panic"));
+        took.extend(worker.await.expect("a worker does not panic"));
     }
     let (seconds, used) = (began.elapsed().as_secs_f64(), cpu() - before);
     took.sort();
@@ -80,7 +80,7 @@ async fn run() {
                     break;
                 }
                 let command = support::command((worker as u64) << 40 | number, &vec![7; bytes]);
-                group.propose(term, command).await.expect("nobody takes the leadership away");
+                group.propose(term, command).await.expect("the leader does not change");
                 took.push(asked.elapsed());
             }
             took
@@ -88,14 +88,14 @@ async fn run() {
     })
     .await;
     println!("    {} fsyncs on all hosts, {} entries", syncs() - syncs_before, entries() - entries_before);
-    measure(&format!("{proposers} provers"), proposers, time, |worker| {
+    measure(&format!("{proposers} quorum checkers"), proposers, time, |worker| {
         let (group, term) = leader(&groups, worker);
         async move {
             let mut took = Vec::new();
             let began = Instant::now();
             while began.elapsed() < time {
                 let asked = Instant::now();
-                assert!(group.confirm_leadership(term).await, "nobody takes the leadership away");
+                assert!(group.confirm_leadership(term).await, "the leader does not change");
                 took.push(asked.elapsed());
             }
             took

@@ -26,6 +26,7 @@ use crate::types::{Batch, ElementId, LogMark, Member, RaftEntry, RaftLogId, Raft
 const ENTRY_VERSION: u8 = 1;
 /// The size of an entry's version, term, index and kind.
 const ENTRY_HEADER_BYTES: usize = 18;
+
 const KIND_BLANK: u8 = 0;
 const KIND_BATCH: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
@@ -122,7 +123,7 @@ impl AppliedState {
 }
 
 pub(crate) fn to_bytes<T: Serialize>(value: &T) -> Bytes {
-    Bytes::from(postcard::to_stdvec(value).expect("our forms have no unserialisable parts"))
+    Bytes::from(postcard::to_stdvec(value).expect("these types are always serializable"))
 }
 
 pub(crate) fn from_bytes<'a, T: Deserialize<'a>>(bytes: &'a [u8], what: &str) -> Result<T, io::Error> {

@@ -147,7 +147,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_entry_commits_when_the_lease_holder_has_it_or_the_lease_expires() {
         let gate = CommitGate::default();
-        assert_eq!(gate.grant_lease(2, false, 1, 0, || 100), None, "it is far behind");
+        assert_eq!(gate.grant_lease(2, false, 1, 0, || 100), None, "the voter is far behind");
         gate.await_lease_holders(2, 1, 100).await;
         assert_eq!(gate.grant_lease(2, false, 1, 0, || 100), Some(100));
         let (began, mut waiting) = (Instant::now(), pin!(gate.await_lease_holders(3, 1, 101)));
@@ -155,7 +155,7 @@ mod tests {
         gate.await_lease_holders(2, 1, 101).await;
         assert!(poll!(&mut waiting).is_ready());
         assert_eq!(gate.grant_lease(2, false, 1, 0, || 102), Some(102));
-        assert_eq!(gate.grant_lease(2, false, 1, 0, || 102), None, "it has not come on since");
+        assert_eq!(gate.grant_lease(2, false, 1, 0, || 102), None, "the holder has made no progress since");
         gate.await_lease_holders(3, 1, 102).await;
         assert_eq!(began.elapsed().as_millis() / 10, PROMISE_DURATION.as_millis() / 10);
     }

@@ -103,9 +103,9 @@ impl CommitUpdates {
                 Some(AppendEntriesRequest { prev_log_id: Some(last.log_id), entries: Vec::new(), ..request });
             return Some(AppendEntriesRequest { leader_commit: self.sent_commit, ..request });
         }
-        let waits = request.entries.is_empty() && self.sent_commit.is_some();
+        let is_deferred = request.entries.is_empty() && self.sent_commit.is_some();
         self.deferred = Some(request);
-        if waits { None } else { self.release() }
+        if is_deferred { None } else { self.release() }
     }
 
     /// Counts an append, and returns whether it should be sent with the old commit index.
@@ -163,10 +163,10 @@ mod tests {
             }],
             leader_commit: Some(id(index - 1)),
         });
-        let sent = requests.map(|request| updates.filter(request).expect("entries are never kept back"));
-        let mut heard: Vec<u64> = sent.filter_map(|request| Some(request.leader_commit?.index)).collect();
-        heard.dedup();
-        heard
+        let sent = requests.map(|request| updates.filter(request).expect("entries are never deferred"));
+        let mut received: Vec<u64> = sent.filter_map(|request| Some(request.leader_commit?.index)).collect();
+        received.dedup();
+        received
     }
 
     #[test]
@@ -183,7 +183,7 @@ mod tests {
         assert_eq!(send(&mut updates, 1..=5, 100), [0]);
         assert!(updates.poll_needed(&context).is_none());
         commit_request.raise(3);
-        let update = updates.poll_needed(&context).expect("a notice");
+        let update = updates.poll_needed(&context).expect("a commit update");
         assert_eq!([update.prev_log_id, update.leader_commit].map(|id| id.map(|id| id.index)), [Some(5), Some(4)]);
         assert_eq!(send(&mut updates, 6..=90, 100), (5..=68).chain([84]).collect::<Vec<_>>());
     }

@@ -68,25 +68,25 @@ pub(crate) struct FailoverTracker(Mutex<TrackerState>);
 impl FailoverTracker {
     /// Records a message from the leader of `term`.
     pub(crate) fn record_contact(&self, term: u64, at: Instant) {
-        let mut seen = self.0.lock();
-        if seen.leader.is_some_and(|(_, known)| known == term) {
-            seen.last_contact = Some(at);
+        let mut state = self.0.lock();
+        if state.leader.is_some_and(|(_, known)| known == term) {
+            state.last_contact = Some(at);
         }
     }
 
     /// Records the cause of an election that is about to begin.
     pub(crate) fn record_trigger(&self, trigger: Trigger) {
-        let mut seen = self.0.lock();
-        if seen.cause.is_none_or(|(_, at)| at.elapsed() > TRIGGER_VALIDITY) {
-            seen.cause = Some((trigger, Instant::now()));
+        let mut state = self.0.lock();
+        if state.cause.is_none_or(|(_, at)| at.elapsed() > TRIGGER_VALIDITY) {
+            state.cause = Some((trigger, Instant::now()));
         }
     }
 
     /// Returns the last known leader's instance and the time since its last contact. `None` if this member leads or has
     /// never known a leader.
     pub(crate) fn silence(&self) -> Option<(InstanceId, Duration)> {
-        let seen = self.0.lock();
-        Some((seen.leader?.0, seen.last_contact.or(seen.vacant_since)?.elapsed()))
+        let state = self.0.lock();
+        Some((state.leader?.0, state.last_contact.or(state.vacant_since)?.elapsed()))
     }
 
     /// Records an attempt to start an election, and returns when the current series of attempts began. `None` if this
@@ -95,11 +95,11 @@ impl FailoverTracker {
     /// Attempts less than `gap` apart form one series, even if the leader made contact between them. A leader that has
     /// lost its quorum alternates between pauses and heartbeats, and each pause may be shorter than the back-off.
     pub(crate) fn election_due(&self, gap: Duration) -> Option<Instant> {
-        let (mut seen, now) = (self.0.lock(), Instant::now());
-        seen.leader?;
-        let continues = |last: Instant| seen.last_contact.is_none_or(|heard| heard < last) || now - last < gap;
-        let first = seen.election_due.filter(|(_, last)| continues(*last)).map_or(now, |(first, _)| first);
-        seen.election_due = Some((first, now));
+        let (mut state, now) = (self.0.lock(), Instant::now());
+        state.leader?;
+        let continues = |last: Instant| state.last_contact.is_none_or(|contact| contact < last) || now - last < gap;
+        let first = state.election_due.filter(|(_, last)| continues(*last)).map_or(now, |(first, _)| first);
+        state.election_due = Some((first, now));
         Some(first)
     }
 
@@ -115,38 +115,38 @@ impl FailoverTracker {
         leader: Option<(InstanceId, u64)>,
         serves: Option<u64>,
     ) -> Vec<Failover> {
-        let (mut seen, now) = (self.0.lock(), Instant::now());
+        let (mut state, now) = (self.0.lock(), Instant::now());
         let is_deposed = |(failover, _): &mut (Failover, Instant)| leader != Some((own, failover.term));
-        let mut complete = Vec::from_iter(seen.taking_over.take_if(is_deposed).map(|(failover, _)| failover));
+        let mut complete = Vec::from_iter(state.taking_over.take_if(is_deposed).map(|(failover, _)| failover));
         match leader {
-            None => seen.vacant_since = seen.vacant_since.or(Some(now)),
-            Some(_) if leader == seen.leader => seen.vacant_since = None,
+            None => state.vacant_since = state.vacant_since.or(Some(now)),
+            Some(_) if leader == state.leader => state.vacant_since = None,
             Some((new, term)) => {
                 let before = std::mem::replace(
-                    &mut *seen,
+                    &mut *state,
                     TrackerState { leader, last_contact: (new != own).then_some(now), ..TrackerState::default() },
                 );
                 if let Some((old, _)) = before.leader {
                     let vacant = before.vacant_since.unwrap_or(now);
                     let cause =
                         before.cause.filter(|(_, at)| vacant.saturating_duration_since(*at) <= TRIGGER_VALIDITY);
-                    let (trigger, noticed) = cause.unwrap_or((Trigger::Silence, vacant));
+                    let (trigger, detected) = cause.unwrap_or((Trigger::Silence, vacant));
                     let began = before
                         .last_contact
                         .filter(|_| trigger != Trigger::LeadershipTransfer)
-                        .map_or(noticed, |heard| heard.min(noticed));
-                    let (detection, election) = (noticed - began, now - noticed);
+                        .map_or(detected, |contact| contact.min(detected));
+                    let (detection, election) = (detected - began, now - detected);
                     let began = SystemTime::now() - (now - began);
                     let failover =
                         Failover { group, term, trigger, old, new, began, detection, election, takeover: None };
                     match new == own {
-                        true => seen.taking_over = Some((failover, now)),
+                        true => state.taking_over = Some((failover, now)),
                         false => complete.push(failover),
                     }
                 }
             }
         }
-        let served = seen.taking_over.take_if(|(failover, _)| serves == Some(failover.term));
+        let served = state.taking_over.take_if(|(failover, _)| serves == Some(failover.term));
         complete.extend(served.map(|(failover, elected)| Failover { takeover: Some(now - elected), ..failover }));
         complete
     }
@@ -171,7 +171,7 @@ mod tests {
         let second = Some(Instant::now());
         assert_eq!(member.election_due(gap), second);
         tokio::time::advance(2 * gap).await;
-        assert_eq!(member.election_due(gap), second, "the leader was not heard in between");
+        assert_eq!(member.election_due(gap), second, "the leader made no contact in between");
     }
 
     #[tokio::test(start_paused = true)]
@@ -187,13 +187,13 @@ mod tests {
         tokio::time::advance(ms(20)).await;
         assert_eq!(member.observe_leader(own, Some((2, 5)), None), []);
         tokio::time::advance(ms(7)).await;
-        let [won] = &member.observe_leader(own, Some((2, 5)), Some(5))[..] else { panic!("one is complete") };
+        let [won] = &member.observe_leader(own, Some((2, 5)), Some(5))[..] else { panic!("one failover is complete") };
         assert_eq!((won.trigger, won.old, won.new, won.term), (Trigger::Silence, 1, 2, 5));
         assert_eq!((won.detection, won.election, won.takeover), (ms(900), ms(20), Some(ms(7))));
 
         member.record_trigger(Trigger::LeadershipTransfer);
         tokio::time::advance(ms(3)).await;
-        let [given] = &member.observe_leader(own, Some((3, 6)), None)[..] else { panic!("one is complete") };
+        let [given] = &member.observe_leader(own, Some((3, 6)), None)[..] else { panic!("one failover is complete") };
         assert_eq!(
             (given.trigger, given.detection, given.election, given.takeover),
             (Trigger::LeadershipTransfer, ms(0), ms(3), None)

@@ -29,17 +29,9 @@ pub(crate) struct Leadership {
 
 impl Leadership {
     pub(crate) fn new(element: ElementId, log: GroupLog, applied: u64) -> Self {
-        let floor = log.issued_vote().map_or(0, |vote| vote.term);
+        let startup_term = log.issued_vote().map_or(0, |vote| vote.term);
         let (term, ended) = (AtomicU64::new(0), AtomicBool::new(false));
-        Self {
-            element,
-            log,
-            term,
-            startup_term: floor,
-            ended,
-            applied: watch::channel(applied).0,
-            changing: Mutex::new(()),
-        }
+        Self { element, log, term, startup_term, ended, applied: watch::channel(applied).0, changing: Mutex::new(()) }
     }
 
     /// The term in which this element leads, provided that its vote has not changed.

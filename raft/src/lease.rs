@@ -1,5 +1,5 @@
-//! Read leases, which let an element know without messages that it has every committed entry. See rule 27 (read leases)
-//! in `docs/internals/transactions.md`.
+//! Read leases, which let an element know without messages that it has every committed entry. See rule 27
+//! (local snapshots and read leases) in `docs/internals/transactions.md`.
 //!
 //! The *holder* requests a promise from the leader, and from other voters if those two are not a quorum. Each promises
 //! not to change its vote for [`PROMISE_DURATION`], so no other leader can be elected. The leader also returns its last
@@ -31,7 +31,7 @@ use crate::messages::{message_to, service};
 use crate::peers::Class;
 use crate::types::{ElementId, PROMISE_DURATION};
 
-/// How long a holder relies on promises. It is 10 % shorter than [`PROMISE_DURATION`], to allow for clock drift.
+/// How long a holder relies on promises. This is 10 % shorter than [`PROMISE_DURATION`], to allow for clock drift.
 const LEASE_DURATION: Duration = Duration::from_millis(360);
 
 /// The minimum time between two lease requests.
@@ -89,15 +89,15 @@ impl Group {
     pub(crate) async fn renew_leases(self, leases: Arc<Leases>) {
         loop {
             leases.wanted.notified().await;
-            let asked = Instant::now();
-            if let Ok(Some(lease)) = tokio::time::timeout(LEASE_DURATION, self.request_lease(asked)).await {
+            let requested_at = Instant::now();
+            if let Ok(Some(lease)) = tokio::time::timeout(LEASE_DURATION, self.request_lease(requested_at)).await {
                 *leases.held.lock() = Some(lease);
             }
-            tokio::time::sleep_until(asked + RENEWAL_INTERVAL).await;
+            tokio::time::sleep_until(requested_at + RENEWAL_INTERVAL).await;
         }
     }
 
-    async fn request_lease(&self, asked: Instant) -> Option<Lease> {
+    async fn request_lease(&self, requested_at: Instant) -> Option<Lease> {
         let (holder, vote, voters) = (self.element(), self.vote()?, self.voters());
         let [all] = &voters.configs[..] else { return None };
         let request = Request { holder, vote, voters: all.contains(&holder).then(|| all.clone())? };
@@ -118,7 +118,7 @@ impl Group {
         while !voters.is_quorum(&promised) {
             promised.extend(responses.next().await?.map(|(voter, _)| voter));
         }
-        Some(Lease { vote, floor, requested_at: asked })
+        Some(Lease { vote, floor, requested_at })
     }
 
     /// Handles a holder's request. Responds with this element's last log index if it promises, and with `None`

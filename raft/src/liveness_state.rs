@@ -19,7 +19,7 @@ pub(crate) const HISTORY_WINDOW: Duration = Duration::from_secs(30);
 /// Elections this close together count as one *episode*. They have one cause, such as a failed host that led several
 /// groups.
 pub(crate) const EPISODE: Duration = Duration::from_secs(2);
-/// This many episodes within [`HISTORY_WINDOW`] cause no delay.
+/// Up to this many episodes within [`HISTORY_WINDOW`] do not delay elections.
 pub(crate) const EPISODES_TOLERATED: usize = 2;
 /// The instance counts as starved of CPU time after this many stalls within [`HISTORY_WINDOW`].
 const STALLS_STARVED: usize = 3;
@@ -47,8 +47,8 @@ impl ElectionBackoff {
         ElectionBackoff { timeout, state: Mutex::new(state) }
     }
 
-    /// Returns the up-to-date history. Also detects a stall, because an election timer may fire before the overdue
-    /// tick.
+    /// Returns the up-to-date history. A *stall* is a tick that is over an election timeout late. It is detected here,
+    /// because an election timer may fire before the overdue tick does.
     pub(crate) fn current(&self) -> parking_lot::MutexGuard<'_, History> {
         let (mut state, now) = (self.state.lock(), Instant::now());
         if now - state.ticked > IDLE_TICK + self.timeout {
@@ -95,7 +95,9 @@ impl ElectionBackoff {
 /// The conditions that determine whether this instance should receive leaderships.
 #[derive(Default)]
 pub(crate) struct ReadinessFlags {
+    /// Set by `RaftHost::begin_drain`.
     pub(crate) is_draining: AtomicBool,
+    /// Set by `RaftHost::set_unhealthy`, for example because the disk is nearly full.
     pub(crate) is_unhealthy: AtomicBool,
     /// Whether `liveness::host_health` has found a problem, and is transferring this instance's leaderships.
     pub(crate) is_impaired: AtomicBool,
@@ -106,11 +108,11 @@ pub(crate) struct ReadinessFlags {
 /// A leader and its term.
 pub(crate) type Leader = (ElementId, u64);
 
-/// The highest log index that a follower has acknowledged, and the leader that it acknowledged it to.
+/// The highest log index that a follower has acknowledged, and to which leader (see `liveness::slow_disk`).
 #[derive(Default)]
 pub(crate) struct Acknowledged(pub(crate) Mutex<Option<(Leader, u64)>>);
 
-/// Whether an element is quiescent, and in which role (see `liveness::quiescence`).
+/// Whether an element is awake, or quiescent as a leader or follower (see `liveness::quiescence`).
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Mode {
     Awake,

@@ -36,10 +36,10 @@ impl Group {
         self.inner.wake_for_writes().await;
         let joined = raft.add_learner(add, member, false).await.map_err(|e| fail(&e))?.log_id.index;
         let caught_up = |metrics: &RaftMetrics<Types>| {
-            let has =
+            let matched_index =
                 metrics.replication.as_ref().map(|all| all.get(&add).and_then(|id| id.as_ref()).map(|id| id.index));
             // Without replication metrics, this element no longer leads, and the change below is refused.
-            has.is_none_or(|index| index >= Some(joined))
+            matched_index.is_none_or(|index| index >= Some(joined))
         };
         raft.wait(None).metrics(caught_up, "the new element has caught up").await.map_err(|e| fail(&e))?;
         let change = ChangeMembers::ReplaceAllVoters(
@@ -117,8 +117,13 @@ impl Group {
     /// recent response is not enough, because a member with a hung disk still responds.
     async fn await_caught_up(&self, members: &BTreeSet<ElementId>) -> bool {
         let committed = Some(*self.watch_applied().borrow());
-        let have_it = |metrics: &RaftMetrics<Types>| members.iter().all(|id| matched(metrics, *id) >= committed);
-        self.inner.raft.wait(Some(CATCH_UP_TIMEOUT)).metrics(have_it, "those that stay are up to date").await.is_ok()
+        let have_committed = |metrics: &RaftMetrics<Types>| members.iter().all(|id| matched(metrics, *id) >= committed);
+        self.inner
+            .raft
+            .wait(Some(CATCH_UP_TIMEOUT))
+            .metrics(have_committed, "the remaining voters are up to date")
+            .await
+            .is_ok()
     }
 
     /// Whether `element` is a voter in the newest membership. During joint consensus, only the new set of voters

@@ -138,8 +138,8 @@ impl StoreBuilder<Types, GroupLog, SnapshotCopyingAdapter, TempDir> for Builder 
         let token = TaskTracker::new().token();
         let adapter =
             Adapter::open(machine.clone(), leadership, Arc::new(OutgoingSnapshots::default()), token).unwrap();
-        let sending = SnapshotCopyingAdapter { adapter, machine, directory: directory.path().to_owned() };
-        Ok((directory, log, sending))
+        let copying = SnapshotCopyingAdapter { adapter, machine, directory: directory.path().to_owned() };
+        Ok((directory, log, copying))
     }
 }
 

@@ -7,6 +7,7 @@
 
 use std::time::{Duration, Instant};
 
+/// The size of the open window, in entries.
 const IN_FLIGHT_MAX: usize = 3;
 
 /// An entry with at most this many bytes of commands is small.
@@ -73,7 +74,7 @@ mod tests {
             [IN_FLIGHT_MAX, 1]
         );
         let slower: Vec<usize> = (0..60).map(|_| during(100, FAST_ENTRY * 2)).collect();
-        assert_eq!((slower[0], slower[59]), (1, IN_FLIGHT_MAX), "a moment of load is no slow disk");
+        assert_eq!((slower[0], slower[59]), (1, IN_FLIGHT_MAX), "only lasting delays open the window");
         assert_eq!(
             [during(100, FAST_ENTRY), during(100, FAST_ENTRY), during(100, STUCK)],
             [IN_FLIGHT_MAX, 1, IN_FLIGHT_MAX]

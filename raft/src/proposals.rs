@@ -87,9 +87,9 @@ fn deliver_replies(result: Option<ClientWriteResult<Types>>, term: u64, replies:
         Some(Ok(response)) => {
             let applied_in = response.log_id.committed_leader_id().term;
             assert_eq!(applied_in, term, "a command is applied only in the term in which it was validated");
-            assert_eq!(response.data.0.len(), replies.len(), "one reply a command");
+            assert_eq!(response.data.0.len(), replies.len(), "each command has one reply");
             for (reply, bytes) in replies.into_iter().zip(response.data.0) {
-                debug_assert_ne!(bytes, NOT_PROPOSED, "machines reply with something");
+                debug_assert_ne!(bytes, NOT_PROPOSED, "a state machine's reply is never empty");
                 drop(reply.send(bytes));
             }
         }

@@ -197,8 +197,8 @@ async fn run(peers: Peers, mut waiting: mpsc::UnboundedReceiver<QuorumCheck>) {
                 }
                 round.push(run_expected_time(Round::start(&peers, Class::Consensus, checks.drain(..), &slow_peers)));
             }
-            Some((silent, rest)) = round.next() => {
-                slow_peers.add(silent);
+            Some((late, rest)) = round.next() => {
+                slow_peers.add(late);
                 slow.extend(rest);
             }
             Some(()) = slow.next() => {}
@@ -216,14 +216,14 @@ async fn run_bulk_rounds(
     let mut slow_peers = SlowPeers::default();
     let mut failed_at: Option<Instant> = None;
     // If the consensus task has ended, dropping the check fails it for its callers.
-    let leave = |check| drop(consensus.send(check));
+    let forward = |check| drop(consensus.send(check));
     // One timer serves many rounds. While it is set, a round's own timer is not the earliest, and so costs no system
     // call.
     let mut timer = std::pin::pin!(aligned_tick(RESPONSE_EXPECTED));
     let rounds = async {
         while let Some(first) = waiting.recv().await {
             if failed_at.is_some_and(|at| at.elapsed() < BULK_ROUND_PAUSE) {
-                leave(first);
+                forward(first);
                 continue;
             }
             if timer.is_elapsed() {
@@ -238,14 +238,14 @@ async fn run_bulk_rounds(
             }
             let checks = std::iter::successors(Some(first), |_| waiting.try_recv().ok());
             let mut round = Round::start(&peers, Class::Bulk, checks, &slow_peers);
-            let asked = round.awaited.clone();
+            let queried = round.awaited.clone();
             drop(tokio::time::timeout(RESPONSE_EXPECTED, round.collect()).await);
             for PendingCheck { check, confirmed_by } in round.open.into_iter().flatten() {
                 let missed =
-                    check.voters.iter().filter(|(voter, at)| asked.contains(at) && !confirmed_by.contains(voter));
+                    check.voters.iter().filter(|(voter, at)| queried.contains(at) && !confirmed_by.contains(voter));
                 slow_peers.add(missed.map(|(_, instance)| instance));
                 failed_at = Some(Instant::now());
-                leave(check);
+                forward(check);
             }
         }
     };
@@ -258,16 +258,16 @@ async fn run_bulk_rounds(
 /// Runs a round for its expected time. Returns the peers that were late and, if the round is unfinished, a future that
 /// finishes it.
 async fn run_expected_time(mut round: Round) -> (Vec<InstanceId>, Option<BoxFuture<'static, ()>>) {
-    let mut silent = Vec::new();
+    let mut late = Vec::new();
     if tokio::time::timeout(RESPONSE_EXPECTED, round.collect()).await.is_err() {
-        silent.clone_from(&round.awaited);
+        late.clone_from(&round.awaited);
     }
     round.query_remaining_peers();
     if tokio::time::timeout(ROUND_EXPECTED, round.collect()).await.is_ok() {
-        return (silent, None);
+        return (late, None);
     }
     // Dropping the round fails the checks that still have no quorum.
-    (silent, Some(Box::pin(async move { drop(tokio::time::timeout(ROUND_TIMEOUT, round.collect()).await) })))
+    (late, Some(Box::pin(async move { drop(tokio::time::timeout(ROUND_TIMEOUT, round.collect()).await) })))
 }
 
 /// A check in a round, with the voters that have confirmed it so far.
@@ -316,9 +316,9 @@ impl Round {
                 voters.sort_by_key(|(_, at)| (slow_peers.contains(*at, now), *at < this, *at));
                 let mut expected = BTreeSet::from([check.leader]);
                 for (voter, instance) in voters {
-                    let asked = if check.voters.is_quorum(&expected) { &mut others } else { &mut first };
+                    let queried = if check.voters.is_quorum(&expected) { &mut others } else { &mut first };
                     expected.insert(voter);
-                    let (positions, queries) = asked.entry(instance).or_default();
+                    let (positions, queries) = queried.entry(instance).or_default();
                     positions.push((number, voter));
                     queries.push(VoteQuery { group: check.group, voter, leader: check.leader, term: check.term });
                 }
@@ -343,8 +343,8 @@ impl Round {
     fn query_remaining_peers(&mut self) {
         for (instance, (mut positions, mut queries)) in std::mem::take(&mut self.others) {
             let is_open: Vec<bool> = positions.iter().map(|(number, _)| self.open[*number].is_some()).collect();
-            let (mut place, mut query) = (is_open.iter(), is_open.iter());
-            positions.retain(|_| *place.next().unwrap_or(&true));
+            let (mut keep_position, mut query) = (is_open.iter(), is_open.iter());
+            positions.retain(|_| *keep_position.next().unwrap_or(&true));
             queries.retain(|_| *query.next().unwrap_or(&true));
             if !queries.is_empty() {
                 self.send_queries(instance, positions, &queries);

@@ -169,12 +169,8 @@ mod tests {
             let vote = RaftVote::new_committed(7, 3);
             committed_by(&AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit })
         };
-        assert_eq!(committed(None), None, "it was just elected");
-        assert_eq!(
-            committed(Some(codec::log_id(5, 90))),
-            None,
-            "what it knew as a follower, or from an earlier time as leader"
-        );
+        assert_eq!(committed(None), None, "the leader was just elected");
+        assert_eq!(committed(Some(codec::log_id(5, 90))), None, "the commit index is from an earlier term");
         assert_eq!(committed(Some(codec::log_id(7, 120))), Some(120));
     }
 }

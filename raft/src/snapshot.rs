@@ -128,8 +128,8 @@ impl OutgoingSnapshots {
 
     /// Removes the unused checkpoints that have expired or are obsolete for their target.
     fn discard(&self, is_obsolete: impl Fn(ElementId, &Checkpoint) -> bool) {
-        let mut copies = self.checkpoints.lock();
-        let discarded = Vec::from_iter(copies.extract_if(|target, (checkpoint, used)| {
+        let mut checkpoints = self.checkpoints.lock();
+        let discarded = Vec::from_iter(checkpoints.extract_if(|target, (checkpoint, used)| {
             Arc::strong_count(checkpoint) == 1
                 && (used.elapsed() >= CHECKPOINT_RETENTION || is_obsolete(*target, checkpoint))
         }));
@@ -142,8 +142,8 @@ impl OutgoingSnapshots {
     /// The applied state of the oldest retained checkpoint. Discards expired checkpoints first.
     pub(crate) fn oldest_state(&self) -> Option<(Option<RaftLogId>, StoredMembership)> {
         self.discard(|_, _| false);
-        let copies = self.checkpoints.lock();
-        let least = copies.values().map(|(checkpoint, _)| checkpoint).min_by(|a, b| a.last.cmp(&b.last))?;
+        let checkpoints = self.checkpoints.lock();
+        let least = checkpoints.values().map(|(checkpoint, _)| checkpoint).min_by(|a, b| a.last.cmp(&b.last))?;
         Some((least.last, least.membership.clone()))
     }
 
@@ -152,17 +152,17 @@ impl OutgoingSnapshots {
     pub(crate) fn log_needed_from(&self, last: u64, matched: impl Fn(ElementId) -> Option<u64>) -> Option<u64> {
         // The target may have caught up under another leader.
         self.discard(|target, checkpoint| matched(target) >= Some(checkpoint.last_index()));
-        let copies = self.checkpoints.lock();
+        let checkpoints = self.checkpoints.lock();
         // Every target resumes after the oldest checkpoint. Without those entries it would need another snapshot.
-        let mut needed = copies.values().map(|(checkpoint, _)| checkpoint.last_index()).min();
-        self.catching_up.lock().retain(|element, place| {
-            if let Some(matched) = matched(*element).filter(|matched| *matched > place.from) {
-                *place = CatchUp { from: matched, last_progress: Instant::now(), has_log_entries: true };
+        let mut needed = checkpoints.values().map(|(checkpoint, _)| checkpoint.last_index()).min();
+        self.catching_up.lock().retain(|element, catch_up| {
+            if let Some(matched) = matched(*element).filter(|matched| *matched > catch_up.from) {
+                *catch_up = CatchUp { from: matched, last_progress: Instant::now(), has_log_entries: true };
             }
             // An element that is removed below still counts, so that this purge does not pass it.
-            needed = Some(needed.map_or(place.from, |least| least.min(place.from)));
-            let caught_up = place.has_log_entries && place.from + CAUGHT_UP_LAG_MAX >= last;
-            copies.contains_key(element) || (!caught_up && place.last_progress.elapsed() < CHECKPOINT_RETENTION)
+            needed = Some(needed.map_or(catch_up.from, |least| least.min(catch_up.from)));
+            let caught_up = catch_up.has_log_entries && catch_up.from + CAUGHT_UP_LAG_MAX >= last;
+            checkpoints.contains_key(element) || (!caught_up && catch_up.last_progress.elapsed() < CHECKPOINT_RETENTION)
         });
         needed
     }
@@ -175,12 +175,16 @@ impl OutgoingSnapshots {
             .insert(element, CatchUp { from, last_progress: Instant::now(), has_log_entries: false });
     }
 
-    /// The checkpoint retained for `target`, if it contains everything up to `least`.
-    pub(crate) fn reusable_checkpoint(&self, target: ElementId, least: &Option<RaftLogId>) -> Option<Arc<Checkpoint>> {
-        let copies = self.checkpoints.lock();
-        copies
+    /// The checkpoint retained for `target`, if it contains everything up to `min_log_id`.
+    pub(crate) fn reusable_checkpoint(
+        &self,
+        target: ElementId,
+        min_log_id: &Option<RaftLogId>,
+    ) -> Option<Arc<Checkpoint>> {
+        let checkpoints = self.checkpoints.lock();
+        checkpoints
             .get(&target)
-            .filter(|(checkpoint, _)| checkpoint.last >= *least)
+            .filter(|(checkpoint, _)| checkpoint.last >= *min_log_id)
             .map(|(checkpoint, _)| checkpoint.clone())
     }
 
@@ -256,11 +260,11 @@ impl IncomingSnapshots {
     }
 
     pub(crate) fn progress(&self) -> SnapshotProgress {
-        let mut copies = *self.shared.progress.lock();
+        let mut progress = *self.shared.progress.lock();
         if self.shared.last_progress.lock().is_none_or(|moved| moved.elapsed() > TRANSFER_IDLE_TIMEOUT) {
-            copies.receiving = None;
+            progress.receiving = None;
         }
-        copies
+        progress
     }
 
     /// Handles one request. Calls `install` when the snapshot is complete.
@@ -291,8 +295,8 @@ impl IncomingSnapshots {
                 });
                 drop(cleared.await);
                 let response = response?;
-                let mut copies = self.shared.progress.lock();
-                *copies = SnapshotProgress { receiving: None, installed: copies.installed + 1 };
+                let mut progress = self.shared.progress.lock();
+                *progress = SnapshotProgress { receiving: None, installed: progress.installed + 1 };
                 Response::Installed(response)
             }
         };

@@ -48,6 +48,6 @@ mod tests {
         tokio::time::advance(Duration::from_millis(220)).await;
         assert_eq!([aligned_tick(short).deadline(), aligned_tick(long).deadline()], [together; 2]);
         aligned_tick(short).await;
-        assert_eq!(aligned_tick(long).deadline(), together + long, "no moment comes twice");
+        assert_eq!(aligned_tick(long).deadline(), together + long, "no tick fires twice");
     }
 }

@@ -71,7 +71,7 @@ impl Group {
                 message_to(self.id(), element, &[]),
             );
             let response = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.ok().and_then(Result::ok);
-            (element, response.and_then(|bytes| codec::from_bytes(&bytes, "what a member holds").ok()?))
+            (element, response.and_then(|bytes| codec::from_bytes(&bytes, "durable index").ok()?))
         });
         join_all(responses).await
     }

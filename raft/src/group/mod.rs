@@ -297,11 +297,13 @@ impl Group {
     /// higher. The local log alone is not enough, because it may end long before the leader's begins. Later entries do
     /// not count, so that an element that keeps up becomes ready under load too.
     pub fn left_to_apply(&self) -> Option<u64> {
-        let Some(FirstLeaderContact { committed, last_index: held }) = self.inner.first_leader_contact.get() else {
+        let Some(FirstLeaderContact { committed, last_index: first_last_index }) =
+            self.inner.first_leader_contact.get()
+        else {
             return self.term().map(|_| 0);
         };
         // Uncommitted entries may have been truncated since the first contact.
-        let wanted = (*committed).max(self.last_index().min(*held));
+        let wanted = (*committed).max(self.last_index().min(*first_last_index));
         Some(wanted.saturating_sub(*self.watch_applied().borrow()))
     }
 
@@ -416,8 +418,8 @@ impl Inner {
 
 /// Whether a member has responded to its leader within [`RECENT_CONTACT`].
 pub(crate) fn responded_recently(metrics: &RaftMetrics<Types>, member: ElementId) -> bool {
-    let heard = metrics.heartbeat.as_ref().and_then(|heard| heard.get(&member)?.as_ref());
-    heard.is_some_and(|heard| heard.elapsed() <= RECENT_CONTACT)
+    let responded_at = metrics.heartbeat.as_ref().and_then(|responded_at| responded_at.get(&member)?.as_ref());
+    responded_at.is_some_and(|responded_at| responded_at.elapsed() <= RECENT_CONTACT)
 }
 
 /// The last index that the leader knows to be on a member's disk.

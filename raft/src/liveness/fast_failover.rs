@@ -35,27 +35,27 @@ const FAILOVER_TURN: Duration = Duration::from_millis(120);
 
 /// Starts elections in the groups whose leader's process has exited.
 pub(crate) async fn replace_exited_leaders(peers: Peers, groups: Arc<Groups>) {
-    let (mut gone, mut incoming) = (peers.watch_exited(), peers.incoming());
-    let (mut connected, mut ended) = (BTreeSet::new(), Arc::<BTreeSet<InstanceId>>::default());
+    let (mut refusing, mut incoming) = (peers.watch_exited(), peers.incoming());
+    let (mut connected, mut exited) = (BTreeSet::new(), Arc::<BTreeSet<InstanceId>>::default());
     // Failovers run concurrently, so that a group without a quorum delays no other group.
     let mut failovers = FuturesUnordered::new();
     // The groups with a failover in progress, and whether connections have changed since that failover began.
     let mut running = BTreeMap::<GroupId, bool>::new();
-    let attempt = |group: Group, ended: Arc<BTreeSet<InstanceId>>| async move {
-        drop(tokio::time::timeout(FAILOVER_TIMEOUT, group.campaign_after_leader_exit(&ended)).await);
+    let attempt = |group: Group, exited: Arc<BTreeSet<InstanceId>>| async move {
+        drop(tokio::time::timeout(FAILOVER_TIMEOUT, group.campaign_after_leader_exit(&exited)).await);
         group
     };
     let has_dead_leader =
-        |group: &Group, ended: &BTreeSet<_>| group.leader_hint().is_some_and(|(_, at)| ended.contains(&at));
+        |group: &Group, exited: &BTreeSet<_>| group.leader_hint().is_some_and(|(_, at)| exited.contains(&at));
     loop {
         tokio::select! {
-            changed = gone.changed() => if changed.is_err() { return },
+            changed = refusing.changed() => if changed.is_err() { return },
             changed = incoming.changed() => if changed.is_err() { return },
             Some(group) = failovers.next() => {
                 let group: Group = group;
-                if running.remove(&group.id()) == Some(true) && has_dead_leader(&group, &ended) {
+                if running.remove(&group.id()) == Some(true) && has_dead_leader(&group, &exited) {
                     running.insert(group.id(), false);
-                    failovers.push(attempt(group, ended.clone()));
+                    failovers.push(attempt(group, exited.clone()));
                 }
                 continue;
             }
@@ -65,53 +65,53 @@ pub(crate) async fn replace_exited_leaders(peers: Peers, groups: Arc<Groups>) {
         connected.difference(&now).for_each(|lost| peers.dial(*lost));
         connected = now;
         // A peer that has a connection to us is alive, even if its address refuses connections.
-        ended = Arc::new(gone.borrow_and_update().difference(&connected).copied().collect());
-        for group in groups.read().values().filter(|group| has_dead_leader(group, &ended)) {
+        exited = Arc::new(refusing.borrow_and_update().difference(&connected).copied().collect());
+        for group in groups.read().values().filter(|group| has_dead_leader(group, &exited)) {
             let is_running = running.contains_key(&group.id());
             running.insert(group.id(), is_running);
-            failovers.extend((!is_running).then(|| attempt(group.clone(), ended.clone())));
+            failovers.extend((!is_running).then(|| attempt(group.clone(), exited.clone())));
         }
     }
 }
 
 impl Group {
-    /// Starts an election because the leader's instance is in `gone`. It acts like a leadership transfer to this
+    /// Starts an election because the leader's instance is in `exited`. It acts like a leadership transfer to this
     /// element, so voters do not refuse on the grounds of recent contact with the leader.
     ///
     /// To avoid a split vote, the remaining voters take turns in an order that each computes for itself. The next voter
     /// tries if the previous one lost, for example because it lacked entries.
-    async fn campaign_after_leader_exit(&self, gone: &BTreeSet<InstanceId>) {
+    async fn campaign_after_leader_exit(&self, exited: &BTreeSet<InstanceId>) {
         let Inner { id, element, raft, .. } = &*self.inner;
-        let is_left = |voter: &ElementId| {
+        let is_alive = |voter: &ElementId| {
             let instance = self.inner.voters().instances.get(voter).copied();
-            instance.is_some_and(|instance| !gone.contains(&instance))
+            instance.is_some_and(|instance| !exited.contains(&instance))
         };
         let metrics = raft.metrics().borrow_watched().clone();
-        let mut left: Vec<ElementId> = metrics.membership_config.voter_ids().filter(is_left).collect();
-        if left.is_empty() {
+        let mut survivors: Vec<ElementId> = metrics.membership_config.voter_ids().filter(is_alive).collect();
+        if survivors.is_empty() {
             return;
         }
         self.inner.failover_tracker.record_trigger(Trigger::ProcessEnded);
-        if let Some((_, leader)) = self.leader_hint().filter(|(_, leader)| gone.contains(leader)) {
+        if let Some((_, leader)) = self.leader_hint().filter(|(_, leader)| exited.contains(leader)) {
             await_quorum_disconnected(self.inner.host.peers(), self, leader).await;
         }
-        let first = id.set as usize % left.len();
-        left.rotate_left(first);
-        left.sort_by_key(|voter| self.is_known_witness(*voter));
-        let Some(turn) = left.iter().position(|voter| voter == element) else { return };
+        let first = id.set as usize % survivors.len();
+        survivors.rotate_left(first);
+        survivors.sort_by_key(|voter| self.is_known_witness(*voter));
+        let Some(turn) = survivors.iter().position(|voter| voter == element) else { return };
         // A voter cannot campaign while it has promised its vote for a read lease, so the turns begin after that.
-        let free =
+        let promise_remaining =
             self.inner.log.vote_promised_until().map_or(Duration::ZERO, |until| until - tokio::time::Instant::now());
-        tokio::time::sleep(free + FAILOVER_TURN * turn as u32).await;
+        tokio::time::sleep(promise_remaining + FAILOVER_TURN * turn as u32).await;
         let metrics = raft.metrics().borrow_watched().clone();
-        if metrics.current_leader.is_some_and(|leader| is_left(&leader)) {
+        if metrics.current_leader.is_some_and(|leader| is_alive(&leader)) {
             return;
         }
         tracing::debug!(group = %id, "the leader's process has ended");
         let request = TransferLeaderRequest::new(metrics.vote, *element, None);
         match raft.handle_transfer_leader(request).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::debug!(group = %id, %error, "cannot succeed the leader now"),
+            Ok(Err(error)) => tracing::debug!(group = %id, %error, "cannot start a fast failover now"),
             Err(error) => tracing::warn!(group = %id, %error, "could not start an election after the leader stopped"),
         }
     }
@@ -123,7 +123,7 @@ impl Group {
 /// pre-vote, so without this check one voter behind such a firewall would depose a healthy leader.
 async fn await_quorum_disconnected(peers: &Peers, group: &Group, leader: InstanceId) {
     let (voters, own) = (group.voters(), group.element());
-    let has_lost = async |(voter, instance): (ElementId, InstanceId)| {
+    let await_disconnect = async |(voter, instance): (ElementId, InstanceId)| {
         while voter != own && peers.has_connection_from(instance, leader).await != Some(false) {
             tokio::time::sleep(RECHECK_PAUSE).await;
         }
@@ -131,7 +131,7 @@ async fn await_quorum_disconnected(peers: &Peers, group: &Group, leader: Instanc
     };
     let mut responses = FuturesUnordered::new();
     for (voter, instance) in voters.iter() {
-        responses.extend((instance != leader).then(|| has_lost((voter, instance))));
+        responses.extend((instance != leader).then(|| await_disconnect((voter, instance))));
     }
     let mut agreed = BTreeSet::new();
     while let Some(voter) = responses.next().await {
@@ -160,16 +160,16 @@ pub(crate) async fn step_down_if_unreachable(peers: Peers, groups: Arc<Groups>) 
             led.iter().flat_map(|group| group.voters().instances.values().copied().collect::<Vec<_>>()).collect();
         let responses =
             join_all(others.iter().filter(|other| **other != own).map(|other| peers.reaches(*other, own))).await;
-        let alone = responses.contains(&Some(false)) && !responses.contains(&Some(true));
-        unreachable_checks = if alone { unreachable_checks + 1 } else { 0 };
+        let is_unreachable = responses.contains(&Some(false)) && !responses.contains(&Some(true));
+        unreachable_checks = if is_unreachable { unreachable_checks + 1 } else { 0 };
         if unreachable_checks < UNREACHABLE_CHECKS_MAX {
             continue;
         }
         for group in led {
-            for successor in electable_voters(&peers, &group).await {
-                match group.transfer_leader(successor).await {
+            for target in electable_voters(&peers, &group).await {
+                match group.transfer_leader(target).await {
                     Ok(()) => {
-                        tracing::warn!(group = %group.id(), to = successor, "transferring leadership because no other instance can connect to this one: check peer_address and firewalls");
+                        tracing::warn!(group = %group.id(), to = target, "transferring leadership because no other instance can connect to this one: check peer_address and firewalls");
                         break;
                     }
                     Err(error) => tracing::debug!(group = %group.id(), %error, "cannot hand over leadership"),
@@ -181,11 +181,11 @@ pub(crate) async fn step_down_if_unreachable(peers: Peers, groups: Arc<Groups>) 
 
 /// The voters that can win an election without this element's vote. They cannot connect to it to request that vote.
 async fn electable_voters(peers: &Peers, group: &Group) -> Vec<ElementId> {
-    let (voters, mut successors) = (group.voters(), Vec::new());
+    let (voters, mut electable) = (group.voters(), Vec::new());
     for candidate in voters.iter().filter(|(voter, _)| *voter != group.element()) {
-        successors.extend(has_quorum_without_us(peers, group, candidate).await.then_some(candidate.0));
+        electable.extend(has_quorum_without_us(peers, group, candidate).await.then_some(candidate.0));
     }
-    successors
+    electable
 }
 
 /// Whether a candidate can reach a quorum that does not include this element.

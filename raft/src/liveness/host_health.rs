@@ -45,7 +45,7 @@ enum HealthProblem {
 impl HealthProblem {
     fn of(host: &RaftHost) -> Option<HealthProblem> {
         let (peers, writing) = (host.peers(), host.log().current_write_duration());
-        let is_weak = writing >= Some(SLOW_WRITE) || host.log().is_disk_slow() || host.is_unhealthy();
+        let is_degraded = writing >= Some(SLOW_WRITE) || host.log().is_disk_slow() || host.is_unhealthy();
         if writing >= Some(HUNG_DISK) {
             Some(HealthProblem::HungDisk)
         } else if peers.is_impaired() {
@@ -55,8 +55,8 @@ impl HealthProblem {
         } else if host.is_slow() {
             Some(HealthProblem::Slow)
         } else {
-            let misses_peer = || peers.addresses().keys().any(|peer| peers.unreachable(*peer) == Some(true));
-            (is_weak && misses_peer()).then_some(HealthProblem::DegradedDisk)
+            let has_unreachable_peer = || peers.addresses().keys().any(|peer| peers.unreachable(*peer) == Some(true));
+            (is_degraded && has_unreachable_peer()).then_some(HealthProblem::DegradedDisk)
         }
     }
 
@@ -71,11 +71,11 @@ impl HealthProblem {
     }
 
     fn affects(self, group: &Group) -> bool {
-        let is_missed = |(_, instance)| group.inner.host.peers().unreachable(instance) == Some(true);
-        // The management leader records unreachable instances as down. Their replica sets then cannot tolerate this
-        // host's full disk, so the management group always moves.
-        let misjudges = group.id() == GroupId::MANAGEMENT && group.inner.host.is_unhealthy();
-        self != HealthProblem::DegradedDisk || misjudges || group.voters().iter().any(is_missed)
+        let is_unreachable = |(_, instance)| group.inner.host.peers().unreachable(instance) == Some(true);
+        // The management leader records the instances that it cannot reach as down, and then tolerates no full disk
+        // in their replica sets. So an unhealthy host gives up that group even if all its voters are reachable.
+        let is_unhealthy_manager = group.id() == GroupId::MANAGEMENT && group.inner.host.is_unhealthy();
+        self != HealthProblem::DegradedDisk || is_unhealthy_manager || group.voters().iter().any(is_unreachable)
     }
 
     /// The instances of the groups' voters that are healthier than this one. Queries each once, and wakes no idle
@@ -124,7 +124,7 @@ pub(crate) async fn watch(groups: Arc<Groups>, readiness: Arc<ReadinessFlags>) {
         readiness.is_impaired.store(problem.is_some(), Ordering::Relaxed);
         transfers.retain(|_, (at, pause)| at.elapsed() < *pause + PAUSE_MAX);
         if std::mem::replace(&mut last, problem) != problem {
-            tracing::debug!(reason = problem.map(HealthProblem::reason), "the impairment of this host has changed");
+            tracing::debug!(reason = problem.map(HealthProblem::reason), "the health of this host has changed");
             is_reported = false;
         }
         let Some(problem) = problem else { continue };

@@ -55,9 +55,9 @@ pub(crate) async fn query_readiness(peers: &Peers, instance: InstanceId) -> Opti
     let response =
         tokio::time::timeout(RESPONSE_TIMEOUT, peers.call(instance, Class::Consensus, SERVICE, Bytes::new())).await;
     match response.ok()? {
-        Ok(said) if said[..] == [Readiness::Draining as u8] => Some(Readiness::Draining),
-        Ok(said) if said[..] == [Readiness::Unhealthy as u8] => Some(Readiness::Unhealthy),
-        Ok(said) if said[..] == [Readiness::Slow as u8] => Some(Readiness::Slow),
+        Ok(bytes) if bytes[..] == [Readiness::Draining as u8] => Some(Readiness::Draining),
+        Ok(bytes) if bytes[..] == [Readiness::Unhealthy as u8] => Some(Readiness::Unhealthy),
+        Ok(bytes) if bytes[..] == [Readiness::Slow as u8] => Some(Readiness::Slow),
         // Older binaries refuse the request because they lack the service. They never drain.
         Ok(_) | Err(CallError::Refused { .. }) => Some(Readiness::Ready),
         Err(CallError::NotSent { .. } | CallError::Lost { .. }) => None,

@@ -5,7 +5,7 @@
 //!
 //! | Policy | Situation | Effect | Precedence |
 //! |---|---|---|---|
-//! | [`leadership_drain`] | Instance stops | Transfers away; refuses transfers | Only a witness may transfer to it |
+//! | [`leadership_drain`] | Instance stops | Transfers away; refuses transfers | Ignored only by a leading witness |
 //! | [`host_health`] | Bad disk or network | Transfers to a healthier host | Never picks a draining target |
 //! | [`fast_failover`] | No inbound connections | Transfers to an electable voter | Obeys the target's readiness |
 //! | [`fast_failover`] | Leader's process exited | Elects at once | Skips the pre-vote, and so the back-off |

@@ -1,4 +1,4 @@
-//! Leadership transfers, which all policies that move a leader use.
+//! Leadership transfers: the mechanism behind every policy that moves a leader.
 //!
 //! A transfer cannot be undone, and a failed one costs an election. So the leader first checks the target, waits for
 //! read leases to expire, and sends the target its unreplicated state.
@@ -126,10 +126,10 @@ impl Group {
                 None => return refuse_as(ErrorKind::WouldBlock, "it does not answer in time"),
             }
         }
-        let has = replication.get(&to).and_then(|id| id.as_ref().map(|id| id.index + 1)).unwrap_or(0);
+        let stored = replication.get(&to).and_then(|id| id.as_ref().map(|id| id.index + 1)).unwrap_or(0);
         // A witness cannot send a snapshot, so its target must have the whole log.
         let slack = if self.is_witness() { 0 } else { UP_TO_DATE_LAG_MAX };
-        if has + slack < metrics.last_log_index.map_or(0, |index| index + 1) {
+        if stored + slack < metrics.last_log_index.map_or(0, |index| index + 1) {
             return refuse_as(ErrorKind::WouldBlock, "it has not caught up with the leader");
         }
         Ok(())
@@ -137,15 +137,15 @@ impl Group {
 
     /// Sends the state machine's unreplicated state to the next leader. If that fails, the transfer continues without
     /// it.
-    async fn send_leader_state(&self, successor: ElementId) {
-        let instance = self.voters().instances.get(&successor).copied();
+    async fn send_leader_state(&self, target: ElementId) {
+        let instance = self.voters().instances.get(&target).copied();
         let (Some(instance), Some(state)) = (instance, self.inner.machine.export_leader_state().await) else { return };
-        let message = message_to(self.id(), successor, &state);
+        let message = message_to(self.id(), target, &state);
         let call = self.inner.host.peers().call(instance, Class::Bulk, service::LEADER_STATE, message);
         let limit =
             if self.inner.host.is_giving_up_leaderships() { IMPAIRED_RESPONSE_TIMEOUT } else { RESPONSE_TIMEOUT };
         if !matches!(tokio::time::timeout(limit, call).await, Ok(Ok(_))) {
-            tracing::info!(group = %self.id(), to = successor, "the next leader did not confirm that it has the locks");
+            tracing::info!(group = %self.id(), to = target, "the next leader did not confirm that it has the locks");
         }
     }
 
@@ -165,21 +165,21 @@ impl Group {
         // Vary the order by group, so that the groups do not all move to the same instance.
         let first = self.id().set as usize % others.len().max(1);
         others.rotate_left(first);
-        let (mut leader, mut behind) = (self.watch_leader(), false);
-        for successor in others {
-            match self.transfer(successor, precheck, Box::pin(std::future::ready(true))).await {
+        let (mut leader, mut may_accept_later) = (self.watch_leader(), false);
+        for target in others {
+            match self.transfer(target, precheck, Box::pin(std::future::ready(true))).await {
                 Ok(()) => {
-                    tracing::info!(group = %self.id(), to = successor, "handing over leadership");
-                    let succeeded = leader.wait_for(|leader| leader.is_some_and(|leader| leader != own));
-                    drop(tokio::time::timeout(NEXT_LEADER_TIMEOUT, succeeded).await);
+                    tracing::info!(group = %self.id(), to = target, "handing over leadership");
+                    let took_over = leader.wait_for(|leader| leader.is_some_and(|leader| leader != own));
+                    drop(tokio::time::timeout(NEXT_LEADER_TIMEOUT, took_over).await);
                     return TransferOutcome::Accepted;
                 }
                 Err(error) => {
                     tracing::debug!(group = %self.id(), %error, "cannot hand over leadership yet");
-                    behind |= error.kind() == io::ErrorKind::WouldBlock;
+                    may_accept_later |= error.kind() == io::ErrorKind::WouldBlock;
                 }
             }
         }
-        if behind { TransferOutcome::NotYet } else { TransferOutcome::Declined }
+        if may_accept_later { TransferOutcome::NotYet } else { TransferOutcome::Declined }
     }
 }

@@ -182,7 +182,7 @@ mod tests {
         assert_eq!(log.watch.check(), lost);
         fs::create_dir(&log.path).unwrap();
         fs::write(log.path.join("999999.log"), "").unwrap();
-        assert_eq!(log.watch.check(), lost, "a later WAL file of another log is no successor");
+        assert_eq!(log.watch.check(), lost, "a newer WAL file in a replaced directory does not count");
     }
 
     #[test]

@@ -93,7 +93,7 @@ impl Tail {
             );
         }
         assert!(self.purged <= self.last, "nothing is purged beyond the last entry");
-        assert!(self.purged.as_ref().is_none_or(|id| id.index < self.first), "what is purged is not in the log");
+        assert!(self.purged.as_ref().is_none_or(|id| id.index < self.first), "purged entries are not in the log");
     }
 }
 
@@ -309,19 +309,19 @@ impl RaftLogReader<Types> for GroupLog {
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
         let (start, end) = bounds(&range);
-        let pieces = (self.clone(), start, Vec::new().into_iter());
-        futures::stream::unfold(pieces, move |(log, mut at, mut piece)| async move {
-            if let Some(entry) = piece.next() {
-                return Some((Ok(entry), (log, at, piece)));
+        let chunks = (self.clone(), start, Vec::new().into_iter());
+        futures::stream::unfold(chunks, move |(log, mut at, mut chunk)| async move {
+            if let Some(entry) = chunk.next() {
+                return Some((Ok(entry), (log, at, chunk)));
             }
             match log.read(at, end, READ_BYTES_MAX) {
                 Ok(entries) => {
                     at = entries.last()?.log_id.index + 1;
-                    piece = entries.into_iter();
-                    let entry = piece.next()?;
-                    Some((Ok(entry), (log, at, piece)))
+                    chunk = entries.into_iter();
+                    let entry = chunk.next()?;
+                    Some((Ok(entry), (log, at, chunk)))
                 }
-                Err(error) => Some((Err(error), (log, end, piece))),
+                Err(error) => Some((Err(error), (log, end, chunk))),
             }
         })
     }
@@ -400,7 +400,7 @@ impl RaftLogStorage<Types> for GroupLog {
         I::IntoIter: OptionalSend,
     {
         let mut puts = Vec::new();
-        let mut kept = Vec::new();
+        let mut cached = Vec::new();
         let (mut bytes, mut priority) = (0, Priority::Relaxable(self.id));
         for entry in entries {
             if !matches!(&entry.payload, EntryPayload::Normal(batch) if batch.commands.iter().all(self.store.options.is_relaxable))
@@ -411,11 +411,11 @@ impl RaftLogStorage<Types> for GroupLog {
             codec::encode_entry(&entry, &mut encoded);
             let encoded = encoded.freeze();
             bytes += encoded.len();
-            kept.push((codec::rebase_on_encoded(entry, &encoded), encoded.len()));
-            puts.push((entry_key(self.id, kept[kept.len() - 1].0.log_id.index), encoded));
+            cached.push((codec::rebase_on_encoded(entry, &encoded), encoded.len()));
+            puts.push((entry_key(self.id, cached[cached.len() - 1].0.log_id.index), encoded));
         }
         self.store.appended_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-        let last = kept.last().map(|(e, _)| e.log_id.index);
+        let last = cached.last().map(|(e, _)| e.log_id.index);
         {
             let mut tail = self.state.tail.lock();
             tail.bytes_since_committed += bytes;
@@ -424,7 +424,7 @@ impl RaftLogStorage<Types> for GroupLog {
                 puts.push((committed_key(self.id), codec::to_bytes(&EncodedLogId::from(&committed))));
                 tail.bytes_since_committed = 0;
             }
-            for ((entry, size), (_, encoded)) in kept.into_iter().zip(&puts) {
+            for ((entry, size), (_, encoded)) in cached.into_iter().zip(&puts) {
                 match &tail.last {
                     Some(last) => assert_eq!(entry.log_id.index, last.index + 1, "entries are appended without holes"),
                     None => tail.first = entry.log_id.index,
@@ -470,7 +470,7 @@ impl RaftLogStorage<Types> for GroupLog {
             assert!(tail.committed <= last_log_id, "a committed entry is never truncated");
             tracing::trace!(group = self.id.as_u64(), from = keep_to, to = last, "entries truncated");
             while tail.entries.back().is_some_and(|(e, _)| e.log_id.index >= keep_to) {
-                let (_, size) = tail.entries.pop_back().expect("the back was just looked at");
+                let (_, size) = tail.entries.pop_back().expect("the cache is not empty");
                 tail.bytes -= size;
             }
             tail.flushed = tail.flushed.min(last_log_id.as_ref().map(|id| id.index));
@@ -493,7 +493,7 @@ impl RaftLogStorage<Types> for GroupLog {
             let from = tail.first;
             let end = tail.last.as_ref().map_or(0, |last| last.index.min(log_id.index) + 1);
             while tail.entries.front().is_some_and(|(e, _)| e.log_id.index <= log_id.index) {
-                let (_, size) = tail.entries.pop_front().expect("the front was just looked at");
+                let (_, size) = tail.entries.pop_front().expect("the cache is not empty");
                 tail.bytes -= size;
             }
             tail.purged = Some(log_id);

@@ -16,14 +16,14 @@ const MARKER_FILE: &str = "PROMISES";
 /// after locking the log in `directory`, and before any vote changes.
 pub(super) fn await_previous_promises(directory: &Path, will_promise: bool) -> Result<(), io::Error> {
     let path = directory.join(MARKER_FILE);
-    let was_noted = path.try_exists().map_err(|error| with_path(&path, &error))?;
-    if was_noted {
+    let has_marker = path.try_exists().map_err(|error| with_path(&path, &error))?;
+    if has_marker {
         quorate_platform::block_for(PROMISE_DURATION);
     }
-    let noted = match (was_noted, will_promise) {
+    let updated = match (has_marker, will_promise) {
         (false, true) => File::create(&path).and_then(|_| File::open(directory)?.sync_all()),
         (true, false) => std::fs::remove_file(&path),
         _ => Ok(()),
     };
-    noted.map_err(|error| with_path(&path, &error))
+    updated.map_err(|error| with_path(&path, &error))
 }

@@ -29,7 +29,7 @@ impl Preallocation {
         if self.0 < bytes && bytes <= SMALL_WRITE_BYTES && is_synced {
             self.0 += PREALLOCATION_BYTES;
             if let Err(error) = append_zeros(directory) {
-                tracing::debug!(%error, "no room was made in the log");
+                tracing::debug!(%error, "could not preallocate space in the log");
             }
         }
         self.0 = self.0.saturating_sub(bytes);

@@ -166,7 +166,7 @@ impl LogStore {
         }
         for group in unsynced_groups {
             tracing::warn!(%group, "the machine stopped at durability 0: this copy may have lost acknowledged commits");
-            record_lost_writes(&db, group).map_err(|e| db_error(path, "note what may be forgotten", e))?;
+            record_lost_writes(&db, group).map_err(|e| db_error(path, "record possibly lost writes", e))?;
         }
         // Opening the database has synced all recovered writes.
         unsynced::write_marker(path, "", &BTreeSet::new())?;

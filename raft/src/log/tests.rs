@@ -133,7 +133,7 @@ async fn concurrent_appends_of_several_groups_share_one_fsync() {
     for flushed in flushed {
         flushed.await.unwrap().unwrap();
     }
-    assert_eq!(store.syncs() - before, 2, "one write was under way, and one took everything else");
+    assert_eq!(store.syncs() - before, 2, "one write was in progress, and the next took all the rest");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -147,11 +147,11 @@ async fn callbacks_come_in_order_and_only_after_the_fsync() {
     for index in 0..10 {
         flushed.push(submit(&mut log, entries(1, index..index + 1)).await);
     }
-    assert!(flushed.iter_mut().all(|f| f.try_recv().is_err()), "nobody is told before the fsync");
+    assert!(flushed.iter_mut().all(|f| f.try_recv().is_err()), "no callback runs before the fsync");
     assert_eq!(all(&mut log).await, entries(1, 0..10), "entries are readable before they are on disk");
     drop(closed);
     flushed.pop().unwrap().await.unwrap().unwrap();
-    assert!(flushed.iter_mut().all(|f| f.try_recv().is_ok()), "the last is told last");
+    assert!(flushed.iter_mut().all(|f| f.try_recv().is_ok()), "callbacks run in order");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -328,7 +328,8 @@ async fn a_torn_write_is_truncated_and_earlier_corruption_is_an_error() {
         let mut bytes = whole.clone();
         bytes[at] ^= 0x10;
         std::fs::write(&wal, bytes).unwrap();
-        let error = LogStore::open(&damaged, LogOptions::default()).err().expect("damage is noticed").to_string();
+        let error =
+            LogStore::open(&damaged, LogOptions::default()).err().expect("the corruption is detected").to_string();
         assert!(error.contains(damaged.to_str().unwrap()), "{error}");
     }
 }
@@ -348,7 +349,7 @@ async fn corruption_that_resembles_the_end_of_the_log_is_an_error() {
     copy_crash_image(&path, &damaged);
     let refused = |bytes: Vec<u8>| {
         std::fs::write(last_wal(&damaged), bytes).unwrap();
-        LogStore::open(&damaged, LogOptions::default()).err().expect("damage is noticed").to_string()
+        LogStore::open(&damaged, LogOptions::default()).err().expect("the corruption is detected").to_string()
     };
     // A record's length points beyond the end of the file, although other records follow it.
     let mut bytes = whole[..20_000].to_vec();
@@ -503,7 +504,7 @@ async fn an_append_does_not_wait_for_a_long_purge() {
         is_reached.recv().unwrap();
         let written = store.durable_write_count().unwrap() - before;
         drop(go_on);
-        assert_eq!(written, 1 + PURGE_STEP, "the mark and one step");
+        assert_eq!(written, 1 + PURGE_STEP, "the purged log id and one step of deletes");
     }
     tamper(&path, |db| assert!((0..END).all(|index| db.get(entry_key(ONE, index)).unwrap().is_none())));
 }
@@ -565,9 +566,9 @@ async fn long_ranges_are_read_in_chunks() {
     let mut log = store.group(ONE).unwrap();
     let large: Vec<RaftEntry> = (0..50).map(|index| entry(1, index, 100_000)).collect();
     append(&mut log, large.clone()).await;
-    let piece = log.limited_get_log_entries(0, 50).await.unwrap();
-    assert!((10..=11).contains(&piece.len()), "about a megabyte, not {} entries", piece.len());
-    assert_eq!(piece, large[..piece.len()]);
+    let chunk = log.limited_get_log_entries(0, 50).await.unwrap();
+    assert!((10..=11).contains(&chunk.len()), "about a megabyte, not {} entries", chunk.len());
+    assert_eq!(chunk, large[..chunk.len()]);
     let read: Vec<RaftEntry> = log.entries_stream(0..50).await.map(Result::unwrap).collect().await;
     assert_eq!(read, large);
     let huge = entry(1, 50, 5 << 20);
@@ -610,9 +611,9 @@ async fn a_removed_group_leaves_nothing_and_others_stay() {
     }
     let removed = GroupId { database: 2, set: 2 };
     // A write that is still queued must not be applied after the removal.
-    let mut last_words = store.group(removed).unwrap();
-    drop(submit(&mut last_words, entries(5, 10..500)).await);
-    drop(last_words);
+    let mut removed_log = store.group(removed).unwrap();
+    drop(submit(&mut removed_log, entries(5, 10..500)).await);
+    drop(removed_log);
     store.remove_group(removed).unwrap();
     for id in ids {
         let mut log = store.group(id).unwrap();

@@ -25,7 +25,7 @@ const BLOCK: usize = 32 << 10;
 /// The size of a fragment's header: a checksum of the kind and data (4 bytes), the data's length (2) and the kind (1).
 pub(super) const HEADER_BYTES: usize = 7;
 
-/// The kinds of fragments: a whole record, or the first, a middle (3) or the last part of one.
+// The kinds of fragments: a whole record, or the first, a middle (3) or the last part of one.
 const WHOLE: u8 = 1;
 const FIRST: u8 = 2;
 const LAST: u8 = 4;

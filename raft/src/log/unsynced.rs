@@ -17,12 +17,12 @@ const MARKER_FILE: &str = "UNSYNCED";
 /// The groups in the marker, if the machine has rebooted since the marker was written.
 pub(super) fn groups_with_lost_writes(directory: &Path, boot: Option<&str>) -> Result<Vec<GroupId>, io::Error> {
     let path = directory.join(MARKER_FILE);
-    let note = match fs::read_to_string(&path) {
+    let marker = match fs::read_to_string(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         read => read.map_err(|error| with_path(&path, &error))?,
     };
-    let mut lines = note.lines();
-    if lines.next().is_some_and(|noted| Some(noted) == boot) {
+    let mut lines = marker.lines();
+    if lines.next().is_some_and(|marked_boot| Some(marked_boot) == boot) {
         return Ok(Vec::new());
     }
     let group = |line: &str| {

@@ -136,10 +136,10 @@ impl Client {
         (self.network.peers.send(self.instance, class, service::APPEND, message.freeze()), bytes)
     }
 
-    /// Delays the target's acknowledgement of the entries up to `has` until read leases allow them to commit.
-    async fn await_lease_holders(&self, has: Option<RaftLogId>) {
-        if let (Some(leases), Some(has)) = (&self.network.leases, has) {
-            leases.gate.await_lease_holders(self.target, self.term.load(Ordering::Relaxed), has.index).await;
+    /// Delays the target's acknowledgement of the entries up to `matched` until read leases allow them to commit.
+    async fn await_lease_holders(&self, matched: Option<RaftLogId>) {
+        if let (Some(leases), Some(matched)) = (&self.network.leases, matched) {
+            leases.gate.await_lease_holders(self.target, self.term.load(Ordering::Relaxed), matched.index).await;
         }
     }
 
@@ -308,8 +308,8 @@ impl RaftNetworkV2<Types> for Client {
             .await
             .map_err(|e| network_error(&e))?;
         let result = decode_append_response(self, response, request.prev_log_id, request.last_log_id())?;
-        if let Ok(has) = &result {
-            self.await_lease_holders(*has).await;
+        if let Ok(matched) = &result {
+            self.await_lease_holders(*matched).await;
         }
         Ok(result)
     }
@@ -346,8 +346,8 @@ impl RaftNetworkV2<Types> for Client {
         let stream: BoxStream<'s, _> = match client.network.leases {
             None => Box::pin(responses),
             Some(_) => Box::pin(responses.then(move |response| async move {
-                if let Ok(Ok(has)) = &response {
-                    client.await_lease_holders(*has).await;
+                if let Ok(Ok(matched)) = &response {
+                    client.await_lease_holders(*matched).await;
                 }
                 response
             })),
@@ -389,8 +389,8 @@ impl RaftNetworkV2<Types> for Client {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         // After a successful transfer, openraft assumes that the target has everything up to this log id.
-        let least = snapshot.meta.last_log_id;
-        let transfer = send_snapshot::send(&self.network, &vote, least, self.target, self.instance);
+        let min_log_id = snapshot.meta.last_log_id;
+        let transfer = send_snapshot::send(&self.network, &vote, min_log_id, self.target, self.instance);
         let response = tokio::select! {
             closed = cancel => return Err(StreamingError::Closed(closed)),
             response = transfer => response,

@@ -20,12 +20,12 @@ const CHUNK_BYTES: usize = 512 << 10;
 /// The pause after a refused snapshot. Each new checkpoint costs the leader's store a flush.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
-/// Sends `target` a snapshot of the local store that contains everything up to `least`. Returns the target's vote after
-/// it has installed the snapshot.
+/// Sends `target` a snapshot of the local store that contains everything up to `min_log_id`. Returns the target's vote
+/// after it has installed the snapshot.
 pub(super) async fn send(
     network: &Network,
     vote: &RaftVote,
-    least: Option<RaftLogId>,
+    min_log_id: Option<RaftLogId>,
     target: ElementId,
     instance: u32,
 ) -> Result<EncodedVote, io::Error> {
@@ -33,12 +33,12 @@ pub(super) async fn send(
         return Err(io::Error::other("a witness has no copy to give"));
     }
     let receiver = Target { network, element: target, instance };
-    // Pin the log first: if it were purged beyond `least` meanwhile, the target would need another snapshot. An absent
-    // target pins only recent entries, because each attempt begins at the newest applied entry.
-    network.outgoing.record_resume_point(target, &least);
+    // Pin the log first: if it were purged beyond `min_log_id` meanwhile, the target would need another snapshot. An
+    // absent target pins only recent entries, because each attempt begins at the newest applied entry.
+    network.outgoing.record_resume_point(target, &min_log_id);
     let with_files = receiver.wants_files().await?;
     let token = network.tasks.token();
-    let checkpoint = match network.outgoing.reusable_checkpoint(target, &least) {
+    let checkpoint = match network.outgoing.reusable_checkpoint(target, &min_log_id) {
         Some(checkpoint) => checkpoint,
         None => {
             // Drop the old checkpoint first, to free its disk space.
@@ -51,7 +51,7 @@ pub(super) async fn send(
             Arc::new(checkpoint.await??)
         }
     };
-    if checkpoint.last < least {
+    if checkpoint.last < min_log_id {
         return Err(io::Error::other("the copy lacks entries that were applied before it was made"));
     }
     if checkpoint.last.as_ref().is_some_and(|id| id.committed_leader_id().term > vote.leader_id.term) {
@@ -72,7 +72,7 @@ pub(super) async fn send(
             tokio::time::sleep(REFUSED_PAUSE).await;
         }
         Ok(_) => {
-            network.outgoing.record_resume_point(target, &least);
+            network.outgoing.record_resume_point(target, &min_log_id);
             network.outgoing.drop_checkpoint(target);
         }
     }
@@ -117,8 +117,8 @@ struct Target<'n> {
 }
 
 impl Target<'_> {
-    async fn call(&self, wire_request: &Request<'_>) -> Result<Response, io::Error> {
-        let message = message_to(self.network.group, self.element, &codec::to_bytes(wire_request));
+    async fn call(&self, request: &Request<'_>) -> Result<Response, io::Error> {
+        let message = message_to(self.network.group, self.element, &codec::to_bytes(request));
         let call = self.network.peers.call(self.instance, Class::Bulk, service::SNAPSHOT, message);
         let bytes = call.await.map_err(|e| match e {
             CallError::NotSent { .. } | CallError::Lost { .. } => io::Error::new(io::ErrorKind::ConnectionAborted, e),
@@ -132,7 +132,7 @@ impl Target<'_> {
         match self.call(&Request::Ready).await? {
             Response::Ready => Ok(true),
             Response::Witness => Ok(false),
-            response => Err(io::Error::other(format!("unexpected answer to the question for readiness: {response:?}"))),
+            response => Err(io::Error::other(format!("unexpected response to the readiness check: {response:?}"))),
         }
     }
 

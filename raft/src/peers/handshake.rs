@@ -106,14 +106,14 @@ impl Default for Handshake {
 
 impl Handshake {
     fn frame(&self, kind: Kind, call: u64) -> BytesMut {
-        let message = Bytes::from(serde_json::to_vec(self).expect("an introduction has no unserialisable parts"));
+        let message = Bytes::from(serde_json::to_vec(self).expect("a handshake is always serializable"));
         let mut out = BytesMut::new();
         Frame { kind, service: SERVICE, call, message }.put(&mut out);
         out
     }
 
     fn decode(message: &[u8]) -> Result<Self, io::Error> {
-        let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, format!("decode an introduction: {error}"));
+        let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, format!("decode a handshake: {error}"));
         serde_json::from_slice(message).map_err(invalid)
     }
 }
@@ -274,8 +274,9 @@ impl PeerRegistry {
 
     /// Why a caller must be refused, if it is known not to send handshakes.
     pub(super) fn refusal_without_handshake(&self, from: Identity) -> Option<String> {
-        let silent = self.state.lock().peers.get(&from.instance).and_then(|known| known.incarnation_without_handshake);
-        (silent == Some(from.incarnation)).then(|| self.refusal(&Peer::without_handshake(from))).flatten()
+        let without_handshake =
+            self.state.lock().peers.get(&from.instance).and_then(|known| known.incarnation_without_handshake);
+        (without_handshake == Some(from.incarnation)).then(|| self.refusal(&Peer::without_handshake(from))).flatten()
     }
 
     fn handshake_for(&self, to: InstanceId, refusal: Option<String>) -> Handshake {
@@ -374,8 +375,8 @@ pub(super) async fn accept(
     buffer: &mut BytesMut,
     from: Identity,
 ) -> Result<Peer, HandshakeError> {
-    let meeting = tokio::time::timeout(SILENCE_MAX, respond(shared, stream, buffer, from));
-    meeting.await.map_err(io::Error::from)?
+    let handshake = tokio::time::timeout(SILENCE_MAX, respond(shared, stream, buffer, from));
+    handshake.await.map_err(io::Error::from)?
 }
 
 async fn respond(
@@ -456,7 +457,7 @@ mod tests {
             ("a copy started twice while cut off", &[(4, 40), (5, 51), (6, 61)], Some(start(5, 50)), (true, false)),
             ("a peer that knows the incarnation alone", &starts[..], Some(unnumbered(6)), (false, false)),
             ("the same, and there was a later start", &starts[..], Some(unnumbered(7)), (true, true)),
-            ("a directory that an older program has used last", &[(7, 70)], Some(start(5, 50)), (false, false)),
+            ("a directory last used by an older binary", &[(7, 70)], Some(start(5, 50)), (false, false)),
         ] {
             assert_eq!(detect_stale_copy(starts, newest), expected, "{what}");
         }
@@ -465,21 +466,30 @@ mod tests {
     #[test]
     fn a_peer_without_a_handshake_is_checked_by_its_incarnation() {
         let known = PeerRegistry::new(1, BTreeMap::new());
-        let silent = |incarnation| Peer::without_handshake(Identity { grid: Uuid::nil(), instance: 3, incarnation });
-        assert_eq!(known.admit(&silent(5)), Ok(true));
-        assert_eq!(known.admit(&silent(5)), Ok(false), "it has another connection");
-        assert!(known.admit(&silent(4)).unwrap_err().contains("old copy of its data directory"));
-        assert_eq!(known.admit(&Peer { start: Some(start(6, 60)), ..silent(6) }), Ok(true), "the newer program");
-        assert!(known.admit(&silent(6)).is_err(), "the newer program would have said its number");
-        assert_eq!(known.admit(&silent(7)), Ok(true), "the older one again");
-        assert_eq!(known.admit(&Peer { start: None, ..silent(7) }), Ok(false), "called, it says nothing at all");
+        let without_handshake =
+            |incarnation| Peer::without_handshake(Identity { grid: Uuid::nil(), instance: 3, incarnation });
+        assert_eq!(known.admit(&without_handshake(5)), Ok(true));
+        assert_eq!(known.admit(&without_handshake(5)), Ok(false), "it has another connection");
+        assert!(known.admit(&without_handshake(4)).unwrap_err().contains("old copy of its data directory"));
+        assert_eq!(
+            known.admit(&Peer { start: Some(start(6, 60)), ..without_handshake(6) }),
+            Ok(true),
+            "the newer binary"
+        );
+        assert!(known.admit(&without_handshake(6)).is_err(), "the newer binary would have sent its number");
+        assert_eq!(known.admit(&without_handshake(7)), Ok(true), "the older binary again");
+        assert_eq!(
+            known.admit(&Peer { start: None, ..without_handshake(7) }),
+            Ok(false),
+            "an outbound peer without a handshake reports no start"
+        );
     }
 
     #[test]
     fn the_start_recorded_by_the_grid_takes_precedence() {
         let known = PeerRegistry::new(1, BTreeMap::new());
         assert!(known.record_start(3, unnumbered(5)));
-        assert!(known.record_start(3, start(5, 51)), "whoever came first");
+        assert!(known.record_start(3, start(5, 51)), "the first process that connected");
         assert!(!known.record_start(3, unnumbered(5)));
         assert!(known.record_start(3, start(5, 50)));
         let peer = |number| Peer { instance: 3, start: Some(start(5, number)), level: NEWEST_LEVEL };

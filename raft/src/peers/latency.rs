@@ -87,13 +87,13 @@ mod tests {
     /// Returns whether the host is slow after each round. A round lists the round-trip times of peers 1, 2, … in
     /// milliseconds.
     async fn slow_after_each_round(latencies: &Latencies, rounds: &[&[u64]]) -> Vec<bool> {
-        let mut verdicts = Vec::new();
+        let mut results = Vec::new();
         for times in rounds {
             advance(Duration::from_millis(600)).await;
             (1..).zip(*times).for_each(|(peer, ms)| latencies.note(peer, ago(*ms), 0));
-            verdicts.push(latencies.are_most_slow());
+            results.push(latencies.are_most_slow());
         }
-        verdicts
+        results
     }
 
     #[tokio::test(start_paused = true)]
@@ -106,7 +106,7 @@ mod tests {
         assert_eq!(
             slow_after_each_round(&latencies, &[&[500, 500, 1, 1][..]; 4]).await,
             [false; 4],
-            "half are not most"
+            "half of the peers are not a majority"
         );
     }
 

@@ -31,6 +31,7 @@ const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(250);
 /// The longest pause between attempts while either side refuses the other. Only an operator can fix that.
 const RETRY_REFUSED: Duration = Duration::from_secs(1);
+/// How often the link checks for silence, and sends a ping if one is needed.
 const PING_INTERVAL: Duration = IDLE_TICK.saturating_mul(2);
 /// On a slow link, a healthy ping may be delayed in the socket's buffer behind a message longer than this.
 const LONG_BYTES: usize = 32 << 10;
@@ -244,7 +245,7 @@ impl Task {
         // If `Peers` has been dropped, this connection is no longer needed.
         let shared = self.shared.upgrade().ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected))?;
         let on_accepted = || {
-            shared.exited.send_if_modified(|gone| gone.remove(&self.to));
+            shared.exited.send_if_modified(|exited| exited.remove(&self.to));
         };
         let (stream, peer) = connect_with_handshake(&shared, &self.address, &self.hello, buffer, on_accepted)
             .await
@@ -252,7 +253,7 @@ impl Task {
                 if let HandshakeError::Disconnected(error) = failure
                     && error.kind() == io::ErrorKind::ConnectionRefused
                 {
-                    shared.exited.send_if_modified(|gone| gone.insert(self.to));
+                    shared.exited.send_if_modified(|exited| exited.insert(self.to));
                 }
             })?;
         // Set the peer before admitting it, so that a concurrent `drop_refused_connections` sees this connection.
@@ -284,9 +285,9 @@ impl Task {
         let (mut reader, mut writer) = tokio::io::split(stream);
         let mut out = WriteBuffer::default();
         let mut ping = std::pin::pin!(aligned_tick(PING_INTERVAL));
-        let mut heard = Instant::now();
+        let mut last_heard = Instant::now();
         // A ping's call number is its send time in microseconds since `opened`. The pong echoes it.
-        let opened = heard;
+        let opened = last_heard;
         let is_timed = self.hello.class == Hello::class(Class::Consensus);
         // Whether a request was sent since the last ping tick.
         let mut has_called = false;
@@ -306,21 +307,21 @@ impl Task {
                     // A peer that keeps reading a long message is alive. Short messages prove nothing, because they fit
                     // into the socket buffers of a hung peer.
                     if !out.is_empty() {
-                        heard = Instant::now();
-                        (sent_long, detour) = (Some(heard), None);
+                        last_heard = Instant::now();
+                        (sent_long, detour) = (Some(last_heard), None);
                     }
                 }
                 read = reader.read_buf(&mut buffer) => {
                     if read? == 0 {
                         return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the peer closed the connection"));
                     }
-                    (heard, detour) = (Instant::now(), None);
+                    (last_heard, detour) = (Instant::now(), None);
                     while let Some(frame) = Frame::take(&mut buffer)? {
                         if frame.kind == Kind::Pong
                             && let Some(bytes) = bytes_ahead.pop_front()
                             && let Some(shared) = self.shared.upgrade()
                         {
-                            let sent = opened + Duration::from_micros(frame.call).min(heard - opened);
+                            let sent = opened + Duration::from_micros(frame.call).min(last_heard - opened);
                             shared.latencies.note(self.to, sent, bytes);
                         }
                         self.complete_call(frame);
@@ -352,10 +353,10 @@ impl Task {
                 }
                 () = &mut ping => {
                     ping.set(aligned_tick(PING_INTERVAL));
-                    if heard.elapsed() > SILENCE_MAX {
+                    if last_heard.elapsed() > SILENCE_MAX {
                         return Err(io::Error::new(io::ErrorKind::TimedOut, format!("silent for {SILENCE_MAX:?}")));
                     }
-                    pinged.take_if(|at| *at <= heard);
+                    pinged.take_if(|at| *at <= last_heard);
                     if pinged.is_some() && let Some(shared) = self.shared.upgrade() {
                         shared.mtu_probes.suspect(self.to);
                         let may_be_draining = sent_long.is_some_and(|at| at.elapsed() < SILENCE_MAX);
@@ -364,7 +365,7 @@ impl Task {
                         }
                     }
                     // Ping even if the peer is responsive, because it drops a connection on which it receives nothing.
-                    let needs_ping = !std::mem::take(&mut has_called) || heard.elapsed() > PING_INTERVAL / 2;
+                    let needs_ping = !std::mem::take(&mut has_called) || last_heard.elapsed() > PING_INTERVAL / 2;
                     if needs_ping {
                         pinged.get_or_insert_with(Instant::now);
                     }

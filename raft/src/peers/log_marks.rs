@@ -72,9 +72,9 @@ impl LogMarks {
 
     /// Whether the first start after the mark found fewer writes than the mark counts. Later starts prove nothing,
     /// because the log may have grown again.
-    pub(super) fn is_rolled_back(&self, told: LogMark) -> bool {
-        let next = self.at_start.get().and_then(|found| found.iter().find(|(start, _)| **start > told.incarnation));
-        next.is_some_and(|(_, found)| told.written > *found)
+    pub(super) fn is_rolled_back(&self, mark: LogMark) -> bool {
+        let next = self.at_start.get().and_then(|found| found.iter().find(|(start, _)| **start > mark.incarnation));
+        next.is_some_and(|(_, found)| mark.written > *found)
     }
 }
 
@@ -92,8 +92,8 @@ impl Peers {
     /// `found` maps each incarnation to the number of writes that it found at startup. This adds the current one, and
     /// the caller must make it durable before the log is written.
     pub fn attach_log(&self, log: &Arc<LogStore>, found: &mut BTreeMap<u32, u64>) -> Result<(), std::io::Error> {
-        if let Some(kept) = log.load_marks()? {
-            *self.marks().others.lock() = codec::from_bytes(&kept, "the marks in the log")?;
+        if let Some(saved) = log.load_marks()? {
+            *self.marks().others.lock() = codec::from_bytes(&saved, "the marks in the log")?;
         }
         if let Some(written) = log.durable_write_count() {
             let incarnation = self.start().incarnation;
@@ -124,12 +124,12 @@ pub(crate) async fn broadcast(peers: Peers, voter_instances: impl Fn() -> BTreeS
         let Some(mark) = marks.own() else { continue };
         let others = voter_instances().into_iter().filter(|instance| *instance != peers.identity().instance);
         let send_mark = async |other| {
-            let told = peers.send(other, Class::Consensus, SERVICE, codec::to_bytes(&mark));
+            let response = peers.send(other, Class::Consensus, SERVICE, codec::to_bytes(&mark));
             // A peer that does not confirm the mark gets it again in the next broadcast.
-            matches!(tokio::time::timeout(RESPONSE_TIMEOUT, told).await, Ok(Ok(_))).then_some((other, mark))
+            matches!(tokio::time::timeout(RESPONSE_TIMEOUT, response).await, Ok(Ok(_))).then_some((other, mark))
         };
-        let told = join_all(others.filter(|other| confirmed.get(other) != Some(&mark)).map(send_mark)).await;
-        confirmed.extend(told.into_iter().flatten());
+        let responses = join_all(others.filter(|other| confirmed.get(other) != Some(&mark)).map(send_mark)).await;
+        confirmed.extend(responses.into_iter().flatten());
     }
 }
 
@@ -148,16 +148,16 @@ mod tests {
             marks.note(3, Some(LogMark { incarnation: 1, written }));
         }
         log.remove_group(GroupId::MANAGEMENT).unwrap();
-        let kept: BTreeMap<InstanceId, LogMark> =
+        let saved: BTreeMap<InstanceId, LogMark> =
             codec::from_bytes(&log.load_marks().unwrap().unwrap(), "marks").unwrap();
-        assert_eq!(kept, [(3, LogMark { incarnation: 1, written: 9 })].into());
+        assert_eq!(saved, [(3, LogMark { incarnation: 1, written: 9 })].into());
     }
 
     #[test]
     fn a_later_start_does_not_hide_a_log_rollback() {
         let marks = LogMarks { at_start: BTreeMap::from([(1, 0), (3, 50), (4, 200)]).into(), ..LogMarks::default() };
-        let told = [(1, 50), (1, 51), (3, 200), (3, 201), (4, 999)];
-        let short = told.map(|(incarnation, written)| marks.is_rolled_back(LogMark { incarnation, written }));
+        let received = [(1, 50), (1, 51), (3, 200), (3, 201), (4, 999)];
+        let short = received.map(|(incarnation, written)| marks.is_rolled_back(LogMark { incarnation, written }));
         assert_eq!(short, [false, true, false, true, false]);
     }
 }

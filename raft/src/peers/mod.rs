@@ -232,7 +232,7 @@ impl Peers {
     /// Makes all outbound connections use TLS. Call it before the first call. The listener decides whether inbound
     /// connections need TLS.
     pub fn use_tls(&self, credentials: Arc<Credentials>) {
-        assert!(self.shared.credentials.set(credentials).is_ok(), "it is said once");
+        assert!(self.shared.credentials.set(credentials).is_ok(), "it is set only once");
     }
 
     /// Refuses an inbound connection, and sends the peer the reason.
@@ -267,13 +267,13 @@ impl Peers {
     pub async fn check_startup(&self, identity: Identity) -> bool {
         self.begin_startup(identity);
         let others = self.addresses().into_iter().filter(|(to, _)| *to != identity.instance);
-        let asked = join_all(others.map(|(to, address)| async move {
+        let handshakes = join_all(others.map(|(to, address)| async move {
             let hello = Hello { class: Hello::class(Class::Consensus), from: identity, to };
             // A peer that is unreachable now runs the same check when it connects later.
             drop(link::connect_with_handshake(&self.shared, &address, &hello, &mut BytesMut::new(), || {}).await);
         }));
         tokio::select! {
-            _ = tokio::time::timeout(STARTUP_CHECK_TIMEOUT, asked) => {}
+            _ = tokio::time::timeout(STARTUP_CHECK_TIMEOUT, handshakes) => {}
             () = self.await_stale_copy() => {}
         }
         self.shared.registry.set_starting(false);
@@ -283,8 +283,8 @@ impl Peers {
     /// Completes when a peer reveals that a newer copy of this instance's data directory has been in use. This process
     /// can then no longer communicate, and its directory must not be used again.
     pub async fn await_stale_copy(&self) {
-        let mut overtaken = self.shared.registry.watch_stale_copy();
-        if overtaken.wait_for(|overtaken| *overtaken).await.is_err() {
+        let mut is_stale = self.shared.registry.watch_stale_copy();
+        if is_stale.wait_for(|is_stale| *is_stale).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
@@ -508,7 +508,7 @@ impl Peers {
     /// If all threads of that runtime are blocked for [`SILENCE_MAX`], the bulk connections break, along with any
     /// snapshots and relayed calls. Consensus is not affected.
     pub fn set_bulk_runtime(&self, runtime: tokio::runtime::Handle) {
-        assert!(self.shared.bulk_runtime.set(runtime).is_ok(), "it is said once");
+        assert!(self.shared.bulk_runtime.set(runtime).is_ok(), "it is set only once");
     }
 
     /// The runtime set by [`Peers::set_bulk_runtime`], if any.

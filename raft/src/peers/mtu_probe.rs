@@ -43,6 +43,7 @@ const SMALL_PROBES: usize = 4;
 const PROBE_PAUSE: Duration = Duration::from_millis(200);
 /// A peer that takes longer for a small probe is slow or silent, and not lossy.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The pause before resending a probe whose connection broke.
 const RESEND_PAUSE: Duration = Duration::from_millis(30);
 /// The number of unsuspected peers that each round also probes. They show which side has the fault.
 const CONTROL_PEERS: usize = 3;

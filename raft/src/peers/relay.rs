@@ -64,12 +64,12 @@ pub(super) async fn call(
     }
     // Different pairs start with different relays, so that no instance carries all relayed traffic.
     others.sort_unstable_by_key(|other| other.wrapping_sub(own.max(to)));
-    let passed = envelope(to, service, message);
+    let request = envelope(to, service, message);
     for other in others.into_iter().take(RELAYS_MAX) {
         if message.len() > UNCHECKED_BYTES_MAX && reaches(peers, (other, Class::Bulk), to).await != Some(true) {
             continue;
         }
-        match peers.call(other, Class::Bulk, SERVICE, passed.clone()).await {
+        match peers.call(other, Class::Bulk, SERVICE, request.clone()).await {
             Ok(response) => return Ok(response),
             Err(CallError::NotSent { .. }) => {}
             Err(CallError::Lost { reason, .. }) => return Err(CallError::Lost { to, reason }),
@@ -93,8 +93,8 @@ pub(super) async fn responds_via_relay(peers: Peers, to: InstanceId) -> bool {
     if responds {
         tokio::time::sleep(DIRECT_RESPONSE_LAG).await;
         // Notify the peer. The fault may be on its side, and its own connections may not have stalled.
-        let (sender, notice) = (peers.clone(), mtu_probe::detour_message(peers.identity().instance));
-        peers.run(async move { drop(call(&sender, to, mtu_probe::SERVICE, &notice, direct).await) });
+        let (sender, message) = (peers.clone(), mtu_probe::detour_message(peers.identity().instance));
+        peers.run(async move { drop(call(&sender, to, mtu_probe::SERVICE, &message, direct).await) });
     }
     responds
 }

@@ -48,7 +48,7 @@ pub(super) async fn serve(
     stream.socket().set_nodelay(true)?;
     let hello = tokio::time::timeout(HELLO_TIMEOUT, Hello::read(&mut stream)).await.map_err(io::Error::from)??;
     let own = *shared.identity.read();
-    let welcome = match hello {
+    let admission = match hello {
         Err(version) => Err(format!("this instance speaks wire version {WIRE_VERSION}, not {version}")),
         Ok(hello) if hello.class == CLASS_SINGLE_CALL => match shared.non_member_permits.try_acquire() {
             Ok(permit) => Ok((hello, Some(permit))),
@@ -67,8 +67,8 @@ pub(super) async fn serve(
             }
         }
     };
-    write_hello_response(&mut stream, welcome.as_ref().err().map(String::as_str)).await?;
-    let hello = match welcome {
+    write_hello_response(&mut stream, admission.as_ref().err().map(String::as_str)).await?;
+    let hello = match admission {
         Ok((hello, None)) => hello,
         Ok((hello, Some(_permit))) => return non_members::serve(shared, stream, hello.from).await,
         Err(reason) => {
@@ -177,7 +177,7 @@ async fn run_connection(
     let mut out = WriteBuffer::default();
     let mut responses: FuturesUnordered<PendingResponse> = FuturesUnordered::new();
     let mut timer = std::pin::pin!(aligned_tick(SILENCE_MAX / 4));
-    let mut heard = Instant::now();
+    let mut last_heard = Instant::now();
     loop {
         while responses.len() < CALLS_MAX
             && let Some(frame) = Frame::take(&mut buffer)?
@@ -194,7 +194,7 @@ async fn run_connection(
                 if read? == 0 {
                     return Ok(());
                 }
-                heard = Instant::now();
+                last_heard = Instant::now();
             }
             Some(frame) = responses.next() => {
                 out.put(&frame);
@@ -208,8 +208,8 @@ async fn run_connection(
                 // A live peer sends requests or pings constantly. Without this timeout, a partitioned peer's connection
                 // would stay open.
                 if !reads {
-                    heard = Instant::now();
-                } else if heard.elapsed() > SILENCE_MAX {
+                    last_heard = Instant::now();
+                } else if last_heard.elapsed() > SILENCE_MAX {
                     return Err(io::Error::new(io::ErrorKind::TimedOut, format!("instance {} is silent", from.instance)));
                 }
             }

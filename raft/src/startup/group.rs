@@ -138,7 +138,7 @@ async fn watch_raft_metrics(inner: Arc<Inner>) {
                 .failover_tracker
                 .observe_leader(own, leader, inner.leadership.term())
                 .into_iter()
-                .for_each(|seen| inner.host.report_failover(seen));
+                .for_each(|failover| inner.host.report_failover(failover));
         }
         tokio::select! {
             Ok(()) = applied.changed(), if inner.failover_tracker.is_taking_over() => {}

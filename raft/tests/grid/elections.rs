@@ -21,20 +21,20 @@ fn an_isolated_deposed_leader_fails_the_quorum_check() {
             let (old, term) = grid.leader(SET).await;
             let group = grid.group(old, SET);
             grid.isolate(old, mode);
-            let blind = group.propose(term, command(2, b""));
+            let isolated_proposal = group.propose(term, command(2, b""));
             let (new, new_term) = grid.leader_other_than(SET, Some(old)).await;
             assert!(new != old && new_term > term);
-            assert_eq!(group.term(), Some(term), "it still believes that it leads");
-            assert!(!group.confirm_leadership(term).await, "but nobody confirms it");
+            assert_eq!(group.term(), Some(term), "the old leader still believes that it leads");
+            assert!(!group.confirm_leadership(term).await, "its quorum check fails");
             assert!(grid.group(new, SET).confirm_leadership(new_term).await);
             let third = grid.group(6 - old - new, SET);
-            assert_eq!(third.vote(), Some((element(1, new), new_term)), "nor can anybody vouch for it");
-            assert!(!grid.group(new, SET).confirm_leadership(term).await, "nor does a proof hold for another term");
+            assert_eq!(third.vote(), Some((element(1, new), new_term)), "the third voter has voted for the new leader");
+            assert!(!grid.group(new, SET).confirm_leadership(term).await, "a quorum check for another term fails");
             // After the partition heals, the old leader's unacknowledged proposal is discarded.
             grid.isolate(old, Mode::Open);
-            until("it hears of its successor", || group.term().is_none()).await;
-            let ended = tokio::time::timeout(TIMEOUT, blind).await.expect("the blind proposal ends");
-            assert!(ended.is_err());
+            until("the old leader learns of the new one", || group.term().is_none()).await;
+            let result = tokio::time::timeout(TIMEOUT, isolated_proposal).await.expect("the isolated proposal ends");
+            assert!(result.is_err());
             let applied = grid.converged_commands(SET).await;
             assert!(!applied.contains(&2));
             assert_eq!(grid.machine(old, SET).leaderships(), [term, 0], "{mode:?}");
@@ -59,19 +59,19 @@ fn an_exited_leader_is_replaced_before_the_election_timeout() {
         for set in &sets {
             grid.propose(*set, 1).await;
         }
-        let (ended, _) = grid.leader(sets[0]).await;
+        let (exited, _) = grid.leader(sets[0]).await;
         for set in &sets {
             grid.converged_commands(*set).await;
             for instance in 1..=3 {
                 let group = grid.group(instance, *set);
-                until("it knows its leader", || group.leader_hint().is_some()).await;
+                until("the element knows its leader", || group.leader_hint().is_some()).await;
             }
         }
-        grid.kill(ended).await;
+        grid.kill(exited).await;
         let killed = Instant::now();
         for set in &sets {
-            let (successor, _) = grid.leader_other_than(*set, Some(ended)).await;
-            assert_ne!(successor, ended);
+            let (new_leader, _) = grid.leader_other_than(*set, Some(exited)).await;
+            assert_ne!(new_leader, exited);
             grid.propose(*set, 2).await;
         }
         // Allow for a retry, in case both remaining voters campaigned at the same moment.
@@ -89,7 +89,7 @@ fn a_follower_whose_connections_to_the_leader_are_refused_does_not_depose_it() {
         grid.links[&(1, 2)].set(Mode::Cut);
         // This address refuses connections.
         grid.running(2).peers.set_address(1, "127.0.0.1:1");
-        until("it takes the leader's process for ended", || grid.running(2).peers.has_exited(1)).await;
+        until("the follower believes that the leader has exited", || grid.running(2).peers.has_exited(1)).await;
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert_eq!(grid.leader(SET).await, (1, term));
         grid.stop().await;
@@ -137,11 +137,11 @@ fn a_leader_without_inbound_connections_steps_down() {
     simulate(async || {
         let grid = Grid::with_sets(1).await;
         grid.propose(SET, 1).await;
-        let (alone, _) = grid.leader(SET).await;
-        set_inbound_links(&grid, alone, Mode::Cut);
-        let (leader, term) = grid.leader_other_than(SET, Some(alone)).await;
+        let (unreachable, _) = grid.leader(SET).await;
+        set_inbound_links(&grid, unreachable, Mode::Cut);
+        let (leader, term) = grid.leader_other_than(SET, Some(unreachable)).await;
         grid.group(leader, SET).propose(term, command(2, b"")).await.unwrap();
-        set_inbound_links(&grid, alone, Mode::Open);
+        set_inbound_links(&grid, unreachable, Mode::Open);
         assert_eq!(grid.converged_commands(SET).await[..2], [1, 2]);
         grid.stop().await;
     });
@@ -152,20 +152,20 @@ fn a_leader_without_inbound_connections_stays_if_no_other_voter_is_electable() {
     simulate(async || {
         let mut grid = Grid::with_sets(1).await;
         grid.propose(SET, 1).await;
-        let (alone, term) = grid.leader(SET).await;
-        grid.kill(alone % 3 + 1).await;
-        set_inbound_links(&grid, alone, Mode::Cut);
+        let (unreachable, term) = grid.leader(SET).await;
+        grid.kill(unreachable % 3 + 1).await;
+        set_inbound_links(&grid, unreachable, Mode::Cut);
         let began = Instant::now();
         let (mut number, mut applied) = (1, 0);
         // Longer than an unreachable leader takes to step down.
         while began.elapsed() < Duration::from_secs(6) {
             number += 1;
             // Some proposals may fail: Raft briefly rejects them when the only other member responds slowly.
-            applied += u64::from(grid.group(alone, SET).propose(term, command(number, b"")).await.is_ok());
+            applied += u64::from(grid.group(unreachable, SET).propose(term, command(number, b"")).await.is_ok());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         assert!(applied > number / 2, "{applied} of {number} commands were applied");
-        assert_eq!(grid.group(alone, SET).term(), Some(term));
+        assert_eq!(grid.group(unreachable, SET).term(), Some(term));
         grid.stop().await;
     });
 }
@@ -184,8 +184,8 @@ fn an_interrupted_leadership_transfer_ends_with_a_leader() {
             links().filter(|((from, _), _)| carries(*from)).for_each(|(_, link)| link.cut_at(lost, 1));
             // The transfer is refused until the target has responded to the leader.
             let transfer = async || grid.group(old, SET).transfer_leader(element(1, target)).await.ok();
-            eventually("a handover begins", transfer).await;
-            until("the handover is cut off", || links().any(|((from, _), link)| carries(*from) && link.has_cut()))
+            eventually("the transfer begins", transfer).await;
+            until("the transfer is interrupted", || links().any(|((from, _), link)| carries(*from) && link.has_cut()))
                 .await;
             grid.isolate(target, Mode::Cut);
             let cut = Instant::now();
@@ -214,8 +214,8 @@ fn concurrent_quorum_checks_share_messages() {
             grid.move_leader(id, 1).await;
             leaders.push(grid.group(1, id));
         }
-        let probes = || grid.links.values().map(|l| l.requests(QUORUM_CHECK)).sum::<u64>();
-        let before = probes();
+        let queries = || grid.links.values().map(|l| l.requests(QUORUM_CHECK)).sum::<u64>();
+        let before = queries();
         let checks = (0..3000).map(|n| {
             let group = leaders[n % 3].clone();
             let term = group.term().unwrap();
@@ -223,8 +223,8 @@ fn concurrent_quorum_checks_share_messages() {
         });
         let confirmed = join_all(checks.collect::<Vec<_>>()).await.into_iter().filter(|p| *p.as_ref().unwrap()).count();
         assert_eq!(confirmed, 3000);
-        let sent = probes() - before;
-        assert!((1..600).contains(&sent), "{sent} messages for 3000 proofs");
+        let sent = queries() - before;
+        assert!((1..600).contains(&sent), "{sent} messages for 3000 quorum checks");
         grid.stop().await;
     });
 }
@@ -263,7 +263,7 @@ fn a_group_without_a_quorum_does_not_delay_other_groups_quorum_checks() {
             assert!(group.confirm_leadership(term).await);
             fast += u32::from(began.elapsed() < Duration::from_millis(250));
         }
-        assert!(fast > 20, "only {fast} proofs went through meanwhile");
+        assert!(fast > 20, "only {fast} quorum checks succeeded meanwhile");
         for confirmed in join_all(failing).await {
             assert_eq!(confirmed.unwrap(), 0);
         }
@@ -280,12 +280,12 @@ fn leadership_moves_on_request() {
             let (old, term) = grid.leader(SET).await;
             let target = old % 3 + 1;
             assert!(grid.move_leader(SET, target).await > term);
-            until("the other one knows", || grid.group(old, SET).term().is_none()).await;
+            until("the old leader has stepped down", || grid.group(old, SET).term().is_none()).await;
             let known = || *grid.group(old, SET).watch_leader().borrow() == Some(element(1, target));
-            until(&format!("round {round}: it knows its successor"), known).await;
+            until(&format!("round {round}: the old leader knows the new one"), known).await;
             for instance in 1..=3 {
                 let hint = || grid.group(instance, SET).leader_hint() == Some((element(1, target), target));
-                until("everybody is told", hint).await;
+                until("every member knows the new leader", hint).await;
             }
             number += 1;
             grid.propose(SET, number).await;
@@ -307,11 +307,12 @@ fn a_leadership_transfer_to_an_ineligible_target_is_refused() {
         assert!(refused(77).await.contains("is not a voter"));
         let follower = grid.group(other, SET).transfer_leader(element(1, away)).await.unwrap_err();
         assert!(follower.to_string().contains("does not lead"), "{follower}");
-        group.transfer_leader(element(1, leader)).await.expect("it leads already");
+        group.transfer_leader(element(1, leader)).await.expect("a transfer to the leader itself succeeds");
         grid.kill(away).await;
-        until("its end is noticed", || grid.running(leader).peers.unreachable(away) == Some(true)).await;
+        until("the killed instance is unreachable", || grid.running(leader).peers.unreachable(away) == Some(true))
+            .await;
         assert!(refused(element(1, away)).await.contains("does not answer"));
-        assert_eq!(grid.leader(SET).await, (leader, term), "nothing of this disturbed it");
+        assert_eq!(grid.leader(SET).await, (leader, term), "the leader has not changed");
         grid.propose(SET, 1).await;
         drop(group);
         grid.stop().await;
@@ -325,7 +326,7 @@ fn leadership_is_not_transferred_to_a_draining_instance_that_responds_late() {
         grid.converged_commands(SET).await;
         (1..=3).for_each(|instance| grid.running(instance).raft.begin_drain());
         let transfer = async |from: u32| grid.group(from, SET).transfer_leader(element(1, from % 3 + 1)).await;
-        let leader = eventually("the successor says that it retires", async || {
+        let leader = eventually("the target reports that it is draining", async || {
             let (leader, _) = grid.leader(SET).await;
             transfer(leader).await.unwrap_err().to_string().contains("is stopping").then_some(leader)
         })
@@ -347,14 +348,14 @@ fn a_restarted_leader_does_not_lead_in_its_old_term() {
         for round in 0..3 {
             let (_, term) = grid.leader(SET).await;
             assert!(term > last, "round {round}: term {term} after {last}");
-            assert_eq!(grid.machine(1, SET).leaderships().first(), Some(&term), "it was never told of an older one");
+            assert_eq!(grid.machine(1, SET).leaderships().first(), Some(&term), "no older term was reported");
             grid.propose(SET, round).await;
             last = term;
             grid.kill(1).await;
             grid.restart(1, &[(SET, 5)]).await;
             let group = grid.group(1, SET);
             assert!(group.term().is_none_or(|term| term > last));
-            assert!(!group.confirm_leadership(last).await, "what was led in that term died with its leader");
+            assert!(!group.confirm_leadership(last).await, "the old term ended with the restart");
             assert!(group.propose(last, command(100 + round, b"")).await.is_err());
         }
         let applied = grid.converged_commands(SET).await;
@@ -383,11 +384,11 @@ fn the_state_machine_learns_of_leadership_before_it_applies_entries_of_that_term
         for instance in (1..=3).filter(|i| *i != leader) {
             assert!(grid.machine(instance, SET).leaderships().is_empty());
             assert_eq!(grid.group(instance, SET).term(), None);
-            assert!(!grid.group(instance, SET).confirm_leadership(term).await, "a follower proves nothing");
+            assert!(!grid.group(instance, SET).confirm_leadership(term).await, "a follower fails the quorum check");
         }
         let group = grid.group(leader, SET);
         group.shut_down().await;
-        assert_eq!(grid.machine(leader, SET).leaderships(), [term, 0], "told when it ends, too");
+        assert_eq!(grid.machine(leader, SET).leaderships(), [term, 0], "shutdown ends the leadership");
         assert!(!group.confirm_leadership(term).await);
         grid.stop().await;
     });
@@ -405,7 +406,7 @@ fn a_reconnected_follower_does_not_depose_the_leader() {
         let began = tokio::time::Instant::now();
         eventually("time passes", async || (began.elapsed() > Duration::from_secs(4)).then_some(())).await;
         grid.isolate(away, Mode::Open);
-        until("it catches up", || grid.machine(away, SET).contains(1)).await;
+        until("the follower catches up", || grid.machine(away, SET).contains(1)).await;
         assert_eq!(grid.leader(SET).await, (leader, term));
         grid.stop().await;
     });

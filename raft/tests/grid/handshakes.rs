@@ -120,9 +120,9 @@ fn refusal(call: &Result<Bytes, CallError>) -> &str {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_level_1_binary_is_called_and_served_until_the_grid_is_upgraded() {
     let peers = Peers::new(identity(2));
-    let (notes, address) = listen(&peers).await;
+    let (echo, address) = listen(&peers).await;
     peers.set_address(3, &start_level_1_peer().await.to_string());
-    assert_eq!(peers.levels(), HashMap::new(), "nobody was heard yet");
+    assert_eq!(peers.levels(), HashMap::new(), "no peer has connected yet");
     assert_eq!(peers.call(3, Class::Bulk, ECHO, number(5)).await, Ok(number(5)));
     let mut old = RawConnection::connect(address, CONSENSUS, 1).await.unwrap();
     assert_eq!(old.call(ECHO, &number(1)).await, Some((RESPONSE, number(1).to_vec())));
@@ -136,8 +136,8 @@ async fn a_level_1_binary_is_called_and_served_until_the_grid_is_upgraded() {
              install the newer version there"
         )
     };
-    assert_eq!(RawConnection::connect(address, CONSENSUS, 1).await.err(), Some(text(1)), "where that program notes it");
-    until("the connection to the other one ends", || peers.unreachable(3) != Some(false)).await;
+    assert_eq!(RawConnection::connect(address, CONSENSUS, 1).await.err(), Some(text(1)), "the hello is refused");
+    until("the connection to instance 3 ends", || peers.unreachable(3) != Some(false)).await;
     assert_eq!(refusal(&peers.call(3, Class::Bulk, ECHO, number(6)).await), text(3));
     // A restarted peer may have been upgraded, so its hello is accepted once more.
     let mut older = RawConnection::connect(address, CONSENSUS, 2).await.unwrap();
@@ -148,19 +148,19 @@ async fn a_level_1_binary_is_called_and_served_until_the_grid_is_upgraded() {
     assert_eq!((&response["level"], &response["refusal"]), (&json!(NEWEST_LEVEL), &Value::Null));
     assert_eq!(newer.call(ECHO, &number(3)).await, Some((RESPONSE, number(3).to_vec())));
     assert_eq!(peers.levels(), HashMap::from([(1, 7), (3, FIRST_LEVEL)]));
-    assert_eq!(*notes.arrived.lock(), [1, 3]);
+    assert_eq!(*echo.arrived.lock(), [1, 3]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn both_sides_report_that_a_binary_is_too_old() {
     let (upgraded, other) = (Peers::new(identity(1)), Peers::new(identity(2)));
-    let ((_, upgraded_at), (notes, other_at)) = (listen(&upgraded).await, listen(&other).await);
+    let ((_, upgraded_at), (echo, other_at)) = (listen(&upgraded).await, listen(&other).await);
     upgraded.set_address(2, &other_at.to_string());
     other.set_address(1, &upgraded_at.to_string());
     upgraded.call(2, Class::Consensus, ECHO, number(1)).await.unwrap();
     other.call(1, Class::Consensus, ECHO, number(1)).await.unwrap();
     upgraded.require_level(NEWEST_LEVEL);
-    upgraded.call(2, Class::Consensus, ECHO, number(2)).await.expect("it can work at this level");
+    upgraded.call(2, Class::Consensus, ECHO, number(2)).await.expect("the peer supports this level");
     upgraded.require_level(NEWEST_LEVEL + 1);
     until("it is cut off", || other.unreachable(1) == Some(true) && upgraded.incoming().borrow().is_empty()).await;
     let required = NEWEST_LEVEL + 1;
@@ -171,7 +171,7 @@ async fn both_sides_report_that_a_binary_is_too_old() {
         let call = call.await;
         assert!(refusal(&call).starts_with(&text), "{call:?}");
     }
-    assert_eq!(*notes.arrived.lock(), [1, 2]);
+    assert_eq!(*echo.arrived.lock(), [1, 2]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -213,13 +213,13 @@ fn third_instance<const N: usize>(starts: [(u32, u64); N]) -> (Peers, Identity) 
 async fn a_process_on_a_stale_directory_copy_is_refused_before_any_request() {
     // `first` will see the latest start of instance 3. `second` will know nothing about it.
     let (first, second) = (Peers::new(identity(1)), Peers::new(identity(2)));
-    let ((first_notes, first_at), (second_notes, second_at)) = (listen(&first).await, listen(&second).await);
-    let know = |peers: &Peers| {
+    let ((first_echo, first_at), (second_echo, second_at)) = (listen(&first).await, listen(&second).await);
+    let set_addresses = |peers: &Peers| {
         peers.set_address(1, &first_at.to_string());
         peers.set_address(2, &second_at.to_string());
     };
     let (last, member) = third_instance([(4, 40), (5, 50)]);
-    know(&last);
+    set_addresses(&last);
     assert!(last.check_startup(member).await);
     last.call(1, Class::Bulk, ECHO, number(1)).await.unwrap();
     last.shut_down().await;
@@ -228,8 +228,8 @@ async fn a_process_on_a_stale_directory_copy_is_refused_before_any_request() {
         let twice = copy.len() == 3;
         let (copy, member) =
             if twice { third_instance([copy[0], copy[1], copy[2]]) } else { third_instance([copy[0], copy[1]]) };
-        let (copy_notes, copy_at) = listen(&copy).await;
-        know(&copy);
+        let (copy_echo, copy_at) = listen(&copy).await;
+        set_addresses(&copy);
         assert!(!copy.check_startup(member).await, "started twice: {twice}");
         copy.await_stale_copy().await;
         for to in [1, 2] {
@@ -241,26 +241,26 @@ async fn a_process_on_a_stale_directory_copy_is_refused_before_any_request() {
             let call = peers.call(3, Class::Consensus, ECHO, number(2)).await;
             assert!(refusal(&call).contains("old copy of its data directory"), "{call:?}");
         }
-        assert!(copy_notes.arrived.lock().is_empty());
+        assert!(copy_echo.arrived.lock().is_empty());
         copy.shut_down().await;
     }
     // The correct directory is accepted, also by the peer that did not know it.
     let (next, member) = third_instance([(4, 40), (5, 50), (6, 60)]);
-    know(&next);
+    set_addresses(&next);
     assert!(next.check_startup(member).await);
     for to in [1, 2] {
         next.call(to, Class::Consensus, ECHO, number(3)).await.unwrap();
     }
-    assert_eq!((first_notes.arrived.lock().clone(), second_notes.arrived.lock().clone()), (vec![1, 3], vec![3]));
+    assert_eq!((first_echo.arrived.lock().clone(), second_echo.arrived.lock().clone()), (vec![1, 3], vec![3]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_stale_directory_copy_is_detected_after_an_isolated_start() {
     let first = Peers::new(identity(1));
-    let (notes, address) = listen(&first).await;
+    let (echo, address) = listen(&first).await;
     let (copy, member) = third_instance([(5, 51)]);
-    let (copy_notes, copy_at) = listen(&copy).await;
-    assert!(copy.check_startup(member).await, "there is nobody to ask");
+    let (copy_echo, copy_at) = listen(&copy).await;
+    assert!(copy.check_startup(member).await, "no peer is known");
     // The stale copy is accepted until the grid's record of the real start arrives.
     first.set_address(3, &copy_at.to_string());
     first.call(3, Class::Bulk, ECHO, number(1)).await.unwrap();
@@ -273,7 +273,7 @@ async fn a_stale_directory_copy_is_detected_after_an_isolated_start() {
     until("it is cut off", || first.incoming().borrow().is_empty()).await;
     let call = first.call(3, Class::Bulk, ECHO, number(3)).await;
     assert!(refusal(&call).contains("old copy of its data directory"), "{call:?}");
-    assert_eq!((notes.arrived.lock().clone(), copy_notes.arrived.lock().clone()), (vec![1], vec![1, 2]));
+    assert_eq!((echo.arrived.lock().clone(), copy_echo.arrived.lock().clone()), (vec![1], vec![1, 2]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -281,9 +281,9 @@ async fn non_member_calls_are_limited_and_do_not_block_members() {
     let peers = Peers::new(identity(2));
     let (_, address) = listen(&peers).await;
     // Announce a frame that exceeds the size limit.
-    let mut greedy = RawConnection::connect(address, SINGLE_CALL, 0).await.unwrap();
-    greedy.0.write_all(&(2_u32 << 20).to_be_bytes()).await.unwrap();
-    assert_eq!(greedy.receive().await, None);
+    let mut oversized = RawConnection::connect(address, SINGLE_CALL, 0).await.unwrap();
+    oversized.0.write_all(&(2_u32 << 20).to_be_bytes()).await.unwrap();
+    assert_eq!(oversized.receive().await, None);
     let caller = Peers::new(identity(1));
     let long = caller.call_address(&address.to_string(), OPEN, Bytes::from(vec![0; 2 << 20])).await.unwrap_err();
     assert!(long.to_string().contains("too long for a single call"), "{long}");
@@ -294,7 +294,7 @@ async fn non_member_calls_are_limited_and_do_not_block_members() {
             Ok(non_member) => silent.push(non_member),
             Err(refusal) => break refusal,
         }
-        assert!(silent.len() < 1000, "there is no end to them");
+        assert!(silent.len() < 1000, "the connections are not limited");
     };
     assert!(refused.ends_with("try again"), "{refused}");
     caller.set_address(2, &address.to_string());
@@ -302,5 +302,5 @@ async fn non_member_calls_are_limited_and_do_not_block_members() {
     silent.pop();
     let address = address.to_string();
     let hello = async || caller.call_address(&address, OPEN, Bytes::from_static(b"hi")).await.ok();
-    eventually("there is a place again", hello).await;
+    eventually("a connection is accepted again", hello).await;
 }

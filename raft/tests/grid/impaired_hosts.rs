@@ -38,8 +38,8 @@ async fn connect_bulk(grid: &Grid) {
 /// leads.
 async fn assert_transfers_leadership(grid: &Grid, term: u64) {
     let _stalled = grid.group(1, SET).propose(term, command(1, &LARGE));
-    let impaired = until("it is impaired", || grid.running(1).peers.is_impaired());
-    timeout(TRANSFER_TIMEOUT, join(impaired, grid.leader_other_than(SET, Some(1)))).await.expect("it has made way");
+    let impaired = until("host 1 is impaired", || grid.running(1).peers.is_impaired());
+    timeout(TRANSFER_TIMEOUT, join(impaired, grid.leader_other_than(SET, Some(1)))).await.expect("another host leads");
 }
 
 #[test]
@@ -81,20 +81,20 @@ fn connection_resets_do_not_hide_large_packet_loss() {
 #[test]
 fn a_leading_witness_waits_for_the_healthy_replica_to_catch_up() {
     simulate(async || {
-        for (impaired, sound) in [(2, 3), (3, 2)] {
+        for (impaired, healthy) in [(2, 3), (3, 2)] {
             let (grid, term) = grid().await;
             let witness = grid.group(1, SET);
             grid.running(impaired).raft.set_unhealthy(true);
-            grid.links[&(1, sound)].set(Mode::Frozen);
+            grid.links[&(1, healthy)].set(Mode::Frozen);
             witness.propose(term, command(1, b"")).await.unwrap();
             // Become a witness only now, because a witness does not reply to commands.
             grid.machine(1, SET).is_witness.store(true, Ordering::Relaxed);
             let thaw = async {
                 sleep(Duration::from_millis(50)).await;
-                grid.links[&(1, sound)].set(Mode::Open);
+                grid.links[&(1, healthy)].set(Mode::Open);
             };
             assert!(join(witness.step_down(), thaw).await.0);
-            assert_eq!(*witness.watch_leader().borrow(), Some(element(1, sound)));
+            assert_eq!(*witness.watch_leader().borrow(), Some(element(1, healthy)));
             grid.stop().await;
         }
     });
@@ -149,11 +149,11 @@ fn a_leader_with_flapping_links_steps_down() {
             for (from, to) in links {
                 assert_eq!(grid.leader(SET).await, (1, term));
                 grid.links[&(from, to)].set(Mode::Frozen);
-                until("the link is given up", || grid.running(from).peers.unreachable(to) == Some(true)).await;
+                until("the link is dropped", || grid.running(from).peers.unreachable(to) == Some(true)).await;
                 grid.links[&(from, to)].set(Mode::Open);
-                until("it is back", || grid.running(from).peers.unreachable(to) == Some(false)).await;
+                until("the link is back", || grid.running(from).peers.unreachable(to) == Some(false)).await;
             }
-            timeout(TRANSFER_TIMEOUT, grid.leader_other_than(SET, Some(1))).await.expect("it has made way");
+            timeout(TRANSFER_TIMEOUT, grid.leader_other_than(SET, Some(1))).await.expect("another host leads");
             grid.stop().await;
         });
     }
@@ -214,8 +214,8 @@ fn a_slow_leader_steps_down_unless_all_hosts_are_slow() {
         grid.group(1, SET).transfer_leader(element(1, 2)).await.unwrap();
         assert_eq!(grid.leader_other_than(SET, Some(1)).await.0, 2);
         set_both_ways(&grid, (1, 3), Mode::Open);
-        let (successor, _) = grid.leader_other_than(SET, Some(2)).await;
-        assert!(grid.running(2).raft.has_poor_links() && !grid.running(successor).raft.has_poor_links());
+        let (new_leader, _) = grid.leader_other_than(SET, Some(2)).await;
+        assert!(grid.running(2).raft.has_poor_links() && !grid.running(new_leader).raft.has_poor_links());
         grid.stop().await;
     });
 }
@@ -231,7 +231,7 @@ fn a_slow_leader_steps_down_under_write_load() {
                 number += 1;
             }
         };
-        timeout(2 * TRANSFER_TIMEOUT, writes).await.expect("it makes way");
+        timeout(2 * TRANSFER_TIMEOUT, writes).await.expect("the leader steps down");
         grid.leader_other_than(SET, Some(1)).await;
         grid.stop().await;
     });

@@ -39,14 +39,14 @@ impl LeaseGrid {
     }
 
     async fn until_current(&self, instance: u32) {
-        until("it has a lease", || self.grid.group(instance, SET).is_current()).await;
+        until("the element has a lease", || self.grid.group(instance, SET).is_current()).await;
     }
 
     /// Commits a command without the instance `absent`, and asserts that this instance no longer reports itself as
     /// current.
     async fn write_without(&self, absent: u32) {
         let number = self.acknowledged.load(SeqCst) + 1;
-        eventually("it is committed", async || {
+        eventually("the command is committed", async || {
             let (leader, term) = self.grid.leader_other_than(SET, Some(absent)).await;
             self.grid.group(leader, SET).propose(term, command(number, b"")).await.ok()
         })
@@ -58,7 +58,7 @@ impl LeaseGrid {
     async fn stop(mut self) {
         self.readers.abort_all();
         while let Some(ended) = self.readers.join_next().await {
-            assert!(ended.is_err_and(|error| error.is_cancelled()), "a reader has seen the past");
+            assert!(ended.is_err_and(|error| error.is_cancelled()), "a reader has seen stale data");
         }
         self.grid.stop().await;
     }
@@ -85,11 +85,11 @@ fn no_new_leader_is_elected_while_a_lease_lasts() {
         let leased = LeaseGrid::start().await;
         for _ in 0..3 {
             let leader = leased.grid.leader(SET).await.0;
-            let (holder, successor) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+            let (holder, new_leader) = (leader % 3 + 1, (leader + 1) % 3 + 1);
             leased.until_current(holder).await;
             // A leadership transfer starts an election without waiting for an election timeout.
             leased.grid.isolate(holder, Mode::Frozen);
-            leased.grid.move_leader(SET, successor).await;
+            leased.grid.move_leader(SET, new_leader).await;
             leased.write_without(holder).await;
             leased.grid.isolate(holder, Mode::Open);
         }
@@ -108,7 +108,7 @@ fn a_leaders_lease_lasts_under_writes_and_ends_before_the_next_leader_serves() {
         for round in 0..4 {
             let (leader, term) = grid.leader(SET).await;
             let (group, follower) = (grid.group(leader, SET), leader % 3 + 1);
-            until("it has a lease", || group.leads_by_lease(term)).await;
+            until("the element has a lease", || group.leads_by_lease(term)).await;
             for number in 1..50 {
                 let (written, is_leased) =
                     tokio::join!(group.propose(term, command(100 * round + number, b"")), async {
@@ -119,11 +119,11 @@ fn a_leaders_lease_lasts_under_writes_and_ends_before_the_next_leader_serves() {
             }
             assert!(!group.leads_by_lease(term + 1) && !grid.group(follower, SET).leads_by_lease(term));
 
-            let has_successor = || (1..=3).any(|instance| grid.group(instance, SET).term() > Some(term));
+            let has_new_leader = || (1..=3).any(|instance| grid.group(instance, SET).term() > Some(term));
             let reads = until("another element leads", || {
-                let has_successor = has_successor();
-                assert!(!(group.leads_by_lease(term) && has_successor));
-                has_successor
+                let has_new_leader = has_new_leader();
+                assert!(!(group.leads_by_lease(term) && has_new_leader));
+                has_new_leader
             });
             if round % 2 == 0 {
                 grid.isolate(leader, Mode::Cut);
@@ -144,7 +144,7 @@ fn a_removed_voter_is_not_current() {
         leased.grid.move_leader(SET, 1).await;
         leased.until_current(2).await;
         let alone = BTreeMap::from([(element(1, 1), Member { instance: 1 })]);
-        eventually("one is left", async || {
+        eventually("one voter is left", async || {
             leased.grid.group(1, SET).step_membership(&alone, true).await.ok()?.then_some(())
         })
         .await;

@@ -26,7 +26,7 @@ fn no_voter_is_dropped_while_one_that_stays_lacks_a_commit() {
         assert!(!grid.group(1, SET).step_membership(&first_members(3), true).await.unwrap());
         assert!(grid.group(1, SET).is_target_voter(element(1, 5)));
         grid.restart(3, &[(SET, element(1, 3))]).await;
-        eventually("three are left", async || {
+        eventually("three voters are left", async || {
             grid.group(grid.leader(SET).await.0, SET).step_membership(&first_members(3), true).await.ok()?.then_some(())
         })
         .await;
@@ -45,14 +45,14 @@ fn one_vote_confirms_a_leader_only_where_two_are_a_quorum() {
         grid.converged_commands(SET).await;
         let (leader, term) = grid.leader(SET).await;
         assert!(!grid.group(leader, SET).is_confirmed_by(term, element(1, leader % 5 + 1)), "two of five");
-        eventually("three are left, and another of them proves the leader", async || {
+        eventually("three voters are left, and one other vote confirms the leader", async || {
             let (leader, term) = grid.leader(SET).await;
             let group = grid.group(leader, SET);
             (group.step_membership(&first_members(3), true).await.ok()?
                 && group.is_confirmed_by(term, element(1, leader % 3 + 1)))
             .then_some(())?;
             assert!(!group.is_confirmed_by(term, element(1, leader)), "its own vote counts once");
-            assert!(!group.is_confirmed_by(term, element(1, 5)), "who has left has none");
+            assert!(!group.is_confirmed_by(term, element(1, 5)), "a removed member has no vote");
             assert!(!group.is_confirmed_by(term - 1, element(1, leader % 3 + 1)), "that term is over");
             Some(())
         })

@@ -79,14 +79,14 @@ pub fn identity(instance: InstanceId) -> Identity {
 /// Starts an instance that listens on a new address.
 async fn serve(identity: Identity) -> (Peers, Arc<EchoService>, std::net::SocketAddr) {
     let peers = Peers::new(identity);
-    let (notes, address) = listen(&peers).await;
-    (peers, notes, address)
+    let (echo, address) = listen(&peers).await;
+    (peers, echo, address)
 }
 
 /// Registers the test services with `peers`, and accepts connections on a new address.
 pub async fn listen(peers: &Peers) -> (Arc<EchoService>, std::net::SocketAddr) {
-    let notes = Arc::new(EchoService::default());
-    peers.register(ECHO, notes.clone());
+    let echo = Arc::new(EchoService::default());
+    peers.register(ECHO, echo.clone());
     peers.register(SILENT, Arc::new(SilentService));
     peers.register(OPEN, Arc::new(OpenService));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -98,7 +98,7 @@ pub async fn listen(peers: &Peers) -> (Arc<EchoService>, std::net::SocketAddr) {
             tokio::spawn(async move { peers.accept(stream, from).await });
         }
     });
-    (notes, address)
+    (echo, address)
 }
 
 pub fn number(number: u64) -> Bytes {
@@ -107,7 +107,7 @@ pub fn number(number: u64) -> Bytes {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn requests_arrive_in_order_and_responses_reach_their_callers() {
-    let (_called, notes, address) = serve(identity(2)).await;
+    let (_called, echo, address) = serve(identity(2)).await;
     let caller = Peers::new(identity(1));
     caller.set_address(2, &address.to_string());
     let count = 20_000;
@@ -118,7 +118,7 @@ async fn requests_arrive_in_order_and_responses_reach_their_callers() {
             _ => assert_eq!(response, Ok(number(n))),
         }
     }
-    assert_eq!(*notes.arrived.lock(), (0..count).collect::<Vec<u64>>());
+    assert_eq!(*echo.arrived.lock(), (0..count).collect::<Vec<u64>>());
     let response = caller.call(2, Class::Bulk, 99, Bytes::new()).await;
     assert!(response.unwrap_err().to_string().contains("there is no service 99 here"));
 }
@@ -159,7 +159,7 @@ async fn hello(address: std::net::SocketAddr, version: u16, grid: Uuid, to: Inst
     out.extend(1u32.to_be_bytes());
     out.extend(to.to_be_bytes());
     stream.write_all(&out).await.unwrap();
-    assert_eq!(stream.read_u16().await.unwrap(), WIRE_VERSION, "the answer tells the version");
+    assert_eq!(stream.read_u16().await.unwrap(), WIRE_VERSION, "the response carries the version");
     let mut text = vec![0; usize::from(stream.read_u16().await.unwrap())];
     stream.read_exact(&mut text).await.unwrap();
     String::from_utf8(text).unwrap()
@@ -167,7 +167,7 @@ async fn hello(address: std::net::SocketAddr, version: u16, grid: Uuid, to: Inst
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn non_members_are_refused_with_a_reason() {
-    let (called, _notes, address) = serve(identity(2)).await;
+    let (called, _echo, address) = serve(identity(2)).await;
     let other = Uuid::from_u128(0x1234);
     assert_eq!(hello(address, WIRE_VERSION, GRID, 2).await, "");
     let refusal = hello(address, WIRE_VERSION, other, 2).await;
@@ -176,7 +176,7 @@ async fn non_members_are_refused_with_a_reason() {
     assert_eq!(hello(address, 9, GRID, 2).await, format!("this instance speaks wire version {WIRE_VERSION}, not 9"));
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
-    assert_eq!(stream.read(&mut [0; 10]).await.unwrap_or(0), 0, "whoever speaks something else gets no answer");
+    assert_eq!(stream.read(&mut [0; 10]).await.unwrap_or(0), 0, "another protocol gets no response");
 
     // The same refusals through `Peers`: the caller gets the reason.
     for (caller, to, reason) in [
@@ -195,7 +195,7 @@ async fn non_members_are_refused_with_a_reason() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn only_open_services_respond_before_the_grid_exists() {
-    let (called, _notes, address) = serve(Identity { grid: Uuid::nil(), instance: 0, incarnation: 1 }).await;
+    let (called, _echo, address) = serve(Identity { grid: Uuid::nil(), instance: 0, incarnation: 1 }).await;
     let non_member = Peers::new(Identity { grid: Uuid::nil(), instance: 0, incarnation: 0 });
     let address = address.to_string();
     let response = non_member.call_address(&address, OPEN, Bytes::from_static(b"hi")).await.unwrap();
@@ -208,7 +208,7 @@ async fn only_open_services_respond_before_the_grid_exists() {
     assert!(error.to_string().contains("does not belong to a grid yet"), "{error}");
     // After the instance joins, members can call it, and non-members are still restricted.
     called.set_identity(identity(2));
-    until("it answers members", || member.unreachable(2) == Some(false)).await;
+    until("the instance accepts members", || member.unreachable(2) == Some(false)).await;
     member.call(2, Class::Bulk, ECHO, number(1)).await.unwrap();
     assert!(non_member.call_address(&address, ECHO, number(1)).await.is_err());
 }
@@ -216,18 +216,18 @@ async fn only_open_services_respond_before_the_grid_exists() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_hung_peer_is_detected_and_does_not_stall_calls_to_other_peers() {
     let (hung, _, hung_address) = serve(identity(2)).await;
-    let (_well, _, well_address) = serve(identity(3)).await;
+    let (_healthy, _, healthy_address) = serve(identity(3)).await;
     let proxy = Proxy::start().await;
     proxy.set_target(Some(hung_address));
     let caller = Peers::new(identity(1));
     caller.set_address(2, &proxy.address);
-    caller.set_address(3, &well_address.to_string());
+    caller.set_address(3, &healthy_address.to_string());
     caller.call(2, Class::Consensus, ECHO, number(1)).await.unwrap();
-    until("it is counted", || hung.incoming().borrow().get(&1) == Some(&1)).await;
+    until("the connection is registered", || hung.incoming().borrow().get(&1) == Some(&1)).await;
     // A slow response does not break the connection, as long as the peer answers pings.
     let slow = caller.send(2, Class::Consensus, SILENT, Bytes::new());
     let waited = tokio::time::timeout(SILENCE_MAX + Duration::from_secs(1), slow).await;
-    assert!(waited.is_err(), "no answer, but the connection lives");
+    assert!(waited.is_err(), "the call is pending, and the connection stays open");
 
     proxy.set(Mode::Frozen);
     let began = Instant::now();
@@ -243,14 +243,14 @@ async fn a_hung_peer_is_detected_and_does_not_stall_calls_to_other_peers() {
     let response = call.await.unwrap();
     // Both sides have a silence timeout, and the first one to expire closes the connection.
     assert!(matches!(&response, Err(CallError::Lost { to: 2, .. })), "{response:?}");
-    assert!(began.elapsed() > SILENCE_MAX - Duration::from_secs(1), "it was given time");
+    assert!(began.elapsed() > SILENCE_MAX - Duration::from_secs(1), "the timeout did not expire early");
     assert!(slowest < SILENCE_MAX / 2, "the other peer answered within {slowest:?}");
     assert_eq!(caller.unreachable(2), Some(true));
     assert!(matches!(caller.call(2, Class::Consensus, ECHO, number(5)).await, Err(CallError::NotSent { .. })));
     // The called side drops the silent connection too.
     until("the called side notices", || hung.incoming().borrow().is_empty()).await;
     proxy.set(Mode::Open);
-    until("it is back", || caller.unreachable(2) == Some(false)).await;
+    until("the link is back", || caller.unreachable(2) == Some(false)).await;
     caller.call(2, Class::Consensus, ECHO, number(7)).await.unwrap();
 }
 
@@ -266,7 +266,7 @@ async fn a_call_to_a_peer_that_accepts_but_stays_silent_times_out() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_call_that_was_not_sent_never_arrives() {
-    let (_called, notes, address) = serve(identity(2)).await;
+    let (_called, echo, address) = serve(identity(2)).await;
     let proxy = Proxy::start().await;
     proxy.set_target(Some(address));
     let caller = Peers::new(identity(1));
@@ -307,7 +307,7 @@ async fn a_call_that_was_not_sent_never_arrives() {
     proxy.set(Mode::Open);
     let (mut not_sent, mut answered) = (0, 0);
     let ends = join_all(callers).await;
-    let arrived = notes.arrived.lock().clone();
+    let arrived = echo.arrived.lock().clone();
     let known: HashSet<u64> = arrived.iter().copied().collect();
     assert_eq!(known.len(), arrived.len(), "nothing arrives twice");
     for end in ends {
@@ -359,8 +359,8 @@ async fn messages_above_the_size_limit_are_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_relayed_call_reaches_its_target_at_most_once() {
-    let (target, notes, address) = serve(identity(2)).await;
-    let (between, _, way) = serve(identity(3)).await;
+    let (target, echo, address) = serve(identity(2)).await;
+    let (relay, _, relay_address) = serve(identity(3)).await;
     // The caller's address for its peer refuses connections.
     let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap().to_string();
     let caller = Peers::new(identity(1));
@@ -368,16 +368,16 @@ async fn a_relayed_call_reaches_its_target_at_most_once() {
     let alone = caller.call_with_relay(2, ECHO, number(1)).await;
     assert!(matches!(alone, Err(CallError::NotSent { to: 2, .. })), "{alone:?}");
 
-    caller.set_address(3, &way.to_string());
+    caller.set_address(3, &relay_address.to_string());
     caller.call(3, Class::Bulk, ECHO, number(1)).await.unwrap();
     let unknown = caller.call_with_relay(2, ECHO, number(2)).await;
-    assert!(matches!(unknown, Err(CallError::NotSent { to: 2, .. })), "the other does not know it either: {unknown:?}");
-    between.set_address(2, &address.to_string());
-    between.call(2, Class::Bulk, ECHO, number(0)).await.unwrap();
+    assert!(matches!(unknown, Err(CallError::NotSent { to: 2, .. })), "the relay has no address either: {unknown:?}");
+    relay.set_address(2, &address.to_string());
+    relay.call(2, Class::Bulk, ECHO, number(0)).await.unwrap();
     assert_eq!(caller.call_with_relay(2, ECHO, number(3)).await, Ok(number(3)));
     let refused = caller.call_with_relay(2, ECHO, number(999)).await;
     assert_eq!(refused, Err(CallError::Refused { to: 2, message: "999 is refused".into() }));
-    assert_eq!(*notes.arrived.lock(), [0, 3, 999]);
+    assert_eq!(*echo.arrived.lock(), [0, 3, 999]);
     // A long message is relayed too.
     let long = Bytes::from(vec![7; 1 << 20]);
     let response = caller.call_with_relay(2, OPEN, long.clone()).await.unwrap();
@@ -391,7 +391,7 @@ async fn a_relayed_call_reaches_its_target_at_most_once() {
         let caller = caller.clone();
         async move { caller.call_with_relay(2, ECHO, number(UNANSWERED)).await }
     });
-    until("it is passed on", || notes.arrived.lock().last() == Some(&UNANSWERED)).await;
+    until("the request is relayed", || echo.arrived.lock().last() == Some(&UNANSWERED)).await;
     target.shut_down().await;
     let lost = waiting.await.unwrap();
     assert!(matches!(lost, Err(CallError::Lost { to: 2, .. })), "{lost:?}");

@@ -143,7 +143,7 @@ async fn proposals_end_when_the_element_is_shut_down() {
     }
     let waiting: Vec<_> = (0..100).map(|n| group.propose(term, command(n, b""))).collect();
     grid.kill(leader).await;
-    let ends = tokio::time::timeout(Duration::from_secs(5), join_all(waiting)).await.expect("nobody waits for ever");
+    let ends = tokio::time::timeout(Duration::from_secs(5), join_all(waiting)).await.expect("all proposals end");
     assert!(ends.iter().all(|end| *end == Err(OutcomeUnknown)));
     assert_eq!(group.propose(term, command(1, b"")).await, Err(OutcomeUnknown));
     grid.stop().await;
@@ -227,10 +227,10 @@ async fn a_follower_gets_a_commit_update_on_request_or_with_a_later_entry() {
         group.request_commit_update(asking, group.last_index());
         until("the follower that needs it applies it", || has(asking, number)).await;
     }
-    until("an unused one is not left far behind", || has(other, 10)).await;
+    until("a follower without readers lags only a little", || has(other, 10)).await;
     group.request_eager_commit_updates(other);
     grid.propose(SET, 31).await;
-    until("the next entry says it", || has(other, 30)).await;
+    until("the next append carries the commit index", || has(other, 30)).await;
     // The limit allows for a few appends at the beginning of the term.
     let appends = grid.links[&(leader, other)].requests(APPEND) - before;
     assert!(appends < 40, "{appends} appends for 31 entries");
@@ -249,10 +249,10 @@ async fn a_stuck_entry_does_not_block_the_next_append() {
     grid.links.values().for_each(|link| link.set(Mode::Frozen));
     let before = group.last_index();
     let _stuck = group.propose(term, command(21, b""));
-    until("it is in the log", || group.last_index() > before).await;
+    until("the entry is in the log", || group.last_index() > before).await;
     let next = group.propose(term, command(22, b""));
     tokio::select! {
-        () = until("the next is in the log too", || group.last_index() > before + 1) => {}
+        () = until("the next entry is in the log too", || group.last_index() > before + 1) => {}
         // On an overloaded test machine, the leader lease may expire first, and the proposal is rejected.
         refused = tokio::time::timeout(TIMEOUT, next) => assert_eq!(refused, Ok(Err(OutcomeUnknown))),
     }

@@ -40,7 +40,7 @@ fn a_leftover_checkpoint_does_not_cause_repeated_snapshots_for_another_member() 
         until("the transfer has broken", || grid.links[&(1, 2)].has_cut()).await;
         grid.links[&(1, 2)].set(Mode::Cut);
         grid.move_leader(SET, 3).await;
-        until("another leader has sent a copy", || grid.machine(2, SET).installs() == 1).await;
+        until("another leader has sent a snapshot", || grid.machine(2, SET).installs() == 1).await;
         grid.links[&(1, 2)].set(Mode::Open);
         grid.move_leader(SET, 1).await;
 
@@ -48,7 +48,7 @@ fn a_leftover_checkpoint_does_not_cause_repeated_snapshots_for_another_member() 
         fill(&grid, SET, 2000, 200, 10).await;
         purge(&grid, 1, SET).await;
         grid.restart(3, &[(SET, element(1, 3))]).await;
-        until("it has its copy", || grid.machine(3, SET).installs() > 0).await;
+        until("the snapshot is installed", || grid.machine(3, SET).installs() > 0).await;
         assert_eq!((grid.converged_commands(SET).await.len(), grid.machine(3, SET).installs()), (401, 1));
         grid.stop().await;
     });
@@ -85,9 +85,9 @@ fn a_stale_element_gets_a_snapshot_and_an_interrupted_transfer_resumes() {
         assert_eq!(machine.installs(), 1);
         assert!(machine.payload() == grid.machine(leader, SET).payload());
         let sent = link.requests(SNAPSHOT) - before;
-        assert!((27..=39).contains(&sent), "{sent} messages: the transfer went on where it was cut");
+        assert!((27..=39).contains(&sent), "{sent} messages: the transfer should resume where it was cut");
         let scratch = grid.host(away).directory.join(format!("element{}/scratch", element(1, away)));
-        eventually("copies are cleared away", async || {
+        eventually("the received files are removed", async || {
             let left = |d: &str| std::fs::read_dir(scratch.join(d)).map_or(0, Iterator::count);
             (left("incoming") == 0).then_some(())
         })
@@ -102,7 +102,7 @@ fn a_stale_element_gets_a_snapshot_and_an_interrupted_transfer_resumes() {
         grid.propose(SET, 3000).await;
         grid.kill(away).await;
         grid.restart(away, &[(SET, element(1, away))]).await;
-        assert!(grid.machine(away, SET).commands().len() >= 201, "the copy was installed durably");
+        assert!(grid.machine(away, SET).commands().len() >= 201, "the snapshot was installed durably");
         let applied = grid.converged_commands(SET).await;
         assert!(applied.contains(&3000));
         grid.stop().await;
@@ -126,8 +126,8 @@ fn an_absent_member_pins_no_log_and_causes_no_checkpoints() {
         grid.restart(away, &[]).await;
         let (leader, _) = grid.leader(SET).await;
         let link = &grid.links[&(leader, away)];
-        until("a copy was offered, again and again", || link.requests(SNAPSHOT) > 5).await;
-        assert_eq!(grid.machine(leader, SET).checkpoints(), 0, "nobody is there to take one");
+        until("the leader has tried several times to send a snapshot", || link.requests(SNAPSHOT) > 5).await;
+        assert_eq!(grid.machine(leader, SET).checkpoints(), 0, "an absent element needs no checkpoint");
         // Stop the host too. The other members continue, and purge their logs.
         grid.kill(away).await;
         for round in 2..6 {
@@ -225,7 +225,7 @@ fn a_new_element_replaces_one_that_is_gone() {
         }
         let members: BTreeMap<_, _> = (1..=3).map(|i| (element(1, i), Member { instance: i })).collect();
         grid.group(1, SET).initialize(members.clone()).await.unwrap();
-        grid.group(1, SET).initialize(members).await.expect("once more is fine");
+        grid.group(1, SET).initialize(members).await.expect("a second call is harmless");
         let (leader, _) = grid.leader(SET).await;
         let gone = leader % 3 + 1;
         fill(&grid, SET, 0, 300, 20_000).await;
@@ -278,9 +278,9 @@ fn a_replacement_waits_until_the_new_element_has_caught_up() {
             let group = group.clone();
             async move { group.replace_member(old, 99, Member { instance: 4 }).await }
         });
-        until("it is a learner", || group.members().contains_key(&99)).await;
+        until("the new element is a learner", || group.members().contains_key(&99)).await;
         grid.propose(SET, 5000).await;
-        assert!(!changing.is_finished(), "it has nothing yet");
+        assert!(!changing.is_finished(), "the new element has not caught up");
         grid.links[&(leader, 4)].set(Mode::Open);
         changing.await.unwrap().unwrap();
         assert!(grid.machine(4, SET).contains(2999));
@@ -306,7 +306,7 @@ fn a_new_element_that_is_lost_before_it_caught_up_is_replaced_too() {
             let group = group.clone();
             async move { group.replace_member(old, 98, Member { instance: 4 }).await }
         });
-        until("it is a learner", || group.members().contains_key(&98)).await;
+        until("the new element is a learner", || group.members().contains_key(&98)).await;
         waiting.abort();
         // The previous membership change must be committed first. Committing a later entry ensures that.
         grid.propose(SET, 5000).await;
@@ -334,19 +334,19 @@ fn a_purge_keeps_unflushed_entries_and_the_requested_retention() {
         }
         let group = grid.group(leader, SET);
         let log = grid.running(leader).raft.log().group(SET).unwrap();
-        assert_eq!(log.purged_index(), None, "nothing goes by itself");
+        assert_eq!(log.purged_index(), None, "nothing is purged automatically");
         let last = group.last_index();
         group.flush_and_purge(100).await.unwrap();
-        until("it is purged", || log.purged_index() == Some(last - 100)).await;
-        group.flush_and_purge(100).await.expect("with nothing to do it is fine");
-        group.flush_and_purge(10_000).await.expect("as with less than is to be kept");
+        until("the log is purged", || log.purged_index() == Some(last - 100)).await;
+        group.flush_and_purge(100).await.expect("a repeated purge is harmless");
+        group.flush_and_purge(10_000).await.expect("keeping more than the log has is harmless");
         assert_eq!(log.purged_index(), Some(last - 100));
         drop(log);
         drop(group);
         grid.kill(leader).await;
         grid.restart(leader, &[(SET, element(1, leader))]).await;
         let machine = grid.machine(leader, SET);
-        assert_eq!(machine.commands().len(), 350, "what is not in the log any more is in the store");
+        assert_eq!(machine.commands().len(), 350, "the purged entries are in the store");
         grid.converged_commands(SET).await;
         grid.stop().await;
     });

@@ -51,7 +51,7 @@ async fn client(
             tokio::time::sleep(Duration::from_millis(5)).await;
             continue;
         };
-        let reply = group.propose(term, command(number, b"some ballast"));
+        let reply = group.propose(term, command(number, b"some payload"));
         drop(group);
         if let Ok(Ok(_)) = tokio::time::timeout(Duration::from_secs(2), reply).await {
             done.push((id, number));

@@ -88,7 +88,7 @@ fn read(directory: &Path) -> io::Result<State> {
         .collect();
     let known = commands.iter().copied().collect();
     let raft = Some(std::fs::read(directory.join("raft"))?.into());
-    Ok(State { raft, known, commands, payload: std::fs::read(directory.join("ballast"))? })
+    Ok(State { raft, known, commands, payload: std::fs::read(directory.join("payload"))? })
 }
 
 /// Writes the state. The file `raft` is renamed into place last, because its presence marks the other files as valid.
@@ -96,7 +96,7 @@ fn write(directory: &Path, state: &State) -> io::Result<()> {
     std::fs::create_dir_all(directory)?;
     let commands: Vec<u8> = state.commands.iter().flat_map(|c| c.to_be_bytes()).collect();
     std::fs::write(directory.join("commands"), commands)?;
-    std::fs::write(directory.join("ballast"), &state.payload)?;
+    std::fs::write(directory.join("payload"), &state.payload)?;
     std::fs::write(directory.join("empty"), b"")?;
     std::fs::write(directory.join("new"), state.raft.as_ref().expect("something was applied"))?;
     std::fs::rename(directory.join("new"), directory.join("raft"))

@@ -326,10 +326,10 @@ impl Grid {
         .await;
         let machines: Vec<Arc<RecordingMachine>> =
             self.hosts.iter().filter_map(|h| Some(h.running.as_ref()?.groups.get(&id)?.1.clone())).collect();
-        until("everybody has applied the last command", || machines.iter().all(|l| l.contains(number))).await;
+        until("all elements have applied the last command", || machines.iter().all(|l| l.contains(number))).await;
         let contents: Vec<Vec<u64>> = machines.iter().map(|l| l.commands()).collect();
         for content in &contents {
-            assert_eq!(content, &contents[0], "all elements applied the same in the same order");
+            assert_eq!(content, &contents[0], "all elements applied the same commands in order");
         }
         contents.into_iter().next().expect("some host runs")
     }
