@@ -1,6 +1,7 @@
-//! How each change of a group's leader went, as one member saw it. For people, and for the timing of elections.
+//! Records each change of a group's leader as one member observed it, for operators and for the election back-off.
 //!
-//! Every member tells what it saw, so a majority knows of each. Only the new leader sees all steps. One that has known no leader since its start tells nothing.
+//! Every member reports what it observed, so a majority knows of each change. Only the new leader observes all steps. A
+//! member reports nothing about the first leader that it sees after it starts.
 
 use std::time::{Duration, SystemTime};
 
@@ -9,93 +10,96 @@ use tokio::time::Instant;
 
 use crate::types::{GroupId, InstanceId};
 
-/// A handover, or the end of a process, explains an election that begins so soon after it.
+/// A leadership transfer or a process exit counts as the cause of an election that begins within this time.
 const TRIGGER_VALIDITY: Duration = Duration::from_secs(2);
 
-/// Why a group needed another leader.
+/// Why a group needed a new leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trigger {
-    /// The old one asked for it.
+    /// The old leader transferred its leadership.
     LeadershipTransfer,
-    /// Its machine said that its process has ended.
+    /// The old leader's host refused connections, so its process had exited.
     ProcessEnded,
-    /// Nothing was heard of it.
+    /// The old leader sent nothing for an election timeout.
     Silence,
 }
 
-/// One change of leaders.
+/// One change of leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failover {
-    /// Whose.
+    /// The group whose leader changed.
     pub group: GroupId,
-    /// That of the new leader.
+    /// The new leader's term.
     pub term: u64,
-    /// Why.
+    /// The cause of the change.
     pub trigger: Trigger,
-    /// Where the old one was.
+    /// The old leader's instance.
     pub old: InstanceId,
-    /// Where the new one is.
+    /// The new leader's instance.
     pub new: InstanceId,
-    /// When the old one was last heard, or handed over.
+    /// When the old leader last made contact, or began the transfer.
     pub began: SystemTime,
-    /// From then until this member took it for gone.
+    /// The time from `began` until this member considered the old leader gone.
     pub detection: Duration,
-    /// From then until the new one was elected.
+    /// The time from the end of `detection` until the new leader was elected.
     pub election: Duration,
-    /// From then until it had applied all of earlier terms, and served; only it knows, and only if it got so far.
+    /// The time from the election until the new leader had applied all entries of earlier terms and began to serve.
+    /// Only the new leader reports it, and only if it got that far.
     pub takeover: Option<Duration>,
 }
 
 #[derive(Default)]
 struct TrackerState {
-    /// The last leader that was known, and its term.
+    /// The last known leader and its term.
     leader: Option<(InstanceId, u64)>,
     last_contact: Option<Instant>,
     cause: Option<(Trigger, Instant)>,
     vacant_since: Option<Instant>,
-    /// When this member first and last wanted an election, in its current series of attempts against this leader.
+    /// This member's first and latest attempt in its current series of attempts to replace this leader.
     election_due: Option<(Instant, Instant)>,
-    /// This member was elected then, and does not serve yet.
+    /// Set while this member has been elected but does not serve yet. The instant is the time of the election.
     taking_over: Option<(Failover, Instant)>,
 }
 
-/// What one member has seen.
+/// Tracks the leader changes that one member observes.
 #[derive(Default)]
 pub(crate) struct FailoverTracker(Mutex<TrackerState>);
 
 impl FailoverTracker {
-    /// The leader of a term was heard.
+    /// Records a message from the leader of `term`.
     pub(crate) fn record_contact(&self, term: u64, at: Instant) {
-        let mut seen = self.0.lock();
-        if seen.leader.is_some_and(|(_, known)| known == term) {
-            seen.last_contact = Some(at);
+        let mut state = self.0.lock();
+        if state.leader.is_some_and(|(_, known)| known == term) {
+            state.last_contact = Some(at);
         }
     }
 
-    /// An election is about to begin for this reason.
+    /// Records the cause of an election that is about to begin.
     pub(crate) fn record_trigger(&self, trigger: Trigger) {
-        let mut seen = self.0.lock();
-        if seen.cause.is_none_or(|(_, at)| at.elapsed() > TRIGGER_VALIDITY) {
-            seen.cause = Some((trigger, Instant::now()));
+        let mut state = self.0.lock();
+        if state.cause.is_none_or(|(_, at)| at.elapsed() > TRIGGER_VALIDITY) {
+            state.cause = Some((trigger, Instant::now()));
         }
     }
 
-    /// The last leader that was known, and for how long it has been missed; `None` if that is this member, or it knows none.
+    /// Returns the last known leader's instance and the time since its last contact. `None` if this member leads or has
+    /// never known a leader.
     pub(crate) fn silence(&self) -> Option<(InstanceId, Duration)> {
-        let seen = self.0.lock();
-        Some((seen.leader?.0, seen.last_contact.or(seen.vacant_since)?.elapsed()))
+        let state = self.0.lock();
+        Some((state.leader?.0, state.last_contact.or(state.vacant_since)?.elapsed()))
     }
 
-    /// Notes that this member wants an election, and says since when. `None` if it has never known a leader.
+    /// Records an attempt to start an election, and returns when the current series of attempts began. `None` if this
+    /// member has never known a leader.
     ///
-    /// Attempts less than `gap` apart are one series, even if the leader was heard between them: a leader that has lost
-    /// its quorum alternates between silence and heartbeats, and each silence may be shorter than the back-off.
+    /// Attempts less than `gap` apart form one series, even if the leader made contact between them. A leader that has
+    /// lost its quorum alternates between pauses and heartbeats, and each pause may be shorter than the back-off.
     pub(crate) fn election_due(&self, gap: Duration) -> Option<Instant> {
-        let (mut seen, now) = (self.0.lock(), Instant::now());
-        seen.leader?;
-        let continues = |last: Instant| seen.last_contact.is_none_or(|heard| heard < last) || now - last < gap;
-        let first = seen.election_due.filter(|(_, last)| continues(*last)).map_or(now, |(first, _)| first);
-        seen.election_due = Some((first, now));
+        let (mut state, now) = (self.0.lock(), Instant::now());
+        state.leader?;
+        let continues = |last: Instant| state.last_contact.is_none_or(|contact| contact < last) || now - last < gap;
+        let first = state.election_due.filter(|(_, last)| continues(*last)).map_or(now, |(first, _)| first);
+        state.election_due = Some((first, now));
         Some(first)
     }
 
@@ -103,45 +107,46 @@ impl FailoverTracker {
         self.0.lock().taking_over.is_some()
     }
 
-    /// Takes note of who leads in which term, and of the term in which this member `serves`. Gives the changes that are complete with that.
+    /// Records the current leader and its term. `serves` is the term in which this member serves as leader, if any.
+    /// Returns the failovers that are now complete.
     pub(crate) fn observe_leader(
         &self,
         (group, own): (GroupId, InstanceId),
         leader: Option<(InstanceId, u64)>,
         serves: Option<u64>,
     ) -> Vec<Failover> {
-        let (mut seen, now) = (self.0.lock(), Instant::now());
+        let (mut state, now) = (self.0.lock(), Instant::now());
         let is_deposed = |(failover, _): &mut (Failover, Instant)| leader != Some((own, failover.term));
-        let mut complete = Vec::from_iter(seen.taking_over.take_if(is_deposed).map(|(failover, _)| failover));
+        let mut complete = Vec::from_iter(state.taking_over.take_if(is_deposed).map(|(failover, _)| failover));
         match leader {
-            None => seen.vacant_since = seen.vacant_since.or(Some(now)),
-            Some(_) if leader == seen.leader => seen.vacant_since = None,
+            None => state.vacant_since = state.vacant_since.or(Some(now)),
+            Some(_) if leader == state.leader => state.vacant_since = None,
             Some((new, term)) => {
                 let before = std::mem::replace(
-                    &mut *seen,
+                    &mut *state,
                     TrackerState { leader, last_contact: (new != own).then_some(now), ..TrackerState::default() },
                 );
                 if let Some((old, _)) = before.leader {
                     let vacant = before.vacant_since.unwrap_or(now);
                     let cause =
                         before.cause.filter(|(_, at)| vacant.saturating_duration_since(*at) <= TRIGGER_VALIDITY);
-                    let (trigger, noticed) = cause.unwrap_or((Trigger::Silence, vacant));
+                    let (trigger, detected) = cause.unwrap_or((Trigger::Silence, vacant));
                     let began = before
                         .last_contact
                         .filter(|_| trigger != Trigger::LeadershipTransfer)
-                        .map_or(noticed, |heard| heard.min(noticed));
-                    let (detection, election) = (noticed - began, now - noticed);
+                        .map_or(detected, |contact| contact.min(detected));
+                    let (detection, election) = (detected - began, now - detected);
                     let began = SystemTime::now() - (now - began);
                     let failover =
                         Failover { group, term, trigger, old, new, began, detection, election, takeover: None };
                     match new == own {
-                        true => seen.taking_over = Some((failover, now)),
+                        true => state.taking_over = Some((failover, now)),
                         false => complete.push(failover),
                     }
                 }
             }
         }
-        let served = seen.taking_over.take_if(|(failover, _)| serves == Some(failover.term));
+        let served = state.taking_over.take_if(|(failover, _)| serves == Some(failover.term));
         complete.extend(served.map(|(failover, elected)| Failover { takeover: Some(now - elected), ..failover }));
         complete
     }
@@ -166,7 +171,7 @@ mod tests {
         let second = Some(Instant::now());
         assert_eq!(member.election_due(gap), second);
         tokio::time::advance(2 * gap).await;
-        assert_eq!(member.election_due(gap), second, "the leader was not heard in between");
+        assert_eq!(member.election_due(gap), second, "the leader made no contact in between");
     }
 
     #[tokio::test(start_paused = true)]
@@ -182,13 +187,13 @@ mod tests {
         tokio::time::advance(ms(20)).await;
         assert_eq!(member.observe_leader(own, Some((2, 5)), None), []);
         tokio::time::advance(ms(7)).await;
-        let [won] = &member.observe_leader(own, Some((2, 5)), Some(5))[..] else { panic!("one is complete") };
+        let [won] = &member.observe_leader(own, Some((2, 5)), Some(5))[..] else { panic!("one failover is complete") };
         assert_eq!((won.trigger, won.old, won.new, won.term), (Trigger::Silence, 1, 2, 5));
         assert_eq!((won.detection, won.election, won.takeover), (ms(900), ms(20), Some(ms(7))));
 
         member.record_trigger(Trigger::LeadershipTransfer);
         tokio::time::advance(ms(3)).await;
-        let [given] = &member.observe_leader(own, Some((3, 6)), None)[..] else { panic!("one is complete") };
+        let [given] = &member.observe_leader(own, Some((3, 6)), None)[..] else { panic!("one failover is complete") };
         assert_eq!(
             (given.trigger, given.detection, given.election, given.takeover),
             (Trigger::LeadershipTransfer, ms(0), ms(3), None)

@@ -1,4 +1,4 @@
-//! openraft's own tests of log stores and state machines, run on ours.
+//! Runs openraft's storage test suite against this crate's log and state machine adapter.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,11 +18,12 @@ use tokio_util::task::TaskTracker;
 use crate::codec;
 use crate::leadership::Leadership;
 use crate::log::{GroupLog, LogOptions, LogStore};
-use crate::machine::{Adapter, CommittedEntry, SnapshotData, StateMachine, StateMachineError};
+use crate::machine::{Adapter, SnapshotData};
 use crate::snapshot::OutgoingSnapshots;
+use crate::state_machine::{CommittedEntry, StateMachine, StateMachineError};
 use crate::types::{GroupId, RaftEntry, RaftLogId, StoredMembership, Types};
 
-/// Keeps nothing but the mark of how far it has applied.
+/// A state machine that stores only its `raft_state`.
 #[derive(Default)]
 struct EmptyMachine {
     state: Mutex<Option<Bytes>>,
@@ -59,7 +60,7 @@ impl StateMachine for EmptyMachine {
     fn lost_leadership(&self) {}
 }
 
-/// The adapter, with the step in between that is the network's: a snapshot that is sent becomes a copy of the files.
+/// Wraps the adapter, and copies each snapshot's files as the network layer would.
 #[derive(Clone)]
 struct SnapshotCopyingAdapter {
     adapter: Adapter,
@@ -137,8 +138,8 @@ impl StoreBuilder<Types, GroupLog, SnapshotCopyingAdapter, TempDir> for Builder 
         let token = TaskTracker::new().token();
         let adapter =
             Adapter::open(machine.clone(), leadership, Arc::new(OutgoingSnapshots::default()), token).unwrap();
-        let sending = SnapshotCopyingAdapter { adapter, machine, directory: directory.path().to_owned() };
-        Ok((directory, log, sending))
+        let copying = SnapshotCopyingAdapter { adapter, machine, directory: directory.path().to_owned() };
+        Ok((directory, log, copying))
     }
 }
 

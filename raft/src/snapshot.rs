@@ -1,71 +1,71 @@
-//! Copies of an element's store, streamed from its leader in checksummed chunks.
+//! Snapshots of an element's store, streamed from the leader in checksummed chunks. This module has the protocol, the
+//! leader's bookkeeping and the receiver. The sender is `network::send_snapshot`.
 //!
-//! The leader makes a checkpoint (hard links, and a flush before) only for a follower that needs one and says that it is there: openraft goes on
-//! trying with one that is away for as long as that lasts, and a checkpoint keeps log and files. Then it offers its list of files. The follower answers
-//! how much of each file it already holds from the same source, so that a broken transfer goes on where it stopped. When all files are complete and
-//! their checksums match, the follower installs the copy and answers with its vote. A chunk that does not match is asked for again.
+//! A transfer has four steps:
 //!
-//! openraft counts a follower that has installed a copy as holding everything up to the log id that it was told when the transfer began. So a
-//! checkpoint kept from a broken transfer is used again only if it reaches that far; while one is kept, openraft is told no more than it holds
-//! ([`OutgoingSnapshots::oldest_state`]). It goes on from there although the copy reaches further, so the log behind it stays until the follower has caught up
-//! ([`OutgoingSnapshots::log_needed_from`]), or each copy would be followed by another one. A copy never goes out under a vote older than its last entry: the sender may have
-//! ceased to lead meanwhile.
+//! - `Ready`: the leader checks that the follower is running. Only then does it create a *checkpoint*, which is a flush
+//!   and a directory of hard links. A checkpoint pins log entries and files, and openraft retries an absent follower
+//!   indefinitely.
+//! - `Offer`: the leader lists the files. The follower responds with how much of each it already has from this
+//!   checkpoint, so an interrupted transfer resumes.
+//! - `Chunk`: the leader sends the missing data, and resends a chunk whose checksum does not match.
+//! - `Install`: the follower installs the snapshot, and responds with its vote.
+//!
+//! After a transfer, openraft assumes that the follower has everything up to the log id that the state machine reported
+//! when the transfer began. This leads to three rules:
+//!
+//! - The checkpoint of an interrupted transfer is reused only if it reaches that log id.
+//! - While a checkpoint is retained, no later log id is reported to openraft ([`OutgoingSnapshots::oldest_state`]).
+//! - Replication resumes at that log id even if the snapshot reaches further. The later entries are kept until the
+//!   follower has caught up ([`OutgoingSnapshots::log_needed_from`]), or it would need another snapshot.
+//!
+//! A snapshot is never sent with a vote older than its last entry, because the sender may have lost its leadership.
 
 use std::collections::HashMap;
-use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self, Seek, SeekFrom, Write};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use openraft::storage::Snapshot;
-use openraft::type_config::alias::SnapshotMetaOf;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::codec::{self, EncodedVote};
-use crate::machine::{self, SnapshotData};
-use crate::network::{Network, message_to, service};
-use crate::peers::{CallError, Class};
-use crate::types::{ElementId, RaftLogId, RaftVote, StoredMembership, Types};
-
-const CHUNK_BYTES: usize = 512 << 10;
+use crate::types::{ElementId, RaftLogId, StoredMembership};
 
 /// A received file is synced at this interval, so that other groups' commits never wait behind a whole file.
 const SYNC_BYTES: u64 = 8 << 20;
 
-/// Transfers that a follower remembers; older ones are removed.
+/// The number of unfinished transfers that a follower keeps. Older ones are removed.
 const OFFERS_MAX: usize = 2;
 
-/// How long a checkpoint waits for its broken transfer to go on.
+/// How long a checkpoint is retained for an interrupted transfer to resume.
 const CHECKPOINT_RETENTION: Duration = Duration::from_secs(120);
 
-/// A transfer of which nothing has come for so long counts as given up: another leader may have found that the log is enough.
+/// A transfer that is idle for this long counts as abandoned. A new leader may have found that its log is enough.
 const TRANSFER_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a copy leaves free on the disk: log and stores end the process when they cannot write.
+/// The disk space that a snapshot must leave free. The process aborts if the log or a store cannot write.
 pub const FREE_SPACE_MIN: u64 = 256 << 20;
 
-/// A copy that was refused is not made again before this: each one costs the leader's store a flush.
-const REFUSED_PAUSE: Duration = Duration::from_secs(1);
-
-/// An element so many entries behind, or fewer, follows the log.
+/// An element has caught up when it lags by at most this many entries.
 const CAUGHT_UP_LAG_MAX: u64 = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct FileOffer {
-    name: String,
-    bytes: u64,
+pub(crate) struct FileOffer {
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Request<'a> {
-    /// Whether the element runs, before anything is made for it.
+pub(crate) enum Request<'a> {
+    /// Asks whether the element is running, before a checkpoint is created for it.
     Ready,
-    /// What the copy consists of.
+    /// Lists the snapshot's files.
     Offer { id: Uuid, files: Vec<FileOffer> },
-    /// A piece of a file.
+    /// Carries part of a file.
     Chunk {
         id: Uuid,
         file: u32,
@@ -74,7 +74,7 @@ enum Request<'a> {
         #[serde(with = "serde_bytes")]
         data: &'a [u8],
     },
-    /// Everything was sent: install it.
+    /// Asks the follower to install the complete snapshot.
     Install {
         id: Uuid,
         vote: EncodedVote,
@@ -84,125 +84,131 @@ enum Request<'a> {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Response {
+pub(crate) enum Response {
     Ready,
-    /// How much of each file is here.
+    /// How many bytes of each file the follower already has.
     Have(Vec<u64>),
     Taken,
     Damaged,
     Installed(EncodedVote),
-    /// Ready, and a witness: it wants no files.
+    /// The element is running, but is a witness and needs no files.
     Witness,
 }
 
-/// Checkpoints kept by a leader while transfers of them are under way, by target.
+/// A leader's checkpoints for transfers in progress, by target.
 #[derive(Default)]
 pub(crate) struct OutgoingSnapshots {
-    checkpoints: Mutex<HashMap<ElementId, (Arc<Copy>, Instant)>>,
-    /// Elements that were sent a copy and do not follow the log yet.
+    checkpoints: Mutex<HashMap<ElementId, (Arc<Checkpoint>, Instant)>>,
+    /// The elements that were sent a snapshot and have not caught up with the log yet.
     catching_up: Mutex<HashMap<ElementId, CatchUp>>,
-    /// Elements, and the most bytes a second that their copies may take together; 0: any.
+    /// The targets with a bandwidth limit, and their combined limit in bytes per second. 0 means unlimited.
     limit: Mutex<(Vec<ElementId>, u64)>,
 }
 
-/// Where an element goes on in the log, and when it last got anywhere.
+/// The index after which an element needs the log, and when that index last advanced.
 struct CatchUp {
     from: u64,
     last_progress: Instant,
-    /// It has taken something from the log since it was sent its copy.
+    /// Whether the element has stored any log entries since its snapshot.
     has_log_entries: bool,
 }
 
 impl OutgoingSnapshots {
-    /// Limits the copies for these elements, also those under way; 0: not at all.
+    /// Sets the bandwidth limit, also for transfers in progress. 0 means unlimited.
     pub(crate) fn limit(&self, targets: Vec<ElementId>, bandwidth: u64) {
         *self.limit.lock() = (targets, bandwidth);
     }
 
-    /// How long so many bytes have to take.
-    fn time_for(&self, target: ElementId, bytes: u64) -> Option<Duration> {
+    /// The minimum time that sending `bytes` to `target` must take. `None` if there is no limit.
+    pub(crate) fn time_for(&self, target: ElementId, bytes: u64) -> Option<Duration> {
         let (limited, bandwidth) = &*self.limit.lock();
         (*bandwidth > 0 && limited.contains(&target))
             .then(|| Duration::from_secs_f64(bytes as f64 * limited.len() as f64 / *bandwidth as f64))
     }
 
-    /// Removes the copies that no transfer uses, if they have expired or are obsolete for their target.
-    fn discard(&self, is_obsolete: impl Fn(ElementId, &Copy) -> bool) {
-        let mut copies = self.checkpoints.lock();
-        let discarded = Vec::from_iter(copies.extract_if(|target, (checkpoint, used)| {
+    /// Removes the unused checkpoints that have expired or are obsolete for their target.
+    fn discard(&self, is_obsolete: impl Fn(ElementId, &Checkpoint) -> bool) {
+        let mut checkpoints = self.checkpoints.lock();
+        let discarded = Vec::from_iter(checkpoints.extract_if(|target, (checkpoint, used)| {
             Arc::strong_count(checkpoint) == 1
                 && (used.elapsed() >= CHECKPOINT_RETENTION || is_obsolete(*target, checkpoint))
         }));
         if !discarded.is_empty() {
-            // Their files may be the last links to gigabytes.
+            // Deleting the last hard links can free gigabytes, which is slow.
             quorate_platform::spawn_blocking(move || drop(discarded));
         }
     }
 
-    /// The applied state of the oldest copy under way. Lets go of copies whose transfer broke and did not go on.
+    /// The applied state of the oldest retained checkpoint. Discards expired checkpoints first.
     pub(crate) fn oldest_state(&self) -> Option<(Option<RaftLogId>, StoredMembership)> {
         self.discard(|_, _| false);
-        let copies = self.checkpoints.lock();
-        let least = copies.values().map(|(checkpoint, _)| checkpoint).min_by(|a, b| a.last.cmp(&b.last))?;
+        let checkpoints = self.checkpoints.lock();
+        let least = checkpoints.values().map(|(checkpoint, _)| checkpoint).min_by(|a, b| a.last.cmp(&b.last))?;
         Some((least.last, least.membership.clone()))
     }
 
-    /// From where on the log is needed by elements that were sent a copy. `last`: its end; `matched`: how far an element is known to have it.
+    /// The index after which the receivers of snapshots still need the log. `last` is the end of the log, and `matched`
+    /// returns the last index that an element is known to have.
     pub(crate) fn log_needed_from(&self, last: u64, matched: impl Fn(ElementId) -> Option<u64>) -> Option<u64> {
         // The target may have caught up under another leader.
         self.discard(|target, checkpoint| matched(target) >= Some(checkpoint.last_index()));
-        let copies = self.checkpoints.lock();
-        // Every target goes on behind the oldest copy, so a log without those entries would make it need another.
-        let mut needed = copies.values().map(|(checkpoint, _)| checkpoint.last_index()).min();
-        self.catching_up.lock().retain(|element, place| {
-            if let Some(matched) = matched(*element).filter(|matched| *matched > place.from) {
-                *place = CatchUp { from: matched, last_progress: Instant::now(), has_log_entries: true };
+        let checkpoints = self.checkpoints.lock();
+        // Every target resumes after the oldest checkpoint. Without those entries it would need another snapshot.
+        let mut needed = checkpoints.values().map(|(checkpoint, _)| checkpoint.last_index()).min();
+        self.catching_up.lock().retain(|element, catch_up| {
+            if let Some(matched) = matched(*element).filter(|matched| *matched > catch_up.from) {
+                *catch_up = CatchUp { from: matched, last_progress: Instant::now(), has_log_entries: true };
             }
-            // Of one that is let go of too: what is purged now must not overtake it.
-            needed = Some(needed.map_or(place.from, |least| least.min(place.from)));
-            let caught_up = place.has_log_entries && place.from + CAUGHT_UP_LAG_MAX >= last;
-            copies.contains_key(element) || (!caught_up && place.last_progress.elapsed() < CHECKPOINT_RETENTION)
+            // An element that is removed below still counts, so that this purge does not pass it.
+            needed = Some(needed.map_or(catch_up.from, |least| least.min(catch_up.from)));
+            let caught_up = catch_up.has_log_entries && catch_up.from + CAUGHT_UP_LAG_MAX >= last;
+            checkpoints.contains_key(element) || (!caught_up && catch_up.last_progress.elapsed() < CHECKPOINT_RETENTION)
         });
         needed
     }
 
-    /// An element goes on behind this entry once it has its copy.
-    fn record_resume_point(&self, element: ElementId, log_id: &Option<RaftLogId>) {
+    /// Records that replication to `element` resumes after `log_id` once it has its snapshot.
+    pub(crate) fn record_resume_point(&self, element: ElementId, log_id: &Option<RaftLogId>) {
         let from = log_id.as_ref().map_or(0, |id| id.index);
         self.catching_up
             .lock()
             .insert(element, CatchUp { from, last_progress: Instant::now(), has_log_entries: false });
     }
 
-    /// The copy kept for a target, if it holds everything up to `oldest_state`.
-    fn reusable_checkpoint(&self, target: ElementId, least: &Option<RaftLogId>) -> Option<Arc<Copy>> {
-        let copies = self.checkpoints.lock();
-        copies
+    /// The checkpoint retained for `target`, if it contains everything up to `min_log_id`.
+    pub(crate) fn reusable_checkpoint(
+        &self,
+        target: ElementId,
+        min_log_id: &Option<RaftLogId>,
+    ) -> Option<Arc<Checkpoint>> {
+        let checkpoints = self.checkpoints.lock();
+        checkpoints
             .get(&target)
-            .filter(|(checkpoint, _)| checkpoint.last >= *least)
+            .filter(|(checkpoint, _)| checkpoint.last >= *min_log_id)
             .map(|(checkpoint, _)| checkpoint.clone())
     }
 
-    fn retain_checkpoint(&self, target: ElementId, checkpoint: Arc<Copy>) {
+    pub(crate) fn retain_checkpoint(&self, target: ElementId, checkpoint: Arc<Checkpoint>) {
         self.checkpoints.lock().insert(target, (checkpoint, Instant::now()));
     }
 
-    fn drop_checkpoint(&self, target: ElementId) {
+    pub(crate) fn drop_checkpoint(&self, target: ElementId) {
         self.checkpoints.lock().remove(&target);
     }
 }
 
-struct Copy {
-    id: Uuid,
-    directory: PathBuf,
-    files: Vec<FileOffer>,
-    /// How far the copy has applied: as its state machine wrote it, and decoded.
-    state: Bytes,
-    last: Option<RaftLogId>,
-    membership: StoredMembership,
+/// The files of one snapshot on the leader. Dropping it removes them.
+pub(crate) struct Checkpoint {
+    pub(crate) id: Uuid,
+    pub(crate) directory: PathBuf,
+    pub(crate) files: Vec<FileOffer>,
+    /// The checkpoint's `raft_state`. The next two fields are decoded from it.
+    pub(crate) state: Bytes,
+    pub(crate) last: Option<RaftLogId>,
+    pub(crate) membership: StoredMembership,
 }
 
-impl Drop for Copy {
+impl Drop for Checkpoint {
     fn drop(&mut self) {
         if let Err(error) = std::fs::remove_dir_all(&self.directory) {
             tracing::warn!(directory = %self.directory.display(), %error, "could not remove a checkpoint");
@@ -210,176 +216,13 @@ impl Drop for Copy {
     }
 }
 
-impl Copy {
+impl Checkpoint {
     fn last_index(&self) -> u64 {
         self.last.as_ref().map_or(0, |id| id.index)
     }
-
-    fn create(network: &Network, target: ElementId, with_files: bool) -> Result<Self, io::Error> {
-        let (id, machine) = (Uuid::new_v4(), network.machine()?);
-        std::fs::create_dir_all(&network.scratch)?;
-        let directory = network.scratch.join(format!("checkpoint-{target}-{id}"));
-        let state = if with_files {
-            machine.checkpoint(&directory)
-        } else {
-            std::fs::create_dir(&directory)?;
-            machine.raft_state().map(Option::unwrap_or_default)
-        };
-        let state = match state {
-            Ok(state) => state,
-            Err(error) => {
-                drop(std::fs::remove_dir_all(&directory));
-                return Err(io::Error::other(error.0));
-            }
-        };
-        let mut files = Vec::new();
-        for entry in std::fs::read_dir(&directory)? {
-            let entry = entry?;
-            let name = entry.file_name().into_string().map_err(|_| io::Error::other("file name is not UTF-8"))?;
-            files.push(FileOffer { name, bytes: entry.metadata()?.len() });
-        }
-        files.sort_by(|a, b| a.name.cmp(&b.name));
-        let (last, membership) = machine::decode(Some(state.clone()))?;
-        Ok(Self { id, directory, files, state, last, membership })
-    }
 }
 
-/// Sends a copy of the local store, which holds everything up to `oldest_state`, to `target` and has it installed; answers the target's vote.
-pub(crate) async fn send(
-    network: &Network,
-    vote: &RaftVote,
-    least: Option<RaftLogId>,
-    target: ElementId,
-    instance: u32,
-) -> Result<EncodedVote, io::Error> {
-    if network.machine()?.is_witness() {
-        return Err(io::Error::other("a witness has no copy to give"));
-    }
-    let receiver = Target { network, element: target, instance };
-    // Before anything takes time: if the log were purged beyond `oldest_state` meanwhile, the target would need another copy. One that is away holds back
-    // only what came since the last attempt, as each begins at the newest entry applied.
-    network.outgoing.record_resume_point(target, &least);
-    let with_files = receiver.wants_files().await?;
-    let token = network.tasks.token();
-    let checkpoint = match network.outgoing.reusable_checkpoint(target, &least) {
-        Some(checkpoint) => checkpoint,
-        None => {
-            // First the old one, whose files keep disk space.
-            network.outgoing.drop_checkpoint(target);
-            let network = network.clone();
-            let checkpoint = quorate_platform::spawn_blocking(move || {
-                let _token = token;
-                Copy::create(&network, target, with_files)
-            });
-            Arc::new(checkpoint.await??)
-        }
-    };
-    if checkpoint.last < least {
-        return Err(io::Error::other("the copy lacks entries that were applied before it was made"));
-    }
-    if checkpoint.last.as_ref().is_some_and(|id| id.committed_leader_id().term > vote.leader_id.term) {
-        return Err(io::Error::other("this element does not lead any more"));
-    }
-    network.outgoing.retain_checkpoint(target, checkpoint.clone());
-    tracing::info!(group = %network.group, target, files = checkpoint.files.len(), "sending a copy");
-    let result = receiver.send_checkpoint(&checkpoint, vote).await;
-    // A transfer that broke on the way goes on with the same copy; anything else starts afresh.
-    match &result {
-        Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {
-            network.outgoing.retain_checkpoint(target, checkpoint)
-        }
-        Err(error) => {
-            tracing::warn!(group = %network.group, target, %error, "could not send a copy of the element");
-            network.outgoing.drop_checkpoint(target);
-            drop(checkpoint);
-            tokio::time::sleep(REFUSED_PAUSE).await;
-        }
-        Ok(_) => {
-            network.outgoing.record_resume_point(target, &least);
-            network.outgoing.drop_checkpoint(target);
-        }
-    }
-    result
-}
-
-/// The element that a copy is for, as its leader reaches it.
-struct Target<'n> {
-    network: &'n Network,
-    element: ElementId,
-    instance: u32,
-}
-
-impl Target<'_> {
-    async fn call(&self, wire_request: &Request<'_>) -> Result<Response, io::Error> {
-        let message = message_to(self.network.group, self.element, &codec::to_bytes(wire_request));
-        let call = self.network.peers.call(self.instance, Class::Bulk, service::SNAPSHOT, message);
-        let bytes = call.await.map_err(|e| match e {
-            CallError::NotSent { .. } | CallError::Lost { .. } => io::Error::new(io::ErrorKind::ConnectionAborted, e),
-            CallError::Refused { .. } => io::Error::other(e),
-        })?;
-        codec::from_bytes(&bytes, "snapshot answer")
-    }
-
-    /// Fails unless it runs.
-    async fn wants_files(&self) -> Result<bool, io::Error> {
-        match self.call(&Request::Ready).await? {
-            Response::Ready => Ok(true),
-            Response::Witness => Ok(false),
-            response => Err(io::Error::other(format!("unexpected answer to the question for readiness: {response:?}"))),
-        }
-    }
-
-    /// Sends what it has not yet, and has it installed.
-    async fn send_checkpoint(&self, checkpoint: &Copy, vote: &RaftVote) -> Result<EncodedVote, io::Error> {
-        let Response::Have(have) =
-            self.call(&Request::Offer { id: checkpoint.id, files: checkpoint.files.clone() }).await?
-        else {
-            return Err(io::Error::other("unexpected answer to an offer"));
-        };
-        let mut sent = Instant::now();
-        for (number, (file, have)) in checkpoint.files.iter().zip(have).enumerate() {
-            let mut offset = have;
-            while offset < file.bytes {
-                let path = checkpoint.directory.join(&file.name);
-                let data = quorate_platform::spawn_blocking(move || read_chunk(&path, offset)).await??;
-                if data.is_empty() {
-                    return Err(io::Error::other(format!("{} is shorter than its offer", file.name)));
-                }
-                let length = data.len() as u64;
-                if let Some(time) = self.network.outgoing.time_for(self.element, length) {
-                    tokio::time::sleep(time.saturating_sub(sent.elapsed())).await;
-                }
-                sent = Instant::now();
-                let checksum = crc32fast::hash(&data);
-                match self
-                    .call(&Request::Chunk { id: checkpoint.id, file: number as u32, offset, checksum, data: &data })
-                    .await?
-                {
-                    Response::Taken => offset += length,
-                    Response::Damaged => {
-                        let group = self.network.group;
-                        tracing::warn!(%group, file = file.name, offset, "a chunk of a copy failed its checksum in transit")
-                    }
-                    response => return Err(io::Error::other(format!("unexpected answer to a chunk: {response:?}"))),
-                }
-            }
-        }
-        match self.call(&Request::Install { id: checkpoint.id, vote: vote.into(), state: &checkpoint.state }).await? {
-            Response::Installed(vote) => Ok(vote),
-            response => Err(io::Error::other(format!("unexpected answer to an install: {response:?}"))),
-        }
-    }
-}
-
-fn read_chunk(path: &Path, offset: u64) -> Result<Vec<u8>, io::Error> {
-    let mut file = std::fs::File::open(path)?;
-    file.seek(SeekFrom::Start(offset))?;
-    let mut data = Vec::with_capacity(CHUNK_BYTES);
-    file.take(CHUNK_BYTES as u64).read_to_end(&mut data)?;
-    Ok(data)
-}
-
-/// The receiving side of one element.
+/// Receives the snapshots of one element.
 #[derive(Clone)]
 pub(crate) struct IncomingSnapshots {
     shared: Arc<Shared>,
@@ -387,19 +230,20 @@ pub(crate) struct IncomingSnapshots {
 
 struct Shared {
     directory: PathBuf,
-    /// Copies under way. Held while files are written, so that pieces that came over a broken and a new connection do not mix.
+    /// The transfers in progress. Locked while writing, so that chunks from an old and a new connection do not
+    /// interleave.
     offers: Mutex<Vec<(Uuid, Vec<FileOffer>)>>,
     progress: Mutex<SnapshotProgress>,
-    /// When the last piece came.
+    /// When the last offer or chunk arrived.
     last_progress: Mutex<Option<Instant>>,
 }
 
-/// Copies that an element has received since it was started, for displays.
+/// The snapshots that an element has received since it started, for status displays.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotProgress {
-    /// Bytes received of the copy under way, and all of its bytes.
+    /// The received and total bytes of the transfer in progress.
     pub receiving: Option<(u64, u64)>,
-    /// How many were installed.
+    /// The number of installed snapshots.
     pub installed: u64,
 }
 
@@ -416,21 +260,21 @@ impl IncomingSnapshots {
     }
 
     pub(crate) fn progress(&self) -> SnapshotProgress {
-        let mut copies = *self.shared.progress.lock();
+        let mut progress = *self.shared.progress.lock();
         if self.shared.last_progress.lock().is_none_or(|moved| moved.elapsed() > TRANSFER_IDLE_TIMEOUT) {
-            copies.receiving = None;
+            progress.receiving = None;
         }
-        copies
+        progress
     }
 
-    /// Handles one message; `install` is given the complete copy.
+    /// Handles one request. Calls `install` when the snapshot is complete.
     pub(crate) async fn handle<I, F>(&self, message: Bytes, witness: bool, install: I) -> Result<Bytes, String>
     where
         I: FnOnce(EncodedVote, PathBuf, Bytes) -> F,
         F: Future<Output = Result<EncodedVote, String>>,
     {
         let shared = self.shared.clone();
-        // Disks are slow, and this is the network's task.
+        // Disk I/O must not block the connection's task.
         let step = quorate_platform::spawn_blocking(move || shared.step(&message)).await.map_err(|e| e.to_string())?;
         let step = step.map_err(|e| format!("{}: {e}", self.shared.directory.display()))?;
         let response = match step {
@@ -438,11 +282,12 @@ impl IncomingSnapshots {
             Step::Response(response) => response,
             Step::Install { directory, vote, state } => {
                 let response = install(vote, directory.clone(), state).await;
-                // A sender that is no leader any more has had nothing installed; another one may be sending.
+                // A different vote means that the sender was deposed and nothing was installed. Another leader may be
+                // sending.
                 let installed = response.as_ref().is_ok_and(|response| *response == vote);
                 let shared = self.shared.clone();
                 let cleared = quorate_platform::spawn_blocking(move || {
-                    // The machine may have consumed it, or not wanted it.
+                    // The state machine may already have moved or deleted the directory.
                     drop(std::fs::remove_dir_all(directory));
                     if installed {
                         shared.forget_offers();
@@ -450,8 +295,8 @@ impl IncomingSnapshots {
                 });
                 drop(cleared.await);
                 let response = response?;
-                let mut copies = self.shared.progress.lock();
-                *copies = SnapshotProgress { receiving: None, installed: copies.installed + 1 };
+                let mut progress = self.shared.progress.lock();
+                *progress = SnapshotProgress { receiving: None, installed: progress.installed + 1 };
                 Response::Installed(response)
             }
         };
@@ -507,7 +352,7 @@ impl Shared {
         let have: Vec<u64> = files.iter().map(have).collect();
         let missing: u64 = files.iter().zip(&have).map(|(file, have)| file.bytes.saturating_sub(*have)).sum();
         if !self.has_disk_space(missing)? {
-            // What others have begun to send goes first.
+            // Free space by removing the other unfinished transfers.
             self.remove_offers(&mut offers, |known| known != id);
             if !self.has_disk_space(missing)? {
                 self.remove_offers(&mut offers, |_| true);
@@ -528,7 +373,7 @@ impl Shared {
         let mut file = std::fs::OpenOptions::new().create(true).truncate(false).write(true).open(path)?;
         let (length, end) = (file.metadata()?.len(), offset + data.len() as u64);
         if end <= length {
-            // It came before, over a connection that broke before the answer was through.
+            // A duplicate: the chunk arrived before, but the connection broke before the response was delivered.
             return Ok(());
         }
         if length != offset || end > offer.bytes {
@@ -536,7 +381,7 @@ impl Shared {
         }
         file.seek(SeekFrom::Start(offset))?;
         if let Err(error) = file.write_all(data) {
-            // Half a piece would pass for a whole one.
+            // Remove the partial chunk, which would otherwise count as received.
             file.set_len(offset)?;
             return Err(error);
         }
@@ -554,7 +399,7 @@ impl Shared {
         Ok(quorate_files::disk_space(&self.directory)?.available >= bytes.saturating_add(FREE_SPACE_MIN))
     }
 
-    /// Removes what other leaders have begun to send: a copy has been installed, and the log goes on from there.
+    /// Removes the unfinished transfers of other leaders, which are obsolete once a snapshot is installed.
     fn forget_offers(&self) {
         self.remove_offers(&mut self.offers.lock(), |_| true);
     }
@@ -568,7 +413,7 @@ impl Shared {
         }
     }
 
-    /// The directory of a copy of which nothing is missing; it is on disk.
+    /// Checks that a snapshot is complete, syncs its directory, and returns that directory.
     fn complete(&self, id: Uuid) -> Result<PathBuf, io::Error> {
         let directory = self.snapshot_directory(id);
         let mut offers = self.offers.lock();
@@ -592,18 +437,4 @@ fn find(offers: &[(Uuid, Vec<FileOffer>)], id: Uuid) -> Result<&[FileOffer], io:
     offer
         .map(|(_, files)| files.as_slice())
         .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "this copy was not offered"))
-}
-
-/// What openraft needs to know of a received copy, which it then installs.
-pub(crate) fn received(
-    vote: &EncodedVote,
-    directory: PathBuf,
-    state: Bytes,
-) -> Result<openraft::type_config::alias::SnapshotOf<Types, SnapshotData>, io::Error> {
-    let (last_log_id, last_membership) = machine::decode(Some(state))?;
-    if last_log_id.as_ref().is_some_and(|id| id.committed_leader_id().term > vote.term) {
-        return Err(io::Error::other("the copy holds entries of a later term than its sender's"));
-    }
-    let meta = SnapshotMetaOf::<Types> { last_log_id, last_membership };
-    Ok(Snapshot { meta, snapshot: SnapshotData::Received(directory) })
 }

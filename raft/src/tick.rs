@@ -1,23 +1,20 @@
-//! Regular work at common moments, so that an idle instance sleeps: waking a thread costs more than most of what is done then.
+//! Aligns periodic work, so that an idle instance sleeps longer. Waking a thread costs more than most periodic work.
 //!
-//! Whatever waits by [`aligned_tick`] wakes together with all else that is due, and messages to one peer share a write.
-//! openraft's heartbeat timer would fire at other moments for each group, so heartbeats are sent from here.
+//! All tasks that wait with [`aligned_tick`] wake together, and their messages to one peer share a write. Heartbeats
+//! use it too, because openraft's own timer would fire at a different moment for each group.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 use std::time::{Duration, UNIX_EPOCH};
 
-use openraft::ServerState;
-use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, Sleep};
 
-use crate::group::Inner;
-use crate::quiescence::IDLE_AFTER;
-
-/// The period of what an instance looks at while nothing happens: two heartbeats by default, so that it is awake then anyway.
+/// The period of an idle instance's background checks. It is two default heartbeat intervals, so the instance is awake
+/// anyway.
 pub const IDLE_TICK: Duration = Duration::from_millis(300);
 
-/// Sleeps until the next multiple of `period` since 1970, so that instances whose clocks agree hear from each other while they are awake anyway.
-/// The date is read once: a clock that is wrong, or is set later, changes no interval.
+/// Sleeps until the next multiple of `period` since the Unix epoch. Instances whose clocks agree therefore receive each
+/// other's messages while they are awake anyway. The wall clock is read only once, so a wrong or adjusted clock changes
+/// no interval.
 pub fn aligned_tick(period: Duration) -> Sleep {
     static ORIGIN: LazyLock<(Instant, Duration)> =
         LazyLock::new(|| (Instant::now(), UNIX_EPOCH.elapsed().unwrap_or_default()));
@@ -26,32 +23,6 @@ pub fn aligned_tick(period: Duration) -> Sleep {
 
 fn next_multiple(period: Duration, (origin, date): (Instant, Duration), now: Instant) -> Instant {
     now + period - Duration::from_nanos_u128((date + now.duration_since(origin)).as_nanos() % period.as_nanos())
-}
-
-/// Sends the heartbeats of an element while it leads and is not [quiescent](crate::quiescence).
-pub(crate) async fn send_heartbeats(inner: Arc<Inner>, heartbeat: Duration) {
-    let mut server = inner.raft.server_metrics();
-    // The end of the log, and since when it has been there.
-    let mut last = None;
-    loop {
-        aligned_tick(heartbeat).await;
-        if server.borrow_watched().state != ServerState::Leader {
-            last = None;
-            if server.changed().await.is_err() {
-                return;
-            }
-            continue;
-        }
-        let index = inner.log.last_index();
-        last.take_if(|(known, _)| *known != index);
-        if last.get_or_insert_with(|| (index, Instant::now())).1.elapsed() >= IDLE_AFTER && inner.try_quiesce() {
-            inner.quiescence.awake().await;
-            last = None;
-        }
-        if inner.raft.trigger().heartbeat().await.is_err() {
-            return;
-        }
-    }
 }
 
 #[cfg(test)]
@@ -77,6 +48,6 @@ mod tests {
         tokio::time::advance(Duration::from_millis(220)).await;
         assert_eq!([aligned_tick(short).deadline(), aligned_tick(long).deadline()], [together; 2]);
         aligned_tick(short).await;
-        assert_eq!(aligned_tick(long).deadline(), together + long, "no moment comes twice");
+        assert_eq!(aligned_tick(long).deadline(), together + long, "no tick fires twice");
     }
 }

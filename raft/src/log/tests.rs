@@ -1,4 +1,4 @@
-//! Tests of the shared log: order, durability, what survives an end at any moment, and what damage looks like.
+//! Tests of the shared log: ordering, durability, crash recovery and the detection of corruption.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use super::store::entry_key;
 use super::writer::{Operation, Priority};
 use super::{GroupLog, LogOptions, LogStore};
 use crate::codec::{encode_entry, log_id};
-use crate::types::{Batch, GroupId, RaftEntry, RaftVote, Types};
+use crate::types::{Batch, GroupId, PROMISE_DURATION, RaftEntry, RaftVote, Types};
 
 const ONE: GroupId = GroupId { database: 1, set: 1 };
 
@@ -39,6 +39,7 @@ type Flushed = oneshot::Receiver<Result<(), std::io::Error>>;
 async fn submit(log: &mut GroupLog, entries: Vec<RaftEntry>) -> Flushed {
     let (done, flushed) = Types::oneshot();
     log.append(entries, IOFlushed::signal(done)).await.unwrap();
+    log.store().check();
     flushed
 }
 
@@ -47,6 +48,7 @@ async fn append(log: &mut GroupLog, entries: Vec<RaftEntry>) {
 }
 
 async fn all(log: &mut GroupLog) -> Vec<RaftEntry> {
+    log.store().check();
     log.try_get_log_entries(..).await.unwrap()
 }
 
@@ -60,7 +62,7 @@ fn temporary() -> (TempDir, PathBuf) {
     (directory, path)
 }
 
-/// What a process that is killed at this moment leaves behind.
+/// Copies the log's files as a kill at this moment would leave them.
 fn copy_crash_image(path: &Path, to: &Path) {
     std::fs::create_dir(to).unwrap();
     for file in std::fs::read_dir(path).unwrap() {
@@ -71,7 +73,7 @@ fn copy_crash_image(path: &Path, to: &Path) {
     }
 }
 
-/// Where writers of gated stores stop before their next write while a test keeps it closed.
+/// While a test keeps this gate closed, the writer of a gated store blocks before its next write.
 struct Gate {
     closed: Mutex<bool>,
     opened: Condvar,
@@ -80,7 +82,7 @@ struct Gate {
 
 static GATE: Gate = Gate { closed: Mutex::new(false), opened: Condvar::new(), arrived: AtomicU64::new(0) };
 
-/// There is one gate, so its tests run one after the other.
+/// Serializes the tests that use the gate.
 static GATE_IN_USE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 struct Closed;
@@ -102,7 +104,7 @@ fn gated(path: &Path) -> Arc<LogStore> {
     LogStore::open(path, LogOptions { before_sync: Some(stop_at_gate), ..LogOptions::default() }).unwrap()
 }
 
-/// Closes the gate and waits until the writer stands before it, so that everything submitted from now on waits together.
+/// Closes the gate and waits until the writer blocks at it, so that all later operations are queued together.
 async fn close_gate(log: &mut GroupLog) -> (Closed, Flushed) {
     let before = GATE.arrived.load(Ordering::SeqCst);
     *GATE.closed.lock() = true;
@@ -131,7 +133,7 @@ async fn concurrent_appends_of_several_groups_share_one_fsync() {
     for flushed in flushed {
         flushed.await.unwrap().unwrap();
     }
-    assert_eq!(store.syncs() - before, 2, "one write was under way, and one took everything else");
+    assert_eq!(store.syncs() - before, 2, "one write was in progress, and the next took all the rest");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -145,11 +147,11 @@ async fn callbacks_come_in_order_and_only_after_the_fsync() {
     for index in 0..10 {
         flushed.push(submit(&mut log, entries(1, index..index + 1)).await);
     }
-    assert!(flushed.iter_mut().all(|f| f.try_recv().is_err()), "nobody is told before the fsync");
+    assert!(flushed.iter_mut().all(|f| f.try_recv().is_err()), "no callback runs before the fsync");
     assert_eq!(all(&mut log).await, entries(1, 0..10), "entries are readable before they are on disk");
     drop(closed);
     flushed.pop().unwrap().await.unwrap().unwrap();
-    assert!(flushed.iter_mut().all(|f| f.try_recv().is_ok()), "the last is told last");
+    assert!(flushed.iter_mut().all(|f| f.try_recv().is_ok()), "callbacks run in order");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -204,13 +206,13 @@ async fn flushed_writes_survive_a_kill() {
     assert_eq!(log.last_index(), Some(41));
 }
 
-/// The WAL with the newest name.
+/// The newest WAL file.
 fn last_wal(path: &Path) -> PathBuf {
     let files = std::fs::read_dir(path).unwrap().map(|f| f.unwrap().path());
     files.filter(|f| f.extension().is_some_and(|e| e == "log")).max().unwrap()
 }
 
-/// What is written in it, without the room behind.
+/// The contents of a WAL file without the preallocated zeros.
 fn written(wal: &Path) -> Vec<u8> {
     let mut bytes = std::fs::read(wal).unwrap();
     bytes.truncate(bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1);
@@ -248,7 +250,7 @@ async fn small_writes_use_preallocated_space_and_a_torn_write_in_it_is_detected(
 async fn a_vote_change_waits_for_lease_promises_even_across_a_restart() {
     let (_directory, path) = temporary();
     let store = LogStore::open(&path, LogOptions { leases: true, ..LogOptions::default() }).unwrap();
-    let (mut log, until) = (store.group(ONE).unwrap(), tokio::time::Instant::now() + crate::lease::PROMISE_DURATION);
+    let (mut log, until) = (store.group(ONE).unwrap(), tokio::time::Instant::now() + PROMISE_DURATION);
     log.save_vote(&RaftVote::new(1, 7)).await.unwrap();
     assert!(!log.promise_vote((8, 1), until) && log.promise_vote((7, 1), until));
     log.save_vote(&RaftVote::new(2, 8)).await.unwrap();
@@ -256,7 +258,7 @@ async fn a_vote_change_waits_for_lease_promises_even_across_a_restart() {
     drop((log, store));
     let began = std::time::Instant::now();
     drop(open(&path));
-    assert!(began.elapsed() >= crate::lease::PROMISE_DURATION && !path.join("PROMISES").exists());
+    assert!(began.elapsed() >= PROMISE_DURATION && !path.join("PROMISES").exists());
 }
 
 #[tokio::test]
@@ -277,7 +279,7 @@ async fn a_torn_write_is_truncated_and_earlier_corruption_is_an_error() {
     let mut left = open(&torn).group(ONE).unwrap();
     assert_eq!(all(&mut left).await, entries(1, 0..19), "only the torn write is missing");
 
-    // The start after that was cut off too, behind its first record: a whole one of kind 1, without operations, or a part of that.
+    // The next start crashed too. It left a new WAL file with all or part of its first record, which is an empty write.
     let number: u64 = last_wal(&twice).file_stem().unwrap().to_str().unwrap().parse().unwrap();
     let next = twice.join(format!("{:06}.log", number + 2));
     let write = [&[1][..], &21_u64.to_le_bytes(), &0_u32.to_le_bytes()].concat();
@@ -292,18 +294,18 @@ async fn a_torn_write_is_truncated_and_earlier_corruption_is_an_error() {
     append(&mut left, entries(1, 19..22)).await;
     drop(left);
     assert_eq!(all(&mut open(&twice).group(ONE).unwrap()).await, entries(1, 0..22));
-    // A later file that was written to makes it damage.
+    // If a later file contains real writes, the torn write counts as corruption.
     let (old, new) = (guard.path().join("old"), last_wal(&path));
     copy_crash_image(&path, &old);
     std::fs::OpenOptions::new().write(true).open(last_wal(&old)).unwrap().set_len(length - 5).unwrap();
     std::fs::copy(new, old.join(format!("{:06}.log", number + 2))).unwrap();
     assert!(LogStore::open(&old, LogOptions::default()).is_err());
 
-    // A page of the last write that never reached the disk, though the file is as long as it should be.
+    // The file has its full length, but part of the last write never reached the disk.
     append(&mut log, vec![entry(1, 20, 200_000)]).await;
     let whole = std::fs::read(last_wal(&path)).unwrap();
     let page = written(&last_wal(&path)).len() / 2 / 4096 * 4096;
-    // One page in the middle, or all that did not fit into the first block.
+    // Either one page in the middle is missing, or everything after the first block.
     for (name, missing) in [("page", page..page + 4096), ("rest", 32 << 10..whole.len())] {
         let holed = guard.path().join(name);
         copy_crash_image(&path, &holed);
@@ -321,12 +323,13 @@ async fn a_torn_write_is_truncated_and_earlier_corruption_is_an_error() {
     let damaged = guard.path().join("damaged");
     copy_crash_image(&path, &damaged);
     let wal = last_wal(&damaged);
-    // In one of the writes before the last, and in the last, which was acknowledged.
+    // Flip a bit in an earlier write, and then in the last write, which was acknowledged.
     for at in [1500, page] {
         let mut bytes = whole.clone();
         bytes[at] ^= 0x10;
         std::fs::write(&wal, bytes).unwrap();
-        let error = LogStore::open(&damaged, LogOptions::default()).err().expect("damage is noticed").to_string();
+        let error =
+            LogStore::open(&damaged, LogOptions::default()).err().expect("the corruption is detected").to_string();
         assert!(error.contains(damaged.to_str().unwrap()), "{error}");
     }
 }
@@ -346,20 +349,20 @@ async fn corruption_that_resembles_the_end_of_the_log_is_an_error() {
     copy_crash_image(&path, &damaged);
     let refused = |bytes: Vec<u8>| {
         std::fs::write(last_wal(&damaged), bytes).unwrap();
-        LogStore::open(&damaged, LogOptions::default()).err().expect("damage is noticed").to_string()
+        LogStore::open(&damaged, LogOptions::default()).err().expect("the corruption is detected").to_string()
     };
-    // A write whose length reaches beyond the end of the file, though others follow.
+    // A record's length points beyond the end of the file, although other records follow it.
     let mut bytes = whole[..20_000].to_vec();
     bytes[second + 5] = 0x7f;
     let error = refused(bytes);
     assert!(error.ends_with(&format!(".log: damaged at byte {second}")), "{error}");
-    // A page that reads as never written, where a block begins.
+    // The first page of a block is all zeros, as if it had never been written.
     let mut bytes = whole;
     bytes[..4096].fill(0);
     assert!(refused(bytes).ends_with(".log: damaged at byte 0"));
 }
 
-/// Changes a closed log behind its back.
+/// Modifies a closed log directly through RocksDB.
 fn tamper(path: &Path, change: impl FnOnce(&DB)) {
     let db = DB::open_default(path).unwrap();
     change(&db);
@@ -402,7 +405,7 @@ async fn an_entry_of_a_later_version_is_not_reported_as_corruption() {
         db.put(entry_key(ONE, 2), value).unwrap();
     });
     let error = open(&path).group(ONE).err().expect("the last entry is read when a group is opened");
-    // Elements with damaged files are replaced by copies.
+    // The kind matters: after `InvalidData`, the element would be rebuilt from a snapshot.
     assert_eq!(error.kind(), std::io::ErrorKind::Unsupported);
     assert!(error.to_string().ends_with("entry 2: log entry has format version 2; this version reads 1"), "{error}");
 }
@@ -417,6 +420,18 @@ async fn an_entry_under_the_wrong_index_is_detected() {
     });
     let error = open(&path).group(ONE).unwrap().try_get_log_entries(..).await.unwrap_err().to_string();
     assert!(error.contains("entry 4: holds entry 5"), "{error}");
+}
+
+#[tokio::test]
+#[should_panic(expected = "entry 2 is not on disk")]
+async fn the_invariant_check_detects_a_lost_entry() {
+    let (_guard, path) = temporary();
+    let store = open(&path);
+    append(&mut store.group(ONE).unwrap(), entries(1, 0..3)).await;
+    let deletes = vec![entry_key(ONE, 2)];
+    store.writer.submit(Priority::Fast, Operation { puts: Vec::new(), deletes, done: Box::new(drop) });
+    store.writer.drain().unwrap();
+    store.check();
 }
 
 #[tokio::test]
@@ -470,7 +485,7 @@ async fn an_append_does_not_wait_for_a_long_purge() {
         let store = open(&path);
         let mut log = store.group(ONE).unwrap();
         append(&mut log, (0..=END).map(|index| entry(1, index, 1)).collect()).await;
-        // The writer stands still until all is queued, and again when it reports what came behind the purge.
+        // Block the writer until everything is queued, and again in the callback of the operation after the purge.
         let stop_writer = || {
             let ((reached, is_reached), (go, held)) = (mpsc::channel(), mpsc::channel::<()>());
             let done = Box::new(move |_| {
@@ -489,7 +504,7 @@ async fn an_append_does_not_wait_for_a_long_purge() {
         is_reached.recv().unwrap();
         let written = store.durable_write_count().unwrap() - before;
         drop(go_on);
-        assert_eq!(written, 1 + PURGE_STEP, "the mark and one step");
+        assert_eq!(written, 1 + PURGE_STEP, "the purged log id and one step of deletes");
     }
     tamper(&path, |db| assert!((0..END).all(|index| db.get(entry_key(ONE, index)).unwrap().is_none())));
 }
@@ -528,7 +543,7 @@ async fn a_replication_read_of_purged_entries_is_an_error() {
 #[tokio::test]
 async fn reads_are_the_same_from_memory_and_disk() {
     let (_guard, path) = temporary();
-    // About every second entry fits into the tail.
+    // Only some of the entries fit into the cache.
     let store = LogStore::open(&path, LogOptions { tail_bytes: 2000, ..LogOptions::default() }).unwrap();
     let mut log = store.group(ONE).unwrap();
     for start in (0..40).step_by(4) {
@@ -551,9 +566,9 @@ async fn long_ranges_are_read_in_chunks() {
     let mut log = store.group(ONE).unwrap();
     let large: Vec<RaftEntry> = (0..50).map(|index| entry(1, index, 100_000)).collect();
     append(&mut log, large.clone()).await;
-    let piece = log.limited_get_log_entries(0, 50).await.unwrap();
-    assert!((10..=11).contains(&piece.len()), "about a megabyte, not {} entries", piece.len());
-    assert_eq!(piece, large[..piece.len()]);
+    let chunk = log.limited_get_log_entries(0, 50).await.unwrap();
+    assert!((10..=11).contains(&chunk.len()), "about a megabyte, not {} entries", chunk.len());
+    assert_eq!(chunk, large[..chunk.len()]);
     let read: Vec<RaftEntry> = log.entries_stream(0..50).await.map(Result::unwrap).collect().await;
     assert_eq!(read, large);
     let huge = entry(1, 50, 5 << 20);
@@ -567,7 +582,7 @@ async fn truncated_entries_do_not_come_back() {
     let store = LogStore::open(&path, LogOptions { tail_bytes: 500, ..LogOptions::default() }).unwrap();
     let mut log = store.group(ONE).unwrap();
     for round in 0..6u64 {
-        // Not waiting for the flush: the cut comes while the append is under way.
+        // Do not wait for the flush, so that the truncation arrives while the append is in progress.
         let flushed = submit(&mut log, entries(2 * round + 1, 10 * round..10 * round + 20)).await;
         log.truncate_after(Some(log_id(2 * round + 1, 10 * round + 9))).await.unwrap();
         flushed.await.unwrap().unwrap();
@@ -595,10 +610,10 @@ async fn a_removed_group_leaves_nothing_and_others_stay() {
         log.save_vote(&RaftVote::new(5, 1)).await.unwrap();
     }
     let removed = GroupId { database: 2, set: 2 };
-    // What is still in the queue must not come after the removal.
-    let mut last_words = store.group(removed).unwrap();
-    drop(submit(&mut last_words, entries(5, 10..500)).await);
-    drop(last_words);
+    // A write that is still queued must not be applied after the removal.
+    let mut removed_log = store.group(removed).unwrap();
+    drop(submit(&mut removed_log, entries(5, 10..500)).await);
+    drop(removed_log);
     store.remove_group(removed).unwrap();
     for id in ids {
         let mut log = store.group(id).unwrap();
@@ -646,7 +661,7 @@ async fn a_write_that_waits_for_the_disk_is_reported() {
     assert!(meanwhile.is_some() && store.current_write_duration().is_none());
 }
 
-/// Commands of term 1 may do without an fsync.
+/// Opens the log with the given boot id. Commands of term 1 may skip the fsync.
 fn open_in_boot(path: &Path, boot: &str) -> Arc<LogStore> {
     let is_relaxable = |command: &Bytes| command.len() == 8 || command[0] == 1;
     LogStore::open(path, LogOptions { is_relaxable, boot: Some(boot.to_owned()), ..LogOptions::default() }).unwrap()
@@ -663,7 +678,7 @@ async fn only_relaxable_entries_of_relaxed_groups_skip_the_fsync() {
     append(&mut log, entries(1, 0..3)).await;
     assert_eq!((syncs(), store.durable_write_count()), (0, mark));
     append(&mut other, entries(1, 0..1)).await;
-    log.save_vote(&RaftVote::new(1, 1)).await.unwrap();
+    log.save_vote(&RaftVote::new(2, 1)).await.unwrap();
     append(&mut log, vec![RaftEntry { payload: EntryPayload::Blank, ..entry(1, 3, 1) }]).await;
     assert_eq!(syncs(), 3);
     store.relax(BTreeSet::new()).unwrap();

@@ -1,4 +1,4 @@
-//! The called side of a peer connection.
+//! The called side of a peer connection. It validates the caller, and dispatches its requests to the services.
 
 use std::collections::HashMap;
 use std::io;
@@ -23,22 +23,22 @@ use super::frame::{
 };
 use super::handshake::{self, HandshakeError, Peer};
 use super::{Identity, MESSAGE_BYTES_MAX, Peers, SILENCE_MAX, Shared, WIRE_VERSION, mtu_probe, non_members, relay};
-use crate::aligned_tick;
+use crate::tick::aligned_tick;
 use crate::types::InstanceId;
 
-/// A peer that connects has this long to say who it is.
+/// The time that a caller has to send its hello.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Most answers under way on one connection; beyond, reading pauses until some are done.
+/// The limit on requests in progress on one connection. At the limit, reading pauses until some complete.
 const CALLS_MAX: usize = 16_384;
 
-/// Most bytes of answers that wait for a peer that does not read them; beyond, reading pauses.
+/// The limit on buffered response bytes for a peer that does not read them. At the limit, reading pauses.
 const OUT_BYTES_MAX: usize = 64 << 20;
 
-/// Why an instance refuses members that waits for a grid itself. They soon try again.
+/// The refusal that members get from an instance that has not joined a grid yet. They retry soon.
 pub(super) const NO_GRID: &str = "this instance does not belong to a grid yet";
 
-/// Serves a connection until it ends; `end` ends it when its peer is no longer wanted.
+/// Serves a connection until it closes. `end` is cancelled if the peer is refused later.
 pub(super) async fn serve(
     shared: &Arc<Shared>,
     mut stream: Stream,
@@ -48,7 +48,7 @@ pub(super) async fn serve(
     stream.socket().set_nodelay(true)?;
     let hello = tokio::time::timeout(HELLO_TIMEOUT, Hello::read(&mut stream)).await.map_err(io::Error::from)??;
     let own = *shared.identity.read();
-    let welcome = match hello {
+    let admission = match hello {
         Err(version) => Err(format!("this instance speaks wire version {WIRE_VERSION}, not {version}")),
         Ok(hello) if hello.class == CLASS_SINGLE_CALL => match shared.non_member_permits.try_acquire() {
             Ok(permit) => Ok((hello, Some(permit))),
@@ -67,8 +67,8 @@ pub(super) async fn serve(
             }
         }
     };
-    write_hello_response(&mut stream, welcome.as_ref().err().map(String::as_str)).await?;
-    let hello = match welcome {
+    write_hello_response(&mut stream, admission.as_ref().err().map(String::as_str)).await?;
+    let hello = match admission {
         Ok((hello, None)) => hello,
         Ok((hello, Some(_permit))) => return non_members::serve(shared, stream, hello.from).await,
         Err(reason) => {
@@ -85,7 +85,7 @@ pub(super) async fn serve(
             return Ok(());
         }
     };
-    // First, so that it is among those that are looked through when something new is known of a peer.
+    // Register before admitting the peer, so that a concurrent `drop_refused_connections` sees this connection.
     let _registration = Registration::new(shared, peer, end);
     if let Err(reason) = shared.admit(&peer) {
         warn_refused(shared, address, &reason);
@@ -96,14 +96,14 @@ pub(super) async fn serve(
 
 pub(super) fn warn_refused(shared: &Shared, address: SocketAddr, reason: &str) {
     if shared.identity.read().grid.is_nil() {
-        // Nobody here knows yet who belongs to it: whoever calls tells its own operator.
+        // Before it joins a grid, this instance cannot know who should be calling. The caller logs its own warning.
         tracing::debug!(%address, reason, "refused a peer connection");
     } else if let Some(tries) = shared.warnings.count(&address.ip().to_string(), reason) {
         tracing::warn!(%address, reason, tries, "refused a peer connection");
     }
 }
 
-/// Counts a peer's connection for as long as it lives.
+/// Keeps an inbound connection registered until it is dropped.
 struct Registration<'a> {
     shared: &'a Shared,
     instance: InstanceId,
@@ -133,7 +133,7 @@ impl Drop for Registration<'_> {
     }
 }
 
-/// The connections that peers opened to us, with what ends each.
+/// The inbound connections, each with the token that closes it.
 #[derive(Default)]
 pub(super) struct InboundConnections {
     open: HashMap<u64, (Peer, CancellationToken)>,
@@ -151,7 +151,7 @@ impl InboundConnections {
         self.open.remove(&number);
     }
 
-    /// Ends the connections of all others.
+    /// Closes the connections of the peers that do not satisfy `wanted`.
     pub(super) fn retain(&self, wanted: impl Fn(&Peer) -> bool) {
         self.open.values().filter(|(peer, _)| !wanted(peer)).for_each(|(_, end)| end.cancel());
     }
@@ -177,7 +177,7 @@ async fn run_connection(
     let mut out = WriteBuffer::default();
     let mut responses: FuturesUnordered<PendingResponse> = FuturesUnordered::new();
     let mut timer = std::pin::pin!(aligned_tick(SILENCE_MAX / 4));
-    let mut heard = Instant::now();
+    let mut last_heard = Instant::now();
     loop {
         while responses.len() < CALLS_MAX
             && let Some(frame) = Frame::take(&mut buffer)?
@@ -194,7 +194,7 @@ async fn run_connection(
                 if read? == 0 {
                     return Ok(());
                 }
-                heard = Instant::now();
+                last_heard = Instant::now();
             }
             Some(frame) = responses.next() => {
                 out.put(&frame);
@@ -205,10 +205,11 @@ async fn run_connection(
             }
             () = &mut timer => {
                 timer.set(aligned_tick(SILENCE_MAX / 4));
-                // Peers call or ping all the time; one that was cut off leaves a connection that never ends.
+                // A live peer sends requests or pings constantly. Without this timeout, a partitioned peer's connection
+                // would stay open.
                 if !reads {
-                    heard = Instant::now();
-                } else if heard.elapsed() > SILENCE_MAX {
+                    last_heard = Instant::now();
+                } else if last_heard.elapsed() > SILENCE_MAX {
                     return Err(io::Error::new(io::ErrorKind::TimedOut, format!("instance {} is silent", from.instance)));
                 }
             }
@@ -216,7 +217,7 @@ async fn run_connection(
     }
 }
 
-/// An answer under way.
+/// A request in progress.
 struct PendingResponse {
     service: u8,
     call: u64,
@@ -227,15 +228,16 @@ impl Future for PendingResponse {
     type Output = Frame;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Frame> {
-        // Not part of the task's budget: with none left a request would not even start, and others behind it would overtake it.
+        // Bypass tokio's cooperative budget. If it were used up, this request would not start, and later ones could
+        // overtake it.
         let work = std::pin::pin!(tokio::task::unconstrained(&mut self.work));
         let Poll::Ready(result) = work.poll(context) else { return Poll::Pending };
         Poll::Ready(response_frame(self.service, self.call, result))
     }
 }
 
-/// Starts a request. Services are polled at once, so that requests start in the order in which they came; an answer that is ready by then
-/// is sent without a detour.
+/// Starts a request by polling it once, so that requests start in their order of arrival. A response that is already
+/// ready goes straight to `out`.
 fn dispatch(shared: &Arc<Shared>, from: Identity, frame: Frame, out: &mut WriteBuffer) -> Option<PendingResponse> {
     let Frame { kind, service, call, message } = frame;
     match kind {

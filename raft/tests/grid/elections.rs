@@ -1,4 +1,4 @@
-//! Leadership: who has it, who proves it, who only believes it.
+//! Tests of elections, leadership transfers and quorum checks.
 
 use std::time::{Duration, Instant};
 
@@ -21,20 +21,20 @@ fn an_isolated_deposed_leader_fails_the_quorum_check() {
             let (old, term) = grid.leader(SET).await;
             let group = grid.group(old, SET);
             grid.isolate(old, mode);
-            let blind = group.propose(term, command(2, b""));
+            let isolated_proposal = group.propose(term, command(2, b""));
             let (new, new_term) = grid.leader_other_than(SET, Some(old)).await;
             assert!(new != old && new_term > term);
-            assert_eq!(group.term(), Some(term), "it still believes that it leads");
-            assert!(!group.confirm_leadership(term).await, "but nobody confirms it");
+            assert_eq!(group.term(), Some(term), "the old leader still believes that it leads");
+            assert!(!group.confirm_leadership(term).await, "its quorum check fails");
             assert!(grid.group(new, SET).confirm_leadership(new_term).await);
             let third = grid.group(6 - old - new, SET);
-            assert_eq!(third.vote(), Some((element(1, new), new_term)), "nor can anybody vouch for it");
-            assert!(!grid.group(new, SET).confirm_leadership(term).await, "nor does a proof hold for another term");
-            // Everybody is back: what it was told meanwhile, and never acknowledged, is gone.
+            assert_eq!(third.vote(), Some((element(1, new), new_term)), "the third voter has voted for the new leader");
+            assert!(!grid.group(new, SET).confirm_leadership(term).await, "a quorum check for another term fails");
+            // After the partition heals, the old leader's unacknowledged proposal is discarded.
             grid.isolate(old, Mode::Open);
-            until("it hears of its successor", || group.term().is_none()).await;
-            let ended = tokio::time::timeout(TIMEOUT, blind).await.expect("the blind proposal ends");
-            assert!(ended.is_err());
+            until("the old leader learns of the new one", || group.term().is_none()).await;
+            let result = tokio::time::timeout(TIMEOUT, isolated_proposal).await.expect("the isolated proposal ends");
+            assert!(result.is_err());
             let applied = grid.converged_commands(SET).await;
             assert!(!applied.contains(&2));
             assert_eq!(grid.machine(old, SET).leaderships(), [term, 0], "{mode:?}");
@@ -46,7 +46,7 @@ fn an_isolated_deposed_leader_fails_the_quorum_check() {
 #[test]
 fn an_exited_leader_is_replaced_before_the_election_timeout() {
     simulate(async || {
-        // Silence would not lead to an election before twice this time has passed.
+        // An ordinary election would begin only after twice this time.
         let election_timeout = Duration::from_secs(4);
         let slow_elections = RaftTimeouts {
             heartbeat: Duration::from_millis(60),
@@ -59,22 +59,22 @@ fn an_exited_leader_is_replaced_before_the_election_timeout() {
         for set in &sets {
             grid.propose(*set, 1).await;
         }
-        let (ended, _) = grid.leader(sets[0]).await;
+        let (exited, _) = grid.leader(sets[0]).await;
         for set in &sets {
             grid.converged_commands(*set).await;
             for instance in 1..=3 {
                 let group = grid.group(instance, *set);
-                until("it knows its leader", || group.leader_hint().is_some()).await;
+                until("the element knows its leader", || group.leader_hint().is_some()).await;
             }
         }
-        grid.kill(ended).await;
+        grid.kill(exited).await;
         let killed = Instant::now();
         for set in &sets {
-            let (successor, _) = grid.leader_other_than(*set, Some(ended)).await;
-            assert_ne!(successor, ended);
+            let (new_leader, _) = grid.leader_other_than(*set, Some(exited)).await;
+            assert_ne!(new_leader, exited);
             grid.propose(*set, 2).await;
         }
-        // Where both of the others tried at the same moment, one tries again.
+        // Allow for a retry, in case both remaining voters campaigned at the same moment.
         assert!(killed.elapsed() < 2 * election_timeout, "it took {:?}", killed.elapsed());
         grid.stop().await;
     });
@@ -87,9 +87,9 @@ fn a_follower_whose_connections_to_the_leader_are_refused_does_not_depose_it() {
         let term = grid.move_leader(SET, 1).await;
         grid.converged_commands(SET).await;
         grid.links[&(1, 2)].set(Mode::Cut);
-        // Nobody listens there.
+        // This address refuses connections.
         grid.running(2).peers.set_address(1, "127.0.0.1:1");
-        until("it takes the leader's process for ended", || grid.running(2).peers.has_exited(1)).await;
+        until("the follower believes that the leader has exited", || grid.running(2).peers.has_exited(1)).await;
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert_eq!(grid.leader(SET).await, (1, term));
         grid.stop().await;
@@ -108,7 +108,8 @@ fn a_leader_that_has_lost_its_quorum_does_not_keep_the_others_from_electing() {
         grid.propose(SET, 1).await;
         let (old, _) = grid.leader(SET).await;
         let others: Vec<u32> = (1..=5).filter(|instance| *instance != old).collect();
-        // One follower is down, one hears the leader, and two do not, which need the vote of the one that does.
+        // One follower is down, and one still reaches the leader. The other two are cut off from it, and need that
+        // follower's vote.
         grid.kill(others[0]).await;
         for other in &others[2..] {
             grid.links[&(old, *other)].set(Mode::Cut);
@@ -126,7 +127,7 @@ fn a_leader_that_has_lost_its_quorum_does_not_keep_the_others_from_electing() {
     });
 }
 
-/// Nobody can connect to an instance any more, which itself goes on calling the others.
+/// Sets the mode of the links to an instance. Its outbound links are unaffected.
 fn set_inbound_links(grid: &Grid, instance: u32, mode: Mode) {
     grid.links.iter().filter(|((_, to), _)| *to == instance).for_each(|(_, link)| link.set(mode));
 }
@@ -136,11 +137,11 @@ fn a_leader_without_inbound_connections_steps_down() {
     simulate(async || {
         let grid = Grid::with_sets(1).await;
         grid.propose(SET, 1).await;
-        let (alone, _) = grid.leader(SET).await;
-        set_inbound_links(&grid, alone, Mode::Cut);
-        let (leader, term) = grid.leader_other_than(SET, Some(alone)).await;
+        let (unreachable, _) = grid.leader(SET).await;
+        set_inbound_links(&grid, unreachable, Mode::Cut);
+        let (leader, term) = grid.leader_other_than(SET, Some(unreachable)).await;
         grid.group(leader, SET).propose(term, command(2, b"")).await.unwrap();
-        set_inbound_links(&grid, alone, Mode::Open);
+        set_inbound_links(&grid, unreachable, Mode::Open);
         assert_eq!(grid.converged_commands(SET).await[..2], [1, 2]);
         grid.stop().await;
     });
@@ -151,20 +152,20 @@ fn a_leader_without_inbound_connections_stays_if_no_other_voter_is_electable() {
     simulate(async || {
         let mut grid = Grid::with_sets(1).await;
         grid.propose(SET, 1).await;
-        let (alone, term) = grid.leader(SET).await;
-        grid.kill(alone % 3 + 1).await;
-        set_inbound_links(&grid, alone, Mode::Cut);
+        let (unreachable, term) = grid.leader(SET).await;
+        grid.kill(unreachable % 3 + 1).await;
+        set_inbound_links(&grid, unreachable, Mode::Cut);
         let began = Instant::now();
         let (mut number, mut applied) = (1, 0);
-        // Longer than it takes to make way.
+        // Longer than an unreachable leader takes to step down.
         while began.elapsed() < Duration::from_secs(6) {
             number += 1;
-            // Raft takes nothing for a moment when the only other member is slow to answer.
-            applied += u64::from(grid.group(alone, SET).propose(term, command(number, b"")).await.is_ok());
+            // Some proposals may fail: Raft briefly rejects them when the only other member responds slowly.
+            applied += u64::from(grid.group(unreachable, SET).propose(term, command(number, b"")).await.is_ok());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         assert!(applied > number / 2, "{applied} of {number} commands were applied");
-        assert_eq!(grid.group(alone, SET).term(), Some(term));
+        assert_eq!(grid.group(unreachable, SET).term(), Some(term));
         grid.stop().await;
     });
 }
@@ -172,7 +173,7 @@ fn a_leader_without_inbound_connections_stays_if_no_other_voter_is_electable() {
 #[test]
 fn an_interrupted_leadership_transfer_ends_with_a_leader() {
     simulate(async || {
-        // The request to take over, the votes that its target asks for, and the first that it says as leader.
+        // Lose the transfer request, the target's vote request, or its first append as leader.
         for lost in [TRANSFER, VOTE, APPEND] {
             let grid = Grid::with_sets(1).await;
             grid.propose(SET, 1).await;
@@ -181,14 +182,14 @@ fn an_interrupted_leadership_transfer_ends_with_a_leader() {
             let links = || grid.links.iter().filter(|((from, to), _)| [*from, *to].contains(&target));
             let carries = |from: u32| if lost == TRANSFER { from == old } else { from == target };
             links().filter(|((from, _), _)| carries(*from)).for_each(|(_, link)| link.cut_at(lost, 1));
-            // It is refused until the leader has heard from its successor.
+            // The transfer is refused until the target has responded to the leader.
             let transfer = async || grid.group(old, SET).transfer_leader(element(1, target)).await.ok();
-            eventually("a handover begins", transfer).await;
-            until("the handover is cut off", || links().any(|((from, _), link)| carries(*from) && link.has_cut()))
+            eventually("the transfer begins", transfer).await;
+            until("the transfer is interrupted", || links().any(|((from, _), link)| carries(*from) && link.has_cut()))
                 .await;
             grid.isolate(target, Mode::Cut);
             let cut = Instant::now();
-            // The old leader leads until it is succeeded, but takes nothing any more.
+            // The old leader remains leader until it is replaced, but accepts no more proposals.
             eventually("a command is applied", async || {
                 let (leader, term) = grid.leader_other_than(SET, Some(target)).await;
                 let applied = grid.group(leader, SET).propose(term, command(2, b""));
@@ -213,8 +214,8 @@ fn concurrent_quorum_checks_share_messages() {
             grid.move_leader(id, 1).await;
             leaders.push(grid.group(1, id));
         }
-        let probes = || grid.links.values().map(|l| l.requests(QUORUM_CHECK)).sum::<u64>();
-        let before = probes();
+        let queries = || grid.links.values().map(|l| l.requests(QUORUM_CHECK)).sum::<u64>();
+        let before = queries();
         let checks = (0..3000).map(|n| {
             let group = leaders[n % 3].clone();
             let term = group.term().unwrap();
@@ -222,8 +223,8 @@ fn concurrent_quorum_checks_share_messages() {
         });
         let confirmed = join_all(checks.collect::<Vec<_>>()).await.into_iter().filter(|p| *p.as_ref().unwrap()).count();
         assert_eq!(confirmed, 3000);
-        let sent = probes() - before;
-        assert!((1..600).contains(&sent), "{sent} messages for 3000 proofs");
+        let sent = queries() - before;
+        assert!((1..600).contains(&sent), "{sent} messages for 3000 quorum checks");
         grid.stop().await;
     });
 }
@@ -262,7 +263,7 @@ fn a_group_without_a_quorum_does_not_delay_other_groups_quorum_checks() {
             assert!(group.confirm_leadership(term).await);
             fast += u32::from(began.elapsed() < Duration::from_millis(250));
         }
-        assert!(fast > 20, "only {fast} proofs went through meanwhile");
+        assert!(fast > 20, "only {fast} quorum checks succeeded meanwhile");
         for confirmed in join_all(failing).await {
             assert_eq!(confirmed.unwrap(), 0);
         }
@@ -279,12 +280,12 @@ fn leadership_moves_on_request() {
             let (old, term) = grid.leader(SET).await;
             let target = old % 3 + 1;
             assert!(grid.move_leader(SET, target).await > term);
-            until("the other one knows", || grid.group(old, SET).term().is_none()).await;
+            until("the old leader has stepped down", || grid.group(old, SET).term().is_none()).await;
             let known = || *grid.group(old, SET).watch_leader().borrow() == Some(element(1, target));
-            until(&format!("round {round}: it knows its successor"), known).await;
+            until(&format!("round {round}: the old leader knows the new one"), known).await;
             for instance in 1..=3 {
                 let hint = || grid.group(instance, SET).leader_hint() == Some((element(1, target), target));
-                until("everybody is told", hint).await;
+                until("every member knows the new leader", hint).await;
             }
             number += 1;
             grid.propose(SET, number).await;
@@ -306,11 +307,12 @@ fn a_leadership_transfer_to_an_ineligible_target_is_refused() {
         assert!(refused(77).await.contains("is not a voter"));
         let follower = grid.group(other, SET).transfer_leader(element(1, away)).await.unwrap_err();
         assert!(follower.to_string().contains("does not lead"), "{follower}");
-        group.transfer_leader(element(1, leader)).await.expect("it leads already");
+        group.transfer_leader(element(1, leader)).await.expect("a transfer to the leader itself succeeds");
         grid.kill(away).await;
-        until("its end is noticed", || grid.running(leader).peers.unreachable(away) == Some(true)).await;
+        until("the killed instance is unreachable", || grid.running(leader).peers.unreachable(away) == Some(true))
+            .await;
         assert!(refused(element(1, away)).await.contains("does not answer"));
-        assert_eq!(grid.leader(SET).await, (leader, term), "nothing of this disturbed it");
+        assert_eq!(grid.leader(SET).await, (leader, term), "the leader has not changed");
         grid.propose(SET, 1).await;
         drop(group);
         grid.stop().await;
@@ -324,7 +326,7 @@ fn leadership_is_not_transferred_to_a_draining_instance_that_responds_late() {
         grid.converged_commands(SET).await;
         (1..=3).for_each(|instance| grid.running(instance).raft.begin_drain());
         let transfer = async |from: u32| grid.group(from, SET).transfer_leader(element(1, from % 3 + 1)).await;
-        let leader = eventually("the successor says that it retires", async || {
+        let leader = eventually("the target reports that it is draining", async || {
             let (leader, _) = grid.leader(SET).await;
             transfer(leader).await.unwrap_err().to_string().contains("is stopping").then_some(leader)
         })
@@ -338,21 +340,22 @@ fn leadership_is_not_transferred_to_a_draining_instance_that_responds_late() {
 #[test]
 fn a_restarted_leader_does_not_lead_in_its_old_term() {
     simulate(async || {
-        // Alone it is always elected again; among three it may be, and is looked at from its first moment.
+        // A sole voter is always re-elected. One of three may be, so the second half checks it immediately after its
+        // restart.
         let mut grid = Grid::start(1).await;
         grid.start_element(1, SET, 5).await.initialize([(5, Member { instance: 1 })].into()).await.unwrap();
         let mut last = 0;
         for round in 0..3 {
             let (_, term) = grid.leader(SET).await;
             assert!(term > last, "round {round}: term {term} after {last}");
-            assert_eq!(grid.machine(1, SET).leaderships().first(), Some(&term), "it was never told of an older one");
+            assert_eq!(grid.machine(1, SET).leaderships().first(), Some(&term), "no older term was reported");
             grid.propose(SET, round).await;
             last = term;
             grid.kill(1).await;
             grid.restart(1, &[(SET, 5)]).await;
             let group = grid.group(1, SET);
             assert!(group.term().is_none_or(|term| term > last));
-            assert!(!group.confirm_leadership(last).await, "what was led in that term died with its leader");
+            assert!(!group.confirm_leadership(last).await, "the old term ended with the restart");
             assert!(group.propose(last, command(100 + round, b"")).await.is_err());
         }
         let applied = grid.converged_commands(SET).await;
@@ -381,11 +384,11 @@ fn the_state_machine_learns_of_leadership_before_it_applies_entries_of_that_term
         for instance in (1..=3).filter(|i| *i != leader) {
             assert!(grid.machine(instance, SET).leaderships().is_empty());
             assert_eq!(grid.group(instance, SET).term(), None);
-            assert!(!grid.group(instance, SET).confirm_leadership(term).await, "a follower proves nothing");
+            assert!(!grid.group(instance, SET).confirm_leadership(term).await, "a follower fails the quorum check");
         }
         let group = grid.group(leader, SET);
         group.shut_down().await;
-        assert_eq!(grid.machine(leader, SET).leaderships(), [term, 0], "told when it ends, too");
+        assert_eq!(grid.machine(leader, SET).leaderships(), [term, 0], "shutdown ends the leadership");
         assert!(!group.confirm_leadership(term).await);
         grid.stop().await;
     });
@@ -399,11 +402,11 @@ fn a_reconnected_follower_does_not_depose_the_leader() {
         let away = leader % 3 + 1;
         grid.isolate(away, Mode::Cut);
         grid.propose(SET, 1).await;
-        // Long enough to have tried several elections, none of which may raise a term that would depose the leader.
+        // Wait for several election attempts. None of them may raise the term, which would depose the leader.
         let began = tokio::time::Instant::now();
         eventually("time passes", async || (began.elapsed() > Duration::from_secs(4)).then_some(())).await;
         grid.isolate(away, Mode::Open);
-        until("it catches up", || grid.machine(away, SET).contains(1)).await;
+        until("the follower catches up", || grid.machine(away, SET).contains(1)).await;
         assert_eq!(grid.leader(SET).await, (leader, term));
         grid.stop().await;
     });
@@ -415,7 +418,7 @@ async fn bulk_traffic_does_not_depose_a_leader() {
     let (leader, term) = grid.leader(SET).await;
     let began = std::time::Instant::now();
     let message = bytes::Bytes::from(vec![1; 32 << 20]);
-    // No service answers it, but it has to travel all the same.
+    // There is no service 200, but the message is still transmitted.
     while began.elapsed() < Duration::from_secs(2) {
         let to = leader % 3 + 1;
         let response = grid.running(leader).peers.call(to, Class::Bulk, 200, message.clone()).await;
@@ -446,7 +449,7 @@ fn a_leader_accepts_proposals_although_every_fsync_outlasts_its_lease() {
     });
 }
 
-/// openraft sends a follower no further heartbeat while one is open, and the connection itself stays alive.
+/// openraft sends a follower no further heartbeat while one is pending, and here the connection stays open.
 #[test]
 fn heartbeats_continue_after_a_lost_response() {
     simulate(async || {

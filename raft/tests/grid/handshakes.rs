@@ -1,10 +1,10 @@
-//! What peers say of themselves before anything else: programs of different ages, and processes on copies of a data directory.
+//! Tests of the handshake: peers of different versions, and processes on stale copies of a data directory.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use quorate_levels::NEWEST_LEVEL;
+use quorate_levels::{FIRST_LEVEL, NEWEST_LEVEL};
 use quorate_raft::peers::{CallError, Class, Identity, PREFACE, Peers, WIRE_VERSION};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -15,7 +15,7 @@ use crate::support::{eventually, until};
 
 const HANDSHAKE: u8 = 14;
 
-/// Bytes of a hello behind the preface and the version.
+/// The length of a hello after the preface and the version.
 const HELLO_REST: usize = 29;
 
 const CONSENSUS: u8 = 0;
@@ -27,11 +27,11 @@ const REFUSAL: u8 = 2;
 const PING: u8 = 3;
 const PONG: u8 = 4;
 
-/// A peer connection of some other program, byte by byte.
+/// A hand-written peer connection that imitates a binary of another version.
 struct RawConnection(TcpStream);
 
 impl RawConnection {
-    /// Says hello to instance 2 as a start of instance 1; gives the refusal, if there is one.
+    /// Sends a hello from instance 1 to instance 2. The error is the text of the refusal.
     async fn connect(address: SocketAddr, class: u8, incarnation: u32) -> Result<Self, String> {
         let mut stream = TcpStream::connect(address).await.unwrap();
         let mut out = PREFACE.to_vec();
@@ -54,7 +54,7 @@ impl RawConnection {
         self.0.write_all(&out).await.unwrap();
     }
 
-    /// Kind, service, call and message of the next frame; `None` when the connection has ended.
+    /// The kind, service, call number and message of the next frame. `None` if the connection has closed.
     async fn receive(&mut self) -> Option<(u8, u8, u64, Vec<u8>)> {
         let length = self.0.read_u32().await.ok()? as usize;
         let (kind, service, call) =
@@ -78,7 +78,7 @@ impl RawConnection {
     }
 }
 
-/// A called program of the first level: it knows no introductions, and answers all else with what it was sent.
+/// Starts an imitation of a binary of the first feature level. It refuses the handshake, and echoes all other requests.
 async fn start_level_1_peer() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -109,7 +109,7 @@ async fn start_level_1_peer() -> SocketAddr {
 
 fn refusal(call: &Result<Bytes, CallError>) -> &str {
     match call {
-        // Calls that find the peer down are told why it is.
+        // A call on a link that is already down gets the reason with a prefix.
         Err(CallError::NotSent { reason, .. }) => {
             reason.strip_prefix("the last attempt to connect failed: ").unwrap_or(reason)
         }
@@ -120,15 +120,15 @@ fn refusal(call: &Result<Bytes, CallError>) -> &str {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_level_1_binary_is_called_and_served_until_the_grid_is_upgraded() {
     let peers = Peers::new(identity(2));
-    let (notes, address) = listen(&peers).await;
+    let (echo, address) = listen(&peers).await;
     peers.set_address(3, &start_level_1_peer().await.to_string());
-    assert_eq!(peers.levels(), HashMap::new(), "nobody was heard yet");
+    assert_eq!(peers.levels(), HashMap::new(), "no peer has connected yet");
     assert_eq!(peers.call(3, Class::Bulk, ECHO, number(5)).await, Ok(number(5)));
     let mut old = RawConnection::connect(address, CONSENSUS, 1).await.unwrap();
     assert_eq!(old.call(ECHO, &number(1)).await, Some((RESPONSE, number(1).to_vec())));
-    assert_eq!(peers.levels(), HashMap::from([(1, 1), (3, 1)]));
+    assert_eq!(peers.levels(), HashMap::from([(1, FIRST_LEVEL), (3, FIRST_LEVEL)]));
 
-    peers.require_level(2);
+    peers.require_level(FIRST_LEVEL + 1);
     assert_eq!(old.receive().await, None, "its connection ends");
     let text = |instance| {
         format!(
@@ -136,10 +136,10 @@ async fn a_level_1_binary_is_called_and_served_until_the_grid_is_upgraded() {
              install the newer version there"
         )
     };
-    assert_eq!(RawConnection::connect(address, CONSENSUS, 1).await.err(), Some(text(1)), "where that program notes it");
-    until("the connection to the other one ends", || peers.unreachable(3) != Some(false)).await;
+    assert_eq!(RawConnection::connect(address, CONSENSUS, 1).await.err(), Some(text(1)), "the hello is refused");
+    until("the connection to instance 3 ends", || peers.unreachable(3) != Some(false)).await;
     assert_eq!(refusal(&peers.call(3, Class::Bulk, ECHO, number(6)).await), text(3));
-    // One that has been started since is asked who it is.
+    // A restarted peer may have been upgraded, so its hello is accepted once more.
     let mut older = RawConnection::connect(address, CONSENSUS, 2).await.unwrap();
     assert_eq!(older.call(ECHO, &number(2)).await, None);
     assert_eq!(RawConnection::connect(address, CONSENSUS, 2).await.err(), Some(text(1)));
@@ -147,20 +147,20 @@ async fn a_level_1_binary_is_called_and_served_until_the_grid_is_upgraded() {
     let response = newer.handshake(&json!({"program": "9.1", "level": 7, "start": 30, "of": "the future"})).await;
     assert_eq!((&response["level"], &response["refusal"]), (&json!(NEWEST_LEVEL), &Value::Null));
     assert_eq!(newer.call(ECHO, &number(3)).await, Some((RESPONSE, number(3).to_vec())));
-    assert_eq!(peers.levels(), HashMap::from([(1, 7), (3, 1)]));
-    assert_eq!(*notes.arrived.lock(), [1, 3]);
+    assert_eq!(peers.levels(), HashMap::from([(1, 7), (3, FIRST_LEVEL)]));
+    assert_eq!(*echo.arrived.lock(), [1, 3]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn both_sides_report_that_a_binary_is_too_old() {
     let (upgraded, other) = (Peers::new(identity(1)), Peers::new(identity(2)));
-    let ((_, upgraded_at), (notes, other_at)) = (listen(&upgraded).await, listen(&other).await);
+    let ((_, upgraded_at), (echo, other_at)) = (listen(&upgraded).await, listen(&other).await);
     upgraded.set_address(2, &other_at.to_string());
     other.set_address(1, &upgraded_at.to_string());
     upgraded.call(2, Class::Consensus, ECHO, number(1)).await.unwrap();
     other.call(1, Class::Consensus, ECHO, number(1)).await.unwrap();
     upgraded.require_level(NEWEST_LEVEL);
-    upgraded.call(2, Class::Consensus, ECHO, number(2)).await.expect("it can work at this level");
+    upgraded.call(2, Class::Consensus, ECHO, number(2)).await.expect("the peer supports this level");
     upgraded.require_level(NEWEST_LEVEL + 1);
     until("it is cut off", || other.unreachable(1) == Some(true) && upgraded.incoming().borrow().is_empty()).await;
     let required = NEWEST_LEVEL + 1;
@@ -171,7 +171,7 @@ async fn both_sides_report_that_a_binary_is_too_old() {
         let call = call.await;
         assert!(refusal(&call).starts_with(&text), "{call:?}");
     }
-    assert_eq!(*notes.arrived.lock(), [1, 2]);
+    assert_eq!(*echo.arrived.lock(), [1, 2]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -181,7 +181,7 @@ async fn a_peer_with_another_wire_version_is_refused_without_affecting_members()
     let member = Peers::new(identity(1));
     member.set_address(2, &address.to_string());
     member.call(2, Class::Bulk, ECHO, number(1)).await.unwrap();
-    // It answers in a form of its own.
+    // This peer responds in the format of an unknown wire version.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     member.set_address(3, &listener.local_addr().unwrap().to_string());
     let newer = tokio::spawn(async move {
@@ -201,7 +201,8 @@ async fn a_peer_with_another_wire_version_is_refused_without_affecting_members()
     member.call(2, Class::Bulk, ECHO, number(2)).await.unwrap();
 }
 
-/// A start of instance 3, with the numbers of this one and those before.
+/// Creates a process of instance 3. `starts` lists incarnations with their random numbers, and ends with the current
+/// one.
 fn third_instance<const N: usize>(starts: [(u32, u64); N]) -> (Peers, Identity) {
     let member = Identity { incarnation: starts[N - 1].0, ..identity(3) };
     let non_member = Identity { grid: uuid::Uuid::nil(), instance: 0, ..member };
@@ -210,15 +211,15 @@ fn third_instance<const N: usize>(starts: [(u32, u64); N]) -> (Peers, Identity) 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_process_on_a_stale_directory_copy_is_refused_before_any_request() {
-    // The first has met the last start of instance 3, the second was started since and knows nothing.
+    // `first` will see the latest start of instance 3. `second` will know nothing about it.
     let (first, second) = (Peers::new(identity(1)), Peers::new(identity(2)));
-    let ((first_notes, first_at), (second_notes, second_at)) = (listen(&first).await, listen(&second).await);
-    let know = |peers: &Peers| {
+    let ((first_echo, first_at), (second_echo, second_at)) = (listen(&first).await, listen(&second).await);
+    let set_addresses = |peers: &Peers| {
         peers.set_address(1, &first_at.to_string());
         peers.set_address(2, &second_at.to_string());
     };
     let (last, member) = third_instance([(4, 40), (5, 50)]);
-    know(&last);
+    set_addresses(&last);
     assert!(last.check_startup(member).await);
     last.call(1, Class::Bulk, ECHO, number(1)).await.unwrap();
     last.shut_down().await;
@@ -227,8 +228,8 @@ async fn a_process_on_a_stale_directory_copy_is_refused_before_any_request() {
         let twice = copy.len() == 3;
         let (copy, member) =
             if twice { third_instance([copy[0], copy[1], copy[2]]) } else { third_instance([copy[0], copy[1]]) };
-        let (copy_notes, copy_at) = listen(&copy).await;
-        know(&copy);
+        let (copy_echo, copy_at) = listen(&copy).await;
+        set_addresses(&copy);
         assert!(!copy.check_startup(member).await, "started twice: {twice}");
         copy.await_stale_copy().await;
         for to in [1, 2] {
@@ -240,27 +241,27 @@ async fn a_process_on_a_stale_directory_copy_is_refused_before_any_request() {
             let call = peers.call(3, Class::Consensus, ECHO, number(2)).await;
             assert!(refusal(&call).contains("old copy of its data directory"), "{call:?}");
         }
-        assert!(copy_notes.arrived.lock().is_empty());
+        assert!(copy_echo.arrived.lock().is_empty());
         copy.shut_down().await;
     }
-    // The right directory is welcome, also where nobody had known of it.
+    // The correct directory is accepted, also by the peer that did not know it.
     let (next, member) = third_instance([(4, 40), (5, 50), (6, 60)]);
-    know(&next);
+    set_addresses(&next);
     assert!(next.check_startup(member).await);
     for to in [1, 2] {
         next.call(to, Class::Consensus, ECHO, number(3)).await.unwrap();
     }
-    assert_eq!((first_notes.arrived.lock().clone(), second_notes.arrived.lock().clone()), (vec![1, 3], vec![3]));
+    assert_eq!((first_echo.arrived.lock().clone(), second_echo.arrived.lock().clone()), (vec![1, 3], vec![3]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_stale_directory_copy_is_detected_after_an_isolated_start() {
     let first = Peers::new(identity(1));
-    let (notes, address) = listen(&first).await;
+    let (echo, address) = listen(&first).await;
     let (copy, member) = third_instance([(5, 51)]);
-    let (copy_notes, copy_at) = listen(&copy).await;
-    assert!(copy.check_startup(member).await, "there is nobody to ask");
-    // It has been taken for right here, until the grid says which start it has recorded.
+    let (copy_echo, copy_at) = listen(&copy).await;
+    assert!(copy.check_startup(member).await, "no peer is known");
+    // The stale copy is accepted until the grid's record of the real start arrives.
     first.set_address(3, &copy_at.to_string());
     first.call(3, Class::Bulk, ECHO, number(1)).await.unwrap();
     copy.set_address(1, &address.to_string());
@@ -272,17 +273,17 @@ async fn a_stale_directory_copy_is_detected_after_an_isolated_start() {
     until("it is cut off", || first.incoming().borrow().is_empty()).await;
     let call = first.call(3, Class::Bulk, ECHO, number(3)).await;
     assert!(refusal(&call).contains("old copy of its data directory"), "{call:?}");
-    assert_eq!((notes.arrived.lock().clone(), copy_notes.arrived.lock().clone()), (vec![1], vec![1, 2]));
+    assert_eq!((echo.arrived.lock().clone(), copy_echo.arrived.lock().clone()), (vec![1], vec![1, 2]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn non_member_calls_are_limited_and_do_not_block_members() {
     let peers = Peers::new(identity(2));
     let (_, address) = listen(&peers).await;
-    // It promises more than it may send.
-    let mut greedy = RawConnection::connect(address, SINGLE_CALL, 0).await.unwrap();
-    greedy.0.write_all(&(2_u32 << 20).to_be_bytes()).await.unwrap();
-    assert_eq!(greedy.receive().await, None);
+    // Announce a frame that exceeds the size limit.
+    let mut oversized = RawConnection::connect(address, SINGLE_CALL, 0).await.unwrap();
+    oversized.0.write_all(&(2_u32 << 20).to_be_bytes()).await.unwrap();
+    assert_eq!(oversized.receive().await, None);
     let caller = Peers::new(identity(1));
     let long = caller.call_address(&address.to_string(), OPEN, Bytes::from(vec![0; 2 << 20])).await.unwrap_err();
     assert!(long.to_string().contains("too long for a single call"), "{long}");
@@ -293,7 +294,7 @@ async fn non_member_calls_are_limited_and_do_not_block_members() {
             Ok(non_member) => silent.push(non_member),
             Err(refusal) => break refusal,
         }
-        assert!(silent.len() < 1000, "there is no end to them");
+        assert!(silent.len() < 1000, "the connections are not limited");
     };
     assert!(refused.ends_with("try again"), "{refused}");
     caller.set_address(2, &address.to_string());
@@ -301,5 +302,5 @@ async fn non_member_calls_are_limited_and_do_not_block_members() {
     silent.pop();
     let address = address.to_string();
     let hello = async || caller.call_address(&address, OPEN, Bytes::from_static(b"hi")).await.ok();
-    eventually("there is a place again", hello).await;
+    eventually("a connection is accepted again", hello).await;
 }
