@@ -1,10 +1,10 @@
 //! The leader's side of read leases: it must commit nothing that a lease holder lacks.
 //!
-//! The gate delays each follower's acknowledgement until all holders have the entry or their leases have expired. To
-//! Raft, that is only a late response.
+//! The *commit gate* delays each follower's acknowledgement until all holders have the entry or their leases have
+//! expired. To Raft, that is only a late response.
 //!
-//! A lease rests on promises from a quorum of the current voters. So an entry that begins a change of voters is delayed
-//! until all leases have expired.
+//! A lease rests on promises from a quorum of the current voters. So the commit of an entry that begins a change of
+//! voters is delayed until all leases have expired.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -70,8 +70,8 @@ impl State {
 }
 
 impl CommitGate {
-    /// Grants `holder` a lease, and returns the last log index, which `end` supplies. The gate protects all later
-    /// entries. A lagging voter is refused, because it would delay every commit.
+    /// Grants `holder` a lease, and returns the last log index, which `end` supplies. While the lease lasts, no later
+    /// entry commits before the holder has it. A lagging voter is refused, because it would delay every commit.
     pub(crate) fn grant_lease(
         &self,
         holder: ElementId,
@@ -96,7 +96,7 @@ impl CommitGate {
         Some(floor)
     }
 
-    /// Stops granting leases for long enough to transfer the leadership. Returns when the last lease expires.
+    /// Stops granting leases for long enough to transfer the leadership. Returns the last lease's expiry time.
     pub(crate) fn close(&self) -> Option<Instant> {
         let mut state = self.state.lock();
         state.closed_until = Some(Instant::now() + 3 * PROMISE_DURATION);

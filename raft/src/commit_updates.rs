@@ -89,7 +89,7 @@ impl CommitUpdates {
         }
     }
 
-    /// Returns the request to send now, if any. `request` supersedes an update that was deferred earlier.
+    /// Returns the append to send now, if any. `request` supersedes an update that was deferred earlier.
     pub(crate) fn filter(&mut self, request: AppendEntriesRequest<Types>) -> Option<AppendEntriesRequest<Types>> {
         // Elections and membership changes wait until the followers have applied their entries, so never defer those.
         if let Some(entry) = request.entries.iter().rfind(|entry| !matches!(entry.payload, EntryPayload::Normal(_))) {

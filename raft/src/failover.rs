@@ -55,7 +55,7 @@ struct TrackerState {
     last_contact: Option<Instant>,
     cause: Option<(Trigger, Instant)>,
     vacant_since: Option<Instant>,
-    /// This member's first and latest attempt in its current series of attempts to replace this leader.
+    /// The times of the first and latest election attempt in the current series (see `FailoverTracker::election_due`).
     election_due: Option<(Instant, Instant)>,
     /// Set while this member has been elected but does not serve yet. The instant is the time of the election.
     taking_over: Option<(Failover, Instant)>,
@@ -89,8 +89,8 @@ impl FailoverTracker {
         Some((state.leader?.0, state.last_contact.or(state.vacant_since)?.elapsed()))
     }
 
-    /// Records an attempt to start an election, and returns when the current series of attempts began. `None` if this
-    /// member has never known a leader.
+    /// Records an attempt to start an election, and returns the start time of the current series of attempts. `None` if
+    /// this member has never known a leader.
     ///
     /// Attempts less than `gap` apart form one series, even if the leader made contact between them. A leader that has
     /// lost its quorum alternates between pauses and heartbeats, and each pause may be shorter than the back-off.

@@ -73,8 +73,9 @@ impl Group {
         lease.filter(|_| age.is_some_and(|age| age < LEASE_DURATION))
     }
 
-    /// Waits until this leader has applied every commit that it has announced; `None` if it already has. A leader must
-    /// do so before it responds, because a lease holder may already have shown those commits to its readers.
+    /// Returns a future that waits until this leader has applied every commit that it has announced to followers, or
+    /// `None` if it already has. A leader must wait before it responds to any request, because a lease holder may
+    /// already have shown those commits to its readers.
     pub fn await_announced_commits(&self) -> Option<BoxFuture<'static, ()>> {
         let announced_commit = self.inner.leases.as_ref()?.gate.announced_commit();
         (self.inner.leadership.last_applied() < announced_commit).then(|| {
@@ -134,8 +135,8 @@ impl Group {
         ))
     }
 
-    /// Waits until all leases have expired, so that the election of a leadership transfer is not blocked by promises.
-    /// Commits continue meanwhile. Returns whether any lease had been granted.
+    /// Waits until all leases have expired, so that promises do not block the election that follows a leadership
+    /// transfer. Commits continue meanwhile. Returns whether any lease had been granted.
     pub(crate) async fn await_lease_expiry(&self) -> bool {
         let Some(end) = self.inner.leases.as_ref().and_then(|leases| leases.gate.close()) else { return false };
         tokio::time::sleep_until(end).await;

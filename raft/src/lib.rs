@@ -8,7 +8,11 @@
 //! ([`Group::confirm_leadership`]), and timeouts only decide when to try something. If a replica can no longer be
 //! trusted, the process aborts ([`fatal()`]) and its supervisor restarts it.
 //!
-//! The modules are declared in layers, lowest first. A module uses only those in earlier groups.
+//! Two kinds of lease are unrelated. A *read lease* lets an element serve reads without messages (see `lease`).
+//! openraft's *leader lease* lasts `election_max` from an acknowledged heartbeat: meanwhile the leader accepts
+//! proposals, and the follower refuses to vote for another candidate.
+//!
+//! The modules are declared in layers, lowest first, with blank lines between. A module uses only lower layers.
 
 mod fatal;
 mod proposal_window;

@@ -1,6 +1,6 @@
 //! The state that hosts and groups keep for the policies in `liveness`. The decisions are made there.
 //!
-//! None of it is durable, and safety does not depend on it.
+//! None of it is durable, and losing it never affects safety.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -140,8 +140,8 @@ impl RaftStateMachine<Types> for Adapter {
         let mut bytes = 0;
         while let Some(item) = entries.next().await {
             let item = item?;
-            // Applying the first entry of a term signals that the leader is ready, so later entries need a separate
-            // call.
+            // Applying the first entry of a term triggers `became_leader`, which must precede any command of that term.
+            // So a blank or membership entry ends its batch.
             let first_of_term = !matches!(item.0.payload, EntryPayload::Normal(_));
             bytes += codec::entry_size(&item.0);
             some.push(item);

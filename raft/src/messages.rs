@@ -4,7 +4,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::types::{ElementId, GroupId};
 
-/// Raft's service numbers. The `peers` module uses 8 and 13 to 15, and other crates begin at [`FIRST_FREE_SERVICE`].
+/// Raft's service numbers. The `peers` module uses 8 and 13 to 15, and `liveness::leadership_drain` uses 49. Other
+/// crates begin at [`FIRST_FREE_SERVICE`].
 pub(crate) mod service {
     pub const APPEND: u8 = 1;
     pub const VOTE: u8 = 2;
@@ -18,7 +19,7 @@ pub(crate) mod service {
     pub const SHARED_HEARTBEAT: u8 = 11;
 }
 
-/// The first service number that is available to users of this crate.
+/// The first service number that is available to users of this crate. The number 49 is taken too.
 pub const FIRST_FREE_SERVICE: u8 = 16;
 
 /// Starts a message with the ids of the target group and element. The caller appends the body.

@@ -3,11 +3,12 @@
 //!
 //! The cost of a small entry is mostly messages and fsyncs, regardless of its contents. So while entries are small and
 //! fast, only one is in flight, which makes batches larger. Large entries, slow disks and distant members need several
-//! in flight. So does a leader without a quorum, because openraft can reject only the proposals that it is given.
+//! in flight. So does a leader without a quorum, so that queued proposals reach openraft and are rejected, instead of
+//! waiting behind a stuck entry.
 
 use std::time::{Duration, Instant};
 
-/// The size of the open window, in entries.
+/// The size of the window when it is *open*, in entries. Otherwise its size is 1.
 const IN_FLIGHT_MAX: usize = 3;
 
 /// An entry with at most this many bytes of commands is small.

@@ -23,9 +23,9 @@
 //! A round first queries only as many peers as a quorum needs. It queries the others if one of those refuses, fails or
 //! is slow. A slow peer is then queried last for a while.
 //!
-//! Callers on the bulk runtime have their own rounds over the bulk connections, which avoids waking a consensus thread.
-//! A check that such a round does not resolve quickly moves to the consensus connections, which carry no snapshots or
-//! large rows.
+//! Callers on the bulk runtime (see [`Peers::set_bulk_runtime`]) have their own rounds over the bulk connections, which
+//! avoids waking a consensus thread. A check that such a round does not resolve quickly moves to the consensus
+//! connections, which carry no snapshots or large rows.
 //!
 //! A reader can also send its own instance's vote with its request, which may make a round unnecessary (see
 //! [`crate::Group::is_confirmed_by`]).

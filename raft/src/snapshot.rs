@@ -19,7 +19,8 @@
 //! - Replication resumes at that log id even if the snapshot reaches further. The later entries are kept until the
 //!   follower has caught up ([`OutgoingSnapshots::log_needed_from`]), or it would need another snapshot.
 //!
-//! A snapshot is never sent with a vote older than its last entry, because the sender may have lost its leadership.
+//! A snapshot is never sent if its last entry has a later term than the sender's vote. That can happen if the sender
+//! was deposed before it created the checkpoint.
 
 use std::collections::HashMap;
 use std::io::{self, Seek, SeekFrom, Write};
@@ -35,7 +36,8 @@ use uuid::Uuid;
 use crate::codec::{self, EncodedVote};
 use crate::types::{ElementId, RaftLogId, StoredMembership};
 
-/// A received file is synced at this interval, so that other groups' commits never wait behind a whole file.
+/// A received file is synced each time it has grown by this many bytes, so that other groups' commits never wait behind
+/// a whole file.
 const SYNC_BYTES: u64 = 8 << 20;
 
 /// The number of unfinished transfers that a follower keeps. Older ones are removed.
@@ -159,7 +161,7 @@ impl OutgoingSnapshots {
             if let Some(matched) = matched(*element).filter(|matched| *matched > catch_up.from) {
                 *catch_up = CatchUp { from: matched, last_progress: Instant::now(), has_log_entries: true };
             }
-            // An element that is removed below still counts, so that this purge does not pass it.
+            // This also counts an element that `retain` is about to drop, so that the current purge keeps its entries.
             needed = Some(needed.map_or(catch_up.from, |least| least.min(catch_up.from)));
             let caught_up = catch_up.has_log_entries && catch_up.from + CAUGHT_UP_LAG_MAX >= last;
             checkpoints.contains_key(element) || (!caught_up && catch_up.last_progress.elapsed() < CHECKPOINT_RETENTION)

@@ -53,7 +53,7 @@ impl Group {
         self.inner.log.purged_index()
     }
 
-    /// The index up to which entries are committed and on this element's disk. It will never need those entries again.
+    /// The index up to which entries are committed and on this element's disk. No peer will have to send them again.
     pub(crate) fn durable_index(&self) -> Option<u64> {
         let applied = *self.watch_applied().borrow();
         self.inner.log.flushed_index().min(Some(applied))

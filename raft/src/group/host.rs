@@ -77,8 +77,8 @@ impl RaftHost {
         self.shared.readiness.is_draining.load(Ordering::Relaxed)
     }
 
-    /// While this instance is unhealthy, a leader transfers its leadership here only if it is draining or unhealthy
-    /// itself.
+    /// Marks this instance as unhealthy, for example because its disk is nearly full. A leader then transfers its
+    /// leadership here only if its own instance is draining or unhealthy too.
     pub fn set_unhealthy(&self, is_unhealthy: bool) {
         self.shared.readiness.is_unhealthy.store(is_unhealthy, Ordering::Relaxed);
     }

@@ -42,9 +42,9 @@ pub(crate) type RaftHandle = Raft<Types, Adapter>;
 /// An entry takes no further commands once it has this many bytes.
 pub(crate) const BATCH_BYTES: usize = 1 << 20;
 
-/// The largest command, in bytes. An entry can exceed [`BATCH_BYTES`] by one command, and an append can exceed that
-/// size by one entry. The append must still fit into a message, or the group would be stuck on an entry that it cannot
-/// send.
+/// The largest command that callers may propose, in bytes. An entry holds up to [`BATCH_BYTES`] plus one command, and
+/// an append holds up to [`BATCH_BYTES`] plus one entry. The append must still fit into a message, or the group would
+/// be stuck on an entry that it cannot send.
 pub const COMMAND_BYTES_MAX: usize = 48 << 20;
 const _: () = assert!(COMMAND_BYTES_MAX + 4 * BATCH_BYTES < crate::peers::MESSAGE_BYTES_MAX);
 
@@ -66,7 +66,8 @@ pub struct GroupOptions {
     pub id: GroupId,
     /// The element's id.
     pub element: ElementId,
-    /// The directory for snapshots in transit. It must be on the same file system as the state machine's store.
+    /// The directory for snapshots in transit, which is deleted when the element starts. It must be on the same file
+    /// system as the state machine's store.
     pub scratch: PathBuf,
     /// The state machine that applies committed entries.
     pub machine: Arc<dyn StateMachine>,
@@ -162,7 +163,7 @@ impl Group {
     }
 
     /// Proposes a command that was validated in `term`. Commands enter the log in the order of the calls. An error
-    /// means that the outcome is unknown. A command longer than [`COMMAND_BYTES_MAX`] is never proposed.
+    /// means that the outcome is unknown. The command must not exceed [`COMMAND_BYTES_MAX`], which is not checked here.
     pub fn propose(
         &self,
         term: u64,
@@ -242,9 +243,9 @@ impl Group {
         self.inner.voters().is_quorum_where(is_approved) && self.inner.leadership.votes_for_itself(term)
     }
 
-    /// Sends the commit index to the follower on `instance` without delay, up to `index`, because a reader there is
-    /// about to wait for it. Otherwise a follower that [may lag](StateMachine::may_lag) gets it with a later heartbeat
-    /// or append.
+    /// Tells the follower on `instance` without delay when entries up to `index` commit, because a reader there is
+    /// about to wait for them. Otherwise a follower that [may lag](StateMachine::may_lag) learns that from a later
+    /// heartbeat or append.
     pub fn request_commit_update(&self, instance: InstanceId, index: u64) {
         self.inner.commit_requests.of(instance).raise(index);
     }

@@ -16,9 +16,10 @@ use crate::liveness_state::{EPISODES_TOLERATED, ElectionBackoff, History};
 
 // These times are in election timeouts.
 
-/// The delay added by each episode of elections beyond [`EPISODES_TOLERATED`].
+/// The delay added by each episode (a burst of elections with one cause) beyond [`EPISODES_TOLERATED`].
 const STEP: u32 = 2;
-/// How long elections are delayed after a stall. A leader that stalled too pauses for two timeouts before it resumes.
+/// How long elections are delayed after a stall. If the leader has also stalled, it has lost its quorum, and pauses for
+/// two timeouts before it sends heartbeats again (see `quorum_loss`).
 const AFTER_STALL: u32 = 3;
 /// The longest delay on a host that is not impaired.
 const DELAY_MAX: u32 = 4;

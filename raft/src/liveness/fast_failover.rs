@@ -21,13 +21,14 @@ use crate::types::{ElementId, GroupId, InstanceId};
 /// The time limit of one fast failover. After that, the election timeout will soon expire anyway.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The pause before asking again a voter that still has a connection from the leader.
+/// The pause between queries to a voter that still has a connection from the leader.
 const RECHECK_PAUSE: Duration = Duration::from_millis(20);
 
 /// How often an instance without inbound connections asks its peers whether they can reach it.
 const REACHABILITY_INTERVAL: Duration = IDLE_TICK.saturating_mul(3);
 
-/// The instance steps down after this many failed checks in a row. A connection that merely broke is back much sooner.
+/// The instance transfers its leaderships after this many failed checks in a row. A connection that merely broke is
+/// back much sooner.
 const UNREACHABLE_CHECKS_MAX: u32 = 3;
 
 /// In a fast failover, how long each voter waits for the previous one to win. A few times the duration of an election.
@@ -179,7 +180,7 @@ pub(crate) async fn step_down_if_unreachable(peers: Peers, groups: Arc<Groups>) 
     }
 }
 
-/// The voters that can win an election without this element's vote. They cannot connect to it to request that vote.
+/// The voters that can win an election without this element's vote. No voter can connect here to request it.
 async fn electable_voters(peers: &Peers, group: &Group) -> Vec<ElementId> {
     let (voters, mut electable) = (group.voters(), Vec::new());
     for candidate in voters.iter().filter(|(voter, _)| *voter != group.element()) {

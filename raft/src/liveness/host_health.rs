@@ -21,7 +21,7 @@ use crate::liveness_state::ReadinessFlags;
 use crate::tick::{IDLE_TICK, aligned_tick};
 use crate::types::{ElementId, GroupId, InstanceId};
 
-/// The disk counts as hung once a log write has waited this long. Reads of the stores will soon block too.
+/// The host gives up its leaderships once a log write has waited this long. Reads of the stores will soon block too.
 const HUNG_DISK: Duration = Duration::from_secs(3);
 
 /// One write that takes this long marks the disk as slow. `LogStore::is_disk_slow` needs several, which can take
@@ -72,8 +72,9 @@ impl HealthProblem {
 
     fn affects(self, group: &Group) -> bool {
         let is_unreachable = |(_, instance)| group.inner.host.peers().unreachable(instance) == Some(true);
-        // The management leader records the instances that it cannot reach as down, and then tolerates no full disk
-        // in their replica sets. So an unhealthy host gives up that group even if all its voters are reachable.
+        // The management leader records the instances that it cannot reach as down. Their replica sets may then lack a
+        // majority of running members with free space, and so stop growing because of this host's full disk. So an
+        // unhealthy host gives up the management group even if all voters of that group are reachable.
         let is_unhealthy_manager = group.id() == GroupId::MANAGEMENT && group.inner.host.is_unhealthy();
         self != HealthProblem::DegradedDisk || is_unhealthy_manager || group.voters().iter().any(is_unreachable)
     }

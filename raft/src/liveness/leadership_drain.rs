@@ -83,7 +83,7 @@ impl Group {
     }
 
     /// If two other voters respond and exactly one of them is ready, returns that one. A witness cannot serve, so it
-    /// must transfer even to an impaired replica, but it first gives the healthy one time to catch up.
+    /// must transfer even to a replica that is not ready, but it first gives the ready one time to catch up.
     async fn only_ready_voter(&self) -> Option<ElementId> {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
         let responds =

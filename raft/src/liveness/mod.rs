@@ -3,14 +3,14 @@
 //! By default, a follower starts a pre-vote after an election timeout, and a leader keeps its leadership. Each policy
 //! changes that in one situation. Where two policies disagree, the one in the higher row wins:
 //!
-//! | Policy | Situation | Effect | Precedence |
+//! | Policy | Situation | Effect | Interaction with other policies |
 //! |---|---|---|---|
-//! | [`leadership_drain`] | Instance stops | Transfers away; refuses transfers | Ignored only by a leading witness |
+//! | [`leadership_drain`] | Instance stops | Transfers away; gets no transfers | Only a witness transfers to it |
 //! | [`host_health`] | Bad disk or network | Transfers to a healthier host | Never picks a draining target |
 //! | [`fast_failover`] | No inbound connections | Transfers to an electable voter | Obeys the target's readiness |
 //! | [`fast_failover`] | Leader's process exited | Elects at once | Skips the pre-vote, and so the back-off |
-//! | [`quiescence`] | Group is idle | Shares heartbeats; refuses pre-votes | Counts as a quorum; a transfer ends it |
-//! | [`slow_disk`] | Follower's disk is slow | Still acknowledges heartbeats | Keeps the quorum until the disk hangs |
+//! | [`quiescence`] | Group is idle | Shares heartbeats; refuses pre-votes | No quorum loss; a transfer ends it |
+//! | [`slow_disk`] | Follower's disk is slow | Still acknowledges heartbeats | No quorum loss unless the disk hangs |
 //! | [`quorum_loss`] | Leader has no quorum | Pauses, so followers can elect | Its pauses do not restart the back-off |
 //! | [`backoff`] | Churn, stall, packet loss | Delays pre-votes, for a bounded time | Never delays a transfer |
 //!

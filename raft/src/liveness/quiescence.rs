@@ -38,8 +38,8 @@ use crate::peers::{Class, Identity, Peers, Service};
 use crate::tick::aligned_tick;
 use crate::types::{ElementId, GroupId, InstanceId, Types};
 
-/// How long a group must be idle to become quiescent. This is well above the time for which a response counts as
-/// recent. So a leader that stops its heartbeats for a leadership transfer never becomes quiescent.
+/// How long a group must be idle to become quiescent. This is well above `RECENT_CONTACT`. So if a leader stops its
+/// heartbeats for a leadership transfer, it has no recent responses by then, and does not become quiescent.
 const IDLE_AFTER: Duration = Duration::from_secs(3);
 
 impl Group {
@@ -121,8 +121,8 @@ impl Inner {
         });
     }
 
-    /// Whether to refuse a pre-vote because shared heartbeats show that the leader is alive. openraft would grant it,
-    /// because its own lease has expired.
+    /// Whether to refuse a pre-vote because shared heartbeats show that the leader is alive. openraft would grant the
+    /// pre-vote, because shared heartbeats do not renew its leader lease.
     pub(crate) fn refuses_pre_vote(&self) -> bool {
         match self.quiescence.mode() {
             Mode::Awake => false,
@@ -262,8 +262,8 @@ pub(crate) async fn run_shared_heartbeats(
                 }
             }
         }
-        // Wait half a lease. That leaves the other half for the leader's own heartbeats, which another follower may
-        // answer.
+        // Wait half a leader lease. That leaves the other half for the leader's own heartbeats, which another follower
+        // may answer.
         calls.extend(heartbeats.into_iter().map(|(to, shared)| shared.send(&peers, to, leader_lease / 2)));
     }
 }

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use crate::liveness_state::Quiescence;
 use crate::types::Types;
 
-/// The length of a pause, and of the time between pauses, in leader leases. It covers a follower's lease plus its
-/// longest election timeout.
+/// The length of a pause, and of the time between pauses, in leader leases. It covers a follower's leader lease plus
+/// its longest election timeout.
 const PERIOD: u32 = 2;
 
 /// Decides when the leader of one group must not send.

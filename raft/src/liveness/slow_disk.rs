@@ -12,7 +12,7 @@ use openraft::raft::AppendEntriesRequest;
 use crate::liveness_state::{Acknowledged, Leader};
 use crate::types::Types;
 
-/// The disk counts as hung once a write has waited this long.
+/// A follower considers its disk hung once a write has waited this long.
 const HUNG_WRITE: Duration = Duration::from_secs(2);
 
 /// How long to wait for openraft's own response before repeating an acknowledgement.

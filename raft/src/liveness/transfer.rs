@@ -20,8 +20,8 @@ use crate::types::{ElementId, UP_TO_DATE_LAG_MAX};
 /// How long to wait for the next leader to take over.
 const NEXT_LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Replaces [`RESPONSE_TIMEOUT`] on an impaired host, whose bulk connection may have stalled. Its groups are blocked
-/// while it waits.
+/// Replaces [`RESPONSE_TIMEOUT`] while `host_health` has found a problem here. The bulk connection may then have
+/// stalled, and the host's groups are blocked during the wait.
 const IMPAIRED_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Whether a transfer still has to query the target's [`Readiness`].
@@ -127,7 +127,7 @@ impl Group {
             }
         }
         let stored = replication.get(&to).and_then(|id| id.as_ref().map(|id| id.index + 1)).unwrap_or(0);
-        // A witness cannot send a snapshot, so its target must have the whole log.
+        // A witness cannot send a snapshot, so it transfers only to a target that has the whole log.
         let slack = if self.is_witness() { 0 } else { UP_TO_DATE_LAG_MAX };
         if stored + slack < metrics.last_log_index.map_or(0, |index| index + 1) {
             return refuse_as(ErrorKind::WouldBlock, "it has not caught up with the leader");

@@ -104,7 +104,8 @@ impl GroupState {
 
     /// Asserts the invariants of one group's log. See [`LogStore::check`].
     pub(super) fn check(&self, store: &LogStore, id: GroupId) {
-        // Purges and truncations update the tail before they delete, so the lock also keeps its entries on disk.
+        // Purges and truncations update the tail before they delete, so while it is locked, no entry within its bounds
+        // is deleted.
         let tail = self.tail.lock();
         tail.check();
         let last = tail.last.as_ref().map(|last| last.index);
@@ -448,8 +449,8 @@ impl RaftLogStorage<Types> for GroupLog {
         let done = Box::new(move |result: Result<(), io::Error>| {
             if result.is_ok() {
                 let mut tail = state.tail.lock();
-                // A truncation may have removed these entries meanwhile. Its write is queued after this one, and it
-                // waits for both.
+                // A truncation may have removed these entries meanwhile. No append can have replaced them yet, because
+                // the truncation waits for its own write, which is queued after this one.
                 tail.flushed = last.max(tail.flushed).min(tail.last.as_ref().map(|id| id.index));
                 tail.shrink(tail_bytes);
             }

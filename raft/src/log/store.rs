@@ -9,7 +9,8 @@
 //! - 4: a flag that acknowledged entries may have been lost
 //! - 5: a committed log id
 //!
-//! Two keys belong to no group: `format` holds the format version, and `marks` the log marks of other instances.
+//! Two keys belong to no group: `format` holds the format version, and `marks` the log marks of other instances (see
+//! `peers::log_marks`).
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -137,8 +138,8 @@ impl LogStore {
         let unsynced_groups = unsynced::groups_with_lost_writes(path, options.boot.as_deref())?;
         let mut torn = torn_write::find_torn_write(path, !unsynced_groups.is_empty())?;
         // After a reboot with relaxed groups, truncate before opening, because RocksDB would skip the missing data.
-        // That is safe without the lock: any process that had opened the log since the reboot would have removed the
-        // marker.
+        // That is safe without RocksDB's directory lock: any process that had opened the log since the reboot would
+        // have removed the `unsynced` marker.
         torn.take_if(|_| !unsynced_groups.is_empty()).map_or(Ok(()), torn_write::TornWrite::truncate)?;
         let db = match (DB::open(&db_options, path), torn) {
             // RocksDB got the directory's lock, so it is now certain that no other process writes to the log.
@@ -233,16 +234,16 @@ impl LogStore {
         let kept: Vec<_> = kept.iter().map(|(first, last)| Range::new(first, last)).collect();
         let left: u64 = self.db.get_approximate_sizes(&kept).iter().sum();
         let all: u64 = files.iter().map(|file| file.size as u64).sum();
-        // Compact only if that frees at least a quarter. The entries of groups that are not loaded look purged, so also
-        // require deletions.
+        // Compact only if that frees at least a quarter. `left` omits the groups that are not loaded, which
+        // overestimates the gain, so also require that some file has tombstones.
         let is_due = left <= all - all / 4 && files.iter().any(|file| file.num_deletions > 0);
         if is_due && has_disk_space(left) {
             self.db.compact_range(None::<&[u8]>, None::<&[u8]>);
         }
     }
 
-    /// Sets the relaxed groups. When this returns, all other groups have synced everything that they acknowledged. A
-    /// change blocks for a few writes.
+    /// Sets the *relaxed* groups, whose entries may be acknowledged before they are synced. When this returns, all
+    /// other groups have synced everything that they acknowledged. A change blocks for a few writes.
     pub fn relax(&self, groups: BTreeSet<GroupId>) -> Result<(), io::Error> {
         let mut relaxed = self.relaxed.lock();
         let Some(boot) = self.options.boot.as_deref().filter(|_| *relaxed != groups) else { return Ok(()) };

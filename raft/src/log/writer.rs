@@ -88,7 +88,7 @@ struct Progress {
     relaxed: Mutex<BTreeSet<GroupId>>,
     /// When the write in progress began.
     writing_since: Mutex<Option<Instant>>,
-    /// The number and the total time of the slow synced writes since the last fast one.
+    /// The number and the total time of the slow synced writes since the last one that was not slow.
     slow_writes: Mutex<(u32, Duration)>,
     /// A key and value to add to the next synced write.
     piggybacked_put: Mutex<Option<(&'static [u8], Bytes)>>,

@@ -220,7 +220,7 @@ struct Pipeline<'c, S> {
     sent: VecDeque<InFlightAppend>,
     /// A large append that waits for the responses to earlier ones. It could overtake them on the bulk connection.
     deferred: Option<AppendEntriesRequest<Types>>,
-    /// Set once all that remains of the stream is a heartbeat.
+    /// The heartbeat's timeout. Set once the input has ended, and only appends without entries await a response.
     deadline: Option<Pin<Box<Sleep>>>,
 }
 
@@ -240,8 +240,9 @@ where
         });
     }
 
-    /// Times out a heartbeat, because openraft sends a follower no other while one is pending. The limit is the leader
-    /// lease: `RPCOption::soft_ttl` is shorter than the heartbeat interval, and would drop responses that still count.
+    /// Times out a heartbeat, because openraft sends a follower no further heartbeat while one is pending. The limit is
+    /// the leader lease: `RPCOption::soft_ttl` is shorter than the heartbeat interval, and would drop responses that
+    /// still count.
     fn poll_deadline(
         &mut self,
         context: &mut Context<'_>,

@@ -12,8 +12,8 @@
 //!
 //! An instance counts its starts, and that count is its *incarnation*. A stale copy counts on from where it was made,
 //! so each start also gets a random number. Every instance remembers the newest start of each peer, and sends it back
-//! to that peer in the handshake. If a process receives a start that its directory does not know, it is a stale copy,
-//! and exits before it exchanges anything else. The same applies if its log was rolled back (see `log_marks`).
+//! to that peer in the handshake. If a process receives a start that its directory has not recorded, it runs on a stale
+//! copy, and exits before it exchanges anything else. The same applies if its log was rolled back (see `log_marks`).
 //!
 //! Peers record a start only if its process continues after the handshake. A starting process also checks with all
 //! peers before it does anything else (see [`Peers::check_startup`](super::Peers::check_startup)). Otherwise the peers
@@ -122,8 +122,8 @@ impl Handshake {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Peer {
     pub(super) instance: InstanceId,
-    /// The peer's start. Without a handshake, only an inbound peer's incarnation is known, and nothing about an
-    /// outbound peer's.
+    /// The peer's start. Without a handshake, it has only the incarnation if the peer called us, and is `None` if we
+    /// called the peer.
     start: Option<ProcessStart>,
     level: u32,
 }

@@ -4,9 +4,9 @@
 //! appends, append responses and vote responses. So a peer that relies on its log always knows how much was written.
 //! The other voters of its groups receive the mark shortly afterwards, by broadcast.
 //!
-//! Peers return the mark in the handshake. If the log had fewer writes at the next start after that mark, the process
-//! is a stale copy, and exits before it exchanges anything else. Every quorum that includes an instance has therefore
-//! checked its log.
+//! Peers return the mark in the handshake. If the first start after the mark's incarnation found fewer writes than the
+//! mark counts, the process runs on a stale copy, and exits before it exchanges anything else. So an instance can form
+//! a quorum only with peers that have confirmed its log.
 //!
 //! Received marks are saved with the next write of the local log. Losing one loses a check, but never causes a false
 //! alarm.
@@ -89,8 +89,8 @@ impl Peers {
     /// Enables log marks for `log`, and loads the peers' marks from it. Call it before [`Peers::check_startup`], and
     /// before writing to the log.
     ///
-    /// `found` maps each incarnation to the number of writes that it found at startup. This adds the current one, and
-    /// the caller must make it durable before the log is written.
+    /// `found` maps each incarnation to the number of writes in the log at its start. This call adds the current
+    /// incarnation, and the caller must make the map durable before the log is written.
     pub fn attach_log(&self, log: &Arc<LogStore>, found: &mut BTreeMap<u32, u64>) -> Result<(), std::io::Error> {
         if let Some(saved) = log.load_marks()? {
             *self.marks().others.lock() = codec::from_bytes(&saved, "the marks in the log")?;

@@ -502,8 +502,8 @@ impl Peers {
         });
     }
 
-    /// Runs the calling side of the bulk connections on `runtime`, which should be where most of their callers run.
-    /// Requests and responses then need not wake another thread. Call it before the first call.
+    /// Sets the *bulk runtime*, which runs the calling side of the bulk connections. It should be where most of their
+    /// callers run. Requests and responses then need not wake another thread. Call it before the first call.
     ///
     /// If all threads of that runtime are blocked for [`SILENCE_MAX`], the bulk connections break, along with any
     /// snapshots and relayed calls. Consensus is not affected.

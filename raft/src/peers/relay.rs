@@ -25,8 +25,8 @@ pub(super) const SERVICE: ServiceId = 15;
 /// The number of relays to try for one call.
 const RELAYS_MAX: usize = 4;
 
-/// Before sending a relay a longer message, ask whether it reaches the target. During a search for a leader, such calls
-/// are made many times a second, and most of them fail.
+/// A message longer than this is sent only after the relay has confirmed that it reaches the target. During a search
+/// for a leader, relayed calls are made many times a second, and most of them fail.
 const UNCHECKED_BYTES_MAX: usize = 16 << 10;
 
 /// How long to wait for the direct connection after a relayed response. A peer that resumes after a pause responds on
