@@ -18,7 +18,8 @@ use quorate_levels::{Feature, NEWEST_LEVEL};
 use crate::clock::Timestamp;
 use crate::codec::DecodeError;
 use crate::command::{ApplyResult, Command, LoggedCommand, Maintenance};
-use crate::element::InjectedFaults;
+use crate::faults::InjectedFaults;
+pub use crate::protocol::next_key;
 use crate::protocol::stamped::{has_stamp, stamp};
 use crate::protocol::{Epoch, LogIndex, Outcome, SetReplacement, Span, Term, TxnId, any_ended, is_system_key};
 use crate::store::kv::{Batch, Family, PutHandle};
@@ -611,13 +612,4 @@ impl<'a> Applier<'a> {
     fn invariant_violation(&self, what: String) -> FatalError {
         FatalError::Invariant { index: self.index, what }
     }
-}
-
-/// The first key after a key.
-#[must_use]
-pub fn next_key(key: &[u8]) -> Bytes {
-    let mut next = Vec::with_capacity(key.len() + 1);
-    next.extend_from_slice(key);
-    next.push(0);
-    next.into()
 }

@@ -5,17 +5,29 @@
 //! this order: [`protocol`] says what travels, [`traits`] what is asked of the world around, [`element`] the replica set's side,
 //! [`coordinator`] the gateway's, [`distribution`] how rows get to other sets.
 
-pub mod apply;
 pub mod clock;
+pub mod failpoint;
+mod faults;
+#[cfg(test)]
+mod rng;
+
 mod codec;
+pub mod protocol;
+
+pub mod traits;
+
+pub mod store;
+
 mod command;
+
+pub mod apply;
 pub mod coordinator;
+
 pub mod distribution;
 pub mod element;
-pub mod failpoint;
-pub mod protocol;
-pub mod store;
-pub mod traits;
+
+#[cfg(test)]
+mod sim;
 
 pub use apply::{AppliedEntry, FatalError};
 pub use command::may_skip_fsync;
@@ -23,6 +35,3 @@ pub use element::{ElementStatus, InjectedFaults, Options, ReclaimScope, ReplicaS
 pub use store::kv::MemoryDisk;
 pub use store::rocks::StoreMemory;
 pub use store::{StoreError, StoreLocation};
-
-#[cfg(test)]
-mod sim;

@@ -8,9 +8,9 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::staged::CHUNK_WRITES;
-use super::{Applier, FatalError, Publish, next_key};
+use super::{Applier, FatalError, Publish};
 use crate::clock::Timestamp;
-use crate::protocol::{Outcome, TxnId};
+use crate::protocol::{Outcome, TxnId, next_key};
 use crate::store::kv::{Family, KeyRange};
 use crate::store::record::{self, OutcomeKind, VersionHead};
 use crate::store::versions::{ReadAt, RowAt};

@@ -9,9 +9,9 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use quorate_levels::Feature;
 
-use super::{Applier, Effect, FatalError, Publish, next_key};
+use super::{Applier, Effect, FatalError, Publish};
 use crate::command::ApplyResult;
-use crate::protocol::{Span, TxnId, is_system_key};
+use crate::protocol::{Span, TxnId, is_system_key, next_key};
 use crate::store::backlog::BacklogEntry;
 use crate::store::kv::{Family, KeyRange};
 use crate::store::record::{self, LoggedWrite, StagedRecord, VersionHead};

@@ -157,8 +157,8 @@ impl RangeState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::apply::next_key;
-    use crate::sim::rng::Rng;
+    use crate::protocol::next_key;
+    use crate::rng::Rng;
 
     struct Row {
         set: SetId,

@@ -5,8 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::apply::next_key;
-use crate::protocol::{COMMIT_BYTES_MAX, PredicateRead, Span, is_system_key};
+use crate::protocol::{COMMIT_BYTES_MAX, PredicateRead, Span, is_system_key, next_key};
 
 /// Spans that one transaction keeps for one replica set.
 pub(crate) const SPANS_MAX: usize = 16_384;

@@ -4,8 +4,6 @@
 //! entry whose key has no version therefore still belongs to its row. A backfill gives way to every other transaction,
 //! and a transaction that meets one in flight waits for it instead of failing.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 
 use super::ReplicaSet;
@@ -14,34 +12,15 @@ use super::locks::OUTCOME_TIMEOUT;
 use super::read::{check_timestamp, leader};
 use super::state::{State, Wait, WaitResult};
 use super::validate::{ValidationPurpose, ValidationRequest};
-use crate::apply::next_key;
 use crate::clock::Timestamp;
 use crate::command::{ApplyResult, Command};
-use crate::protocol::{Backfill, COMMIT_BYTES_MAX, Failure, Outcome, Refusal, Reply, Span, Term, TxnId, Write};
+use crate::protocol::{Backfill, COMMIT_BYTES_MAX, Failure, Outcome, Refusal, Reply, Span, Term, Write, next_key};
 use crate::store::kv::Family;
 use crate::store::record::{LoggedWrite, VersionHead};
 use crate::traits::Proposal;
 
 /// The store is read again this often if the leader's memory no longer reaches back to the previous reading.
 const ROUNDS_MAX: usize = 8;
-/// Far more than are ever in flight.
-const RECENT_BACKFILLS_MAX: usize = 256;
-
-/// The latest backfills that a leader has proposed, with their timestamps.
-#[derive(Debug, Default)]
-pub(crate) struct Backfills(VecDeque<(TxnId, Timestamp)>);
-
-impl Backfills {
-    fn add(&mut self, txn: TxnId, at: Timestamp) {
-        self.0.truncate(RECENT_BACKFILLS_MAX - 1);
-        self.0.push_front((txn, at));
-    }
-
-    fn proposed_at(&self, txn: TxnId) -> Option<Timestamp> {
-        self.0.iter().find(|(known, _)| *known == txn).map(|(_, at)| *at)
-    }
-}
-
 /// The state of the key of one write.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum KeyState {

@@ -8,10 +8,10 @@ use super::locking::check_may_lock;
 use super::read::leader;
 use super::read_index::QuorumCheck;
 use super::state::State;
-use crate::apply::next_key;
 use crate::clock::Timestamp;
 use crate::protocol::{
     Failure, LockMode, LockRequest, LockScanned, LockedRow, RESPONSE_BYTES_MAX, Refusal, Span, TxnId, WaitPolicy,
+    next_key,
 };
 use crate::store::kv::Family;
 use crate::store::record::VersionHead;

@@ -263,7 +263,7 @@ impl ReplicaSet {
         let leader = state.leader.as_ref().expect("only a leader validates");
         let mut others = state.intents.reads_within(&staged.first, &staged.last, txn);
         others.extend(leader.in_flight_intents.reads_within(&staged.first, &staged.last, txn));
-        let all = Span::range(staged.first.clone(), crate::apply::next_key(&staged.last));
+        let all = Span::range(staged.first.clone(), crate::protocol::next_key(&staged.last));
         others.extend(leader.locks.shared_within(&all, txn));
         for (span, by) in others {
             let found = self.store.staged_in(&span, &|owner| owner == txn).map_err(|error| self.fatal(error))?;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::join_all;
 
-use super::early_release::OutcomeTimestamps;
+use super::leader::OutcomeTimestamps;
 use super::read::{check_timestamp, leader};
 use super::state::PreparedTxn;
 use super::{FatalError, ReplicaSet};

@@ -10,33 +10,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::ReplicaSet;
+use super::leader::OutcomeTimestamps;
 use super::read::{LOG_TIMEOUT, SafeSnapshot, leader};
 use super::state::{State, Wait, WaitResult};
 use super::validate::ValidationRequest;
 use crate::clock::Timestamp;
-use crate::protocol::{Failure, LockMode, LockRequest, LockedRow, NO_INDEX, TxnId, is_system_key};
-use crate::store::record::PrepareRecord;
-
-/// Each next holder has the prepare record decoded, on a thread of consensus: at most so many keys and spans, and bytes written.
-const KEYS_MAX: usize = 256;
-const BYTES_MAX: usize = 64 << 10;
-
-/// Whether a transaction hands its locks on before its outcome is applied. DDL holds others back by them.
-pub(super) fn may_release_early(record: &PrepareRecord) -> bool {
-    let bytes = record.writes.iter().map(|write| write.key.len() + write.value.as_ref().map_or(0, Bytes::len));
-    record.staged == 0
-        && record.reads.len() + record.writes.len() <= KEYS_MAX
-        && bytes.sum::<usize>() <= BYTES_MAX
-        && !record.writes.iter().any(|write| is_system_key(&write.key))
-}
-
-/// The timestamps of such a commit.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct OutcomeTimestamps {
-    pub(super) commit: Timestamp,
-    /// That of the proposal.
-    pub(super) outcome: Timestamp,
-}
+use crate::protocol::{Failure, LockMode, LockRequest, LockedRow, NO_INDEX, TxnId};
 
 impl State {
     /// Of a transaction that has handed its locks on, while its outcome is in flight.

@@ -8,23 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::ReplicaSet;
+use super::leader::LockAdmission;
 use super::read::leader;
-use crate::protocol::{GatewayId, TxnId};
-
-/// Who still gets locks.
-#[derive(Debug, Default)]
-pub(crate) struct LockAdmission {
-    /// Everybody does from then on, by the monotonic clock.
-    until: Duration,
-    /// Before, each gateway's transactions up to its youngest with a lock here. Those that hold one may be waiting elsewhere for any of them.
-    youngest: BTreeMap<GatewayId, TxnId>,
-}
-
-impl LockAdmission {
-    pub(super) fn admits(&self, txn: TxnId, now: Duration) -> bool {
-        now >= self.until || self.youngest.get(&txn.gateway()).is_some_and(|youngest| txn <= *youngest)
-    }
-}
 
 impl ReplicaSet {
     /// Gives no locks to newcomers for so long, and says whether nobody holds any or has staged writes: then nobody gets any within that time. To be called

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_levels::Feature;
-use serde::{Deserialize, Serialize};
 
-use super::locks::{ExportedLocks, LockTable};
+use super::leader::TransferPause;
+use super::locks::LockTable;
 use super::read::leader;
-use super::state::{State, Wait};
+use super::state::{LockExport, State, Wait};
 use super::{InjectedFaults, ReplicaSet};
 use crate::clock::Timestamp;
 use crate::command::{Command, Maintenance};
@@ -27,24 +27,6 @@ use crate::protocol::Term;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// A leader that still leads this long after it stopped serving takes the transfer for abandoned.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
-
-/// The state of a leader that has stopped serving for a transfer.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct TransferPause {
-    /// The pause ends when a command above this timestamp is applied.
-    last_timestamp: Timestamp,
-    /// When such a command is proposed, by the monotonic clock.
-    until: Duration,
-}
-
-/// The message to the successor.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct LockExport {
-    term: Term,
-    /// The highest timestamp that the old leader has assigned.
-    last_timestamp: Timestamp,
-    locks: Vec<ExportedLocks>,
-}
 
 impl State {
     /// Whether this element leads, and must not serve.

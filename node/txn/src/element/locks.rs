@@ -618,7 +618,7 @@ fn keys_in<'a>(
     keys: &'a BTreeMap<Bytes, KeyLock>,
     span: &Span,
 ) -> impl Iterator<Item = (&'a Bytes, &'a KeyLock)> + use<'a> {
-    let end = span.end.clone().unwrap_or_else(|| crate::apply::next_key(&span.start));
+    let end = span.end.clone().unwrap_or_else(|| crate::protocol::next_key(&span.start));
     let range = (span.start < end).then(|| keys.range(span.start.clone()..end));
     range.into_iter().flatten()
 }

@@ -4,7 +4,6 @@
 //! Commits and prepares know no conditions. The gateway moves its snapshot past the changes that do not matter, and then has its searches validated as plain spans.
 //! A fence only makes it likely that nothing comes in between: nothing that is promised rests on it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::ReplicaSet;
@@ -18,35 +17,6 @@ use crate::store::predicates::{CHANGED_MAX, ChangedKeys};
 
 /// When a fence ends by itself. Its transaction needs three rounds of messages.
 const FENCE_MAX: Duration = Duration::from_millis(500);
-
-/// The ranges in which others' commits are refused for a moment.
-#[derive(Debug, Default)]
-pub(crate) struct Fences(BTreeMap<TxnId, Fence>);
-
-#[derive(Debug)]
-struct Fence {
-    spans: Vec<Span>,
-    age: u64,
-    until: Duration,
-}
-
-impl Fences {
-    /// Whose fence keeps a transaction from writing a key. Of two that have fences the older passes, else neither would.
-    pub(super) fn write_blocker(&self, key: &[u8], txn: TxnId) -> Option<TxnId> {
-        let is_older =
-            |other: TxnId, fence: &Fence| self.0.get(&txn).is_none_or(|own| (fence.age, other) < (own.age, txn));
-        let mut fences = self.0.iter().filter(|(other, fence)| is_older(**other, fence));
-        fences.find(|(_, fence)| fence.spans.iter().any(|span| span.contains(key))).map(|(other, _)| *other)
-    }
-
-    pub(super) fn remove(&mut self, txn: TxnId) {
-        self.0.remove(&txn);
-    }
-
-    pub(super) fn expire(&mut self, now: Duration) {
-        self.0.retain(|_, fence| now < fence.until);
-    }
-}
 
 impl ReplicaSet {
     /// See [`crate::protocol::Operation::ValidatePredicate`].
@@ -125,7 +95,7 @@ impl ReplicaSet {
         {
             let mut state = self.lock_leader_state()?;
             super::locking::check_may_lock(&mut state, txn, self.now())?;
-            leader(&mut state).fences.0.insert(txn, Fence { spans: spans.clone(), age: wait_policy.age, until });
+            leader(&mut state).fences.insert(txn, spans.clone(), wait_policy.age, until);
         }
         loop {
             let writer = {

@@ -115,7 +115,7 @@ impl RecentCommits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::rng::Rng;
+    use crate::rng::Rng;
 
     fn key(n: u64) -> Bytes {
         Bytes::copy_from_slice(&n.to_be_bytes())

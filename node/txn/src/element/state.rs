@@ -3,39 +3,31 @@
 //! Everything here is under one mutex, never held across an await or a slow read. Apply writes the store first and then this, so
 //! whoever finds no intent here finds the rows it has become there.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use super::backfill::Backfills;
-use super::early_release::{self, OutcomeTimestamps};
-use super::global_snapshot::Freezes;
-use super::install_pacing::InstallPacing;
 use super::intents::IntentTable;
-use super::leadership_transfer::LockAdmission;
-use super::lock_transfer::{LockExport, TransferPause};
-use super::locks::LockTable;
-use super::predicate_read::Fences;
+use super::leader::Leader;
+use super::locks::ExportedLocks;
 use super::recent_commits::RecentCommits;
-use super::txn_bitmap::TxnBitmap;
 use super::{InjectedFaults, Options};
 use crate::apply::Effect;
 use crate::clock::{Clock, Timestamp};
-use crate::command::{Command, LoggedCommand, Maintenance};
 use crate::protocol::{
-    Failure, GatewayId, LogIndex, NO_INDEX, Outcome, Refusal, Reply, SetId, SetReplacement, Span, Term, TxnId, Write,
-    any_ended,
+    Failure, GatewayId, LogIndex, NO_INDEX, Outcome, Refusal, SetId, SetReplacement, Span, Term, TxnId, any_ended,
+    is_system_key,
 };
 use crate::store::ReplicatedState;
 use crate::store::ledger::EpochLedger;
 use crate::store::record::{PrepareRecord, StagedRecord};
-use crate::traits::{Proposal, ReplicaLog};
 
-/// Remembered refusals of one term; older ones are answered as unknown.
-const REFUSALS_MAX: usize = 10_000;
+/// Each next holder has the prepare record decoded, on a thread of consensus: at most so many keys and spans, and bytes written.
+const EARLY_RELEASE_KEYS_MAX: usize = 256;
+const EARLY_RELEASE_BYTES_MAX: usize = 64 << 10;
 
 /// See the module's text.
 pub(crate) struct State {
@@ -98,75 +90,6 @@ pub(crate) struct PreparedTxn {
     pub(crate) since: Duration,
 }
 
-/// The memory of a leader; it dies with its term.
-pub(crate) struct Leader {
-    pub(crate) term: Term,
-    /// The highest timestamp assigned or promised.
-    pub(crate) last_timestamp: Timestamp,
-    /// Proposals not yet applied, by their timestamps; those of transactions have claims.
-    pub(crate) in_flight: BTreeMap<Timestamp, Option<TxnId>>,
-    pub(crate) in_flight_intents: IntentTable,
-    /// Staged batches in flight, each in the order of its keys.
-    pub(crate) in_flight_batches: BTreeMap<TxnId, Arc<Vec<Write>>>,
-    /// Proposed prepares with staged writes, which are no claims: they are looked up in the store like those of applied ones.
-    pub(crate) in_flight_staged_prepares: BTreeMap<TxnId, Timestamp>,
-    /// Transactions with staged writes whose prepare is being validated. Nobody new commits on the ground of their keys.
-    pub(crate) validating_staged: BTreeSet<TxnId>,
-    pub(crate) locks: LockTable,
-    /// Transactions that were prepared in an earlier term, and whose locks did not come with the leadership.
-    pub(crate) lost_locks: BTreeSet<TxnId>,
-    /// Prepared transactions that have handed their locks on.
-    pub(crate) released_early: BTreeMap<TxnId, OutcomeTimestamps>,
-    pub(crate) admission: LockAdmission,
-    pub(crate) pause: Option<TransferPause>,
-    pub(crate) fences: Fences,
-    pub(crate) freezes: Freezes,
-    /// Commits, prepares and stages that are being worked on, with those who have sent the same again.
-    pub(crate) executing: BTreeMap<TxnId, Vec<oneshot::Sender<Result<Reply, Failure>>>>,
-    /// Transactions whose commit or prepare was taken, or that ended otherwise.
-    pub(crate) seen: TxnBitmap,
-    pub(crate) refused: BTreeMap<TxnId, Refusal>,
-    pub(crate) gateways: BTreeMap<GatewayId, GatewayInfo>,
-    /// When this element began to lead, by its monotonic clock.
-    pub(crate) since: Duration,
-    /// When it last checked for silent gateways.
-    pub(crate) silence_checked_at: Duration,
-    /// When it last did so after a long gap, in which it may have been stalled itself.
-    pub(crate) resumed_at: Option<Duration>,
-    /// The highest horizon proposed.
-    pub(crate) horizon_proposed: Timestamp,
-    /// The timestamp under which it was proposed.
-    pub(crate) horizon_proposal: Timestamp,
-    /// When somebody last needed timestamps.
-    pub(crate) last_used: Duration,
-    pub(crate) gc_advanced_at: Duration,
-    /// What `last_timestamp` was at some moments of the last while, oldest first.
-    pub(crate) timestamp_history: VecDeque<(Duration, Timestamp)>,
-    /// The oldest proposal in flight, and since when it is that.
-    oldest_in_flight: Option<(Timestamp, Duration)>,
-    pub(crate) watermarks_logged_at: Duration,
-    /// The timestamp under which a chunk of the backlog was last proposed.
-    pub(crate) install_proposal: Timestamp,
-    pub(crate) install_pacing: InstallPacing,
-    pub(crate) backfills: Backfills,
-    /// When another feature level was last proposed.
-    pub(crate) level_proposed_at: Option<Duration>,
-    /// When another view was.
-    pub(crate) replacements_proposed_at: Option<Duration>,
-    /// Transactions whose outcome is being found out, or whose abandoned writes are being dropped: not again before this.
-    pub(crate) resolving: BTreeMap<TxnId, Duration>,
-    /// Sets that did not answer when a transaction in doubt was to be resolved.
-    pub(crate) unreachable: BTreeMap<TxnId, Vec<SetId>>,
-}
-
-/// What a leader knows about a gateway.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct GatewayInfo {
-    pub(crate) last_seen: Duration,
-    pub(crate) watermark: TxnId,
-    pub(crate) oldest_snapshot: Option<Timestamp>,
-}
-
 /// What somebody waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wait {
@@ -197,6 +120,24 @@ pub(crate) struct Waiter {
 pub(crate) enum WaitResult {
     Ready,
     TimedOut,
+}
+
+/// The message to the successor.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct LockExport {
+    pub(super) term: Term,
+    /// The highest timestamp that the old leader has assigned.
+    pub(super) last_timestamp: Timestamp,
+    pub(super) locks: Vec<ExportedLocks>,
+}
+
+/// Whether a transaction hands its locks on before its outcome is applied. DDL holds others back by them.
+fn may_release_early(record: &PrepareRecord) -> bool {
+    let bytes = record.writes.iter().map(|write| write.key.len() + write.value.as_ref().map_or(0, Bytes::len));
+    record.staged == 0
+        && record.reads.len() + record.writes.len() <= EARLY_RELEASE_KEYS_MAX
+        && bytes.sum::<usize>() <= EARLY_RELEASE_BYTES_MAX
+        && !record.writes.iter().any(|write| is_system_key(&write.key))
 }
 
 impl State {
@@ -246,7 +187,7 @@ impl State {
     fn add_prepared(&mut self, txn: TxnId, record: &PrepareRecord, staged: Option<StagedRecord>, now: Duration) {
         let keys = record.writes.iter().map(|write| Bytes::copy_from_slice(&write.key)).collect();
         self.intents.add(txn, record.at, keys, &record.reads);
-        let staged = staged.map(|staged| Span::range(staged.first, crate::apply::next_key(&staged.last)));
+        let staged = staged.map(|staged| Span::range(staged.first, crate::protocol::next_key(&staged.last)));
         let participants = record.participants.clone();
         let key_shares = record.reads.iter().filter(|span| span.is_key_share());
         self.prepared.insert(
@@ -256,7 +197,7 @@ impl State {
                 participants,
                 staged,
                 key_shares: key_shares.map(|span| Bytes::copy_from_slice(&span.start)).collect(),
-                may_release_early: early_release::may_release_early(record),
+                may_release_early: may_release_early(record),
                 is_outcome_proposed: false,
                 since: now,
             },
@@ -356,43 +297,7 @@ impl State {
         for (txn, prepared) in &self.prepared {
             prepared.key_shares.iter().for_each(|key| locks.grant_key_share(*txn, key));
         }
-        self.leader = Some(Leader {
-            term,
-            last_timestamp: last,
-            in_flight: BTreeMap::new(),
-            in_flight_intents: IntentTable::default(),
-            in_flight_batches: BTreeMap::new(),
-            in_flight_staged_prepares: BTreeMap::new(),
-            validating_staged: BTreeSet::new(),
-            locks,
-            lost_locks,
-            released_early: BTreeMap::new(),
-            admission: LockAdmission::default(),
-            pause: None,
-            fences: Fences::default(),
-            freezes: Freezes::default(),
-            executing: BTreeMap::new(),
-            seen: TxnBitmap::default(),
-            refused: BTreeMap::new(),
-            gateways: BTreeMap::new(),
-            since: now,
-            silence_checked_at: now,
-            resumed_at: None,
-            horizon_proposed: self.horizon,
-            horizon_proposal: Timestamp::ZERO,
-            last_used: now,
-            gc_advanced_at: now,
-            timestamp_history: VecDeque::new(),
-            oldest_in_flight: None,
-            watermarks_logged_at: now,
-            install_proposal: Timestamp::ZERO,
-            install_pacing: InstallPacing::default(),
-            backfills: Backfills::default(),
-            level_proposed_at: None,
-            replacements_proposed_at: None,
-            resolving: BTreeMap::new(),
-            unreachable: BTreeMap::new(),
-        });
+        self.leader = Some(Leader::new(term, last, self.horizon, locks, lost_locks, now));
     }
 
     /// Leads no longer: the leader's memory is gone, and who waits for what only a leader can do is told.
@@ -523,105 +428,5 @@ impl State {
     pub(crate) fn blocked_by(&self, txn: TxnId, this: SetId) -> Failure {
         let participants = self.prepared.get(&txn).map(|prepared| prepared.participants.clone()).unwrap_or_default();
         Failure::Blocked { by: txn, participants: participants.into_iter().filter(|set| *set != this).collect() }
-    }
-}
-
-/// In how many steps a leader's past is remembered.
-const HISTORY_STEPS: u32 = 8;
-
-/// A proposal that takes longer may be lost.
-const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(500);
-
-impl Leader {
-    /// Notes where timestamps stand, and forgets what is older than needed to tell where they stood `age` ago.
-    pub(crate) fn record_timestamp(&mut self, now: Duration, clock: Timestamp, age: Duration) {
-        if self.timestamp_history.back().is_none_or(|(at, _)| now >= *at + age / HISTORY_STEPS) {
-            self.timestamp_history.push_back((now, self.last_timestamp.max(clock)));
-        }
-        while self.timestamp_history.get(1).is_some_and(|(at, _)| now >= *at + age) {
-            self.timestamp_history.pop_front();
-        }
-    }
-
-    /// Whether the oldest proposal may be lost. Raft takes none while it hears from no majority, and the term can outlast that; what became of
-    /// them shows only when something behind them is applied. True once for each [`PROPOSAL_TIMEOUT`].
-    pub(crate) fn may_have_lost_proposal(&mut self, now: Duration) -> bool {
-        let oldest = self.in_flight.first_key_value().map(|(at, _)| *at);
-        if self.oldest_in_flight.map(|(at, _)| at) != oldest {
-            self.oldest_in_flight = oldest.map(|at| (at, now));
-        }
-        self.oldest_in_flight.take_if(|(_, since)| now >= *since + PROPOSAL_TIMEOUT).is_some()
-    }
-
-    fn are_proposals_done(&self, at: Timestamp) -> bool {
-        self.in_flight.first_key_value().is_none_or(|(first, _)| *first > at)
-    }
-
-    /// The timestamp of the next proposal: above all assigned or promised, and above `over`.
-    pub(crate) fn assign_timestamp(&mut self, clock: &Clock, over: Timestamp) -> Timestamp {
-        let at = clock.now().max(self.last_timestamp.next()).max(over.next());
-        clock.merge(at);
-        self.last_timestamp = at;
-        at
-    }
-
-    /// Promises that nothing will be assigned at or below a timestamp.
-    pub(crate) fn promise_timestamp(&mut self, at: Timestamp, horizon: Timestamp, clock: &Clock) {
-        assert!(at <= horizon, "no snapshot is above the horizon");
-        self.last_timestamp = self.last_timestamp.max(at);
-        clock.merge(at);
-    }
-
-    /// Proposes a command stamped with a timestamp just assigned. `intent_owner`: the transaction whose claims in flight end with it.
-    pub(crate) fn propose(
-        &mut self,
-        log: &Arc<dyn ReplicaLog>,
-        at: Timestamp,
-        command: Command,
-        intent_owner: Option<TxnId>,
-    ) -> Proposal {
-        assert!(
-            self.last_timestamp == at,
-            "a command is proposed under the mutex under which its timestamp was assigned"
-        );
-        self.in_flight.insert(at, intent_owner);
-        log.propose(LoggedCommand { term: self.term, at, command }.encode())
-    }
-
-    /// Takes back a proposal that the log has not taken, and its claims unless others of the transaction are in flight.
-    pub(crate) fn withdraw(&mut self, txn: TxnId, at: Timestamp) {
-        self.in_flight.remove(&at);
-        if !self.in_flight.values().any(|owner| *owner == Some(txn)) {
-            self.in_flight_intents.remove(txn);
-            self.in_flight_batches.remove(&txn);
-            self.in_flight_staged_prepares.remove(&txn);
-        }
-    }
-
-    /// Proposes a higher horizon, unless one that suffices is on its way.
-    pub(crate) fn extend_horizon(
-        &mut self,
-        log: &Arc<dyn ReplicaLog>,
-        clock: &Clock,
-        options: &Options,
-        needed: Timestamp,
-    ) {
-        if self.horizon_proposed >= needed {
-            return;
-        }
-        let at = self.assign_timestamp(clock, Timestamp::ZERO);
-        let horizon = at.max(needed).plus(options.horizon_ahead);
-        (self.horizon_proposed, self.horizon_proposal) = (horizon, at);
-        let maintenance = Maintenance { horizon, ..Maintenance::default() };
-        // Its effect is awaited, not its reply; if it is lost, that is found out ([`Leader::may_have_lost_proposal`]).
-        drop(self.propose(log, at, Command::Maintenance(maintenance), None));
-    }
-
-    /// Remembers a refusal, for duplicates of the message.
-    pub(crate) fn remember_refusal(&mut self, txn: TxnId, refusal: Refusal) {
-        self.refused.insert(txn, refusal);
-        if self.refused.len() > REFUSALS_MAX {
-            self.refused.pop_first();
-        }
     }
 }

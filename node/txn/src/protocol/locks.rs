@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{LogIndex, Operation, Span, Term, TxnId, WaitPolicy};
+use super::{LogIndex, Operation, Span, Term, TxnId};
 use crate::clock::Timestamp;
 
 /// Asks for locks on keys, and for their newest values. Who asks so never gives way to an older holder: it looks for deadlocks itself.
@@ -175,4 +175,31 @@ pub struct WaitEdge {
     pub key: Option<Bytes>,
     /// The holder has been prepared for longer than an outcome takes.
     pub in_doubt: bool,
+}
+
+/// The age of the grid's own backfills. They give way to everybody, and hold their locks only briefly.
+pub const BACKGROUND_AGE: u64 = u64::MAX;
+
+/// How long a request may wait for locks and intents, and what its transaction is to the others who wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WaitPolicy {
+    /// The waiting transaction, if it has an id yet. Its own locks and writes do not stand in its way.
+    pub txn: Option<TxnId>,
+    /// Its age: the lower the older, kept when it is repeated. Only compared, so its source may be any.
+    pub age: u64,
+    /// It holds locks somewhere, so it may be part of a deadlock: being younger than the holder, it gives up after
+    /// `deadlock_timeout` with [`Refusal::LockTimeout`].
+    pub holds_locks: bool,
+    /// The most it waits, in milliseconds.
+    pub limit_ms: u32,
+}
+
+/// The newest value of a locked key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewestRow {
+    /// The value, if there is a row.
+    pub value: Option<Bytes>,
+    /// When the key was last written (its commit's or outcome's timestamp, the higher one); zero if never, or too long ago to be
+    /// known.
+    pub changed_at: Timestamp,
 }

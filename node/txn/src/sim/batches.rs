@@ -8,9 +8,8 @@ use bytes::Bytes;
 use super::history::{Key, Value};
 use super::workload::{Session, place};
 use super::world::{Feature, World, writer_of};
-use crate::apply::next_key;
 use crate::coordinator::{IfHeld, RangeMerge, ReadView, SetReads, Transaction, TxnError};
-use crate::protocol::{LockMode, SetId};
+use crate::protocol::{LockMode, SetId, next_key};
 
 /// Reads a random batch and returns everything that it has seen.
 pub(super) async fn read(

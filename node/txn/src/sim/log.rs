@@ -12,10 +12,10 @@ use parking_lot::Mutex;
 use quorate_async_trait::async_trait;
 use tokio::sync::Semaphore;
 
-use super::rng::Rng;
 use crate::apply::AppliedEntry;
 use crate::element::ReplicaSet;
 use crate::protocol::{SetId, Term, Voucher};
+use crate::rng::Rng;
 use crate::traits::{Proposal, ProposalSender, ReplicaLog};
 
 pub(crate) struct SimSet {

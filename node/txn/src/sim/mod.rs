@@ -18,7 +18,6 @@ mod moves;
 mod mutexes;
 mod network;
 mod power_cuts;
-pub(crate) mod rng;
 mod round_trips;
 mod script;
 mod step;

@@ -62,7 +62,7 @@ async fn read(session: &mut Session) -> Result<(), TxnError> {
         None => {
             let (set, key) = place(MUTEX);
             // As with a table, the range begins before its rows.
-            session.txn.lock_range_explicitly(set, key.slice(..2), crate::apply::next_key(&key)).await?;
+            session.txn.lock_range_explicitly(set, key.slice(..2), crate::protocol::next_key(&key)).await?;
             true
         }
     };

@@ -12,11 +12,11 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::log::{Process, SimSet};
-use super::rng::Rng;
 use crate::clock::Timestamp;
 use crate::protocol::{
     Failure, LogIndex, Operation, ReadOp, ReadResponse, Request, Response, SetId, SetReplacement, Voucher, any_ended,
 };
+use crate::rng::Rng;
 use crate::traits::{CallError, LocalReads, SetRouter};
 
 /// How the network behaves, in percent of messages. A healed network does none of it.

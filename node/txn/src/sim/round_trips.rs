@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep};
 
 use super::log::SimSet;
 use super::network::{Network, NetworkFaults, SimRouter};
-use super::rng::Rng;
 use super::script::{REPLICAS, drive};
 use super::world::{Disk, Offset, SimTime};
 use crate::clock::Clock;
@@ -22,6 +21,7 @@ use crate::coordinator::{
 };
 use crate::element;
 use crate::protocol::{GatewayId, LockMode, Operation, Request, Response, SetId, Voucher};
+use crate::rng::Rng;
 use crate::traits::{CallError, LocalReads, SetRouter};
 
 const INSTANCES: u32 = 3;

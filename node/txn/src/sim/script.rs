@@ -56,13 +56,13 @@ use tokio::task::JoinHandle;
 
 use super::log::SimSet;
 use super::network::{Network, NetworkFaults, Rule, SimRouter};
-use super::rng::Rng;
 use super::step::{Step, StepResult, number_of};
 use super::world::{Disk, Offset, SimFaults, SimTime};
 use crate::clock::{Clock, Timestamp};
 use crate::coordinator::{Config, Coordinator, Options, Transaction};
 use crate::element;
 use crate::protocol::{GatewayId, Outcome, SetId, TxnId, TxnStatus};
+use crate::rng::Rng;
 
 pub(super) const REPLICAS: usize = 3;
 

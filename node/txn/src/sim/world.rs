@@ -14,13 +14,13 @@ use tokio::time::Instant;
 use super::history::{ClientResult, Key, Record, Value, strictly_serializable, timestamp_order_is_serial};
 use super::log::SimSet;
 use super::network::{Network, NetworkFaults, SimRouter};
-use super::rng::Rng;
 use super::{epochs, guards, workload};
 use crate::clock::{Clock, TimeSource};
 use crate::command::{ApplyResult, Command, LoggedCommand};
 use crate::coordinator::{self, Coordinator};
 use crate::element::{self, ReplicaSet};
 use crate::protocol::{GatewayId, Operation, Outcome, Reply, Request, Sender, SetId, TxnId};
+use crate::rng::Rng;
 use crate::store::StoreLocation;
 use crate::store::kv::MemoryDisk;
 

@@ -9,9 +9,8 @@ use super::kv::{Family, KeyRange};
 use super::record::VersionHead;
 use super::versions::{ReadAt, RowAt};
 use super::{Store, StoreError};
-use crate::apply::next_key;
 use crate::clock::Timestamp;
-use crate::protocol::{Change, ChangePage};
+use crate::protocol::{Change, ChangePage, next_key};
 
 /// A page ends with so many bytes in it.
 const PAGE_BYTES: usize = 1 << 20;

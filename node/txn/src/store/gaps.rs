@@ -20,8 +20,8 @@ use super::StoreError;
 use super::kv::{Batch, Change, Cursor, Family, KeyRange, Kv, SeparateScans, Visitor};
 use super::page::resume_after;
 use super::record::VersionHead;
-use crate::apply::next_key;
 use crate::clock::Timestamp;
+use crate::protocol::next_key;
 
 /// Fewer deletions are walked as quickly as they are jumped over.
 const DELETIONS_MIN: usize = 64;

@@ -167,7 +167,7 @@ impl Store {
         newest_first: bool,
         mut visit: impl FnMut(EpochRecord) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
-        let end = crate::apply::next_key(&epoch_key(up_to));
+        let end = crate::protocol::next_key(&epoch_key(up_to));
         let range = KeyRange { start: Some(&[PREFIX_EPOCH]), end: Some(&end), reverse: newest_first };
         self.kv.scan(Family::Meta, range, &mut |_, value| {
             Ok(visit(postcard::from_bytes(value).map_err(|_| self.malformed(Family::Meta))?))
@@ -185,7 +185,7 @@ impl Batch {
     }
 
     pub(crate) fn delete_epoch_records(&mut self, up_to: Timestamp) {
-        self.delete_range(Family::Meta, [PREFIX_EPOCH], crate::apply::next_key(&epoch_key(up_to)));
+        self.delete_range(Family::Meta, [PREFIX_EPOCH], crate::protocol::next_key(&epoch_key(up_to)));
     }
 }
 

@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use crate::apply::next_key;
-use crate::protocol::ReadResult;
+use crate::protocol::{ReadResult, next_key};
 use crate::traits::PushdownRunner;
 
 /// How long a program may work on one page.

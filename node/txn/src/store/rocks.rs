@@ -296,7 +296,7 @@ impl RocksKv {
     fn walk(&self, family: Family, keys: &[&[u8]], found: FoundCallback<'_>) -> usize {
         let [first, .., last] = keys else { return 0 };
         let mut options = ReadOptions::default();
-        options.set_iterate_upper_bound(crate::apply::next_key(last));
+        options.set_iterate_upper_bound(crate::protocol::next_key(last));
         options.set_max_skippable_internal_keys((WALK_SKIPS_PER_KEY * keys.len()) as u64);
         let mut iterator = self.db.raw_iterator_cf_opt(self.family(family), options);
         let (mut done, mut steps) = (0, 0);
@@ -649,7 +649,7 @@ mod tests {
 
     #[test]
     fn get_many_agrees_with_get() {
-        let (folder, random) = (tempfile::tempdir().unwrap(), crate::sim::rng::Rng::new(5));
+        let (folder, random) = (tempfile::tempdir().unwrap(), crate::rng::Rng::new(5));
         let kv = store_with_many_files(folder.path(), Family::Staged);
         let some = |limit: usize| {
             let (first, step) = (random.below(20_000), *random.pick(&[1, 1, 3, 50]));

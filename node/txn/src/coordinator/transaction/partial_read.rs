@@ -9,9 +9,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::{ReadView, ScanRange, SetReads, SetResults, Transaction};
-use crate::apply::next_key;
 use crate::coordinator::error::{RetryCause, TxnError};
-use crate::protocol::{TxnId, is_system_key};
+use crate::protocol::{TxnId, is_system_key, next_key};
 
 /// Longer than it takes to resolve a transaction whose participants all respond.
 const INTENT_WAIT_MS: u32 = 1000;

@@ -47,7 +47,7 @@ impl StagedRanges {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::rng::Rng;
+    use crate::rng::Rng;
 
     fn key(table: usize, row: usize) -> Bytes {
         [(table as u32).to_be_bytes(), (row as u32).to_be_bytes()].concat().into()

@@ -188,7 +188,7 @@ mod tests {
     use super::super::{Acquisition, LockTable};
     use super::*;
     use crate::protocol::{LockMode, WaitPolicy};
-    use crate::sim::rng::Rng;
+    use crate::rng::Rng;
 
     const KEYS: usize = 40;
 

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::protocol::Outcome;
-use crate::sim::rng::Rng;
+use crate::rng::Rng;
 
 type Rows = BTreeMap<Bytes, Bytes>;
 

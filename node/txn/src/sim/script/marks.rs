@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{Script, SimFaults};
 use crate::coordinator::{Options, ScanRange, Transaction, TxnError};
-use crate::sim::rng::Rng;
+use crate::rng::Rng;
 
 #[derive(Clone, Default)]
 struct State {

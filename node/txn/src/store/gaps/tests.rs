@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::protocol::TxnId;
-use crate::sim::rng::Rng;
+use crate::rng::Rng;
 use crate::store::kv::{MemoryDisk, MemoryKv};
 
 struct Table {

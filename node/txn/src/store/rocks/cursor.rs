@@ -109,7 +109,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::sim::rng::Rng;
+    use crate::rng::Rng;
     use crate::store::StoreMemory;
     use crate::store::kv::Batch;
 

@@ -6,7 +6,7 @@
 use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, Range};
 
 use super::RocksKv;
-use crate::apply::next_key;
+use crate::protocol::next_key;
 use crate::store::StoreError;
 use crate::store::kv::{Family, ReclaimRequest};
 

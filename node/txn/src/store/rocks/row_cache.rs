@@ -210,7 +210,7 @@ mod tests {
     use super::*;
     use crate::clock::Timestamp;
     use crate::protocol::TxnId;
-    use crate::sim::rng::Rng;
+    use crate::rng::Rng;
 
     fn version(number: u64, length: Option<usize>) -> Vec<u8> {
         let (mut version, value) = (Vec::new(), length.map(|length| vec![7; length]));

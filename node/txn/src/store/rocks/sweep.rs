@@ -13,7 +13,7 @@ use rocksdb::{BottommostLevelCompaction, CompactOptions, ReadOptions};
 
 use super::RocksKv;
 use super::reclaim::{DEAD_BYTES_MIN, File, disk_space_needed};
-use crate::apply::next_key;
+use crate::protocol::next_key;
 use crate::store::StoreError;
 use crate::store::kv::Family;
 
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
     use crate::clock::Timestamp;
     use crate::protocol::TxnId;
-    use crate::sim::rng::Rng;
+    use crate::rng::Rng;
     use crate::store::StoreMemory;
     use crate::store::kv::{Batch, Kv};
     use crate::store::record::{self, VersionHead};

@@ -1,0 +1,131 @@
+//! Tracks the freezes of one leader for global read snapshots (rule 17). `global_snapshot` describes the protocol.
+//!
+//! Freezes can overlap. When the last one ends, a cooldown gives writers time before the next snapshot starts here.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The most that writers have for themselves after a cut.
+const COOLDOWN_MAX: Duration = Duration::from_millis(20);
+
+/// The freezes of a leader.
+#[derive(Debug, Default)]
+pub(crate) struct Freezes {
+    last_id: u64,
+    /// When each ends by itself.
+    active: BTreeMap<u64, Duration>,
+    /// When the first of those that overlap began.
+    since: Duration,
+    /// Until then no cut begins here.
+    cooldown_until: Duration,
+}
+
+/// Whether a set may be frozen.
+pub(super) enum FreezeAttempt {
+    Frozen(u64),
+    /// Another cut is being made.
+    Busy,
+    /// Writers go first.
+    Cooldown(Duration),
+}
+
+impl Freezes {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.active.is_empty()
+    }
+
+    pub(super) fn begin(&mut self, now: Duration, max: Duration, first: bool) -> FreezeAttempt {
+        self.expire(now);
+        if first && !self.active.is_empty() {
+            return FreezeAttempt::Busy;
+        }
+        if first && now < self.cooldown_until {
+            return FreezeAttempt::Cooldown(self.cooldown_until);
+        }
+        if self.active.is_empty() {
+            self.since = now;
+        }
+        self.last_id += 1;
+        self.active.insert(self.last_id, now + max);
+        FreezeAttempt::Frozen(self.last_id)
+    }
+
+    /// Whether the set is frozen, for a writer. If not, what ended by itself is gone for good.
+    pub(crate) fn is_frozen(&mut self, now: Duration) -> bool {
+        self.expire(now);
+        !self.active.is_empty()
+    }
+
+    /// Ends a freeze; whether it was in place until now.
+    pub(super) fn end(&mut self, freeze_id: u64, now: Duration) -> bool {
+        // One whose time is over, but that nobody has noticed, was in place.
+        let held = self.active.remove(&freeze_id).is_some();
+        if held {
+            self.start_cooldown(now);
+        }
+        held
+    }
+
+    fn expire(&mut self, now: Duration) {
+        if self.active.values().any(|until| *until <= now) {
+            self.active.retain(|_, until| *until > now);
+            self.start_cooldown(now);
+        }
+    }
+
+    /// After the last freeze writers have as much time as it took, within reason.
+    fn start_cooldown(&mut self, now: Duration) {
+        if self.active.is_empty() {
+            self.cooldown_until = now + now.saturating_sub(self.since).min(COOLDOWN_MAX);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MAX: Duration = Duration::from_millis(150);
+
+    fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    fn frozen(begin: FreezeAttempt) -> u64 {
+        match begin {
+            FreezeAttempt::Frozen(freeze_id) => freeze_id,
+            FreezeAttempt::Cooldown(_) | FreezeAttempt::Busy => panic!("it was to be frozen"),
+        }
+    }
+
+    #[test]
+    fn freeze_cannot_be_ended_twice_or_after_it_expired() {
+        let mut freezes = Freezes::default();
+        let first = frozen(freezes.begin(ms(1000), MAX, true));
+        assert!(freezes.is_frozen(ms(1001)));
+        assert!(freezes.end(first, ms(1002)));
+        assert!(!freezes.end(first, ms(1002)));
+        let second = frozen(freezes.begin(ms(2000), MAX, true));
+        assert!(freezes.is_frozen(ms(2149)));
+        assert!(!freezes.is_frozen(ms(2150)), "it has lasted too long");
+        assert!(!freezes.end(second, ms(2151)));
+        let third = frozen(freezes.begin(ms(3000), MAX, true));
+        assert!(freezes.end(third, ms(9000)), "nobody has passed it");
+    }
+
+    #[test]
+    fn freezes_take_turns_with_an_equal_cooldown_for_writers() {
+        let mut freezes = Freezes::default();
+        let first = frozen(freezes.begin(ms(1000), MAX, true));
+        assert!(matches!(freezes.begin(ms(1001), MAX, true), FreezeAttempt::Busy));
+        assert!(freezes.end(first, ms(1004)));
+        assert!(matches!(freezes.begin(ms(1005), MAX, true), FreezeAttempt::Cooldown(until) if until == ms(1008)));
+        // Whose turn it is in the first set need not wait in others.
+        let second = frozen(freezes.begin(ms(1005), MAX, false));
+        let third = frozen(freezes.begin(ms(1006), MAX, false));
+        assert!(freezes.end(second, ms(1007)) && freezes.is_frozen(ms(1007)));
+        assert!(freezes.end(third, ms(1100)));
+        assert!(matches!(freezes.begin(ms(1119), MAX, true), FreezeAttempt::Cooldown(until) if until == ms(1120)));
+        frozen(freezes.begin(ms(1120), MAX, true));
+    }
+}
