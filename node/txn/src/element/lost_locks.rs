@@ -25,19 +25,12 @@ impl ReplicaSet {
         spans: &[Span],
         wait_policy: &WaitPolicy,
     ) -> Result<(), Failure> {
-        let since = self.now();
-        loop {
-            let conflict = {
-                let state = self.lock_leader_state()?;
-                let held = |span: &Span| {
-                    state.lost_lock_holder(txn, span).map(|txn| KeyConflict { key: span.start.clone(), txn })
-                };
-                spans.iter().find_map(held)
-            };
-            match conflict {
-                Some(conflict) => Box::pin(self.wait_for_conflict(&conflict, since, wait_policy)).await?,
-                None => return Ok(()),
-            }
-        }
+        self.wait_for_conflicts(wait_policy, || {
+            let state = self.lock_leader_state()?;
+            let held =
+                |span: &Span| state.lost_lock_holder(txn, span).map(|txn| KeyConflict { key: span.start.clone(), txn });
+            Ok(spans.iter().find_map(held))
+        })
+        .await
     }
 }

@@ -314,6 +314,19 @@ impl ReplicaSet {
         }
     }
 
+    /// Waits for each conflict that `find` returns, until it returns none. All the waits share one time limit.
+    pub(super) async fn wait_for_conflicts(
+        &self,
+        wait_policy: &WaitPolicy,
+        find: impl Fn() -> Result<Option<KeyConflict>, Failure>,
+    ) -> Result<(), Failure> {
+        let since = self.now();
+        while let Some(conflict) = find()? {
+            Box::pin(self.wait_for_conflict(&conflict, since, wait_policy)).await?;
+        }
+        Ok(())
+    }
+
     /// Waits until the transaction in the way has ended. `since` is when the request first waited.
     pub(super) async fn wait_for_conflict(
         &self,

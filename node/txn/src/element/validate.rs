@@ -273,13 +273,7 @@ impl ReplicaSet {
         spans: &[Span],
         wait_policy: &WaitPolicy,
     ) -> Result<(), Failure> {
-        let since = self.now();
-        loop {
-            match self.staged_by_others(txn, spans)? {
-                None => return Ok(()),
-                Some(conflict) => self.wait_for_conflict(&conflict, since, wait_policy).await?,
-            }
-        }
+        self.wait_for_conflicts(wait_policy, || self.staged_by_others(txn, spans)).await
     }
 
     /// Waits until nobody else is about to write into the spans, or to commit on the ground of a system key or a
