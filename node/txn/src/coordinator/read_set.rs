@@ -316,6 +316,15 @@ impl ReadSet {
             kinds.into_iter().flat_map(|(keys, mode)| keys.iter().map(move |key| (key.clone(), mode))).collect();
         release
     }
+
+    /// Panics if a byte counter is wrong, or if the savepoints are out of order in the log.
+    #[cfg(test)]
+    pub(crate) fn check(&self) {
+        assert_eq!(self.key_share_bytes, self.key_shares.iter().map(Bytes::len).sum::<usize>());
+        assert_eq!(self.unclaimed_bytes, self.unclaimed.iter().map(Bytes::len).sum::<usize>());
+        assert!(self.starts.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1), "savepoints are out of order");
+        assert!(self.starts.last().is_none_or(|(_, start)| *start <= self.log.len()));
+    }
 }
 
 #[cfg(test)]

@@ -301,6 +301,21 @@ impl WriteBuffer {
     pub(crate) fn written_after(&self, savepoint: u64) -> impl Iterator<Item = &Bytes> {
         self.layers.iter().rev().take_while(move |layer| layer.savepoint >= savepoint).flat_map(|it| it.before.keys())
     }
+
+    /// Panics if a byte counter is wrong, or if the pinned keys are not exactly the keys with an undo image.
+    #[cfg(test)]
+    pub(crate) fn check(&self) {
+        let (mut bytes, mut pinned_bytes) = (0, 0);
+        for (Key { bytes: key, .. }, write) in &self.writes {
+            let is_pinned = self.layers.iter().any(|layer| layer.before.contains_key(key));
+            assert_eq!(write.pin_generation == self.generation, is_pinned, "whether {key:?} is pinned");
+            bytes += accounted_bytes(key, write);
+            pinned_bytes += if is_pinned { accounted_bytes(key, write) } else { 0 };
+        }
+        let images = self.layers.iter().flat_map(|layer| &layer.before);
+        let image_bytes = images.map(|(key, image)| accounted_image_bytes(key, image)).sum();
+        assert_eq!((self.bytes, self.pinned_bytes, self.image_bytes), (bytes, pinned_bytes, image_bytes));
+    }
 }
 
 /// Lays writes in key order over rows in scan order.
@@ -491,17 +506,7 @@ mod tests {
                         }
                     }
                 }
-                assert_eq!(w.bytes, w.writes.iter().map(|(key, p)| accounted_bytes(&key.bytes, p)).sum::<usize>());
-                let pinned = |key: &Bytes| w.layers.iter().any(|layer| layer.before.contains_key(key));
-                let of_guarded = w
-                    .writes
-                    .iter()
-                    .filter(|(key, _)| pinned(&key.bytes))
-                    .map(|(key, p)| accounted_bytes(&key.bytes, p));
-                assert_eq!(w.pinned_bytes, of_guarded.sum::<usize>());
-                let images =
-                    w.layers.iter().flat_map(|layer| &layer.before).map(|(key, b)| accounted_image_bytes(key, b));
-                assert_eq!(w.image_bytes, images.sum::<usize>());
+                w.check();
             }
         }
     }

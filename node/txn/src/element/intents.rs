@@ -161,6 +161,26 @@ impl IntentTable {
         let at = self.owners.get(&txn).map(|intent| intent.at).expect("every claimed key has an owner");
         KeyIntent { key: key.clone(), txn, at }
     }
+
+    /// Panics if one transaction writes a key that another writes or has read, or if the indexes disagree.
+    pub(crate) fn check(&self) {
+        for (txn, intent) in &self.owners {
+            for key in &intent.writes {
+                assert_eq!(self.writes.get(key), Some(txn), "the writer of {key:?}");
+                assert_eq!(self.reader_of(key, Some(*txn)), None, "{txn:?} writes a key that is held as read");
+            }
+            assert!(intent.point_reads.iter().all(|key| self.point_reads.contains(&(key.clone(), *txn))));
+        }
+        assert_eq!(self.writes.len(), self.owners.values().map(|intent| intent.writes.len()).sum::<usize>());
+        let mut readers =
+            self.point_reads.iter().map(|(_, txn)| txn).chain(self.range_reads.iter().map(|(_, txn)| txn));
+        assert!(readers.all(|txn| self.contains(*txn)), "a read has outlived its transaction");
+    }
+
+    /// The transactions in the table with their timestamps, in the order of their ids.
+    pub(crate) fn owners(&self) -> impl Iterator<Item = (TxnId, Timestamp)> + '_ {
+        self.owners.iter().map(|(txn, intent)| (*txn, intent.at))
+    }
 }
 
 #[cfg(test)]

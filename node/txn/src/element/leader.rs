@@ -288,4 +288,16 @@ impl Leader {
             self.refused.pop_first();
         }
     }
+
+    /// Panics if the locks or the proposals in flight are inconsistent.
+    pub(crate) fn check(&self) {
+        self.locks.check();
+        self.in_flight_intents.check();
+        assert!(self.in_flight.keys().all(|at| *at <= self.last_timestamp), "a proposal is above the last timestamp");
+        assert!(self.timestamp_history.iter().map(|(_, at)| at).is_sorted(), "the leader's timestamps have decreased");
+        let writers = self.in_flight_intents.owners().map(|(txn, _)| txn);
+        for txn in writers.chain(self.in_flight_batches.keys().chain(self.in_flight_staged_prepares.keys()).copied()) {
+            assert!(self.in_flight.values().any(|owner| *owner == Some(txn)), "{txn:?} has no proposal in flight");
+        }
+    }
 }

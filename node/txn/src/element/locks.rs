@@ -9,6 +9,7 @@
 //! Nobody queues behind those who wait for it. Sessions do not say that they hold locks: they stay in their queues, and look for circles in
 //! [`LockTable::wait_graph`] of all sets.
 
+mod check;
 mod key_shares;
 mod runs;
 #[cfg(test)]

@@ -35,6 +35,9 @@ const INSTALL_WRITES_MIN: u32 = 128;
 impl ReplicaSet {
     /// Does what is due. To be called every 50 ms or so from within a tokio runtime; never blocks for long.
     pub fn tick(self: &Arc<Self>) {
+        if self.options.checks_invariants && !self.options.faults.any() {
+            self.state.lock().check();
+        }
         let now = self.now();
         let in_doubt = match self.lock_leader_state() {
             Err(_) => {

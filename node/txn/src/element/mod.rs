@@ -115,6 +115,9 @@ pub struct Options {
     pub pushdown: Arc<dyn PushdownEngine>,
     /// Called when this element can no longer be trusted: the process must end.
     pub on_fatal: Arc<dyn Fn(&FatalError) + Send + Sync>,
+    /// For simulations: every [`ReplicaSet::tick`] checks the in-memory state, and panics if an invariant is broken.
+    /// Ignored while a rule is disabled on purpose.
+    pub checks_invariants: bool,
     #[doc(hidden)]
     pub faults: InjectedFaults,
 }
@@ -138,6 +141,7 @@ impl Default for Options {
             install_delay: Duration::from_secs(2),
             pushdown: Arc::new(NoPushdown),
             on_fatal: Arc::new(|fatal| tracing::error!(%fatal, "an element can no longer be trusted")),
+            checks_invariants: false,
             faults: InjectedFaults {
                 skip_read_validation: is_rule_disabled("rule.read_validation"),
                 skip_read_locks: is_rule_disabled("rule.read_locks"),

@@ -110,6 +110,14 @@ impl RecentCommits {
         }
         self.indexed = first..self.order.len();
     }
+
+    /// Panics if commits are out of order or below the floor, or if the index by key exceeds its range.
+    pub(crate) fn check(&self) {
+        let timestamps = self.order.iter().map(|(at, ..)| *at);
+        assert!(std::iter::once(self.floor).chain(timestamps).is_sorted(), "commits are out of order");
+        assert!(self.order.len() <= self.len_max && self.indexed.end <= self.order.len());
+        assert!(self.keys.len() <= self.indexed.len(), "a key has outlived its commit");
+    }
 }
 
 #[cfg(test)]
@@ -146,7 +154,7 @@ mod tests {
                     }
                 }
             }
-            assert!(recent.keys.len() <= recent.indexed.len(), "keys leave with their commits");
+            recent.check();
         }
     }
 

@@ -429,4 +429,27 @@ impl State {
         let participants = self.prepared.get(&txn).map(|prepared| prepared.participants.clone()).unwrap_or_default();
         Failure::Blocked { by: txn, participants: participants.into_iter().filter(|set| *set != this).collect() }
     }
+
+    /// Panics if an invariant of this state or of its parts does not hold. See [`Options::checks_invariants`].
+    pub(crate) fn check(&self) {
+        assert!(
+            (self.applied..=self.applied + 1).contains(&self.covering_index),
+            "at most one entry is partly applied"
+        );
+        assert!(self.system_index <= self.covering_index && self.last_write <= self.max_timestamp);
+        self.recent_commits.check();
+        self.intents.check();
+        let prepared = self.prepared.iter().map(|(txn, prepared)| (*txn, prepared.at));
+        assert!(prepared.eq(self.intents.owners()), "exactly the prepared transactions have intents");
+        for (txn, prepared) in &self.prepared {
+            assert!(prepared.at <= self.max_timestamp, "{txn:?} is prepared above the log's highest timestamp");
+            assert_eq!(prepared.staged.is_some(), self.staged.contains_key(txn), "whether {txn:?} has staged writes");
+        }
+        if let Some(leader) = &self.leader {
+            leader.check();
+            for txn in leader.lost_locks.iter().chain(leader.released_early.keys()) {
+                assert!(self.prepared.contains_key(txn), "the leader takes {txn:?} for prepared");
+            }
+        }
+    }
 }

@@ -14,12 +14,11 @@ use tokio::time::{Instant, sleep};
 use super::log::SimSet;
 use super::network::{Network, NetworkFaults, SimRouter};
 use super::script::{REPLICAS, drive};
-use super::world::{Disk, Offset, SimTime};
+use super::world::{Disk, Offset, SimFaults, SimTime};
 use crate::clock::Clock;
 use crate::coordinator::{
     Config, Coordinator, IfHeld, KeyCheck, Options, ReadView, ScanRange, SetReads, Transaction, TxnError,
 };
-use crate::element;
 use crate::protocol::{GatewayId, LockMode, Operation, Request, Response, SetId, Voucher};
 use crate::rng::Rng;
 use crate::traits::{CallError, LocalReads, SetRouter};
@@ -92,7 +91,7 @@ impl Grid {
         network.directed();
         for set in &all {
             for replica in 0..REPLICAS {
-                Disk::new(Offset::new(&time, 0)).start(set, replica, &network, &element::Options::default());
+                Disk::new(Offset::new(&time, 0)).start(set, replica, &network, &SimFaults::default().element_options());
             }
             set.change_leader(0, 0);
             tokio::spawn(drive(Arc::clone(set), Arc::new(AtomicBool::new(true))));

@@ -109,11 +109,7 @@ impl Script {
             (1..=2).map(|set| SimSet::new(set, REPLICAS, Arc::clone(&rng), faults.false_quorum_checks)).collect();
         let network = Network::new(rng, NetworkFaults::default(), &sets);
         network.directed();
-        let options = element::Options {
-            faults: faults.element.clone(),
-            freeze_max: Duration::from_secs(2),
-            ..element::Options::default()
-        };
+        let options = element::Options { freeze_max: Duration::from_secs(2), ..faults.element_options() };
         let mut replica_disks = Vec::new();
         for set in &sets {
             let disks: Vec<Disk> = (0..REPLICAS).map(|_| Disk::new(Offset::new(&time, 0))).collect();

@@ -110,7 +110,7 @@ impl Feature {
 }
 
 /// Rules left out, to prove that the simulation notices.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SimFaults {
     pub(crate) element: element::InjectedFaults,
     pub(crate) coordinator: coordinator::InjectedFaults,
@@ -133,6 +133,15 @@ pub(crate) struct SimFaults {
     pub(crate) unsynced_marks: bool,
     /// After a power cut sets keep what they have.
     pub(crate) skip_epoch_rollback: bool,
+}
+
+impl SimFaults {
+    /// The default options with these faults. Invariants are checked only without any fault, because a canary must be
+    /// detected by the anomaly that its rule prevents.
+    pub(crate) fn element_options(&self) -> element::Options {
+        let checks_invariants = *self == SimFaults::default();
+        element::Options { faults: self.element.clone(), checks_invariants, ..element::Options::default() }
+    }
 }
 
 /// How often things happen, per mille and step of a set.
@@ -268,7 +277,7 @@ impl World {
             clocks: has(Feature::Clocks),
         };
         let network = Network::new(Arc::clone(&rng), network_faults, &sets);
-        let mut options = element::Options { faults: faults.element.clone(), ..element::Options::default() };
+        let mut options = faults.element_options();
         options.horizon_ahead = Duration::from_millis(*rng.pick(&[5, 50, 2000]));
         options.in_doubt_timeout = Duration::from_millis(*rng.pick(&[5, 50, 500]));
         // Far below the default, so that slow messages are enough to lose locks.

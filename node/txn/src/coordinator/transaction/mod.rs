@@ -345,6 +345,11 @@ impl Transaction {
     }
 
     fn check_usable(&self) -> Result<(), TxnError> {
+        #[cfg(test)]
+        for part in &self.parts {
+            part.read_set.check();
+            part.writes.check();
+        }
         if self.doomed {
             return Err(TxnError::retry(super::RetryCause::Doomed));
         }

@@ -179,6 +179,19 @@ impl LockRuns {
         }
         self.by_first_key.extract_if(.., |_, run| run.holder.0 == txn).map(|(_, run)| run).collect()
     }
+
+    /// Panics if runs overlap, if a counter is wrong, or if a run's holder is not an owner in the lock table.
+    pub(super) fn check(&self, is_owner: impl Fn(TxnId) -> bool) {
+        assert!(self.by_first_key.values().is_sorted_by(|a, b| a.last() < b.key(0)), "runs overlap");
+        let mut counts = BTreeMap::new();
+        for run in self.by_first_key.values() {
+            let held = run.is_held.iter().filter(|is_held| **is_held).count();
+            assert!(held > 0 && held == run.held, "a run holds {held} keys and counts {}", run.held);
+            assert!(is_owner(run.holder.0), "{:?} has a run and is not an owner", run.holder.0);
+            *counts.entry(run.holder.0).or_default() += 1;
+        }
+        assert_eq!(self.counts, counts, "runs per transaction");
+    }
 }
 
 #[cfg(test)]
@@ -238,6 +251,7 @@ mod tests {
                     8 => tables.iter_mut().for_each(|table| table.release(now, txn)),
                     _ => tables.iter_mut().for_each(|table| table.expire(now, Duration::from_millis(100), &|_| false)),
                 }
+                tables.iter().for_each(LockTable::check);
                 let seen = tables.each_ref().map(|table| {
                     let of_key = |key: Bytes| {
                         let modes = [LockMode::Exclusive, LockMode::Shared, LockMode::Removal, LockMode::KeyShare];

@@ -1,5 +1,7 @@
 //! Rule 24: however far the backlog is worked off, rows are read as if all of it were.
 
+use quorate_levels::Feature;
+
 use super::*;
 use crate::protocol::Outcome;
 use crate::rng::Rng;
@@ -15,7 +17,7 @@ fn key(number: usize) -> Bytes {
 impl TestSet {
     async fn with_backlog(install_writes: u32) -> TestSet {
         let set = TestSet::with(1, &Arc::default(), Options { install_writes, ..options() });
-        set.element.raise_level(2);
+        set.element.raise_level(Feature::DeferredInstall.level());
         set.tick().await;
         set
     }

@@ -1,12 +1,14 @@
 //! Rule 23: rows are discarded only when nothing can be read that needs them.
 
+use quorate_levels::Feature;
+
 use super::*;
 use crate::protocol::{Epoch, EpochOperation, Hold};
 
 impl TestSet {
     async fn with_epochs(options: Options) -> TestSet {
         let set = TestSet::with(1, &Arc::default(), options);
-        set.element.raise_level(2);
+        set.element.raise_level(Feature::Epochs.level());
         set.advance_seconds(0).await;
         set
     }

@@ -2,6 +2,8 @@
 
 use tokio::task::JoinHandle;
 
+use quorate_levels::Feature;
+
 use super::*;
 use crate::command::Command;
 use crate::protocol::{LockMode, LockRequest, NO_INDEX, Outcome, SetReplacement};
@@ -29,7 +31,7 @@ fn update(term: Term, snapshot: Timestamp) -> Operation {
 /// Before the prepare, transaction 2 has asked for `wanted`.
 async fn prepared(wanted: &[&'static str]) -> (TestSet, Operation, JoinHandle<Response>) {
     let set = TestSet::new();
-    log(&set, Command::RaiseLevel { level: 2 }).await;
+    log(&set, Command::RaiseLevel { level: Feature::UnsettledReads.level() }).await;
     set.call(lock(1, &["a", "b", "c"])).await.unwrap();
     let waiting = set.send(lock(2, wanted));
     set.run_until_idle().await;

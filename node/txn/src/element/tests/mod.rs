@@ -150,7 +150,12 @@ impl SetRouter for TestSets {
 }
 
 pub(super) fn options() -> Options {
-    Options { on_fatal: Arc::new(|fatal| panic!("{fatal}")), install_delay: Duration::ZERO, ..Options::default() }
+    Options {
+        on_fatal: Arc::new(|fatal| panic!("{fatal}")),
+        install_delay: Duration::ZERO,
+        checks_invariants: true,
+        ..Options::default()
+    }
 }
 
 impl TestSet {
