@@ -1,5 +1,6 @@
-//! The floor of a table scan: the CPU time per row of a bare RocksDB iterator, over rows like those of TPC-H's
-//! `lineitem` in the memtable, in compressed files and in the block cache. Point reads show the price of larger blocks.
+//! Measures the minimum cost of a table scan: the CPU time per row of a bare RocksDB iterator, over rows like those of
+//! TPC-H's `lineitem` in the memtable, in compressed files and in the block cache. Point reads show the price of larger
+//! blocks.
 //!
 //! `cargo run --release --example scan_floor`
 

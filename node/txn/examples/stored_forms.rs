@@ -1,5 +1,6 @@
-//! What two stored forms of versions cost in RocksDB alone, in processor time of the process with its flushes and compactions: the newest version under the row's key and
-//! older ones apart, as a store has them; and one key for each version, which apply could write without reading.
+//! Compares the CPU time of two layouts for versions in plain RocksDB, including flushes and compactions. The first is
+//! the store's: the newest version under the row's key, and older ones in another family. The second has one key for
+//! each version, which apply could write without reading.
 //!
 //! `cargo run --release --example stored_forms`
 
@@ -27,7 +28,7 @@ fn any_row(draw: u64) -> u64 {
     xxh3_64(&draw.to_be_bytes()) % ROWS
 }
 
-/// Microseconds of processor time for each of [`ROWS`].
+/// Microseconds of CPU time for each of [`ROWS`] steps.
 fn cost(db: &DB, work: impl FnOnce() -> Outcome) -> Outcome<f64> {
     let ticks = || -> Outcome<f64> {
         let stat = std::fs::read_to_string("/proc/self/stat")?;

@@ -1,10 +1,10 @@
-//! Apply: what each command of the log does to an element's store. The same on every replica and at every replay.
+//! Applies the commands of the log to an element's store, identically on every replica and at every replay.
 //!
-//! Nothing here looks at a clock, draws a random number or depends on the order of a hash map. A call collects its changes in one
-//! batch, which carries the new position in the log. Commands that have to find in the store what came before them cut the batch:
-//! that is written with the position of the last whole command.
+//! Nothing here reads a clock, draws a random number or depends on the order of a hash map. A call collects its changes
+//! in one batch, which includes the new log position. A command that must find earlier changes in the store writes the
+//! batch early, with the position of the last complete command.
 //!
-//! Any error is [`FatalError`]: the replica can no longer be trusted, and its process must end.
+//! Any error is a [`FatalError`]: the replica can no longer be trusted, and its process must end.
 
 mod epoch_rollback;
 mod staged;
@@ -29,14 +29,14 @@ use crate::store::{ReplicatedState, Store, StoreError};
 
 type HashMap<K, V> = collections::HashMap<K, V, foldhash::fast::RandomState>;
 
-/// An entry of the log, as the consensus layer hands it over.
+/// A log entry, as delivered by the consensus layer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppliedEntry {
-    /// Its position; entries come in order without gaps, except across an installed snapshot.
+    /// Its position. Entries come in order and without gaps, except after a Raft snapshot was installed.
     pub index: LogIndex,
     /// The term in which it was proposed.
     pub term: Term,
-    /// The commands in it; none in entries of the consensus layer's own.
+    /// Its commands. Empty in the consensus layer's own entries.
     pub commands: Vec<Bytes>,
 }
 
@@ -70,15 +70,15 @@ pub enum FatalError {
 /// What an applied command changed, for the indexes in memory.
 #[derive(Debug)]
 pub(crate) enum Effect {
-    /// A command stamped with this was applied; earlier proposals of the same leader are settled.
+    /// A command with this timestamp was applied, so earlier proposals of the same leader are no longer in flight.
     CommandApplied(Timestamp),
     Prepared {
         txn: TxnId,
         record: PrepareRecord,
         staged: Option<StagedRecord>,
     },
-    /// A transaction ended. When it was committed, `at` is its outcome's timestamp; `span` holds its staged writes.
-    /// The keys are slices of an entry or a record.
+    /// A transaction has ended. For a commit, `at` is the outcome's timestamp, and `span` covers its staged writes. The
+    /// keys are slices of a log entry or a record.
     Ended {
         txn: TxnId,
         outcome: Outcome,
@@ -86,13 +86,13 @@ pub(crate) enum Effect {
         keys: Vec<Bytes>,
         span: Option<Span>,
     },
-    /// Staged writes came or went.
+    /// Staged writes were added or removed.
     Staged,
-    /// Watermarks, incarnations of gateways, the view, the release of outcomes or the feature level were raised.
+    /// Watermarks, incarnations, set replacements, released outcomes or the feature level have changed.
     Thresholds,
     /// The ledger of epochs has changed.
     LedgerChanged,
-    /// A chunk of the backlog with so many writes was worked off.
+    /// A chunk of the backlog with this many writes was processed.
     Installed(usize),
     /// The rows of these ranges are gone.
     Discarded(Vec<Range<Bytes>>),
@@ -103,7 +103,7 @@ pub(crate) enum Effect {
 }
 
 impl Effect {
-    /// Whether it may have written a [system key](is_system_key), or made an intent on one.
+    /// Whether the command may have written a [system key](is_system_key), or created an intent on one.
     pub(crate) fn may_touch_system_rows(&self) -> bool {
         match self {
             Effect::Prepared { record, staged, .. } => {
@@ -122,16 +122,16 @@ pub(crate) struct Applier<'a> {
     faults: &'a InjectedFaults,
     index: LogIndex,
     batch: Batch,
-    // What this batch writes, for the commands after it.
+    // The changes in `batch`, which later commands cannot find in the store yet.
     rows: HashMap<Bytes, PutHandle>,
     outcomes: HashMap<TxnId, Outcome>,
     prepared: HashMap<TxnId, PrepareRecord>,
     effects: Vec<Effect>,
-    /// Room for the version that a write replaces.
+    /// A reusable buffer for the version that a write replaces.
     old_version: Vec<u8>,
 }
 
-/// Called whenever a batch was written: with what holds from now on.
+/// Called after each batch is written, with the new state and the batch's effects.
 pub(crate) type Publish<'a> = &'a mut dyn FnMut(&ReplicatedState, Vec<Effect>);
 
 impl<'a> Applier<'a> {
@@ -193,7 +193,7 @@ impl<'a> Applier<'a> {
         Ok(replies)
     }
 
-    /// Writes what was collected so far, and makes it known.
+    /// Writes the batch, and publishes its effects.
     fn write_batch(&mut self, publish: Publish<'_>) -> Result<(), FatalError> {
         let mut batch = std::mem::take(&mut self.batch);
         batch.put_position(self.replicated);
@@ -235,7 +235,7 @@ impl<'a> Applier<'a> {
             Command::Maintenance(maintenance) => self.apply_maintenance(&maintenance, at, publish)?,
             Command::Install { txn, writes } => self.install_chunk(txn, writes.max(1) as usize, publish)?,
             Command::Checkpoint { nonce } => {
-                // Only what is installed is hashed.
+                // The hash covers only installed rows.
                 self.drain_backlog_to(0, publish)?;
                 self.write_batch(publish)?;
                 publish(self.replicated, vec![Effect::Checkpoint { nonce }]);
@@ -255,13 +255,14 @@ impl<'a> Applier<'a> {
             }
             Command::Discard { since, ranges } => self.discard(since, ranges, publish)?,
         };
-        // Only now: a batch cut in between carries the timestamp of the last whole command, as it carries its position.
+        // Only after the command: a batch that was written in the middle of it must carry the timestamp of the last
+        // complete command, like its position.
         self.replicated.max_timestamp = self.replicated.max_timestamp.max(at);
         self.effects.push(Effect::CommandApplied(at));
         Ok(applied)
     }
 
-    /// What is already settled about a transaction that wants to write.
+    /// The final result for a transaction that is already forgotten, ended or prepared, or whose gateway is dead.
     fn recorded_result(&self, txn: TxnId) -> Result<Option<ApplyResult>, FatalError> {
         if self.replicated.is_forgotten(txn) {
             return Ok(Some(ApplyResult::Forgotten));
@@ -272,7 +273,7 @@ impl<'a> Applier<'a> {
         if let Some(at) = self.replicated.prepared.get(&txn) {
             return Ok(Some(ApplyResult::Prepared(*at)));
         }
-        // The fence is for good, so nothing needs to be recorded.
+        // A dead gateway stays dead, so this abort needs no record.
         let fenced = self.replicated.is_gateway_dead(txn.gateway());
         Ok(fenced.then_some(ApplyResult::Ended(Outcome::Aborted)))
     }
@@ -303,7 +304,7 @@ impl<'a> Applier<'a> {
         }
         let staged = self.replicated.staged.get(&txn).cloned();
         if staged.as_ref().map_or(0, |staged| staged.batches) != record.staged || self.is_orphan(&record) {
-            // Some batch never arrived, or a participant has ended: what is there cannot become visible.
+            // A batch is missing, or a participant has ended, so the writes must not become visible.
             self.drop_staged(txn, publish)?;
             self.record_outcome(txn, (Outcome::Aborted, OutcomeKind::Local), record.at, Vec::new(), None);
             return Ok(ApplyResult::Ended(Outcome::Aborted));
@@ -322,7 +323,8 @@ impl<'a> Applier<'a> {
         any_ended(&self.replicated.set_replacements, &record.participants) && !self.faults.ignore_orphans
     }
 
-    /// `replacement_count`: it was found out without a participant that has ended, by who knew of so many.
+    /// `replacement_count` is set if the outcome was decided without a lost participant. It is the number of set
+    /// replacements that were known then.
     fn resolve(
         &mut self,
         txn: TxnId,
@@ -334,7 +336,7 @@ impl<'a> Applier<'a> {
         if !self.replicated.prepared.contains_key(&txn) {
             return match outcome {
                 Outcome::Aborted => self.refuse(txn, at, publish),
-                // Only what is prepared everywhere is committed: the record must be here, unless it is forgotten.
+                // A commit requires a prepare in every set, so the transaction has ended or is forgotten.
                 Outcome::Committed(_) => Ok(self.recorded_result(txn)?.unwrap_or(ApplyResult::Ignored)),
             };
         }
@@ -349,7 +351,8 @@ impl<'a> Applier<'a> {
             Some(replacement_count) if replacement_count == self.replicated.set_replacements.len() => {
                 OutcomeKind::Orphan
             }
-            // Others rely on what this set had when it learnt of the loss (rule 18).
+            // The other survivors rely on the state that this set had when it learned of the loss (rule 18, lost
+            // participants).
             _ if replacement_count.is_some() || self.is_orphan(&record) => return Ok(ApplyResult::Prepared(record.at)),
             _ if record.participants.len() > 1
                 && self.replicated.level >= Feature::ReplicaSetLoss.level()
@@ -444,7 +447,7 @@ impl<'a> Applier<'a> {
         if !maintenance.watermarks.is_empty() || !maintenance.incarnations.is_empty() {
             self.effects.push(Effect::Thresholds);
         }
-        // Nobody will prepare what an ended or finished transaction has staged.
+        // Transactions that are finished, or whose gateway is dead, will never prepare their staged writes.
         let abandoned: Vec<TxnId> =
             self.replicated.staged.keys().copied().filter(|txn| self.is_abandoned(*txn)).collect();
         for txn in abandoned {
@@ -454,7 +457,8 @@ impl<'a> Applier<'a> {
         Ok(ApplyResult::Done)
     }
 
-    /// From here on the log may mean what it did not mean before; the store says so, too, so that no older program takes it for its own.
+    /// Later commands may have a new meaning. The level is also the store's format version, so older binaries refuse
+    /// the store.
     fn raise_level(&mut self, level: u32) -> Result<ApplyResult, FatalError> {
         if level > NEWEST_LEVEL {
             return Err(self.invariant_violation(format!("feature level {level} is for a newer program")));
@@ -504,7 +508,7 @@ impl<'a> Applier<'a> {
         self.store_ledger(true)
     }
 
-    /// Takes the epochs off the list that the garbage threshold is about to pass.
+    /// Deletes the records of the epochs that the GC threshold is about to pass.
     fn expire_epochs(&mut self, gc_threshold: Timestamp, publish: Publish<'_>) -> Result<(), FatalError> {
         self.write_batch(publish)?;
         let mut newest = None;
@@ -529,13 +533,13 @@ impl<'a> Applier<'a> {
         if self.replicated.ledger.readable_from(self.replicated.gc_threshold) < since && !self.faults.discard_early {
             return Ok(ApplyResult::Declined);
         }
-        // Readers must know that they are too late before the rows are gone.
+        // Publish the thresholds first, so that old readers are refused before the rows disappear.
         self.write_batch(publish)?;
         for family in [Family::Rows, Family::Staged] {
             ranges.iter().for_each(|range| self.batch.delete_range(family, &range.start, &range.end));
         }
         self.effects.push(Effect::Discarded(ranges));
-        // And later commands must not find them.
+        // Write the deletion now, so that later commands do not find the rows.
         self.write_batch(publish)?;
         Ok(ApplyResult::Done)
     }
@@ -545,7 +549,7 @@ impl<'a> Applier<'a> {
         over && !self.replicated.prepared.contains_key(&txn)
     }
 
-    /// Installs the writes of one transaction, and gives their keys.
+    /// Installs the writes of one transaction, and returns their keys.
     fn install_all(&mut self, mut writes: Vec<LoggedWrite>, head: VersionHead) -> Result<Vec<Bytes>, FatalError> {
         writes.iter_mut().for_each(|write| stamp(&mut write.key, head.commit));
         self.rows.reserve(writes.len());
@@ -558,7 +562,7 @@ impl<'a> Applier<'a> {
         Ok(writes.into_iter().map(|write| write.key).collect())
     }
 
-    /// Writes a version and moves the one before it to history.
+    /// Writes a version, and moves the previous one to history.
     fn install(&mut self, key: &Bytes, value: Option<&[u8]>, head: VersionHead) -> Result<(), FatalError> {
         let mut keep = |version: &[u8]| version.clone_into(&mut self.old_version);
         let exists = match self.rows.get(key) {
@@ -576,11 +580,12 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// Puts the old version of a key into history. `false` if the new one is there already.
+    /// Moves the old version of a key to history. Returns `false` if the new version is already installed.
     fn supersede(&mut self, key: &[u8], old: &[u8], head: VersionHead) -> Result<bool, FatalError> {
         let before = VersionHead::decode(old).ok_or_else(|| self.store.malformed(Family::Rows))?;
         if before.prepare >= head.prepare {
-            // An intent does not guard a stamped key, so a move can bring the row from a set that resolved it earlier.
+            // No intent protects a stamped key, so a slot move may have copied the row from a set that resolved it
+            // earlier.
             if (before.txn == head.txn && before.prepare == head.prepare) || has_stamp(key, head.commit) {
                 return Ok(false);
             }
@@ -602,7 +607,7 @@ impl<'a> Applier<'a> {
         Ok(true)
     }
 
-    /// Writes a version over the one before it.
+    /// Overwrites the key's newest version, without saving the previous one.
     fn put_version(&mut self, key: &Bytes, value: Option<&[u8]>, head: VersionHead) {
         let put = self.batch.put_with(Family::Rows, |out| out.extend_from_slice(key), |out| head.encode_to(value, out));
         self.rows.insert(key.clone(), put);

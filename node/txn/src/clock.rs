@@ -1,10 +1,10 @@
-//! Hybrid logical timestamps, the clock that hands them out, and the sources of time behind it.
+//! Hybrid logical timestamps, the clock that issues them, and its time sources.
 //!
-//! No promise of the transaction protocol rests on this clock: it may jump, stop or be wrong. Whoever receives a message
-//! merges its timestamp, so clocks of a grid stay close together. Two guards keep one bad clock from spoiling the grid for
-//! ever: physical readings outside [`PHYSICAL_MS_MIN`]..[`PHYSICAL_MS_MAX`] are ignored, and the arithmetic carries over the
-//! whole 64 bits, so that a clock pushed far ahead still counts on. Ages, patience and timeouts use
-//! [`TimeSource::monotonic`] alone.
+//! No guarantee of the protocol depends on this clock: it may jump, stop or be wrong. The receiver of a message merges
+//! its timestamp, so the clocks of a grid stay close together. Two measures keep one bad clock from breaking the grid
+//! permanently. Physical readings outside [`PHYSICAL_MS_MIN`]..[`PHYSICAL_MS_MAX`] are ignored. And the counter carries
+//! over into all 64 bits, so a clock that was pushed far ahead still advances. Timeouts use only
+//! [`TimeSource::monotonic`].
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,9 +19,8 @@ pub const PHYSICAL_MS_MIN: u64 = 1_577_836_800_000;
 /// Physical readings above this are ignored: 2200-01-01, in milliseconds since 1970.
 pub const PHYSICAL_MS_MAX: u64 = 7_258_118_400_000;
 
-/// A hybrid logical timestamp: the upper 48 bits are milliseconds since 1970, the lower 16 count events within one.
-///
-/// Zero stands before everything. Counting on from a full lower part carries into the milliseconds.
+/// A hybrid logical timestamp. The upper 48 bits are milliseconds since 1970, and the lower 16 count events within a
+/// millisecond. A counter that overflows carries into the milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Timestamp(pub u64);
 
@@ -49,18 +48,18 @@ impl Timestamp {
         )
     }
 
-    /// The timestamp before this one; zero's is zero.
+    /// The previous timestamp. Saturates at zero.
     pub fn prev(self) -> Self {
         Timestamp(self.0.saturating_sub(1))
     }
 
-    /// This timestamp moved by a duration, whole milliseconds counted; saturates.
+    /// Adds the whole milliseconds of a duration. Saturates.
     pub fn plus(self, by: Duration) -> Self {
         let ms = u64::try_from(by.as_millis()).unwrap_or(u64::MAX >> 16).min(u64::MAX >> 16);
         Timestamp(self.0.saturating_add(ms << 16))
     }
 
-    /// This timestamp moved back by a duration, whole milliseconds counted; saturates at zero.
+    /// Subtracts the whole milliseconds of a duration. Saturates at zero.
     pub fn minus(self, by: Duration) -> Self {
         let ms = u64::try_from(by.as_millis()).unwrap_or(u64::MAX >> 16).min(u64::MAX >> 16);
         Timestamp(self.0.saturating_sub(ms << 16))
@@ -73,9 +72,9 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// Where time comes from. Handed in everywhere, so that the simulation controls all of it.
+/// The source of time. It is always injected, so that a simulation can control it.
 pub trait TimeSource: Send + Sync {
-    /// The wall clock in milliseconds since 1970. May be wrong; never decides anything but the speed of things.
+    /// The wall clock in milliseconds since 1970. A wrong value costs only speed.
     fn physical_ms(&self) -> u64;
 
     /// Time since an arbitrary moment, never running backwards within this process.
@@ -139,8 +138,8 @@ impl Clock {
         Timestamp(self.last.load(Ordering::Acquire))
     }
 
-    /// Takes over a timestamp seen in a message, so that the next one lies above it. A message from a clock out of all reason
-    /// (its milliseconds beyond the fixed range) is not merged: the protocol does not need it to be.
+    /// Merges a timestamp from a message, so that the next one is above it. A timestamp beyond [`PHYSICAL_MS_MAX`] is
+    /// ignored, which is safe because the protocol does not depend on merging.
     pub fn merge(&self, seen: Timestamp) {
         if seen.ms() <= PHYSICAL_MS_MAX {
             self.last.fetch_max(seen.0, Ordering::AcqRel);

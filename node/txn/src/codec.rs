@@ -1,5 +1,5 @@
-//! The few primitives of the encodings on disk and in the log: integers big-endian or as varints, byte strings with their length in
-//! front. Decoding slices the input instead of copying it, and never panics on damaged input.
+//! Primitives for the on-disk and log formats: big-endian integers, varints, and length-prefixed byte strings. Decoding
+//! slices the input instead of copying it, and never panics on damaged input.
 
 use bytes::{Buf as _, Bytes};
 
@@ -106,13 +106,13 @@ impl Reader {
         }
     }
 
-    /// Reads a count and so many items.
+    /// Reads a count, followed by that many items.
     pub(crate) fn list<T>(
         &mut self,
         mut item: impl FnMut(&mut Self) -> Result<T, DecodeError>,
     ) -> Result<Vec<T>, DecodeError> {
         let count = usize::try_from(self.varint()?).map_err(|_| DecodeError)?;
-        // An item takes at least a byte, so a damaged count cannot ask for more memory than the input is long.
+        // Each item takes at least one byte. This check keeps a damaged count from causing a huge allocation.
         if count > self.rest.len() {
             return Err(DecodeError);
         }
@@ -127,7 +127,7 @@ impl Reader {
     }
 }
 
-/// Appends a count and so many items.
+/// Appends a count, followed by the items.
 pub(crate) fn put_list<T>(out: &mut Vec<u8>, items: &[T], mut item: impl FnMut(&mut Vec<u8>, &T)) {
     put_varint(out, items.len() as u64);
     for each in items {

@@ -1,7 +1,7 @@
-//! What enters a replica set's log, and what apply replies.
+//! The commands in a replica set's log, the results of applying them, and the encoding of both.
 //!
-//! Every command carries the term it was validated in, since apply ignores it in any other (rule 9 in
-//! `docs/internals/transactions.md`), and a timestamp; timestamps of applied commands rise along the log.
+//! Every command carries the term in which it was validated, and apply ignores it in any other (rule 9, term fencing).
+//! It also carries a timestamp. The timestamps of applied commands increase along the log.
 
 use std::ops::Range;
 
@@ -17,7 +17,7 @@ use crate::store::record::{self, LoggedWrite, PrepareRecord};
 /// Version of the encoding; the first byte of every command.
 const COMMAND_VERSION: u8 = 1;
 
-/// A command with what they all carry.
+/// A command with its term and timestamp.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LoggedCommand {
     pub(crate) term: Term,
@@ -27,9 +27,9 @@ pub(crate) struct LoggedCommand {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Command {
-    /// A validated transaction of this set alone; commits at the command's timestamp.
+    /// A validated single-set transaction. It commits at the command's timestamp.
     Commit { txn: TxnId, writes: Vec<LoggedWrite> },
-    /// This set's validated part of a transaction; its record is stamped with the command's timestamp.
+    /// This set's validated part of a transaction. The record has the command's timestamp.
     Prepare { txn: TxnId, record: PrepareRecord },
     /// A batch of a large transaction's writes.
     Stage { txn: TxnId, batch: u32, writes: Vec<LoggedWrite> },
@@ -37,40 +37,41 @@ pub(crate) enum Command {
     Resolve { txn: TxnId, outcome: Outcome },
     /// Abort the transaction unless it is prepared or ended.
     Refuse { txn: TxnId },
-    /// Background duties: whatever has to be moved.
+    /// Raises thresholds. Without any, it is a no-op.
     Maintenance(Maintenance),
     /// Hash the rows at this position.
     Checkpoint { nonce: u64 },
     /// Commands after this one are applied at this feature level, unless it was reached already.
     RaiseLevel { level: u32 },
-    /// These sets have ended, unless more were known to.
+    /// The full list of ended sets. Ignored unless it is longer than the stored list.
     ReplaceSets(Vec<SetReplacement>),
-    /// The outcome of a transaction that has lost a participant; it counts only in the view in which it was found out.
+    /// The outcome of a transaction that has lost a participant. It counts only if the set's replacement count is still
+    /// the one at which it was decided.
     ResolveOrphan { txn: TxnId, replacement_count: usize, outcome: Outcome },
-    /// Commits at or below this need not be kept for copies that lag.
+    /// The outcomes of commits at or below this timestamp need not be kept for lagging replicas.
     ReleaseOutcomes { up_to: Timestamp },
-    /// A cut is to become an epoch.
+    /// Marks a global snapshot that is to become an epoch.
     MarkEpoch(Epoch),
-    /// All its sets have marked it.
+    /// Records that all sets of the epoch have marked it.
     CompleteEpoch(Epoch),
-    /// These epochs are held under this name from now on.
+    /// Sets or replaces the hold with this id.
     HoldEpochs(u64, Hold),
-    /// Works off so many staged writes that the transaction has in the backlog, at most.
+    /// Installs or drops at most `writes` of the transaction's staged writes in the backlog.
     Install { txn: TxnId, writes: u32 },
-    /// The rows of these ranges go, unless anything before `since` can still be read.
+    /// Removes the rows of these ranges, unless a timestamp before `since` can still be read.
     Discard { since: Timestamp, ranges: Vec<Range<Bytes>> },
 }
 
-/// Thresholds to raise; each stays when it is already higher.
+/// Thresholds to raise. A threshold that is already higher stays unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Maintenance {
-    /// Everything promised stays at or below.
+    /// The highest timestamp that a leader may promise to a reader.
     pub(crate) horizon: Timestamp,
-    /// Nobody reads below.
+    /// The lowest timestamp that can be read.
     pub(crate) gc_threshold: Timestamp,
     /// Low watermarks of gateways.
     pub(crate) watermarks: Vec<(GatewayId, TxnId)>,
-    /// Gateway processes of the same instances with lower incarnations have ended.
+    /// Running gateway processes. Lower incarnations of the same instances have ended.
     pub(crate) incarnations: Vec<GatewayId>,
 }
 
@@ -196,7 +197,8 @@ impl LoggedCommand {
     }
 }
 
-/// Whether a command may be acknowledged before it is synced, at durability 0: those of transactions may (rule 21).
+/// Whether a command may be acknowledged before its fsync at durability 0. True for the commands of transactions, from
+/// `Commit` to `Refuse` (rule 21, recovery at durability 0).
 #[must_use]
 pub fn may_skip_fsync(command: &Bytes) -> bool {
     let mut reader = Reader::new(command.clone());
@@ -218,10 +220,10 @@ fn read_postcard<T: DeserializeOwned>(reader: &mut Reader) -> Result<T, DecodeEr
     postcard::from_bytes(&reader.bytes()?).map_err(|_| DecodeError)
 }
 
-/// What apply replies to a command: the same on every replica.
+/// The result of applying a command. It is the same on every replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ApplyResult {
-    /// Not executed, and it never will be: the entry is of another term, or was applied before a restart.
+    /// The command had no effect: its entry belongs to another term, or was applied before a restart.
     Ignored,
     /// Done.
     Done,

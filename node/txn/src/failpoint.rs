@@ -1,16 +1,16 @@
-//! Points at which a test can make the process die, as a crash would, a step of an element's life fail or stand still, or a rule be left out.
+//! Failpoints: places where a test can crash the process, fail or pause a step, or disable a protocol rule.
 //!
-//! They are compiled into the one binary and do nothing unless armed at start (`quorate start --failpoint NAME=ACTION`). Those that crash stand
-//! at the edges that matter for durability: between the steps of a commit, at the gateway and at a participant's leader. Those that fail stand
-//! where real causes are rare, so that what operators do about them can be shown. This is global state on purpose: a crash is the process's, and
-//! the points lie deep in code that nothing else is handed through to.
+//! They are compiled into the binary and do nothing unless armed at start (`quorate start --failpoint NAME=ACTION`).
+//! Crash points lie between the steps of a commit, at the gateway and at a participant's leader. Fail points simulate
+//! rare errors, so that the operator's remedies can be tested. The state is global because a crash affects the whole
+//! process, and because the points lie deep in code that receives no context.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io::Write as _;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Points at which the process dies, `NAME=exit`, or a panic shows a fault of the program, `NAME=panic`.
+/// Points at which the process dies (`NAME=exit`) or panics (`NAME=panic`).
 pub const CRASH_POINTS: &[&str] = &[
     "gateway.after_stage",
     "gateway.before_prepare",
@@ -34,12 +34,13 @@ pub const JOB_POINTS: &[&str] = &["job.backup", "job.distribution"];
 /// Steps of an element that fail once: `NAME=fail`.
 pub const FAIL_POINTS: &[&str] = &["element.open", "element.close", "element.destroy"];
 
-/// What stands still, `NAME=hold`: a step of an element until something else is wanted of it, or for ever all that serves sessions and transactions,
-/// or a distribution whose end is not recorded yet. With `grid.level`, a new grid is one feature level behind until it is
-/// finalized.
+/// Points that pause (`NAME=hold`): an element's step until its desired state changes, all serving of sessions and
+/// transactions, or a distribution just before its end is recorded. With `grid.level`, a new grid stays one feature
+/// level behind until it is finalized.
 pub const PAUSE_POINTS: &[&str] = &["element.close", "instance.serving", "distribution.reached", "grid.level"];
 
-/// Rules of the protocol that are left out, `NAME=break`, to show that a test of the whole would notice. The grid then loses and invents data.
+/// Protocol rules that can be disabled (`NAME=break`), to show that an end-to-end test would notice. The grid then
+/// loses and invents data.
 pub const RULE_POINTS: &[&str] = &[
     "rule.read_validation",
     "rule.read_locks",
@@ -58,7 +59,7 @@ pub const RULE_POINTS: &[&str] = &[
 enum Action {
     Exit,
     Panic,
-    /// Until it has failed.
+    /// True until the step has failed once.
     Fail(AtomicBool),
     Pause,
     DisableRule,
@@ -66,10 +67,10 @@ enum Action {
 
 static ARMED: OnceLock<HashMap<String, Action>> = OnceLock::new();
 
-/// Arms points given as `NAME=ACTION`, once in the process's life, before anything runs.
+/// Arms the points given as `NAME=ACTION`. Must be called at most once, before anything runs.
 ///
 /// # Errors
-/// Names what is not a point or not an action of it.
+/// A message that names the unknown point or the unsupported action.
 pub fn arm(specs: &[String]) -> Result<(), String> {
     let mut actions = HashMap::new();
     for spec in specs {
@@ -113,10 +114,10 @@ fn armed(name: &str) -> Option<&'static Action> {
     ARMED.get()?.get(name)
 }
 
-/// Ends the process here, or panics, if the point is armed.
+/// Ends the process or panics, if the point is armed.
 ///
 /// # Panics
-/// If that was wanted.
+/// If the point's action is `panic`.
 #[inline]
 pub fn hit(name: &'static str) {
     debug_assert!(CRASH_POINTS.contains(&name) || JOB_POINTS.contains(&name), "{name} is listed");
@@ -136,13 +137,13 @@ pub fn should_fail(name: &'static str) -> bool {
     matches!(armed(name), Some(Action::Fail(left)) if left.swap(false, Ordering::Relaxed))
 }
 
-/// Whether it is to stand still.
+/// Whether a step is to pause.
 pub fn should_pause(name: &'static str) -> bool {
     debug_assert!(PAUSE_POINTS.contains(&name), "{name} is listed");
     matches!(armed(name), Some(Action::Pause))
 }
 
-/// Whether a rule is to be left out.
+/// Whether a rule is disabled.
 pub fn is_rule_disabled(name: &'static str) -> bool {
     debug_assert!(RULE_POINTS.contains(&name), "{name} is listed");
     matches!(armed(name), Some(Action::DisableRule))

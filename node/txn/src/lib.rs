@@ -1,9 +1,11 @@
-//! Transactions over replica sets: the multi-version store of an element, the leader's part of the protocol, and (in
-//! `coordinator`) the gateway's part.
+//! Transactions over replica sets: an element's multi-version store, and both sides of the transaction protocol.
 //!
-//! Keys and values are bytes, the log and the network are traits: this crate knows no SQL and no consensus library. Read in
-//! this order: [`protocol`] says what travels, [`traits`] what is asked of the world around, [`element`] the replica set's side,
-//! [`coordinator`] the gateway's, [`distribution`] how rows get to other sets.
+//! Keys and values are bytes, and the log and the network are traits, so this crate knows no SQL and no consensus
+//! library. Start with [`protocol`] for the messages and [`traits`] for the environment. Then read [`element`] for the
+//! replica set's side, [`coordinator`] for the gateway's side, and [`distribution`] for moving rows between sets.
+//!
+//! Comments cite the numbered rules of `docs/internals/transactions.md`. "Set" is short for replica set, and "global
+//! snapshot" for global read snapshot. The modules below are grouped in layers, and each uses only earlier groups.
 
 pub mod clock;
 pub mod failpoint;

@@ -1,9 +1,11 @@
-//! What travels between gateways and the leaders of replica sets.
+//! The messages between gateways and the leaders of replica sets.
 //!
-//! Keys and values are opaque here, but for [`is_system_key`] and [`stamped`] keys: `sql` encodes them. Every message
-//! that changes something names its transaction, so that a duplicate is recognised; messages that commit are addressed
-//! to one term of one replica set and are executed at most once in it. The encoding on the wire is postcard of
-//! [`Request`] and [`Response`]; the handshake between instances checks that both speak the same version.
+//! Keys and values are opaque, except for [system keys](is_system_key) and [`stamped`] keys. Every message that changes
+//! something names its transaction, so that duplicates are recognized. A message that commits is addressed to one term
+//! of one replica set, and is executed at most once in that term.
+//!
+//! The wire format is the postcard encoding of [`Request`] and [`Response`]. The handshake between instances checks
+//! that both use the same version.
 
 mod backfill;
 mod epoch;

@@ -1,4 +1,4 @@
-//! All chance of a simulated world: one generator, one seed (SplitMix64).
+//! A seeded random number generator for tests and the simulation (SplitMix64).
 
 use std::time::Duration;
 
@@ -21,12 +21,12 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// Below `n`, which is above zero.
+    /// A number in `0..n`. `n` must not be zero.
     pub(crate) fn below(&self, n: usize) -> usize {
         (self.next() % n as u64) as usize
     }
 
-    /// From `low` to `high`, both included.
+    /// A number in `low..=high`.
     pub(crate) fn within(&self, low: usize, high: usize) -> usize {
         low + self.below(high - low + 1)
     }
@@ -39,7 +39,7 @@ impl Rng {
         &from[self.below(from.len())]
     }
 
-    /// `n` different ones of `from`, in any order.
+    /// Up to `n` different items of `from`, in random order.
     pub(crate) fn sample<T: Clone>(&self, from: &[T], n: usize) -> Vec<T> {
         let mut left = from.to_vec();
         (0..n.min(from.len())).map(|_| left.swap_remove(self.below(left.len()))).collect()

@@ -1,6 +1,6 @@
-//! What a replica set asks of the world around it: its replicated log, and the way to other replica sets.
+//! The environment of the protocol: a replica set's log, the routing to other sets, local reads, and pushdown plans.
 //!
-//! The node implements both over its network and consensus, the simulation over fakes. Nothing else of either is known here.
+//! The node implements these traits with Raft and its network, and the simulation with fakes.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -17,21 +17,23 @@ use crate::protocol::{
     LogIndex, ReadOp, ReadResponse, ReadResult, Request, Response, SetId, SetReplacement, Term, Voucher,
 };
 
-/// The replicated log of one replica set, as the element beside it sees it.
+/// The replicated log of one replica set, as one element sees it.
 #[async_trait]
 pub trait ReplicaLog: Send + Sync {
-    /// The term in which this element leads; `None` unless it leads *and* has applied its own first entry of that term.
+    /// The term in which this element leads. `None` until it has also applied its first entry of that term.
     fn term(&self) -> Option<Term>;
 
-    /// Enqueues a command. Never waits: the order of the calls is the order in the log, so timestamps are assigned and
-    /// proposed under one mutex. When a command is applied here, no command proposed before it in the same term can be
-    /// applied any more unless it already was.
+    /// Enqueues a command without waiting. The order of the calls is the order in the log, which is why timestamps are
+    /// assigned and proposed under one mutex. Once a command is applied, every earlier proposal of its term is either
+    /// applied or permanently lost.
     fn propose(&self, command: Bytes) -> Proposal;
 
-    /// Whether this element still led in `term` at some moment after the call began. Cheap: callers that wait share one round.
+    /// Whether this element still led in `term` at some moment after the call began. Concurrent callers share one round
+    /// of messages.
     async fn check_quorum(&self, term: Term) -> bool;
 
-    /// Whether this element led in `term` when the voucher was read: that vote and its own are a quorum. Asks nobody.
+    /// Whether the voucher's vote and this element's own form a quorum for `term`. If so, this element led when the
+    /// voucher was read. Sends no message.
     fn is_confirmed_by(&self, term: Term, voucher: Voucher) -> bool;
 
     /// Whether a lease shows that this element leads in `term` now (rule 27, local snapshots and read leases).
@@ -44,19 +46,19 @@ pub trait ReplicaLog: Send + Sync {
 /// Why a proposal has no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposalError {
-    /// The fate of the command cannot be observed: it may have been applied, or may still be.
+    /// The command may have been applied, or may still be.
     #[error("the proposal was lost from sight")]
     Lost,
-    /// The log has not taken it, and never will: it has no majority.
+    /// The log has not accepted the command and never will, because it has no majority.
     #[error("the log took no proposal")]
     Rejected,
 }
 
-/// A command on its way through the log. Resolves to the reply of apply, which is never empty, or to [`ProposalError`].
+/// A command in flight. Resolves to the reply of apply, which is never empty, or to a [`ProposalError`].
 #[derive(Debug)]
 pub struct Proposal(oneshot::Receiver<Bytes>);
 
-/// The other end of a [`Proposal`]; dropping it means [`ProposalError::Lost`].
+/// The sending end of a [`Proposal`]. Dropping it means [`ProposalError::Lost`].
 #[derive(Debug)]
 pub struct ProposalSender(oneshot::Sender<Bytes>);
 
@@ -67,26 +69,27 @@ impl Proposal {
         (ProposalSender(sender), Proposal(receiver))
     }
 
-    /// A proposal that is lost from the start.
+    /// A proposal that fails at once with [`ProposalError::Lost`].
     pub fn lost() -> Proposal {
         Proposal::channel().1
     }
 }
 
 impl From<oneshot::Receiver<Bytes>> for Proposal {
-    /// For logs that answer through a channel of their own; a closed channel means [`ProposalError::Lost`], no bytes [`ProposalError::Rejected`].
+    /// For logs that reply through a channel of their own. A closed channel means [`ProposalError::Lost`], and an empty
+    /// reply [`ProposalError::Rejected`].
     fn from(reply: oneshot::Receiver<Bytes>) -> Proposal {
         Proposal(reply)
     }
 }
 
 impl ProposalSender {
-    /// Hands over the reply of apply. Whoever proposed may have stopped waiting; that is no error.
+    /// Delivers the reply of apply. The proposer may have stopped waiting.
     pub fn applied(self, reply: Bytes) {
         let _ = self.0.send(reply);
     }
 
-    /// The log does not take the command.
+    /// Reports that the log has not accepted the command.
     pub fn rejected(self) {
         self.applied(Bytes::new());
     }
@@ -104,14 +107,14 @@ impl Future for Proposal {
     }
 }
 
-/// The way to the leaders of the replica sets of this database. Implementations find the leader and follow its hints.
+/// Routes requests to the replica sets of one database. Implementations find the leader and follow its hints.
 #[async_trait]
 pub trait SetRouter: Send + Sync {
-    /// Sends a request to the leader of a set and waits for its answer.
+    /// Sends a request to the leader of a set and waits for the response.
     ///
-    /// A request that changes something is sent to one element only: it is not repeated elsewhere after it may have arrived.
-    /// What was answered with [`Failure::NotLeader`](crate::protocol::Failure::NotLeader), or not sent, is not executed later
-    /// either: no copy of it is left under way.
+    /// A request that changes something goes to only one element, and is not resent once it may have arrived. If it was
+    /// not sent, or failed with [`Failure::NotLeader`](crate::protocol::Failure::NotLeader), no copy of it may be
+    /// executed later.
     async fn call(&self, set: SetId, request: Request) -> Result<Response, CallError>;
 
     /// The instance that probably leads a set, if [`SetRouter::call_batch`] can reach it.
@@ -120,7 +123,7 @@ pub trait SetRouter: Send + Sync {
         None
     }
 
-    /// Sends repeatable requests to one instance in one message, without searching for leaders. The responses have the
+    /// Sends idempotent requests to one instance in one message, without searching for leaders. The responses have the
     /// order of the requests. A request without a response may have been executed.
     async fn call_batch(&self, instance: u32, requests: Vec<(SetId, Request)>) -> Vec<Option<Response>> {
         let _ = (instance, requests);
@@ -144,7 +147,7 @@ pub trait SetRouter: Send + Sync {
         Vec::new()
     }
 
-    /// This instance's own element of a set, if it has one that is loaded: the gateway reads there what the leader has made safe.
+    /// This instance's own element of a set, if one is loaded. The gateway reads safe snapshots there.
     fn local_element(&self, set: SetId) -> Option<Arc<dyn LocalReads>> {
         let _ = set;
         None
@@ -190,56 +193,58 @@ pub trait LocalReads: Send + Sync {
     /// The last log index applied.
     fn applied(&self) -> LogIndex;
 
-    /// The newest snapshot that it can be read at without a word of the leader, and the index that covers it.
+    /// The newest snapshot that the element can serve without the leader, and the log index that covers it.
     fn newest_snapshot(&self) -> (Timestamp, LogIndex);
 
-    /// Whether a lease says that it has applied all that was committed when the call began (rule 27).
+    /// Whether a lease guarantees that the element has applied everything committed before the call (rule 27, local
+    /// snapshots).
     fn is_current(&self) -> bool {
         false
     }
 
-    /// Waits until `index` is applied; `false` if that takes longer than `limit`, or never comes.
+    /// Waits until `index` is applied. Returns `false` after `limit`, or if the element is closed.
     async fn wait_applied(&self, index: LogIndex, limit: Duration) -> bool;
 
-    /// Reads at `at`, a cut or another snapshot; the index that came with it must be applied. Never waits. `None`: only the leader can tell,
-    /// since an intent at or below the snapshot is not resolved here, or the snapshot lies below the garbage-collection
-    /// threshold, or the element is unloaded.
+    /// Reads at the snapshot `at`, whose log index must be applied. Never waits.
+    ///
+    /// `None` means that the caller must ask the leader: an intent at or below the snapshot is unresolved, the snapshot
+    /// is below the GC threshold, or the element is unloaded.
     fn read(&self, at: Timestamp, is_global: bool, reads: &[ReadOp]) -> Option<ReadResponse>;
 }
 
-/// Programs that scans have run over their rows where these are: bytes here, made and understood by somebody else.
+/// Runs pushdown plans over the rows of a scan at the element. Plans, outputs and errors are opaque bytes here.
 ///
-/// They depend on nothing but the rows, so that it does not matter when and at which element they are run.
+/// A plan depends only on the rows, so it does not matter when or at which element it runs.
 pub trait PushdownEngine: Send + Sync {
-    /// A program at the beginning of a page.
+    /// Starts a plan for one page.
     ///
     /// # Errors
-    /// Bytes that say why it cannot be run, for whoever made it.
+    /// The encoded reason why the plan cannot run, which is returned to the reader.
     fn begin(&self, pushdown: &[u8]) -> Result<Box<dyn PushdownRunner>, Bytes>;
 }
 
-/// A program at work on one page.
+/// A pushdown plan that is running over one page.
 pub trait PushdownRunner {
-    /// Takes a row in, and says whether the page has to end with it, since enough has come out or is held.
+    /// Processes a row. Returns whether the page must end here, because the output or the state is large enough.
     ///
     /// # Errors
-    /// What is wrong with the row. Then what came before the row is what comes out.
+    /// The row's encoded error. The output then covers only the earlier rows.
     fn push_row(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Bytes>;
 
-    /// Whether the row makes any difference to what comes out, or may. Takes nothing in.
+    /// Whether the row may affect the output. Does not process the row.
     fn matches(&mut self, value: &[u8]) -> bool {
         let _ = value;
         true
     }
 
-    /// What comes out of all rows taken in.
+    /// Returns the output for all processed rows.
     ///
     /// # Errors
-    /// What is wrong with them.
+    /// The encoded error of the plan.
     fn finish(self: Box<Self>) -> Result<Bytes, Bytes>;
 }
 
-/// For elements whose scans have no programs.
+/// An engine that rejects every pushdown plan.
 #[derive(Clone, Copy, Debug)]
 pub struct NoPushdown;
 
@@ -249,16 +254,16 @@ impl PushdownEngine for NoPushdown {
     }
 }
 
-/// Why a call has no answer.
+/// Why a call has no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// It certainly never left; it may be repeated.
+    /// The request was certainly not sent, so it can be retried.
     #[error("the request to replica set {0} was not sent")]
     NotSent(SetId),
-    /// It was sent and no answer came: it may have been executed.
+    /// The request was sent, and may have been executed.
     #[error("the answer of replica set {0} was lost")]
     Lost(SetId),
-    /// The set has no leader that can be reached. It certainly never left.
+    /// The set has no reachable leader. The request was certainly not sent.
     #[error("replica set {0} is unavailable")]
     Unavailable(SetId),
 }

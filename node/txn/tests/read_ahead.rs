@@ -1,4 +1,5 @@
-//! Read-ahead against replica sets that count their reads: its bounds, its end, and the pages that it must not use.
+//! Tests read-ahead against fake replica sets that count their reads: its limits, its end, and the pages that it must
+//! not use.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 

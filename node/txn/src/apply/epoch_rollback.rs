@@ -1,7 +1,8 @@
-//! Takes a store back to an epoch (rule 21). It is no command: it is done once, to the copy from which a set is founded anew, which nobody else has yet.
+//! Rolls a store back to an epoch (rule 21, recovery at durability 0). This is not a log command. It runs once, on the
+//! private copy from which a set is bootstrapped.
 //!
-//! What was committed later is not removed but overwritten, so the store is left as a transaction would leave it. A store in which this was cut off is
-//! not to be used.
+//! Later commits are overwritten instead of removed, so the store looks as if one transaction had restored the rows. A
+//! store whose rollback was interrupted must not be used.
 
 use std::ops::ControlFlow;
 
@@ -16,7 +17,7 @@ use crate::store::record::{self, OutcomeKind, VersionHead};
 use crate::store::versions::{ReadAt, RowAt};
 
 impl Applier<'_> {
-    /// The epoch has to be marked here.
+    /// The epoch must be marked in this store.
     pub(crate) fn roll_back_to_epoch(mut self, epoch: Timestamp, publish: Publish<'_>) -> Result<(), FatalError> {
         if !self.replicated.ledger.pinned().contains(&epoch) {
             return Err(self.invariant_violation(format!("the epoch at {epoch} is not marked")));
@@ -49,7 +50,8 @@ impl Applier<'_> {
         })
     }
 
-    /// Goes through a family, and has the entries changed whose values are `wanted`; for a damaged one that gives `None`.
+    /// Scans a family, and calls `change` for each entry whose value is `wanted`. `wanted` returns `None` for a damaged
+    /// value.
     fn rewrite(
         &mut self,
         family: Family,

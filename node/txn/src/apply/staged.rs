@@ -1,8 +1,8 @@
-//! Staged writes in apply: they come in batches, and when their transaction ends they become its part of the backlog, which later commands work off in
-//! chunks (rule 24).
+//! Applies staged writes. They arrive in batches. When their transaction ends they join the backlog, which later
+//! commands install or drop in chunks (rule 24, staged write visibility).
 //!
-//! At feature level 1 there is no backlog: the outcome itself installs or drops them, chunk by chunk and without a position, so that a crash in between leaves a store
-//! that a replay completes.
+//! Feature level 1 has no backlog. There the outcome itself installs or drops all chunks, without advancing the log
+//! position, so that a replay completes the work after a crash.
 
 use std::ops::ControlFlow;
 
@@ -16,19 +16,19 @@ use crate::store::backlog::BacklogEntry;
 use crate::store::kv::{Family, KeyRange};
 use crate::store::record::{self, LoggedWrite, StagedRecord, VersionHead};
 
-/// A chunk ends with so many bytes of keys and values.
+/// A chunk ends at this many bytes of keys and values.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// The writes of a chunk where everything is done at once.
+/// The writes per chunk when one command processes all chunks.
 pub(super) const CHUNK_WRITES: usize = 8192;
 
-/// Every read goes through the list, so with so many transactions in the backlog one has to leave before another comes.
+/// The most transactions in the backlog, since every read searches the list. One is drained before another joins.
 const BACKLOG_MAX: usize = 32;
 
 /// Fewer writes are not worth an iterator.
 const SORTED_WRITES_MIN: usize = 64;
 
-/// One that is about to be installed.
+/// A version that is about to be installed.
 struct Version<'a> {
     key: Bytes,
     value: Option<&'a [u8]>,
@@ -74,7 +74,8 @@ impl Applier<'_> {
         Ok(ApplyResult::Done)
     }
 
-    /// Makes all writes of a committed transaction visible: its last `writes`, whose keys it gives, and those that it has staged, whose span.
+    /// Makes all writes of a committed transaction visible. Returns the keys of its unstaged `writes`, and the span of
+    /// its staged ones.
     pub(super) fn commit_writes(
         &mut self,
         writes: Vec<LoggedWrite>,
@@ -88,7 +89,7 @@ impl Applier<'_> {
         let span = Span::range(backlog_entry.start.clone(), backlog_entry.end.clone());
         let keys = self.install_all(writes, head)?;
         for key in keys.iter().filter(|key| span.contains(key)) {
-            // Written again since it was staged.
+            // The final write replaces a staged write of the same key.
             if self.store.staged(key)?.is_some_and(|(owner, _)| owner == head.txn) {
                 self.batch.delete(Family::Staged, key);
             }
@@ -108,7 +109,8 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// What a transaction that ends has staged, if anything: all of it is in the store then, and the backlog has room for it.
+    /// Returns the backlog entry for an ending transaction's staged writes, if it has any. Afterwards they are all in
+    /// the store, and the backlog has space for the entry.
     fn take_staged(&mut self, txn: TxnId, publish: Publish<'_>) -> Result<Option<BacklogEntry>, FatalError> {
         let Some(StagedRecord { first, last, .. }) = self.replicated.staged.get(&txn).cloned() else {
             return Ok(None);
@@ -118,14 +120,15 @@ impl Applier<'_> {
         Ok(Some(BacklogEntry { start: first, end: next_key(&last), committed: None }))
     }
 
-    /// Leaves a transaction's staged writes to the backlog; where there is none, works them off.
+    /// Adds a transaction's staged writes to the backlog. At feature level 1, processes them at once instead.
     fn move_to_backlog(&mut self, txn: TxnId, mut backlog_entry: BacklogEntry) -> Result<(), FatalError> {
         if self.replicated.level >= Feature::DeferredInstall.level() {
             self.batch.put_backlog_entry(txn, Some(&backlog_entry));
             self.replicated.backlog.insert(txn, backlog_entry);
         } else {
             while backlog_entry.start < backlog_entry.end {
-                // Without a position: the command is not done, and a replay finds the rest of its staged writes.
+                // Leave the position unchanged: the command is incomplete, and a replay must process the remaining
+                // writes.
                 self.store.write(std::mem::take(&mut self.batch))?;
                 self.rows.clear();
                 self.process_chunk(txn, &mut backlog_entry, CHUNK_WRITES)?;
@@ -141,7 +144,7 @@ impl Applier<'_> {
         self.effects.push(Effect::Staged);
     }
 
-    /// Works off a chunk of what a transaction has in the backlog, if it has anything.
+    /// Processes one chunk of the transaction's backlog entry, if it has one.
     pub(super) fn install_chunk(
         &mut self,
         txn: TxnId,
@@ -160,7 +163,8 @@ impl Applier<'_> {
         Ok(ApplyResult::Done)
     }
 
-    /// Works until no more than so many transactions are in the backlog, however long it takes. The last of it is left in the batch.
+    /// Processes chunks until at most `limit` transactions are in the backlog. The last chunk stays in the unwritten
+    /// batch.
     pub(super) fn drain_backlog_to(&mut self, limit: usize, publish: Publish<'_>) -> Result<(), FatalError> {
         while let Some(txn) = self.replicated.backlog.keys().nth_back(limit) {
             self.install_chunk(*txn, CHUNK_WRITES, publish)?;
@@ -168,9 +172,9 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// To be called before anything is written to a key.
+    /// Installs the key's version from the backlog, if there is one. Must be called before the key is written.
     pub(super) fn install_from_backlog(&mut self, key: &Bytes) -> Result<(), FatalError> {
-        // The store does not show what this batch has done.
+        // The store does not show the unwritten batch, which may have installed the key already.
         if self.replicated.backlog.is_empty() || self.rows.contains_key(key) || self.faults.ignore_backlog {
             return Ok(());
         }
@@ -180,14 +184,14 @@ impl Applier<'_> {
         self.install(key, (!head.deleted).then_some(value), head)
     }
 
-    /// Installs what the backlog has of keys that are about to be staged anew.
+    /// Installs the backlog's versions of keys that are about to be staged again.
     fn install_before_staging(&mut self, writes: &[LoggedWrite]) -> Result<(), FatalError> {
         if self.replicated.backlog.is_empty() || self.faults.ignore_backlog {
             return Ok(());
         }
         let keys: Vec<&[u8]> = writes.iter().map(|write| &write.key[..]).collect();
         let uninstalled = self.store.backlog_versions(&self.replicated.backlog, &keys)?;
-        // The store does not show what this batch has done.
+        // The store does not show the unwritten batch, which may have installed some keys already.
         let due = uninstalled.iter().filter(|(at, _)| !self.rows.contains_key(keys[*at])).map(|(at, version)| {
             let (head, value) = VersionHead::split(version).expect("it was encoded just now");
             Version { key: writes[*at].key.clone(), value: (!head.deleted).then_some(value), head }
@@ -237,10 +241,11 @@ impl Applier<'_> {
         failed.map_or(Ok(()), Err)
     }
 
-    /// Installs or drops what a transaction has among the first `limit` staged writes of what is left of it, and moves the start of that.
+    /// Visits the next `limit` staged writes in the entry's range, installs or drops those of `txn`, and advances the
+    /// entry's start.
     fn process_chunk(&mut self, txn: TxnId, backlog_entry: &mut BacklogEntry, limit: usize) -> Result<(), FatalError> {
         let (mut next, mut visited, mut bytes) = (backlog_entry.end.clone(), 0, 0);
-        // The keys and values of its own writes in one buffer, and where each lies.
+        // The transaction's keys and values in one buffer, and their ranges in it.
         let (mut buffer, mut places) = (Vec::new(), Vec::new());
         let range = KeyRange { start: Some(&backlog_entry.start), end: Some(&backlog_entry.end), reverse: false };
         self.store.kv().scan(Family::Staged, range, &mut |key, entry| {
@@ -260,7 +265,8 @@ impl Applier<'_> {
             Ok(ControlFlow::Continue(()))
         })?;
         let buffer = Bytes::from(buffer);
-        // Deletions of single keys would be walked, all in one apply, by the next transaction whose keys lie on both sides of them.
+        // Prefer a range deletion. The next transaction whose keys surround single tombstones would walk them all in
+        // one apply.
         if places.len() < visited {
             places.iter().for_each(|(key, _)| self.batch.delete(Family::Staged, &buffer[key.clone()]));
         } else {
@@ -270,7 +276,7 @@ impl Applier<'_> {
             let head = backlog_entry.head(txn, value.is_none())?;
             Some(Version { key: buffer.slice(key), value: value.map(|value| &buffer[value]), head })
         });
-        // Readers know the thresholds: the batch was cut after they last rose.
+        // Readers already know the threshold, because the batch was written after it last rose.
         if backlog_entry.needs_no_history(self.replicated.ledger.readable_from(self.replicated.gc_threshold)) {
             versions.for_each(|Version { key, value, head }| self.put_version(&key, value, head));
         } else {

@@ -1,8 +1,8 @@
-//! What goes on behind the sessions: outcomes are told until every participant has them, transactions whose gateway
-//! session lost sight of them are resolved, and sets are told that this gateway lives.
+//! A coordinator's background tasks. They deliver outcomes to every participant, resolve transactions that their
+//! sessions have left in doubt, and send heartbeats.
 //!
-//! Nothing here gives up while the coordinator runs: an outcome that is not told everywhere holds the watermark back, and
-//! with it the memory of the sets. When the coordinator stops, participants find out among themselves.
+//! No task gives up while the coordinator runs. An undelivered outcome holds back the watermark, so the sets cannot
+//! forget old outcomes. After the coordinator stops, the participants resolve its transactions among themselves.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(crate) struct InDoubt {
     pub(crate) participants: Vec<SetId>,
 }
 
-/// Delivers the news of one set, many at a time, each until it has arrived.
+/// Delivers the outcomes and unlocks for one set concurrently, and retries each until it arrives.
 pub(crate) async fn run_delivery_queue(
     shared: Arc<CoordinatorState>,
     link: Arc<SetLink>,
@@ -57,7 +57,7 @@ async fn deliver(shared: &CoordinatorState, link: &SetLink, job: DeliveryJob) {
         let known = link.term();
         let result =
             shared.call(link, operation.clone()).await.map(|response| match (response.result, job.notification) {
-                // A deposed leader knows nothing of what was locked or staged at its successor.
+                // A deposed leader does not know the locks and staged writes at the new one.
                 (Ok(_), Notification::Unlock) if response.term < known => Err(Failure::NotLeader { hint: None }),
                 (result, _) => result,
             });
@@ -72,13 +72,15 @@ async fn deliver(shared: &CoordinatorState, link: &SetLink, job: DeliveryJob) {
                 return;
             }
             (Ok(Ok(Reply::Done)), Notification::Unlock) => return,
-            // Below its own watermark or fenced: there is nothing left to tell.
+            // The transaction is below the watermark, or its gateway counts as dead, so there is nothing left to
+            // deliver.
             (Ok(Err(Failure::Refused(_))), _) => return,
             (Ok(Ok(other)), _) => {
                 tracing::error!(set = link.set, ?txn, ?other, "unexpected answer to an outcome");
             }
             (Err(_), _) if shared.has_set_ended(link.set) => return,
-            // While a set is down much gathers for it: one message looks whether it is back, and the others go when that has arrived.
+            // Many messages pile up while a set is down. Only one of them probes for the leader, and the others wait
+            // for it.
             (Ok(Err(Failure::NotLeader { .. })) | Err(_), _) if probe_guard.is_none() => {
                 match link.leader_probe.try_lock() {
                     Ok(alone) => probe_guard = Some(alone),
@@ -91,7 +93,7 @@ async fn deliver(shared: &CoordinatorState, link: &SetLink, job: DeliveryJob) {
     }
 }
 
-/// Resolves what sessions left in doubt, and sends signs of life.
+/// Resolves the transactions that sessions have left in doubt, and sends heartbeats.
 pub(crate) async fn run_heartbeats_and_recovery(
     shared: Arc<CoordinatorState>,
     mut in_doubt: mpsc::UnboundedReceiver<InDoubt>,
@@ -130,7 +132,7 @@ pub(crate) async fn run_heartbeats_and_recovery(
 }
 
 async fn send_heartbeat(shared: Arc<CoordinatorState>, link: Arc<SetLink>) {
-    // A lost one is followed by the next.
+    // A lost heartbeat needs no retry.
     let _ = tokio::time::timeout(Duration::from_secs(1), shared.call(&link, Operation::Heartbeat)).await;
     link.heartbeat_in_flight.store(false, std::sync::atomic::Ordering::Release);
 }
@@ -146,7 +148,8 @@ async fn resolve(shared: Arc<CoordinatorState>, found: InDoubt) {
                 link.notify(Notification::Outcome(outcome), &found.txn);
             }
         }
-        // All participants had it and have forgotten it; or one has ended, and the others must not forget it before they have settled it.
+        // Either all participants have forgotten the outcome, or one has ended. Hold the watermark back until the
+        // survivors have resolved the transaction.
         Ok(None) => {
             for link in &links {
                 let mut backoff = Backoff::new();
@@ -159,10 +162,9 @@ async fn resolve(shared: Arc<CoordinatorState>, found: InDoubt) {
     }
 }
 
-/// Finds out what became of a transaction by asking its participants, each of which refuses it for good if it knows
-/// nothing of it (`docs/internals/commit-protocol.md`, "In-doubt transactions"). `prepared` says what is known already.
-/// `Ok(None)`: it was
-/// forgotten, a participant has ended, or the time given is over.
+/// Determines a transaction's outcome by asking its participants. One that has no record of it refuses it permanently
+/// (`docs/internals/commit-protocol.md`, "In-doubt transactions"). `prepared` has the prepare timestamps that are
+/// already known. Returns `Ok(None)` if the outcome was forgotten, a participant has ended, or `until` has passed.
 pub(crate) async fn query_outcome(
     shared: &CoordinatorState,
     txn: TxnId,
@@ -195,7 +197,7 @@ pub(crate) async fn query_outcome(
     }
 }
 
-/// Asks one set about a transaction until it answers, or has ended.
+/// Requests a transaction's status from one set, until the set responds or has ended.
 pub(crate) async fn inquire(
     shared: &CoordinatorState,
     link: &SetLink,

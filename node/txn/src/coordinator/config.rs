@@ -1,4 +1,4 @@
-//! The bounds of a coordinator, named in one place.
+//! The limits and timeouts of a coordinator, and the faults that tests inject into it.
 
 use std::time::Duration;
 
@@ -6,85 +6,89 @@ use tokio::time::Instant;
 
 use crate::failpoint::is_rule_disabled;
 
-/// Bounds of a coordinator.
+/// The limits and timeouts of a coordinator.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// How long a replica set may be without a reachable leader before operations on it fail (58000), and how long a lost
-    /// commit is asked after before its outcome is called unknown (40003).
+    /// How long a set may lack a reachable leader before operations on it fail (58000). Also how long the outcome of a
+    /// lost commit is inquired before it is reported as unknown (40003).
     pub replica_set_timeout: Duration,
-    /// How long one message may take beyond what its receiver was allowed to wait; then its answer counts as lost.
+    /// How long a response may take beyond the request's wait limit, before it counts as lost.
     pub response_timeout: Duration,
-    /// How long a locked key or an unresolved intent is waited for (40001).
+    /// How long a request waits for a lock or an unresolved intent (40001).
     pub lock_timeout: Duration,
-    /// When a transaction that waits for a lock first looks whether it is in a deadlock.
+    /// How long a transaction waits for a lock before it first checks for a deadlock.
     pub deadlock_timeout: Duration,
     /// How long a read waits for this instance's own element to catch up before it goes to the leader.
     pub follower_lag: Duration,
-    /// How long a set may take to freeze for a cut before the others are thawed again.
+    /// How long a set may take to freeze for a global snapshot, before the others are unfrozen again.
     pub freeze_timeout: Duration,
-    /// Between two signs of life to a set where locks are held. Leaders drop the locks of a silent gateway.
+    /// The interval of heartbeats to a set where locks are held. Leaders drop the locks of a silent gateway.
     pub heartbeat: Duration,
-    /// Between two signs of life to every other set; they carry the watermark and the oldest snapshot.
+    /// The interval of heartbeats to the other sets. They carry the watermark and the oldest snapshot.
     pub heartbeat_idle: Duration,
-    /// When those are due next, given the time and their interval. Coordinators that agree on it share one wake-up.
+    /// Computes when idle heartbeats are due next, from the time and their interval. Coordinators that agree on it
+    /// share one wake-up.
     pub next_idle_heartbeat: fn(Instant, Duration) -> Instant,
-    /// The most that one transaction buffers, in bytes; then even what a savepoint takes back streams to its sets as staged batches.
+    /// The most bytes that one transaction buffers. Beyond this, even the writes after a savepoint are staged.
     pub transaction_memory: usize,
     /// Bytes of one staged batch, at most [`STAGED_BATCH_BYTES_MAX`](crate::protocol::STAGED_BATCH_BYTES_MAX).
     pub staged_batch: usize,
-    /// Outcomes and unlocks that are on their way to one set at a time.
+    /// The most outcomes and unlocks in flight to one set.
     pub outcomes_in_flight: usize,
-    /// Requests to at least so many sets are sent with one message per instance. Fewer gain more from sharing their
-    /// snapshot requests with other sessions.
+    /// Requests to at least this many sets are sent with one message per instance. With fewer sets, sharing snapshot
+    /// requests with other sessions gains more.
     pub batch_sets_min: usize,
     /// How long such a message may take before its requests are sent one by one, which finds new leaders.
     pub batch_timeout: Duration,
     /// The runtime of lower priority on which scans read ahead. Without one they use the caller's.
     pub background: Option<tokio::runtime::Handle>,
-    /// Called when work behind the sessions has panicked: outcomes would not be told any more, so the process must end.
+    /// Called when a background task has panicked. Outcomes would no longer be delivered, so the process must end.
     pub on_panic: fn(&str),
     #[doc(hidden)]
     pub faults: InjectedFaults,
 }
 
-/// Rules left out, to prove that tests notice. All false in every real coordinator.
+/// Each flag disables one rule, to prove that the tests detect the anomaly. All are false in production.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct InjectedFaults {
-    /// Answer from several sets, or without proof, without validation (rules 7 and 11).
+    /// Skip the validation of reads from several sets, or without a quorum check (rule 7, ReadIndex; rule 11,
+    /// validation before results).
     pub skip_validation: bool,
-    /// Report an unknown outcome as failed (rule 6).
+    /// Report an unknown outcome as failed (rule 6, ambiguous proposals).
     pub unknown_as_failed: bool,
     /// Acknowledge a commit when one participant of several has refused.
     pub early_ack: bool,
-    /// Take the snapshot up past uncertain versions without looking at what was read before (rule 3).
+    /// Advance the snapshot past uncertain versions without validating earlier reads (rule 3, uncertainty interval).
     pub advance_unvalidated: bool,
-    /// Take the highest of the sets' timestamps for a cut without freezing them (rule 17).
+    /// Take the highest of the sets' timestamps as a global snapshot without freezing them (rule 17, global read
+    /// snapshots).
     pub skip_freeze: bool,
-    /// A partial cut freezes only the sets that it reads (rule 17).
+    /// In a partial snapshot, freeze only the sets that are read (rule 17, global read snapshots).
     pub skip_participant_freeze: bool,
-    /// Call a transaction finished although its outcome is not told everywhere (rule 10).
+    /// Advance the watermark past a transaction before all participants have its outcome (rule 10, outcome retention).
     pub early_watermark: bool,
-    /// Repeat a commit that lost with its writes alone, without reading again.
+    /// Retry a conflicting commit with the same writes, without reading again.
     pub retry_without_reading: bool,
-    /// Call an epoch complete that only its first set has marked (rule 20).
+    /// Complete an epoch that only its first set has marked (rule 20).
     pub mark_first_set_only: bool,
-    /// Give out what a view has read in several sets without validation (rule 22).
+    /// Return a read view's results from several sets without validation (rule 22).
     pub skip_view_validation: bool,
-    /// Lock a row that is newer than the view which it must be seen in (rule 22).
+    /// Lock a row that is newer than the transaction's read view (rule 22).
     pub lock_newer_rows: bool,
-    /// Trust in locks: do not validate what was read under them (rule 22).
+    /// Do not validate rows that were read under a lock (rule 22, read views).
     pub skip_locked_validation: bool,
-    /// Never find a deadlock (rule 13).
+    /// Never find a deadlock (rule 13, bounded waiting).
     pub ignore_deadlocks: bool,
-    /// Forget that a key was read once it is staged, without validating it then (rule 26).
+    /// Forget that a key was read once it is staged, without validating it then (rule 26, validation of staged keys).
     pub skip_staged_validation: bool,
-    /// Keep the results of a batch's other sets when one set moves the snapshot (rule 3).
+    /// Keep the results of a batch's other sets when one set advances the snapshot (rule 3, uncertainty interval).
     pub keep_stale_batch: bool,
-    /// Keep the locks of a parallel round while waiting for a lock in an earlier set (rule 13).
+    /// Keep the locks of a parallel round while waiting for a lock in an earlier set (rule 13, bounded waiting).
     pub ignore_lock_order: bool,
-    /// Look for changes of scanned rows only from the transaction's snapshot on, although the view is older (rule 30).
+    /// Look for changes of scanned rows only from the transaction's snapshot on, although the view is older (rule 30,
+    /// locks on scanned rows).
     pub ignore_view_snapshot: bool,
     /// Commit although an explicit lock was lost, if its row is unchanged (rule 33).
     pub ignore_explicit_locks: bool,

@@ -1,7 +1,8 @@
-//! Finding deadlocks over all replica sets (rule 13).
+//! Detects deadlocks across all replica sets (rule 13, bounded waiting).
 //!
-//! A transaction that has waited for a while asks all leaders who waits for whom, and gives up if it is the youngest of a circle. A circle stays
-//! until one of it gives up, so it is found although the answers are not of one moment; one that is found and has just ended costs a repetition.
+//! A transaction that has waited for a while collects the wait-for graph from all leaders, and aborts if it is the
+//! youngest in a cycle. A cycle lasts until one of its members aborts, so it is found although the responses are from
+//! different moments. Finding a cycle that has just ended only costs a retry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,9 +13,9 @@ use super::error::{RetryCause, TxnError};
 use super::shared::CoordinatorState;
 use crate::protocol::{Operation, Reply, TxnId, WaitEdge};
 
-/// The pauses between two looks double up to this, unless `deadlock_timeout` is longer.
+/// The pause between two checks doubles up to this, unless `deadlock_timeout` is longer.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// How long one look waits for a set.
+/// How long one check waits for a set.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl CoordinatorState {
@@ -28,7 +29,8 @@ impl CoordinatorState {
         join_all(responses).await.into_iter().flatten().flatten().collect()
     }
 
-    /// Completes when a transaction that waits has to give up: in a deadlock, or with `aborts_on_doubt` behind one whose outcome does not come.
+    /// Completes when a waiting transaction must abort: in a deadlock, or with `aborts_on_doubt`, behind a transaction
+    /// in doubt.
     pub(crate) async fn detect_deadlock(&self, txn: TxnId, aborts_on_doubt: bool) -> TxnError {
         let mut pause = self.config.deadlock_timeout;
         loop {
@@ -45,7 +47,7 @@ impl CoordinatorState {
     }
 }
 
-/// The wait of `txn` that leads back to it through older transactions only.
+/// An edge from `txn` that leads back to it through older transactions only.
 fn find_cycle_edge(waits: &[WaitEdge], txn: TxnId) -> Option<&WaitEdge> {
     let rank = waits.iter().filter(|wait| wait.txn == txn).map(|wait| (wait.age, txn)).max()?;
     let mut waiters: BTreeMap<TxnId, Vec<TxnId>> = BTreeMap::new();
@@ -63,7 +65,7 @@ fn find_cycle_edge(waits: &[WaitEdge], txn: TxnId) -> Option<&WaitEdge> {
 mod tests {
     use super::*;
 
-    /// Ages are the ids.
+    /// The transactions that abort. Each transaction's age is its id.
     fn victims(edges: &[(u64, u64)]) -> Vec<u64> {
         let wait =
             |&(txn, holder)| WaitEdge { txn: TxnId(txn), age: txn, holder: TxnId(holder), key: None, in_doubt: false };

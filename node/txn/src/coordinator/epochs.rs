@@ -1,8 +1,9 @@
-//! The gateway's part of epochs (rule 20 in `docs/internals/transactions.md`): making them, finding them, holding them
-//! and comparing them.
+//! The gateway's side of epochs (rule 20): creating, finding, holding and comparing them.
 //!
-//! An epoch is a cut that every set has *marked* in its log: so a majority of each has synced all that lies below it, and keeps it readable. Then it is
-//! *complete*, which the sets are told. Any gateway may make one at any time, and may die half way: a mark that is never completed is only a gap.
+//! An epoch is a global snapshot that every set has *marked* in its log. A majority of each set has then synced
+//! everything below it, and keeps it readable. The gateway then tells the sets that the epoch is *complete*. Any
+//! gateway may create one at any time, and may die halfway. A mark that is never completed only leaves a gap in the
+//! numbers.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::protocol::{
     ChangePage, Epoch, EpochOperation, EpochReply, EpochSelector, EpochStatus, Hold, Operation, Reply, SetId,
 };
 
-/// Numbers that are tried for one cut.
+/// The most epoch numbers that are tried for one snapshot.
 const NUMBERS_MAX: usize = 3;
 
 impl Coordinator {
@@ -32,7 +33,7 @@ impl Coordinator {
         }
     }
 
-    /// Asks all sets at once. Whether all have accepted, and how they stand.
+    /// Sends the operation to all sets in parallel. Returns whether all have accepted it, and their statuses.
     async fn epoch_request_all(
         &self,
         sets: &[SetId],
@@ -47,13 +48,13 @@ impl Coordinator {
         Ok((!accepted.contains(&false), statuses))
     }
 
-    /// What these sets know of epochs, in their order; perhaps outdated.
+    /// The epoch status of each set, in order. It may be stale.
     pub async fn epoch_statuses(&self, sets: &[SetId]) -> Result<Vec<EpochStatus>, TxnError> {
         Ok(self.epoch_request_all(sets, &EpochOperation::Status).await?.1)
     }
 
-    /// Makes an epoch of the cut that `reader` has taken, in `sets`: all that were read then. `marked` is the highest number that is
-    /// known to be taken. `None` if an epoch with a later cut has come first.
+    /// Makes an epoch of the global snapshot that `reader` has taken of `sets`. `marked` is the highest epoch number
+    /// known to be in use. Returns `None` if an epoch with a later snapshot was marked first.
     pub async fn make_epoch(
         &self,
         reader: &Transaction,
@@ -78,7 +79,8 @@ impl Coordinator {
         Ok(None)
     }
 
-    /// Complete epochs that a set can be read at, the newest first. It knows all that were given out while it was one of their sets.
+    /// The complete epochs that a set can be read at, the newest first. The set knows every epoch that was created
+    /// while it was in the database.
     pub async fn find_epochs(&self, set: SetId, selector: EpochSelector) -> Result<Vec<Epoch>, TxnError> {
         match self.epoch_request(set, EpochOperation::Find(selector)).await? {
             EpochReply::Found(epochs) => Ok(epochs),
@@ -86,8 +88,8 @@ impl Coordinator {
         }
     }
 
-    /// Keeps epochs readable in `sets` for at least `time`, in the place of those held under this name so far. `followed`: their changes will be asked for
-    /// all the time. `false` if some set has let go of one already.
+    /// Keeps epochs readable in `sets` for at least `time`, replacing the earlier hold with this name. `tracks_changes`
+    /// is as in [`Hold`]. Returns `false` if one of the epochs is no longer readable in some set.
     pub async fn hold_epochs(
         &self,
         sets: &[SetId],
@@ -102,7 +104,8 @@ impl Coordinator {
             .0)
     }
 
-    /// A piece of what differs in a set between the epochs `since` and `at`, from the beginning of a range; without `since` all its rows.
+    /// The first page of the rows in a range that differ between the epochs `since` and `at`. Without `since`, of all
+    /// rows.
     pub async fn changes(
         &self,
         set: SetId,
@@ -116,7 +119,7 @@ impl Coordinator {
         }
     }
 
-    /// What this gateway commits from now on gets timestamps above this one.
+    /// Ensures that this gateway's later commits get timestamps above `at`.
     pub fn advance_clock(&self, at: Timestamp) {
         self.shared.clock.merge(at);
     }

@@ -1,54 +1,54 @@
-//! How a transaction fails, by what the caller does next.
+//! The errors of a transaction, classified by what the caller does next. Each variant names the SQLSTATE that the node
+//! maps it to.
 //!
-//! There is no SQLSTATE here; each variant says to which one the node maps it. Three rules hold everywhere: `Retry` is
-//! given only when the transaction certainly did not and will not commit; `Unknown` whenever that is not certain; and
-//! nothing that depends on data (`Duplicate`) is reported on the word of a leader that has not proved that it leads.
+//! `Retry` means that the transaction certainly did not and will not commit. Whenever that is uncertain, the error is
+//! `Unknown`. An error that depends on data (`Duplicate`) is reported only after a quorum check.
 
 use bytes::Bytes;
 
 use crate::protocol::{Refusal, SetId, TxnId};
 
-/// What a transaction lost over.
+/// Why a transaction must be retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryCause {
     /// Something it read has changed, or is about to.
     Conflict,
-    /// Its snapshot is older than what is kept.
+    /// Its snapshot is below the GC threshold.
     SnapshotTooOld,
-    /// A lock was not obtained in the time its age allows.
+    /// A lock was not granted in time.
     Lock,
-    /// It was the youngest in a circle of transactions that wait for each other.
+    /// It was the youngest transaction in a deadlock.
     Deadlock,
-    /// A row that it locks is newer than its view.
+    /// A row that it locks is newer than its read view.
     Newer,
-    /// The leader changed, or a participant lost patience and had it aborted.
+    /// The leader changed, or a participant timed out and aborted it.
     LeaderChanged,
     /// An explicit lock was lost, or may have been, so another transaction may have held it.
     LockLost,
-    /// Writes were lost on their way to be staged at a replica set, or may have been.
+    /// A batch of staged writes was lost, or may have been.
     Doomed,
 }
 
 /// How an operation of a transaction failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TxnError {
-    /// 40001: not committed, and it may be repeated at once.
+    /// 40001: the transaction has not committed, and may be retried at once.
     #[error("transaction must be repeated ({cause:?})")]
     Retry {
-        /// What it lost over.
+        /// The reason.
         cause: RetryCause,
-        /// The key it lost over, if known.
+        /// The conflicting key, if known.
         key: Option<Bytes>,
         /// The other transaction, if known.
         with: Option<TxnId>,
     },
-    /// 23505: an inserted key exists; proved at an instant at which everything else that was read held too.
+    /// 23505: an inserted key exists. All other reads were valid at the same instant.
     #[error("key exists")]
     Duplicate {
         /// The key.
         key: Bytes,
     },
-    /// 55P03: a lock was not obtained within the time that was given. The transaction can go on.
+    /// 55P03: a lock was not granted within the given time. The transaction can continue.
     #[error("a lock is not available")]
     Busy {
         /// The key waited for, if known.
@@ -62,7 +62,7 @@ pub enum TxnError {
         /// The set.
         set: SetId,
     },
-    /// 40003: the transaction may or may not have been committed and nobody reachable can tell.
+    /// 40003: the transaction may or may not have committed, and no reachable set can tell.
     #[error("outcome of transaction {txn:?} is unknown")]
     Unknown {
         /// The transaction, for `txid_status`.
@@ -71,19 +71,19 @@ pub enum TxnError {
     /// 72000: the epoch that is read is no longer kept.
     #[error("the epoch is no longer kept")]
     EpochGone,
-    /// 54000 or 53200: a bound was reached; the text names it.
+    /// 54000 or 53200: a limit was reached. The text names it.
     #[error("{0}")]
     Limit(String),
     /// 57P01: the gateway is shutting down.
     #[error("gateway is shutting down")]
     Cancelled,
-    /// XX000: an answer that the protocol does not allow. Always a bug.
+    /// XX000: a response that the protocol does not allow. Always a bug.
     #[error("protocol error: {0}")]
     Fatal(String),
 }
 
 impl TxnError {
-    /// A conflict without particulars.
+    /// A conflict without details.
     pub(crate) fn conflict() -> Self {
         TxnError::Retry { cause: RetryCause::Conflict, key: None, with: None }
     }
@@ -92,7 +92,7 @@ impl TxnError {
         TxnError::Retry { cause, key: None, with: None }
     }
 
-    /// The same, as seen by who reads at an epoch: for those there is no newer snapshot to try.
+    /// Adapts the error for a reader at an epoch, which has no newer snapshot to retry with.
     pub(crate) fn at_epoch(self) -> Self {
         if matches!(self, TxnError::Retry { cause: RetryCause::SnapshotTooOld, .. }) {
             TxnError::EpochGone
@@ -101,7 +101,7 @@ impl TxnError {
         }
     }
 
-    /// A refusal, as seen by the transaction `txn` which it ends.
+    /// The error for a refusal of the transaction `txn`.
     pub(crate) fn refused(refusal: Refusal, txn: Option<TxnId>) -> Self {
         match refusal {
             Refusal::Conflict { key, with } => TxnError::Retry { cause: RetryCause::Conflict, key, with },

@@ -1,7 +1,7 @@
-//! Sends repeatable requests to many replica sets at once, with one message per instance.
+//! Sends idempotent requests to many replica sets at once, with one message per instance.
 //!
 //! A batch is only a cheaper way to send its requests. Each has its own voucher and response, and one that the batch
-//! leaves unanswered is sent again on its own. Batches must therefore not contain commits or requests for locks.
+//! leaves unanswered is sent again on its own. Batches must therefore not contain commits or lock requests.
 
 use std::sync::atomic::Ordering;
 
@@ -16,8 +16,8 @@ use crate::protocol::{Failure, Operation, Reply, TxnId};
 pub(crate) type Call<'a> = (&'a SetLink, Operation);
 
 impl CoordinatorState {
-    /// [`CoordinatorState::request_with_retry`] for all calls in parallel. The replies have the order of the calls. `batches` must be false
-    /// below feature level 3.
+    /// [`CoordinatorState::request_with_retry`] for all calls in parallel. The replies have the order of the calls.
+    /// `batches` must be false below feature level 3.
     pub(crate) async fn request_all(
         &self,
         txn: Option<TxnId>,

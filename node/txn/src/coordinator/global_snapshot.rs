@@ -1,15 +1,17 @@
-//! Cuts through the sets, for transactions that only read (rule 17 in `docs/internals/transactions.md`).
+//! Takes global read snapshots for read-only transactions (rule 17).
 //!
-//! One task makes them, one after the other; a cut serves all sessions that asked for one before it began, so it shows
-//! everything acknowledged before they asked. The first set is frozen, where gateways take turns, then the others, then all are told the
-//! highest of their timestamps, which thaws them. If any of them does not take part, or was not frozen all the time, there is no cut, and another is tried.
+//! One task takes them, one at a time. A snapshot serves all sessions that requested one before it began, so it
+//! includes everything acknowledged before their requests. The task freezes the first set, where gateways take turns,
+//! and then the others. It sends all of them the highest of their timestamps, which unfreezes them. If a set refuses,
+//! or its freeze has not lasted, the task tries again.
 //!
-//! A *partial* cut is read in only some sets. A transaction that is prepared in one of those can get its last timestamp
-//! elsewhere, so the cut also freezes the participants of such transactions. It cannot be read in these further sets,
-//! whose own prepared transactions it has not followed.
+//! A *partial* snapshot is read in only some sets. A transaction that is prepared in one of those can get its last
+//! timestamp elsewhere, so the participants of such transactions are frozen too. The snapshot cannot be read in these
+//! further sets, because their own prepared transactions were not followed.
 //!
-//! A set that is not there must not make the others stand still again and again: it is suspect until it answers
-//! something, and meanwhile no cut goes through it. Who gets none reads as other transactions do, and validates.
+//! An unreachable set must not make the others freeze again and again. It is *suspect* until it responds to any
+//! request, and no snapshot includes it meanwhile. A transaction that gets no global snapshot validates its reads
+//! instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,18 +27,18 @@ use crate::clock::Timestamp;
 use crate::protocol::{LogIndex, Operation, Reply, SetId, Term};
 use crate::traits::CallError;
 
-/// How often a cut is tried.
+/// The most attempts for one snapshot.
 const ATTEMPTS_MAX: usize = 10;
 
 /// A snapshot of several sets as they were at one instant.
 #[derive(Debug)]
 pub(crate) struct GlobalSnapshot {
     pub(crate) at: Timestamp,
-    /// For each readable set, the log index that an element must have applied before it serves reads at the cut.
+    /// For each readable set, the log index that an element must have applied to serve reads at the snapshot.
     pub(crate) indexes: BTreeMap<SetId, LogIndex>,
 }
 
-/// A session wants a cut through these sets.
+/// A session's request for a snapshot of these sets.
 #[derive(Debug)]
 pub(crate) struct GlobalSnapshotRequest {
     sets: Vec<SetId>,
@@ -51,18 +53,18 @@ struct FrozenSet {
     term: Term,
     freeze_id: u64,
     at: Timestamp,
-    /// For a partial cut, those of its unresolved prepares.
+    /// For a partial snapshot, the participants of the set's unresolved prepares.
     participants: Vec<SetId>,
 }
 
 impl CoordinatorState {
-    /// A cut through these sets; `None` if there cannot be one now.
+    /// A global snapshot of these sets, or `None` if that is impossible now.
     pub(crate) async fn request_global_snapshot(
         &self,
         sets: &[SetId],
         is_partial: bool,
     ) -> Result<Option<Arc<GlobalSnapshot>>, TxnError> {
-        // Another task freezes and thaws each set.
+        // Count the requests here, because another task freezes and unfreezes each set.
         quorate_budget::Charge::current().add_requests(2 * sets.len());
         let (reply, global_snapshot) = oneshot::channel();
         self.global_snapshot_requests
@@ -135,10 +137,10 @@ impl CoordinatorState {
                 Ok(Reply::Snapshot { snapshot, .. }) if naive => {
                     Some(FrozenSet { term: 0, freeze_id: 0, at: snapshot, participants: Vec::new() })
                 }
-                // Refused, or about to change its leader.
+                // Refused, or the leader is changing.
                 _ => None,
             },
-            // Lost: it may be frozen, which ends by itself.
+            // The set may be frozen, but that expires.
             Ok(Err(CallError::NotSent(_) | CallError::Lost(_))) => None,
             Ok(Err(CallError::Unavailable(_))) | Err(_) => {
                 link.suspect.store(true, Ordering::Release);
@@ -147,7 +149,7 @@ impl CoordinatorState {
         }
     }
 
-    /// The second half: what must be applied to read at the cut, if the set takes part.
+    /// Unfreezes a set. Returns the log index that covers the snapshot `at`, if the set has accepted it.
     async fn end_freeze(&self, link: &SetLink, frozen: &FrozenSet, at: Option<Timestamp>) -> Option<LogIndex> {
         let global_snapshot = match self.config.faults.skip_freeze {
             true => Operation::Snapshot { at, quorum_check: true },
@@ -160,14 +162,14 @@ impl CoordinatorState {
     }
 }
 
-/// Makes cuts; runs until it is aborted.
+/// The task that takes global snapshots. Runs until it is aborted.
 pub(crate) async fn serve(shared: Arc<CoordinatorState>, mut wanted: mpsc::UnboundedReceiver<GlobalSnapshotRequest>) {
     while let Some(first) = wanted.recv().await {
         let mut all = vec![first];
         while let Ok(next) = wanted.try_recv() {
             all.push(next);
         }
-        // These would spoil the cut for those who need other sets.
+        // Fail these requests now, or they would fail the snapshot for the sessions that need only other sets.
         for refused in all.extract_if(.., |wanted| shared.is_any_suspect(&wanted.sets)) {
             drop(refused.sender.send(None));
         }
@@ -177,7 +179,7 @@ pub(crate) async fn serve(shared: Arc<CoordinatorState>, mut wanted: mpsc::Unbou
         sets.dedup();
         let global_snapshot = shared.make_global_snapshot(&sets, is_partial).await.map(Arc::new);
         for wanted in all {
-            // Whoever has stopped waiting needs no answer.
+            // The session may have stopped waiting.
             let _ = wanted.sender.send(global_snapshot.clone());
         }
     }

@@ -1,7 +1,8 @@
-//! Transaction ids of one gateway process, and its low watermark: every id below it is finished, that is, its client has been
-//! answered and its outcome is applied at every replica set that could hold something of it. A set that has the
-//! watermark in its log may forget those outcomes, and answers a late duplicate "forgotten" (rule 10 in
-//! `docs/internals/transactions.md`).
+//! Allocates the transaction ids of one gateway process, and tracks its low watermark.
+//!
+//! Every id below the watermark is *finished*: its client has its response, and every set that could hold its state has
+//! applied its outcome. A set that has logged the watermark may forget those outcomes, and refuses a late duplicate as
+//! forgotten (rule 10, outcome retention).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,9 +19,9 @@ pub(crate) struct TxnIdAllocator {
     inner: Mutex<Inner>,
     /// The watermark, readable without the lock.
     watermark: AtomicU64,
-    /// Set when the coordinator stops: nobody takes care of what is open any more, so the watermark stays.
+    /// Set when the coordinator stops. Open transactions then never finish, so the watermark must not advance.
     frozen: AtomicBool,
-    /// Woken whenever nothing is open.
+    /// Notified when the last open transaction finishes.
     idle: Notify,
 }
 
@@ -30,8 +31,8 @@ struct Inner {
     open: BTreeSet<u64>,
 }
 
-/// A transaction that is not finished. The transaction itself and every background job about it hold one; the id counts as
-/// finished when the last of them is dropped.
+/// Keeps a transaction id open. The transaction and each of its background jobs hold a reference, and the id is
+/// finished when the last one is dropped.
 #[derive(Debug)]
 pub(crate) struct TxnIdGuard {
     ids: Arc<TxnIdAllocator>,
@@ -101,12 +102,12 @@ impl TxnIdAllocator {
         TxnId(self.watermark.load(Ordering::Acquire))
     }
 
-    /// Ids that are not finished.
+    /// The number of unfinished transactions.
     pub(crate) fn open_count(&self) -> usize {
         self.inner.lock().open.len()
     }
 
-    /// Returns once nothing is open.
+    /// Waits until all transactions are finished.
     pub(crate) async fn idle(&self) {
         loop {
             let idle = self.idle.notified();
@@ -119,7 +120,7 @@ impl TxnIdAllocator {
         }
     }
 
-    /// Stops the watermark for good.
+    /// Stops the watermark permanently.
     pub(crate) fn freeze(&self) {
         self.frozen.store(true, Ordering::Release);
     }

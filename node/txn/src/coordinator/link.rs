@@ -1,4 +1,4 @@
-//! What one gateway keeps about one replica set.
+//! A gateway's state for one replica set: the leader's term, the set's health, and the queues of messages to it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -12,40 +12,40 @@ use super::ids::TxnIdGuard;
 use super::snapshot_batcher::SnapshotBatcher;
 use crate::protocol::{Outcome, SetId, Term};
 
-/// An own element that was waited for in vain is not waited for again for this many times as long as the wait was.
+/// After a wait for the local element has timed out, reads bypass it for this many times that wait.
 const LAG_BACKOFF_FACTOR: u32 = 10;
 
 #[derive(Debug)]
 pub(crate) struct SetLink {
     pub(crate) set: SetId,
-    /// The highest term a leader of the set has answered from; zero if none has yet.
+    /// The highest term in any response from the set's leaders, or zero.
     term: AtomicU64,
-    /// Transactions that hold locks there.
+    /// The number of transactions that hold locks in the set.
     lock_holders: AtomicUsize,
-    /// Told whenever there was none before.
+    /// Notified when `lock_holders` rises from zero.
     first_lock_holder: Arc<Notify>,
-    /// A sign of life is on its way.
+    /// A heartbeat is in flight.
     pub(crate) heartbeat_in_flight: AtomicBool,
-    /// It did not answer when it was to be frozen; cleared when a leader of it answers anything.
+    /// The set did not respond to a freeze. Cleared by any response from a leader.
     pub(crate) suspect: AtomicBool,
-    /// The last call found it unavailable.
+    /// The last call found the set unavailable.
     pub(crate) down: AtomicBool,
-    /// When a leader has last answered, in milliseconds of the monotonic clock.
+    /// When a leader last responded, in milliseconds of the monotonic clock.
     pub(crate) last_response_ms: AtomicU64,
     /// Until when this instance's own element counts as behind.
     lags_until: Mutex<Option<Instant>>,
     /// Large scans use no other replica until then, because it was too slow.
     pub(super) remote_scans_paused_until: Mutex<Option<Instant>>,
-    /// New snapshots.
+    /// Batches requests for new snapshots.
     pub(crate) new_snapshots: SnapshotBatcher,
-    /// Snapshots from elsewhere.
+    /// Batches requests to make another set's snapshot safe.
     pub(crate) foreign_snapshots: SnapshotBatcher,
     pub(crate) jobs: mpsc::UnboundedSender<DeliveryJob>,
-    /// Held by the one of many repeated messages that looks for the leader.
+    /// Held by the one retried delivery that probes for the leader.
     pub(crate) leader_probe: tokio::sync::Mutex<()>,
 }
 
-/// Something a set has to be told, until it has heard it.
+/// A notification that is retried until the set has received it.
 #[derive(Debug)]
 pub(crate) struct DeliveryJob {
     pub(crate) notification: Notification,
@@ -57,7 +57,7 @@ pub(crate) struct DeliveryJob {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Notification {
     Outcome(Outcome),
-    /// The transaction ends here without a trace: locks and staged writes go.
+    /// The transaction ends without a commit, so its locks and staged writes are dropped.
     Unlock,
 }
 
@@ -90,27 +90,28 @@ impl SetLink {
         self.term.fetch_max(term, Ordering::AcqRel);
     }
 
-    /// This instance's own element was waited for in vain, for as long as this.
+    /// Records that a wait of this length for the local element has timed out.
     pub(crate) fn record_lag(&self, waited: Duration) {
         *self.lags_until.lock() = Some(Instant::now() + waited * LAG_BACKOFF_FACTOR);
     }
 
-    /// Whether that was a moment ago.
+    /// Whether a wait for the local element has recently timed out.
     pub(crate) fn is_lagging(&self) -> bool {
         self.lags_until.lock().is_some_and(|until| Instant::now() < until)
     }
 
-    /// Whether some transaction holds locks there.
+    /// Whether some transaction holds locks in the set.
     pub(crate) fn has_lock_holders(&self) -> bool {
         self.lock_holders.load(Ordering::Acquire) > 0
     }
 
-    /// Leaves news to be delivered. After the coordinator has stopped nobody will: the leaders notice its silence.
+    /// Queues a notification. After the coordinator has stopped, it is dropped, and the leader notices the gateway's
+    /// silence instead.
     pub(crate) fn notify(&self, notification: Notification, txn: &Arc<TxnIdGuard>) {
         let _ = self.jobs.send(DeliveryJob { notification, txn: Arc::clone(txn), _done: None });
     }
 
-    /// [`SetLink::notify`]; what it gives is closed once the set has heard.
+    /// Like [`SetLink::notify`]. The returned channel closes once the set has received the notification.
     pub(crate) fn notify_watched(&self, notification: Notification, txn: &Arc<TxnIdGuard>) -> oneshot::Receiver<()> {
         let (done, heard) = oneshot::channel();
         let _ = self.jobs.send(DeliveryJob { notification, txn: Arc::clone(txn), _done: Some(done) });
@@ -118,7 +119,7 @@ impl SetLink {
     }
 }
 
-/// A transaction holds, or may hold, locks or staged writes in the set.
+/// Registers that a transaction holds, or may hold, locks or staged writes in the set.
 #[derive(Debug)]
 pub(crate) struct LockRegistration(Arc<SetLink>);
 

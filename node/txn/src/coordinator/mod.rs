@@ -1,17 +1,21 @@
-//! The gateway's part of transactions: a [`Coordinator`] for each gateway process and database, and its [`Transaction`]s.
+//! The gateway's side of transactions: a [`Coordinator`] for each gateway process and database, and its
+//! [`Transaction`]s.
 //!
-//! A transaction reads at one snapshot S, buffers its writes, and commits with one message to the only set involved or
-//! with one parallel round of prepares (`docs/internals/transactions.md`, which also has the rules named in comments).
-//! Read in this
-//! order: `transaction` is what a session sees, `lane` how the sessions' snapshot requests are joined, `cut` how read-only transactions
-//! get a snapshot of several sets, `epochs` how one is kept, `deadlocks` how waiting ends, `shared` how messages are sent and repeated, `background` what goes on after the answer.
+//! A transaction reads at one snapshot and buffers its writes. It commits with one message if it involves one set, and
+//! with one parallel round of prepares otherwise (`docs/internals/transactions.md`). The caller chooses the replica
+//! sets, and retries whole transactions.
 //!
-//! What it relies on: leaders validate, so nothing here is trusted for correctness but three things. A transaction
-//! that takes data without proof of leadership validates all of it, with proof, before it ends (rules 7 and 11). Nothing
-//! is called failed that may have been executed (rule 6). The watermark passes a transaction only when nobody can ask about it
-//! any more (rule 10).
+//! `transaction` is a session's interface. `snapshot_batcher` combines the sessions' snapshot requests,
+//! `global_snapshot` takes a snapshot of several sets, and `epochs` keeps one readable. `shared` sends and retries
+//! messages, `deadlocks` ends cyclic waits, and `background` does the work after the client's response.
 //!
-//! Not here: placement (the caller names replica sets), SQL, and repeating whole transactions.
+//! Leaders validate, so correctness depends on the coordinator in only three ways:
+//!
+//! - A transaction that reads without a quorum check validates all its reads, with one, before it ends (rule 7,
+//!   ReadIndex; rule 11, validation before results).
+//! - A commit that may have been executed is never reported as failed (rule 6, ambiguous proposals).
+//! - The watermark passes a transaction only when no participant can ask about it any more (rule 10, outcome
+//!   retention).
 
 mod background;
 mod config;
@@ -53,15 +57,15 @@ use crate::traits::SetRouter;
 use ids::TxnIdAllocator;
 use shared::{CoordinatorState, unexpected};
 
-/// Begins transactions of one database at one gateway process, and takes care of their outcomes. Dropping it ends its
-/// background tasks at once; [`Coordinator::shutdown`] lets them finish first.
+/// Begins the transactions of one database at one gateway process, and delivers their outcomes. Dropping it ends its
+/// background tasks at once. [`Coordinator::shutdown`] lets them finish first.
 pub struct Coordinator {
     shared: Arc<CoordinatorState>,
 }
 
 impl Coordinator {
-    /// A coordinator whose transactions are numbered from `first_counter` on. `gateway` and counter together must never have
-    /// been used before: the incarnation is made durable before the gateway serves. Must be called within a tokio runtime.
+    /// Creates a coordinator whose transactions are numbered from `first_counter` on. These ids must never have been
+    /// used, so the incarnation must be durable before the gateway serves. Must be called within a tokio runtime.
     pub fn new(
         gateway: GatewayId,
         first_counter: u64,
@@ -83,21 +87,21 @@ impl Coordinator {
         Transaction::new(Arc::clone(&self.shared), options)
     }
 
-    /// Begins a transaction that reads the past, at an epoch and in its sets. It cannot write.
+    /// Begins a read-only transaction at an epoch. It can read only the epoch's sets.
     pub fn begin_at(&self, epoch: &Epoch) -> Transaction {
         Transaction::at_epoch(Arc::clone(&self.shared), epoch.at)
     }
 
-    /// Names the sets of the database: all of them hear regularly of this gateway's watermark and oldest snapshot, also those that
-    /// no transaction has used yet. Must be called within a tokio runtime.
+    /// Registers the database's sets, so that even unused ones get this gateway's watermark and oldest snapshot. Must
+    /// be called within a tokio runtime.
     pub fn register_sets(&self, sets: &[SetId]) {
         for set in sets {
             self.shared.link(*set);
         }
     }
 
-    /// What a transaction is in one set. With `refuse`, a set that knows nothing of it refuses it for good first. Waits as long as the
-    /// set has no leader.
+    /// A transaction's status in one set. With `refuse`, a set that has no record of it first refuses it permanently.
+    /// Waits as long as the set has no leader.
     pub async fn inquire(&self, set: SetId, txn: TxnId, refuse: bool) -> Result<TxnStatus, TxnError> {
         background::inquire(&self.shared, &self.shared.link(set), txn, refuse).await
     }
@@ -107,8 +111,8 @@ impl Coordinator {
         self.shared.router.set_replacements()
     }
 
-    /// The lowest prepare timestamp in a set that has no outcome yet, and the highest timestamp in its log. A set that knows of fewer successions
-    /// than this gateway is [`TxnError::Unavailable`].
+    /// The lowest prepare timestamp without an outcome in a set, and the highest timestamp in its log. A set that knows
+    /// of fewer replacements than this gateway is [`TxnError::Unavailable`].
     pub async fn oldest_prepared(&self, set: SetId) -> Result<(Option<Timestamp>, Timestamp), TxnError> {
         let replacement_count = self.set_replacements().len();
         match self
@@ -121,13 +125,13 @@ impl Coordinator {
         }
     }
 
-    /// Lets `sets`, which are all of the database, forget commits that every one of them has known for `retention` (rule 19). While one does not
-    /// answer, nothing is released.
+    /// Lets the sets forget the outcomes that all of them have known for `retention` (rule 19, outcome retention for
+    /// revived replicas). `sets` must be all sets of the database. Nothing is released while one does not respond.
     pub async fn release_outcomes(&self, sets: &[SetId], retention: Duration) -> Result<(), TxnError> {
         let ended = self.set_replacements().len();
         let all = futures::future::try_join_all(sets.iter().map(|set| self.oldest_prepared(*set))).await?;
         if self.set_replacements().len() != ended {
-            // A set that has ended meanwhile may have answered, and its successor may know less.
+            // A set may have responded and then ended, and its replacement may know less.
             return Ok(());
         }
         let known = all.into_iter().map(|(oldest, logged)| oldest.map_or(logged, Timestamp::prev)).min();
@@ -138,12 +142,13 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Who waits for whom, in all sets that answer at once.
+    /// The wait-for graph of all sets that respond promptly.
     pub async fn wait_graph(&self) -> Vec<WaitEdge> {
         self.shared.wait_graph().await
     }
 
-    /// For how long the leader of a set has not heard from the gateway of an instance; those that live send a sign every second.
+    /// The time since a set's leader last heard from an instance's gateway. A live gateway sends a heartbeat every
+    /// second.
     pub async fn gateway_silence(&self, set: SetId, instance: u32) -> Result<Duration, TxnError> {
         match self
             .shared
@@ -160,18 +165,19 @@ impl Coordinator {
         self.shared.ids.watermark()
     }
 
-    /// Transactions that have begun to write or lock and are not finished, those included whose outcome is still being told.
+    /// The number of transactions that have an id and are not finished, including those whose outcome is still being
+    /// delivered.
     pub fn unfinished(&self) -> usize {
         self.shared.ids.open_count()
     }
 
-    /// How often something happened that the protocol excludes. Anything but zero is a bug.
+    /// How many protocol violations this coordinator has observed. Anything but zero is a bug.
     pub fn violations(&self) -> u64 {
         self.shared.violations()
     }
 
-    /// Waits until all outcomes have been told, at most `limit`, and ends the background tasks. To be called when all sessions have
-    /// ended; outcomes left untold are found out by the participants themselves.
+    /// Waits at most `limit` for all outcomes to be delivered, and ends the background tasks. To be called when all
+    /// sessions have ended. The participants resolve undelivered outcomes themselves.
     pub async fn shutdown(&self, limit: Duration) {
         let _ = tokio::time::timeout(limit, self.shared.ids.idle()).await;
         self.shared.stop();
@@ -179,7 +185,7 @@ impl Coordinator {
 }
 
 impl Coordinator {
-    /// Ends as a process does that is killed.
+    /// Stops as if the process was killed.
     #[cfg(test)]
     pub(crate) fn crash(&self) {
         self.shared.stop();

@@ -1,6 +1,6 @@
-//! Snapshots at which transactions of this gateway still read; the oldest travels with every message, and garbage
-//! collection stays below it. A leader that has not heard of one in time is not wrong, only unhelpful: reads below its
-//! threshold are refused (rule 12 in `docs/internals/transactions.md`).
+//! The snapshots that this gateway's transactions still use. Every request carries the oldest, and garbage collection
+//! stays below it. If a leader learns of a snapshot too late, it refuses the reads below its threshold (rule 12, GC
+//! threshold).
 
 use std::collections::BTreeMap;
 

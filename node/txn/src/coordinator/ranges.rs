@@ -20,7 +20,7 @@ const PAGE_ROWS: u32 = 4096;
 const PAGE_BYTES: u32 = 1 << 20;
 /// Pages grow by this factor with each further attempt, to get past runs of hidden rows quickly.
 const PAGE_GROWTH: u32 = 8;
-/// No further batch is read once the rows take so much memory.
+/// No further batch is read once the rows take this much memory.
 const RESULT_BYTES: usize = 4 << 20;
 /// Memory accounted for a row beside its key and value.
 const ROW_OVERHEAD: usize = 64;
@@ -164,7 +164,7 @@ mod tests {
         set: SetId,
         key: Bytes,
         value: Bytes,
-        /// It counts towards its page, and is then dropped.
+        /// The row counts towards its page's limit, but the caller drops it.
         hidden: bool,
     }
 

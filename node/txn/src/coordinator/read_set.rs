@@ -1,8 +1,8 @@
-//! The reads and locks of a transaction in one replica set, with a log of the part that a savepoint can roll back.
+//! The reads and locks of a transaction in one replica set, with an undo log for savepoints.
 //!
-//! Only transactions below SERIALIZABLE keep a log: their reads serve constraints and locks, so they lose their meaning
-//! with the writes that are rolled back. System keys never enter it. An entry that leaves the log becomes permanent,
-//! which is always safe. A key that stays locked for writing or in shared mode stays in the read set.
+//! Only transactions below SERIALIZABLE keep the log. Their reads serve constraints and locks, and so lose their
+//! purpose with the writes that are rolled back. System keys never enter the log. An entry that leaves the log becomes
+//! permanent, which is always safe. A key that stays locked for writing or in shared mode stays in the read set.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +13,9 @@ use crate::protocol::{LockMode, LockRelease, LockSessionId, PredicateRead, Requi
 
 /// A longer log is made permanent.
 const LOG_MAX: usize = 32_768;
-/// The bytes of the keys that a commit can claim in [`LockMode::KeyShare`].
+/// The most bytes of keys that a commit can claim in [`LockMode::KeyShare`], by listing them in its request.
 const KEY_SHARE_BYTES_MAX: usize = 256 << 10;
-/// The bytes of further keys that a transaction may hold in that mode, relying on its tenure.
+/// The most bytes of further key shares, for which the commit relies on its lock session instead.
 const UNCLAIMED_BYTES_MAX: usize = 2 << 20;
 
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ impl Entry {
     }
 }
 
-/// See the module's text.
+/// The reads and locks of a transaction in one replica set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReadSet {
     permanent: SpanSet,
@@ -52,7 +52,7 @@ pub(crate) struct ReadSet {
     log: Vec<Entry>,
     /// Ascending savepoints, each with the position of the first entry after it.
     starts: Vec<(u64, usize)>,
-    /// The keys of the request for locks that has not been answered.
+    /// The keys of the lock request that has no response yet.
     requested: Vec<(Bytes, LockMode)>,
     key_shares: BTreeSet<Bytes>,
     key_share_bytes: usize,
@@ -60,9 +60,9 @@ pub(crate) struct ReadSet {
     unclaimed: BTreeSet<Bytes>,
     unclaimed_bytes: usize,
     guards: BTreeSet<Bytes>,
-    /// The tenure of the guards and the unclaimed key shares.
+    /// The lock session of the guards and the unclaimed key shares.
     pub(crate) lock_session: Option<LockSessionId>,
-    /// The tenure in which the oldest explicit lock was granted that the transaction has not released.
+    /// The lock session of the oldest explicit lock that the transaction has not released.
     explicit_lock_session: Option<LockSessionId>,
 }
 
@@ -76,7 +76,7 @@ impl ReadSet {
         self.permanent.is_empty() && !self.log.iter().any(|entry| matches!(entry, Entry::Read(_) | Entry::Locked(_)))
     }
 
-    /// False only if no span contains any of the keys. Many spans are not searched.
+    /// False only if no span contains any of the keys. A large read set is not searched, and gives true.
     pub(crate) fn may_contain_any<'k>(&self, mut keys: impl Iterator<Item = &'k Bytes>) -> bool {
         keys.any(|key| self.may_contain(key, SPANS_SEARCHED_MAX))
     }
@@ -99,7 +99,7 @@ impl ReadSet {
         self.add(is_system_key(&key), Entry::Read(Span::key(key)));
     }
 
-    /// Keys of `[start, end)`; nothing if the range is empty.
+    /// Adds the keys of `[start, end)`, unless the range is empty.
     pub(crate) fn add_range(&mut self, start: Bytes, end: Bytes) {
         if start < end {
             self.add(is_system_key(&start), Entry::Read(Span::range(start, end)));
@@ -128,7 +128,7 @@ impl ReadSet {
         self.permanent.take_points(keys.iter());
     }
 
-    /// The spans that have no condition.
+    /// The spans without a predicate.
     pub(crate) fn plain_spans(&mut self) -> Vec<Span> {
         let mut spans = self.permanent.plain_spans();
         spans.extend(self.log.iter().filter_map(Entry::span));
@@ -161,7 +161,7 @@ impl ReadSet {
         !self.guards.is_empty() || self.has_unclaimed_key_shares() || self.explicit_lock_session.is_some()
     }
 
-    /// Whether some key share rests on the tenure alone.
+    /// Whether some key share relies on the lock session alone.
     pub(crate) fn has_unclaimed_key_shares(&self) -> bool {
         !self.unclaimed.is_empty()
     }
@@ -177,7 +177,8 @@ impl ReadSet {
         }
     }
 
-    /// Makes the commit rely on the tenure of an explicit lock. An older tenure stays, since its loss must be noticed.
+    /// Makes the commit rely on the lock session of an explicit lock. An earlier session is kept, since its loss must
+    /// be noticed.
     pub(crate) fn add_explicit_lock(&mut self, lock_session: LockSessionId) {
         if self.explicit_lock_session.is_none() {
             self.explicit_lock_session = Some(lock_session);
@@ -210,7 +211,7 @@ impl ReadSet {
         }
     }
 
-    /// The response to the last request is being recorded.
+    /// Must be called when the response to the last lock request is recorded.
     pub(crate) fn record_response(&mut self) {
         self.requested.clear();
     }
@@ -249,7 +250,7 @@ impl ReadSet {
         self.log = log;
     }
 
-    /// Sets the newest savepoint that can be rolled back to. The entries after later ones become its own.
+    /// Sets the newest savepoint that can be rolled back to. It takes over the entries of later savepoints.
     pub(crate) fn set_savepoint(&mut self, savepoint: Option<u64>) {
         self.log_pending_request();
         self.savepoint = savepoint;

@@ -1,4 +1,4 @@
-//! What all transactions of a coordinator share: the way to the sets, ids, open snapshots, and the tasks behind.
+//! The state that all transactions of a coordinator share, and the functions that send and retry their requests.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -33,14 +33,15 @@ pub(crate) struct CoordinatorState {
     pub(crate) ids: Arc<TxnIdAllocator>,
     pub(crate) open_snapshots: OpenSnapshots,
     links: RwLock<BTreeMap<SetId, Arc<SetLink>>>,
-    /// A set has come to need frequent signs of life.
+    /// Notified when a set gets its first lock holder, and so needs frequent heartbeats.
     pub(crate) first_lock_holder: Arc<Notify>,
     tasks: Mutex<JoinSet<()>>,
-    /// Commits whose outcome has to be found out in the background.
+    /// Commits whose outcome must be determined in the background.
     pub(crate) in_doubt: mpsc::UnboundedSender<background::InDoubt>,
-    /// Sessions that want a cut.
+    /// The queue of the task that takes global snapshots.
     pub(crate) global_snapshot_requests: mpsc::UnboundedSender<global_snapshot::GlobalSnapshotRequest>,
-    /// The highest timestamp of a commit that was acknowledged here, or of a prepare that ended over a duplicate.
+    /// The highest timestamp of a commit that this gateway has acknowledged, or of a prepare whose transaction failed
+    /// with a duplicate key.
     pub(crate) last_acknowledged: AtomicU64,
     violations: AtomicU64,
 }
@@ -59,16 +60,16 @@ impl Backoff {
     }
 }
 
-/// What became of a message that commits or prepares.
+/// The result of delivering a commit, prepare or staged batch.
 #[derive(Debug)]
 pub(crate) enum DeliveryResult {
-    /// Done, at this timestamp.
+    /// Committed or prepared at this timestamp.
     At(Timestamp),
     /// Staged.
     Done,
-    /// Refused for good.
+    /// Refused permanently.
     Refused(Refusal),
-    /// Never executed, by no copy of it: the set cannot be reached.
+    /// The set is unreachable, and no copy of the request was executed.
     NotExecuted,
     /// It may have been executed.
     Unknown,
@@ -99,7 +100,7 @@ impl CoordinatorState {
         }
     }
 
-    /// Something happened that the protocol excludes: it is broken, and data may be. Counted, so that tests see it.
+    /// Logs a protocol violation, after which data may be wrong. It is counted so that tests see it.
     pub(crate) fn report_violation(&self, what: &str) {
         self.violations.fetch_add(1, Ordering::AcqRel);
         tracing::error!("transaction protocol violated: {what}");
@@ -131,12 +132,12 @@ impl CoordinatorState {
         link
     }
 
-    /// By the monotonic clock.
+    /// The monotonic clock in milliseconds.
     pub(crate) fn milliseconds(&self) -> u64 {
         self.clock.time().monotonic().as_millis() as u64
     }
 
-    /// Whether a set will never answer again.
+    /// Whether a set was removed or lost, and will never respond again.
     pub(crate) fn has_set_ended(&self, set: SetId) -> bool {
         any_ended(&self.router.set_replacements(), &[set])
     }
@@ -154,13 +155,13 @@ impl CoordinatorState {
         });
     }
 
-    /// Ends all tasks at once. What they had not delivered stays undone, so the watermark stays as well.
+    /// Ends all tasks at once. Their notifications stay undelivered, so the watermark stops too.
     pub(crate) fn stop(&self) {
         self.ids.freeze();
         self.tasks.lock().abort_all();
     }
 
-    /// One message and its answer. The answer counts as lost when it takes longer than the receiver was told to wait.
+    /// Sends one request. The response counts as lost after the request's wait limit plus `response_timeout`.
     pub(crate) fn call(
         &self,
         link: &SetLink,
@@ -206,7 +207,8 @@ impl CoordinatorState {
         operation: Operation,
     ) -> Request {
         quorate_budget::Charge::current().add_requests(1);
-        // No earlier: all who share this message have joined it, and all reads that it validates were answered.
+        // The voucher must not be read earlier: it has to follow the start of every session that shares this request,
+        // and every read that it validates.
         let voucher = operation.needs_quorum_check().then(|| self.router.voucher(link.set)).flatten();
         Request { sender, clock, voucher, operation }
     }
@@ -220,7 +222,7 @@ impl CoordinatorState {
         }
     }
 
-    /// An operation that may be repeated freely, repeated until it is answered or the set has been silent for
+    /// Sends an idempotent operation, and retries until it gets a result or the set has been unavailable for
     /// `replica_set_timeout`.
     pub(crate) async fn request_with_retry(
         &self,
@@ -242,12 +244,13 @@ impl CoordinatorState {
         loop {
             let asked = Instant::now();
             let response = match self.call(link, operation.clone()).await {
-                // A deposed leader's lock is unknown to its successor, where the transaction's tenure may have begun.
+                // A lock from a deposed leader is unknown to the new one, where the transaction's lock session may have
+                // begun.
                 Ok(response) if takes_locks && response.result.is_ok() && response.term < link.term() => None,
                 Ok(response) => Some(response.result),
                 Err(CallError::Unavailable(_)) => return Err(unavailable),
                 Err(CallError::NotSent(_)) => {
-                    // A leader was looked for all the time.
+                    // The router has searched for a leader during the whole call.
                     failing.get_or_insert(asked);
                     None
                 }
@@ -271,7 +274,7 @@ impl CoordinatorState {
         }
     }
 
-    /// A snapshot, without the lane.
+    /// Requests a snapshot directly, without the batcher.
     pub(crate) async fn snapshot(
         &self,
         link: &SetLink,
@@ -302,7 +305,7 @@ impl CoordinatorState {
         self.request_all(None, &calls, batches).await?.into_iter().map(granted).collect()
     }
 
-    /// The term that a message which commits is to be addressed to.
+    /// The term to address a commit to.
     async fn term(&self, link: &SetLink) -> Result<Term, TxnError> {
         if let Some(term) = link.term() {
             return Ok(term);
@@ -311,9 +314,11 @@ impl CoordinatorState {
         link.term().ok_or_else(|| TxnError::Fatal("a leader answered without its term".into()))
     }
 
-    /// Delivers a message that is executed at most once. It is addressed to the highest term known; a leader of a higher one that
-    /// answers `WrongTerm` has no record of the transaction, and no copy addressed to a lower term can be executed any
-    /// more, so it is addressed anew. A lost message is sent again as it was: its leader knows it. `sent` is the clock that it carries.
+    /// Delivers a request that is executed at most once. `sent` is the clock reading that it carries.
+    ///
+    /// The request is addressed to the highest known term. If a leader of a higher term returns `WrongTerm`, it has no
+    /// record of the transaction, and no copy for a lower term can be executed any more. The request is then addressed
+    /// to the new term. A lost request is resent unchanged, because its leader recognizes duplicates.
     pub(crate) async fn deliver_once(
         &self,
         link: &SetLink,
@@ -340,13 +345,13 @@ impl CoordinatorState {
                         Some(now) if now > term => continue,
                         // The leader knows a first copy that was refused or lost.
                         Some(now) if now == term => return Ok(DeliveryResult::Unknown),
-                        // A leader of the past.
+                        // A deposed leader.
                         _ => {}
                     },
                     Err(Failure::Refused(Refusal::Forgotten)) => return Ok(DeliveryResult::Unknown),
                     Err(Failure::Refused(refusal)) => return Ok(DeliveryResult::Refused(refusal)),
                     Err(Failure::Unknown) => return Ok(DeliveryResult::Unknown),
-                    // A commit that an intent stays in the way of is refused.
+                    // A leader refuses a commit that an intent blocks, so this cannot happen.
                     Err(Failure::Blocked { .. }) => {
                         return Err(TxnError::Fatal("a commit was answered 'blocked'".into()));
                     }

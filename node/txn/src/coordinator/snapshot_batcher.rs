@@ -1,9 +1,9 @@
-//! Snapshot requests of all sessions, joined: at most one message per lane and replica set is on its way, and the next
-//! one takes everybody who came meanwhile. A request never joins a message that has already left, so a snapshot shows
-//! everything acknowledged before it was asked for.
+//! Combines the snapshot requests of all sessions. Each batcher has at most one message in flight, and the next one
+//! serves all requests that arrived meanwhile. A request never joins a message that has already left, so its snapshot
+//! includes everything acknowledged before it.
 //!
-//! Whoever finds the lane free sends for itself, without a task switch; whoever comes meanwhile is served by the lane's
-//! task ([`SnapshotBatcher::serve`]).
+//! A session that finds the batcher idle sends the message itself, without a task switch. The batcher's task
+//! ([`SnapshotBatcher::serve`]) serves the others.
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -14,14 +14,14 @@ use super::shared::CoordinatorState;
 use crate::clock::Timestamp;
 use crate::protocol::LogIndex;
 
-/// What is wanted of a leader, see [`Operation::Snapshot`](crate::protocol::Operation::Snapshot).
+/// The arguments of [`Operation::Snapshot`](crate::protocol::Operation::Snapshot).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SnapshotRequest {
     pub(crate) at: Option<Timestamp>,
     pub(crate) quorum_check: bool,
 }
 
-/// A safe snapshot and what a replica must have applied to read at it.
+/// A safe snapshot, and the log index that a replica must have applied to read at it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SnapshotResponse {
     pub(crate) snapshot: Timestamp,
@@ -36,7 +36,7 @@ pub(crate) struct SnapshotBatcher {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Somebody is sending, or the lane's task has been woken to.
+    /// A session is sending, or the batcher's task has been woken to send.
     busy: bool,
     waiting: Vec<Waiter>,
 }
@@ -47,7 +47,8 @@ struct Waiter {
     sender: oneshot::Sender<Result<SnapshotResponse, TxnError>>,
 }
 
-/// The right to send; handed to the lane's task when somebody waits, also if its holder is cancelled.
+/// The right to send. When it is dropped, even by cancellation, it passes to the batcher's task if requests are
+/// waiting.
 struct SendPermit<'a>(&'a SnapshotBatcher);
 
 impl Drop for SendPermit<'_> {
@@ -86,13 +87,13 @@ impl SnapshotBatcher {
             }
             None => {
                 let _turn = SendPermit(self);
-                // Boxed, or every future above this one would hold it, and copy it.
+                // Boxed, or every calling future would contain and copy it.
                 Box::pin(shared.snapshot(link, request)).await
             }
         }
     }
 
-    /// Serves those who came while somebody was sending; runs until it is aborted.
+    /// Serves the requests that arrived while a message was in flight. Runs until it is aborted.
     pub(crate) async fn serve(&self, shared: &CoordinatorState, link: &SetLink) {
         loop {
             self.wake.notified().await;
@@ -106,7 +107,7 @@ impl SnapshotBatcher {
                     }
                     std::mem::take(&mut state.waiting)
                 };
-                // What makes the highest of several snapshots safe makes all of them safe.
+                // Making the highest snapshot safe makes all lower ones safe too.
                 let at = waiting.iter().filter_map(|w| w.request.at).max();
                 let quorum_check = waiting.iter().any(|w| w.request.quorum_check);
                 let granted = shared.snapshot(link, SnapshotRequest { at, quorum_check }).await;
@@ -115,7 +116,7 @@ impl SnapshotBatcher {
                         snapshot: waiter.request.at.unwrap_or(g.snapshot),
                         index: g.index,
                     };
-                    // Whoever has stopped waiting needs no answer.
+                    // The session may have stopped waiting.
                     let _ = waiter.sender.send(granted.as_ref().map(own).map_err(Clone::clone));
                 }
             }

@@ -1,7 +1,8 @@
-//! What a transaction has read in one replica set: the spans that its commit validates.
+//! The spans that a transaction has read in one replica set, which its commit validates.
 //!
-//! Spans are appended as they come and put in order now and then, so that a point read costs one push and a scan of a
-//! million pages keeps one span. Beyond [`SPANS_MAX`] neighbours are joined: more conflicts, never fewer. Searches are kept apart, as long as they are few.
+//! Spans are appended as they come, and sorted and merged now and then. A point read thus costs one push, and a scan of
+//! a million pages keeps one span. Beyond [`SPANS_MAX`], neighbors are joined into ranges, which can only add
+//! conflicts. Predicate reads are kept separately, as long as they are few.
 
 use bytes::Bytes;
 
@@ -9,17 +10,17 @@ use crate::protocol::{COMMIT_BYTES_MAX, PredicateRead, Span, is_system_key, next
 
 /// Spans that one transaction keeps for one replica set.
 pub(crate) const SPANS_MAX: usize = 16_384;
-/// So many more are kept for keys that are locked: most will be staged, and leave then.
+/// This many more spans are kept for locked keys. Most of those will be staged, which removes them.
 const LOCKED_MAX: usize = 1 << 19;
 /// See [`SpanSet::add_keys`].
 const KEYS_PER_MERGED_SPAN: usize = 32;
-/// Each search is a message of its own; further ones are plain spans.
+/// Each predicate read is validated by a message of its own. Further ones become plain spans.
 const PREDICATE_READS_MAX: usize = 16;
-/// Beyond so many spans, a search for a key costs more than it can save.
+/// Beyond this many spans, searching for a key costs more than it can save.
 pub(super) const SPANS_SEARCHED_MAX: usize = 256;
 /// See [`SpanSet::is_small`].
 pub(super) const SPANS_SMALL: usize = 64;
-/// Bytes of their keys in a message, which has room for writes too.
+/// The most bytes of the spans' keys in a commit, which needs space for writes too.
 const SPAN_BYTES_MAX: usize = COMMIT_BYTES_MAX / 2;
 
 /// The leading bytes that all keys of one table or index share.
@@ -30,7 +31,7 @@ pub(crate) fn table_prefix(key: &[u8]) -> &[u8] {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SpanSet {
     spans: Vec<Span>,
-    /// Length after the last tidying: the next one happens at twice that.
+    /// The length after the last normalization. The next one happens at twice that.
     normalized_len: usize,
     /// About how many of the spans are locked keys.
     locked_keys: usize,
@@ -68,7 +69,7 @@ impl SpanSet {
         self.push(Span::key(key));
     }
 
-    /// Adds single keys that ascend. If they would be joined anyway, neighbours in one table are joined at once.
+    /// Adds ascending single keys. If they would be joined anyway, neighbors in one table are joined at once.
     pub(crate) fn add_keys(&mut self, points: &[Span]) {
         let joined = if self.spans.len() + points.len() >= 2 * SPANS_MAX { KEYS_PER_MERGED_SPAN } else { 1 };
         for table in points.chunk_by(|a, b| table_prefix(&a.start) == table_prefix(&b.start)) {
@@ -83,7 +84,7 @@ impl SpanSet {
         }
     }
 
-    /// A key that was read under a lock.
+    /// Adds a key that was read under a lock.
     pub(crate) fn add_locked_key(&mut self, key: Bytes) {
         self.locked_keys = LOCKED_MAX.min(self.locked_keys + 1);
         self.add_key(key);
@@ -107,7 +108,7 @@ impl SpanSet {
         &self.predicate_reads
     }
 
-    /// Takes the single keys out that are among these, which ascend.
+    /// Removes and returns the single-key spans that are among the ascending `keys`.
     pub(crate) fn take_points<'k>(&mut self, keys: impl Iterator<Item = &'k Bytes>) -> Vec<Span> {
         self.normalize();
         let mut keys = keys.peekable();
@@ -120,7 +121,7 @@ impl SpanSet {
         points
     }
 
-    /// Keys of `[start, end)`; nothing if the range is empty.
+    /// Adds the keys of `[start, end)`, unless the range is empty.
     pub(crate) fn add_range(&mut self, start: Bytes, end: Bytes) {
         if start >= end {
             return;
@@ -147,13 +148,13 @@ impl SpanSet {
         }
     }
 
-    /// The spans that have no condition, in order, none inside another.
+    /// The spans without a predicate, sorted and without overlaps.
     pub(crate) fn plain_spans(&mut self) -> Vec<Span> {
         self.normalize();
         self.spans.clone()
     }
 
-    /// All of them, for one message and for good: searches lose their conditions.
+    /// All spans, coarsened to fit into one message. Predicate reads permanently become plain spans.
     pub(crate) fn finalize(&mut self) -> Vec<Span> {
         self.spans.extend(self.predicate_reads.drain(..).map(|predicate_read| predicate_read.span()));
         self.normalize();
@@ -170,7 +171,7 @@ impl SpanSet {
         if self.spans.len() == self.normalized_len {
             return;
         }
-        // Of two that start alike the longer comes first; `None` is the single key.
+        // Of two spans with the same start, the longer comes first. A single key (`None`) is the shortest.
         self.spans.sort_unstable_by(|a, b| a.start.cmp(&b.start).then_with(|| b.end.cmp(&a.end)));
         self.spans.dedup_by(|next, kept| match &mut kept.end {
             None => next.start == kept.start && next.end.is_none(),
@@ -189,8 +190,9 @@ impl SpanSet {
         self.normalized_len = self.spans.len();
     }
 
-    /// Joins pairs of neighbours into ranges: among at least two spans, those that begin most alike. Between keys that have little in common lie other
-    /// tables and the system's rows, such as the counter of a sequence that this very transaction draws from.
+    /// Joins the pairs of neighbors with the longest common prefixes into ranges. Needs at least two spans. A range
+    /// between dissimilar keys would cover other tables and system rows, such as the counter of a sequence that this
+    /// transaction uses.
     fn coarsen(&mut self) {
         let common = |a: &Span, b: &Span| a.start.iter().zip(&b.start).take_while(|(a, b)| a == b).count();
         let mut lengths: Vec<usize> = self.spans.windows(2).map(|pair| common(&pair[0], &pair[1])).collect();

@@ -1,12 +1,12 @@
-//! The writes of a transaction that are buffered for one replica set, and what a reader of the same transaction sees.
+//! A transaction's write buffer for one replica set.
 //!
-//! A write keeps whether its key must have been absent when the transaction began to write it (`insert`): that is what the
-//! leader checks. So deleting an own insert leaves "must be absent, nothing written", and inserting after an own delete
-//! leaves a plain write.
+//! Each write has a flag, `insert`, for whether its key had to be absent when the transaction first wrote it. The
+//! leader checks that flag. Deleting an own insert therefore leaves a deletion with the flag, and inserting after an
+//! own delete leaves a plain write.
 //!
-//! Savepoints: what a key was when it was first written after a savepoint is kept in a [`UndoLayer`], so that a savepoint costs nothing by itself and going
-//! back costs what was written since. Every key of a layer is in the buffer, and *guarded*: it stays there while others are staged, since
-//! what was sent to a replica set cannot be taken back one by one. A transaction without savepoints has no layers.
+//! The first write to a key after a savepoint saves the key's previous state, its *image*, in an [`UndoLayer`]. A
+//! savepoint thus costs nothing by itself, and a rollback costs as much as the writes since. Every key with an image is
+//! *pinned* in the buffer while others are staged, because staged writes cannot be rolled back individually.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -17,18 +17,18 @@ use bytes::Bytes;
 
 use crate::protocol::Write;
 
-/// Bytes accounted for one buffered write, and for one image of a layer, beside its key and value.
+/// The bytes accounted for a buffered write or an image, besides its key and value.
 const OVERHEAD: usize = 192;
 
 #[derive(Clone, Debug)]
 pub(crate) struct BufferedWrite {
     pub(crate) value: Option<Bytes>,
     pub(crate) insert: bool,
-    /// The buffer's epoch if a layer has an image of the key.
+    /// Equals the buffer's `generation` if the key is pinned.
     pin_generation: u64,
 }
 
-/// What the keys written while this savepoint was the newest were before; `None`: not in the buffer.
+/// The images of the keys that were written while this savepoint was the newest. `None` if the key was not buffered.
 #[derive(Debug)]
 struct UndoLayer {
     savepoint: u64,
@@ -61,15 +61,15 @@ impl Borrow<[u8]> for Key {
 #[derive(Debug)]
 pub(crate) struct WriteBuffer {
     writes: BTreeMap<Key, BufferedWrite>,
-    /// Bytes of `writes`.
+    /// The bytes of `writes`.
     bytes: usize,
-    /// Bytes of those of them that are guarded.
+    /// The bytes of the pinned writes.
     pinned_bytes: usize,
-    /// By their savepoints, the oldest first.
+    /// Ordered by savepoint, the oldest first.
     layers: Vec<UndoLayer>,
     /// Bytes of `layers`.
     image_bytes: usize,
-    /// Ends guards all at once: rises when the layers are dropped.
+    /// Incremented when the layers are dropped, which unpins all keys at once.
     generation: u64,
 }
 
@@ -86,7 +86,7 @@ impl Default for WriteBuffer {
     }
 }
 
-/// The key was written by this transaction and has a value.
+/// An insert has found a value that this transaction has written.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct OwnDuplicate;
 
@@ -103,22 +103,22 @@ impl WriteBuffer {
         self.writes.is_empty()
     }
 
-    /// Memory held, in bytes, about: what is kept for savepoints included.
+    /// The approximate memory in bytes, including images.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes + self.image_bytes
     }
 
-    /// Bytes of the writes that no savepoint takes back: those that can be staged.
+    /// The bytes of the writes that can be staged, because no savepoint can roll them back.
     pub(crate) fn stageable_bytes(&self) -> usize {
         self.bytes - self.pinned_bytes
     }
 
-    /// What this transaction wrote to `key`: `Some(None)` if it deleted it.
+    /// This transaction's write to `key`. `Some(None)` is a deletion.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Option<Bytes>> {
         self.writes.get(key).map(|p| &p.value)
     }
 
-    /// Writes; going back to `savepoint`, the newest that there is, takes it back.
+    /// Buffers a write. `savepoint` is the newest savepoint, if there is one.
     pub(crate) fn put(
         &mut self,
         key: Bytes,
@@ -128,7 +128,7 @@ impl WriteBuffer {
     ) -> Result<(), OwnDuplicate> {
         let pin_generation = if savepoint.is_some() { self.generation } else { 0 };
         let (key, insert) = match self.writes.entry(key.into()) {
-            // Nearly every row of a large transaction: one search, and the key is not shared.
+            // The common case in a large transaction. It needs one search, and no clone of the key.
             Entry::Vacant(place) if savepoint.is_none() => {
                 let pending = BufferedWrite { value, insert, pin_generation };
                 self.bytes += accounted_bytes(&place.key().bytes, &pending);
@@ -153,7 +153,7 @@ impl WriteBuffer {
         Ok(())
     }
 
-    /// Puts `after` in the place of what is buffered for the key, which it gives back.
+    /// Replaces the key's buffered write by `after`, and returns the previous one.
     fn replace(&mut self, key: &Bytes, after: Option<BufferedWrite>) -> Option<BufferedWrite> {
         if let Some(after) = &after {
             let size = accounted_bytes(key, after);
@@ -172,7 +172,7 @@ impl WriteBuffer {
         before
     }
 
-    /// Goes back to a savepoint, which stays.
+    /// Rolls back to a savepoint, which stays.
     pub(crate) fn roll_back_to(&mut self, savepoint: u64) {
         while let Some(layer) = self.layers.pop_if(|layer| layer.savepoint >= savepoint) {
             for (key, before) in layer.before {
@@ -182,7 +182,7 @@ impl WriteBuffer {
         }
     }
 
-    /// Forgets a savepoint and those after it; what was written since is taken back with `into`, the one before it, if there is one.
+    /// Releases a savepoint and all later ones. Their images move to `into`, the previous savepoint, if there is one.
     pub(crate) fn release(&mut self, savepoint: u64, into: Option<u64>) {
         let Some(into) = into else { return self.forget_savepoints() };
         if self.layers.last().is_none_or(|layer| layer.savepoint < savepoint) {
@@ -198,7 +198,7 @@ impl WriteBuffer {
         self.layers.extend(joined.map(|before| UndoLayer { savepoint: into, before }));
     }
 
-    /// The images of two layers in one: where both have one, the older is right. The smaller goes into the larger.
+    /// Merges two layers. The older image of a key wins. For speed, the smaller map is moved into the larger.
     fn join(
         &mut self,
         mut older: BTreeMap<Bytes, Option<BufferedWrite>>,
@@ -222,7 +222,7 @@ impl WriteBuffer {
         older
     }
 
-    /// Forgets all savepoints; what was written since stays.
+    /// Forgets all savepoints, and keeps their writes.
     pub(crate) fn forget_savepoints(&mut self) {
         if !self.layers.is_empty() {
             self.layers.clear();
@@ -231,8 +231,8 @@ impl WriteBuffer {
         }
     }
 
-    /// Takes all writes that no savepoint takes back, in key order and in batches of about `limit` bytes.
-    /// Keys for which `stays` holds are left in the buffer.
+    /// Removes the unpinned writes, and returns them in key order, in batches of about `limit` bytes. Keys for which
+    /// `stays` is true remain in the buffer.
     pub(crate) fn take(&mut self, limit: usize, stays: impl Fn(&[u8]) -> bool) -> Vec<Vec<Write>> {
         let (mut batches, mut pinned, mut sum) = (Vec::<Vec<Write>>::new(), Vec::new(), 0);
         for (key, pending) in std::mem::take(&mut self.writes) {
@@ -273,7 +273,7 @@ impl WriteBuffer {
         start < end && self.range(start, end).next().is_some()
     }
 
-    /// Lays the own writes of `[start, end)` over `rows`, which are all others' rows of that range, in scan order.
+    /// Overlays the buffered writes of `[start, end)` on `rows`, the stored rows of that range in scan order.
     pub(crate) fn merge(
         &self,
         rows: Vec<(Bytes, Bytes)>,
@@ -318,7 +318,7 @@ impl WriteBuffer {
     }
 }
 
-/// Lays writes in key order over rows in scan order.
+/// Overlays writes in key order on rows in scan order.
 pub(crate) fn overlay<'a>(
     rows: Vec<(Bytes, Bytes)>,
     own: impl DoubleEndedIterator<Item = (&'a Bytes, &'a Option<Bytes>)>,
@@ -411,7 +411,7 @@ mod tests {
         assert_eq!(w.to_vec()[1], Write { key: b("m"), value: Some(b("4")), insert: false });
     }
 
-    /// Everything that can be seen of a buffer.
+    /// The observable state of a buffer.
     fn seen(w: &WriteBuffer) -> (Vec<Write>, usize) {
         (w.to_vec(), w.bytes)
     }
@@ -466,7 +466,7 @@ mod tests {
         let rng = Rng::new(7);
         for _ in 0..300 {
             let mut w = WriteBuffer::default();
-            // Live savepoints: number, and the buffer's writes when it was made, less what has been taken since.
+            // For each live savepoint, its number and the writes at its creation that have not been staged since.
             let mut copies: Vec<(u64, Vec<Write>)> = Vec::new();
             let mut number = 0;
             for _ in 0..rng.within(1, 80) {

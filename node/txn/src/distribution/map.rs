@@ -1,7 +1,7 @@
-//! The distribution map as it is stored, and where it sends reads and writes.
+//! The stored distribution map, which routes reads and writes.
 //!
-//! A slot is read at its *owner*. While it moves it is written to its *target* too, which is read by nobody. Rows in a set that does not own their slot
-//! are *strays*: who scans there has to pass over them.
+//! A slot is read at its *owner*. While it moves, it is also written to its *target*, where it is not read. A set may
+//! have rows of slots that it does not own, and scans must skip them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,44 +14,44 @@ use crate::protocol::SetId;
 /// Number of a slot, from 0.
 pub type Slot = u16;
 
-/// The owner of a slot whose set has ended, until another has room for it.
+/// The owner of a slot whose set has ended, until the slot is assigned to another set.
 pub(super) const NO_OWNER: SetId = 0;
 
 /// First byte of the row; the rest is postcard.
 const FORMAT_VERSION: u8 = 1;
 
-/// See the module's text.
+/// The assignment of slots to replica sets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Map {
-    /// Version of the last goal that it was changed for.
+    /// The version of the last goal that changed the map.
     pub goal_version: u64,
-    /// Rises with every change that transactions have to notice.
+    /// Increases with every change that transactions must notice.
     pub routing_version: u64,
     /// The sets that have the catalog.
     pub members: BTreeMap<SetId, Member>,
-    /// Slots that have lost rows: nobody may use them until what depends on those is mended.
+    /// Slots that have lost rows. They cannot be used until the dependent data is repaired.
     pub closed: BTreeSet<Slot>,
     /// Slots that have ever lost rows.
     pub lost: BTreeSet<Slot>,
-    /// How often any have.
+    /// How many losses there have been.
     pub losses: u32,
-    /// What mending has found, for the operator.
+    /// The findings of the repair, for the operator.
     pub(super) notes: Vec<String>,
     pub(super) owners: Vec<SetId>,
     pub(super) targets: BTreeMap<Slot, SetId>,
 }
 
-/// What a set has besides its slots.
+/// The state of a set in the map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Of the rows that every set has it may lack some: they are written there, and read elsewhere.
+    /// The set may lack some duplicated rows, which every set should have. They are written there, but read elsewhere.
     pub filling: bool,
-    /// It may have strays.
+    /// The set may have rows of slots that it does not own.
     pub has_moved_rows: bool,
 }
 
 impl Map {
-    /// That of a new database, with the set of each slot.
+    /// The map of a new database, given the set of each slot.
     #[must_use]
     pub fn initial(owners: Vec<SetId>) -> Map {
         let members = owners.iter().map(|set| (*set, Member::default())).collect();
@@ -74,7 +74,7 @@ impl Map {
         self.owners[usize::from(slot)]
     }
 
-    /// Where it is written as well, without asking what is there.
+    /// The set that a moving slot is also written to, without a check for existing rows.
     #[must_use]
     pub fn target(&self, slot: Slot) -> Option<SetId> {
         self.targets.get(&slot).copied()
@@ -90,7 +90,8 @@ impl Map {
         self.members.iter().filter(|(_, member)| !member.filling).map(|(set, _)| *set)
     }
 
-    /// The sets that may take part in a commit, ascending. Any of them may give it its timestamp, so a cut has to go through all (rule 17).
+    /// The sets that may take part in a commit, ascending. Any of them may assign its timestamp, so a global snapshot
+    /// must cover them all (rule 17, global read snapshots).
     #[must_use]
     pub fn participants(&self) -> Vec<SetId> {
         self.members.keys().copied().collect()
@@ -101,7 +102,7 @@ impl Map {
         self.targets.keys().map(|slot| self.owner(*slot)).collect()
     }
 
-    /// Whether a set may have strays.
+    /// Whether a set may have rows of slots that it does not own.
     #[must_use]
     pub fn has_moved_rows(&self, set: SetId) -> bool {
         self.members.get(&set).is_none_or(|member| member.has_moved_rows)
@@ -113,10 +114,10 @@ impl Map {
         postcard::to_extend(self, vec![FORMAT_VERSION]).expect("a map has no unserialisable parts").into()
     }
 
-    /// Reads the row.
+    /// Decodes the row.
     ///
     /// # Errors
-    /// [`TxnError::Fatal`] if it is something else.
+    /// [`TxnError::Fatal`] if it is damaged or of another version.
     pub fn decode(row: &[u8]) -> Result<Map, TxnError> {
         let map = row.strip_prefix(&[FORMAT_VERSION]).and_then(|rest| postcard::from_bytes::<Map>(rest).ok());
         map.filter(|map| map.complete_sets().next().is_some())

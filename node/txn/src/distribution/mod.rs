@@ -1,11 +1,10 @@
-//! Which replica set has which slot, and how that changes while transactions go on (rule 16 in
-//! `docs/internals/transactions.md`).
+//! Assigns slots to replica sets, and moves them while transactions continue (rule 16, online resharding).
 //!
-//! The [`Map`] is a row of the catalog, so slots move as a schema changes online: by ordinary transactions, in steps of which any two neighbours can be
-//! in use at once. Replica sets know nothing of it. `map` says what each step means for readers and writers, `mover` takes the steps, `rows` does the
-//! copying and deleting in between.
+//! The [`Map`] is a catalog row, so slots move like an online schema change: through ordinary transactions, in steps of
+//! which any two consecutive ones can be in use at once. Replica sets know nothing of it. `map` defines what each step
+//! means for readers and writers, `mover` takes the steps, and `rows` copies and deletes rows between them.
 //!
-//! What keys mean is for a [`Schema`] to say.
+//! A [`Schema`] supplies the meaning of the keys.
 
 mod map;
 mod mover;
@@ -22,37 +21,38 @@ pub use mover::{Goal, Mover};
 use crate::coordinator::TxnError;
 use crate::protocol::SetId;
 
-/// The rows of a catalog, the map's among them.
+/// The rows of a catalog, including the map's.
 pub type CatalogRows = BTreeMap<Bytes, Bytes>;
 
-/// Tells the slot of a row from its key and value.
+/// Computes the slot of a row from its key and value.
 pub type SlotOf = Box<dyn Fn(&[u8], &Bytes) -> Result<Slot, TxnError> + Send + Sync>;
 
-/// A range of keys that are placed alike.
+/// A range of keys with the same placement.
 pub struct Extent {
     /// First key.
     pub start: Bytes,
     /// First key after them.
     pub end: Bytes,
-    /// `None`: every set has them all.
+    /// `None` if the rows are duplicated in every set.
     pub slot_of: Option<SlotOf>,
 }
 
-/// Who has to notice that the map has changed.
+/// Which transactions must notice a change of the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VersionBump {
-    /// Nobody: who goes on with the old one only does more than is needed.
+    /// None. A transaction that uses the old map only does unnecessary work.
     Quiet,
-    /// Every transaction: each row that one compares gets another value.
+    /// All. Every catalog row that transactions validate gets a new value.
     Announced,
-    /// The same, with values and versions beyond any that the sets which have ended, so many, may have shown to somebody.
+    /// Like `Announced`, with values and versions above any that a lost set may have returned. Holds the number of
+    /// ended sets.
     AfterLoss(usize),
 }
 
-/// What a database keeps in its replica sets.
+/// Describes the data that a database stores in its replica sets.
 #[async_trait]
 pub trait Schema: Send + Sync {
-    /// First key of the catalog, and the first after it. Every set has all of it.
+    /// The catalog's key range, `[start, end)`. Every set has all of it.
     fn catalog(&self) -> (Bytes, Bytes);
 
     /// The key of the map's row.
@@ -61,10 +61,10 @@ pub trait Schema: Send + Sync {
     /// The map as long as none is stored.
     fn initial_map(&self) -> Map;
 
-    /// The higher the newer.
+    /// The catalog's version. Higher is newer.
     fn version(&self, catalog: &CatalogRows) -> Result<u64, TxnError>;
 
-    /// Makes the catalog's next version.
+    /// Changes the catalog to its next version.
     fn bump_version(&self, catalog: &mut CatalogRows, bump: VersionBump) -> Result<(), TxnError>;
 
     /// The keys that some transactions validate in place of this catalog row.
@@ -84,24 +84,24 @@ pub trait Schema: Send + Sync {
         let _ = version;
     }
 
-    /// All that is stored beside the catalog.
+    /// All key ranges outside the catalog.
     fn extents(&self, catalog: &CatalogRows) -> Result<Vec<Extent>, TxnError>;
 
-    /// Restores what must hold between rows, after some slots have lost theirs; only this may use those slots meanwhile. Gives what the operator has
-    /// to know. It may be repeated.
+    /// Restores the invariants between rows after some slots have lost theirs. Only this call may use those slots
+    /// meanwhile. Returns notes for the operator. Must be idempotent.
     async fn repair(&self, lost: &BTreeSet<Slot>) -> Result<Vec<String>, TxnError>;
 }
 
-/// What a mover is at.
+/// What a mover is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// A set has to answer.
+    /// Waiting for a set to respond.
     Waiting(SetId),
-    /// What is prepared in a set has to end, which needs all who take part in it.
+    /// Waiting for a set's prepared transactions to end, which needs all their participants.
     InDoubt(SetId),
     /// The map is being changed.
     Switching,
-    /// So many rows are to be copied, as far as they are counted.
+    /// Counting the rows to copy. Holds the count so far.
     Counting(u64),
     /// Rows are copied.
     Copying,
@@ -111,28 +111,28 @@ pub enum Phase {
     Repairing,
 }
 
-/// Whoever watches a mover, and may hold it back.
+/// Observes a mover, and may throttle it.
 #[async_trait]
 pub trait MoveObserver: Send + Sync {
-    /// It begins with this.
+    /// Called when a phase begins.
     fn enter_phase(&self, phase: Phase);
 
-    /// So many rows and bytes were gone through in this phase since the last call. The mover goes on when this returns.
+    /// Reports the rows and bytes processed in this phase since the last call. The mover continues when this returns.
     async fn throttle(&self, rows: u64, bytes: u64);
 }
 
-/// Rules left out, to prove that tests notice. All false in every real mover.
+/// Each flag disables one rule, to prove that the tests detect the anomaly. All are false in production.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct InjectedFaults {
-    /// Change the map without renewing what transactions compare.
+    /// Change the map without changing the rows that transactions validate.
     pub skip_version_bump: bool,
-    /// Copy what was listed, without reading it again.
+    /// Copy the scanned values without reading them again.
     pub copy_without_rereading: bool,
     /// Give slots to a set that may still have rows of them.
     pub skip_purge: bool,
-    /// Let sets go while others lack outcomes.
+    /// Remove sets while others still lack outcomes.
     pub skip_outcome_wait: bool,
     /// Copy and delete without reading the map.
     pub skip_map_check: bool,

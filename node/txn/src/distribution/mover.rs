@@ -1,18 +1,18 @@
-//! Brings the stored map to a goal, a step at a time.
+//! Changes the stored map to a goal, one step at a time.
 //!
-//! Each step is chosen from what is stored, and every transaction of it reads the map that it was chosen from. So a mover may end at any moment, and
-//! several may run at once, even for different goals: the one with the highest version prevails.
+//! Each step is chosen from the stored state, and each of its transactions validates the map that it was chosen from. A
+//! mover may therefore stop at any moment, and several may run at once. The goal with the highest version wins.
 //!
-//! | the stored map | the step |
+//! | The stored map | The step |
 //! |---|---|
-//! | names a set that has ended | its slots are closed, and go to its successor or to nobody |
-//! | has targets or newcomers that the goal does not want | they are dropped |
-//! | has a set with strays, and no targets | they are deleted |
-//! | has slots of nobody | the goal's sets get them, empty |
-//! | has closed slots | rows of all sets are copied to those that are filling; all is mended; they are opened |
-//! | lacks targets | they are named |
-//! | has the goal's targets | rows are copied; the targets become owners, and sets without slots leave |
-//! | has a set without slots | it leaves |
+//! | names an ended set | Close its slots, and give them to its replacement or to no set |
+//! | has targets that the goal does not want | Drop them, and the sets that were added for them |
+//! | has no targets, and a set with rows of moved slots | Delete these rows |
+//! | has slots without an owner | Give them to the goal's sets, empty |
+//! | has closed slots | Copy duplicated rows to the filling sets, repair, and open the slots |
+//! | lacks targets | Add the targets |
+//! | has the goal's targets | Copy the rows, make the targets owners, and remove sets without slots |
+//! | has a set without slots | Remove the set |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,51 +26,51 @@ use super::{CatalogRows, InjectedFaults, Map, Member, MoveObserver, Phase, Schem
 use crate::coordinator::{Coordinator, Options, Transaction, TxnError};
 use crate::protocol::{SetId, SetReplacement, any_ended, surviving_set};
 
-/// Between two looks whether what was prepared has ended.
+/// The interval between checks for the outcomes of prepared transactions.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often a change of the map is tried while writers are paused, if they took time to pause.
 const ATTEMPTS_IN_PAUSE: usize = 4;
 
-/// What the map is to become.
+/// The desired assignment of slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Goal {
-    /// Higher than that of all goals before.
+    /// Higher than the versions of all earlier goals.
     pub version: u64,
     /// The set of each slot.
     pub slots: Vec<SetId>,
-    /// The sets of the last goal that was reached, or after a loss all there are: the map is found from there. Of those that were founded from a copy,
-    /// the one whose copy was newest comes last.
+    /// The sets where the search for the current map starts: those of the last reached goal, or all sets after a loss.
+    /// Among sets that were bootstrapped from a survivor, the one with the newest data comes last.
     pub from: Vec<SetId>,
 }
 
-/// See the module's text.
+/// Moves slots between replica sets.
 pub struct Mover<'a> {
     /// Runs its transactions.
     pub coordinator: &'a Coordinator,
-    /// What is stored.
+    /// Describes the stored data.
     pub schema: &'a dyn Schema,
-    /// Who watches.
+    /// Receives the progress.
     pub observer: &'a dyn MoveObserver,
     #[doc(hidden)]
     pub faults: InjectedFaults,
 }
 
-/// The newest catalog there is.
+/// The newest catalog that any set has.
 pub(super) struct StoredCatalog {
     pub(super) map: Map,
     pub(super) catalog: CatalogRows,
-    /// Where the rows that every set should have are at their best.
+    /// The set with the most complete copy of the duplicated rows.
     pub(super) source: SetId,
 }
 
 impl Mover<'_> {
-    /// Works until the map is the goal's, and no transaction needs another set. Gives what the operator has to know; `None` if the map is on its way to a
-    /// newer goal.
+    /// Runs until the map equals the goal, and no transaction needs a removed set. Returns notes for the operator, or
+    /// `None` if a newer goal has superseded this one.
     ///
     /// # Errors
-    /// Those of transactions. Nothing is left half done: it is to be called again.
+    /// Any transaction error. The stored state stays consistent, and the caller should call this again.
     pub async fn run_to_goal(&self, goal: &Goal) -> Result<Option<Vec<String>>, TxnError> {
-        // Whether the targets have nothing but what writers have sent them. It only saves work.
+        // Whether the targets have only the rows that writers have sent them. Knowing this only saves work.
         let mut are_new = false;
         loop {
             let ended = self.coordinator.set_replacements();
@@ -82,7 +82,8 @@ impl Mover<'_> {
                 return Ok(None);
             }
             let Some((mut next, bump)) = self.step(goal, &ended, &stored, &mut are_new).await? else {
-                // Once a set that has left is gone, the others have to abort what it took part in.
+                // Once a removed set is gone, the others must abort its unresolved transactions. So wait for their
+                // outcomes.
                 if !self.faults.skip_outcome_wait {
                     try_join_all(stored.map.members.keys().map(|set| self.wait_for_outcomes(*set))).await?;
                 }
@@ -90,7 +91,7 @@ impl Mover<'_> {
             };
             next.goal_version = goal.version;
             next.routing_version += u64::from(bump != VersionBump::Quiet);
-            // The step may have taken long, and DDL goes on.
+            // Load the catalog again, because DDL may have changed it during a long step.
             with_retries(self.schema, || async {
                 let now = self.load_newest_catalog(goal, &ended).await?;
                 if now.map == stored.map { self.change_map(&now, &next, bump, &ended).await } else { Ok(()) }
@@ -99,7 +100,7 @@ impl Mover<'_> {
         }
     }
 
-    /// Does what has to come before the next change of the map, and gives that; `None` at the goal.
+    /// Does the work that must precede the next change of the map, and returns that change. `None` at the goal.
     async fn step(
         &self,
         goal: &Goal,
@@ -162,7 +163,7 @@ impl Mover<'_> {
             // A set that was being filled has kept the catalog while all owners were lost. Management ends it next.
             next.members.retain(|set, _| goal.slots.contains(set));
         } else if map.goal_version < goal.version {
-            // Movers for older goals must find that they are too late.
+            // Store the goal's version, so that movers with older goals stop.
             bump = VersionBump::Quiet;
         } else {
             return Ok(None);
@@ -170,7 +171,7 @@ impl Mover<'_> {
         Ok(Some((next, bump)))
     }
 
-    /// Makes members of those of `sets` that are none. One that has been before may have rows from then.
+    /// Adds those of `sets` that are not members yet. Purges them first, because a former member may still have rows.
     async fn add_members(
         &self,
         stored: &StoredCatalog,
@@ -195,7 +196,8 @@ impl Mover<'_> {
             .inspect_err(|_| self.observer.enter_phase(Phase::Waiting(set)))
     }
 
-    /// Follows the maps from set to set: a set that has left has the map without it, and a successor may be behind.
+    /// Finds the newest catalog by following the maps from set to set. A removed set has a map that names the remaining
+    /// sets, and a replacement set may be behind.
     async fn load_newest_catalog(&self, goal: &Goal, ended: &[SetReplacement]) -> Result<StoredCatalog, TxnError> {
         let mut read: BTreeMap<SetId, (u64, CatalogRows)> = BTreeMap::new();
         let mut unread: BTreeSet<SetId> = goal.from.iter().filter_map(|set| surviving_set(ended, *set)).collect();
@@ -206,7 +208,8 @@ impl Mover<'_> {
         loop {
             for set in std::mem::take(&mut unread) {
                 self.check_available(set).await?;
-                // Behind DDL that holds writers: holding the others too while waiting for it would stop everybody.
+                // Shared locks queue this read behind running DDL. To wait for that DDL later, with all writers paused,
+                // would stop the database.
                 let mut reader = self.coordinator.begin(Options { shared_locks: true, ..Options::default() });
                 let catalog = self.read_catalog(&mut reader, set).await?;
                 reader.commit().await?;
@@ -222,7 +225,7 @@ impl Mover<'_> {
             if !unread.is_empty() {
                 continue;
             }
-            // One that has lost nothing if there is any, else the one that has lost least.
+            // Prefer a set that has lost nothing, and otherwise the one that has lost least.
             let place = |set: &SetId| goal.from.iter().position(|other| other == set);
             let merit = |set: &SetId| (map.members.contains_key(set), read[set].0, place(set));
             let source = replacements().max_by_key(merit).unwrap_or(*newest);
@@ -240,7 +243,8 @@ impl Mover<'_> {
         }
     }
 
-    /// Gives the catalog with another map to all that are members then, and to all at which a transaction may compare the old one.
+    /// Writes the catalog with a new map to all its members, and to all sets where a transaction may validate the old
+    /// map.
     async fn change_map(
         &self,
         stored: &StoredCatalog,
@@ -250,15 +254,15 @@ impl Mover<'_> {
     ) -> Result<(), TxnError> {
         let mut sets: BTreeSet<SetId> = stored.map.complete_sets().filter(|set| !any_ended(ended, &[*set])).collect();
         sets.extend(map.members.keys().chain([&stored.source]));
-        // A transaction in doubt would be in the way only when all writers are held.
+        // Wait now. A transaction in doubt would otherwise block the change while all writers are paused.
         try_join_all(sets.iter().map(|set| self.wait_for_outcomes(*set))).await?;
         self.observer.enter_phase(Phase::Switching);
         // The repair after a loss must not wait for clients.
         let is_planned = bump == VersionBump::Announced && stored.map.closed.is_empty();
         let began = Instant::now();
         let _pause = if is_planned { Some(self.schema.pause_writers().await) } else { None };
-        // DDL may have committed during a long wait, or waited for the same writers and be committing now. To begin
-        // the wait again each time would never get past a stream of DDL.
+        // DDL may have committed during a long wait, or may have waited for the same writers and be committing now.
+        // Retry within the pause, because starting over each time would never get past a stream of DDL.
         let has_waited = began.elapsed() >= POLL_INTERVAL;
         let mut attempts_left = if has_waited { ATTEMPTS_IN_PAUSE } else { 1 };
         let version = loop {
@@ -275,7 +279,7 @@ impl Mover<'_> {
         Ok(())
     }
 
-    /// Commits `read_catalog` with another map in `sets`, unless one of them has a newer catalog. Returns the new version.
+    /// Commits `catalog` with the new map in `sets`, unless one of them has a newer catalog. Returns the new version.
     async fn write_map(
         &self,
         catalog: &CatalogRows,
@@ -294,7 +298,8 @@ impl Mover<'_> {
         );
         changed.extend_from_slice(&markers);
         let mut txn = self.coordinator.begin(background_options());
-        // One alone first: who holds a lock gives way to older transactions, instead of holding writers while it waits for them.
+        // Lock a single key first. As a lock holder, the mover then yields to older transactions, instead of blocking
+        // writers while it waits.
         txn.lock_get(source, &[self.schema.map_key()]).await?;
         for set in sets {
             txn.lock_get(*set, &changed).await?;
@@ -327,7 +332,7 @@ impl Mover<'_> {
         Ok((is_newer && catalog.get(&map_key) == stored.catalog.get(&map_key)).then_some(catalog))
     }
 
-    /// Waits until a set has the outcomes of all that is prepared in it now.
+    /// Waits until a set has the outcomes of all transactions that are prepared in it now.
     async fn wait_for_outcomes(&self, set: SetId) -> Result<(), TxnError> {
         let waits = || self.observer.enter_phase(Phase::Waiting(set));
         let (mut oldest, now) = self.coordinator.oldest_prepared(set).await.inspect_err(|_| waits())?;
@@ -340,13 +345,14 @@ impl Mover<'_> {
     }
 }
 
-/// No slot moves any more; those who were only there for that leave.
+/// Cancels all moves, and removes the sets that were added only for them.
 fn clear_targets(map: &mut Map) {
     map.targets.clear();
     map.members.retain(|set, member| !member.filling || map.owners.contains(set));
 }
 
-/// Takes the sets out that have ended. Nothing can be said of what a successor has, unless it is the best there is.
+/// Removes the ended sets from the map. A replacement's contents are unknown, so it counts as filling unless it is the
+/// `source`.
 fn apply_set_replacements(map: &mut Map, ended: &[SetReplacement], source: SetId) {
     for (slot, owner) in (0..).zip(&mut map.owners).filter(|(_, owner)| any_ended(ended, &[**owner])) {
         *owner = surviving_set(ended, *owner).unwrap_or(NO_OWNER);

@@ -1,7 +1,8 @@
-//! Copying and deleting rows between two changes of the map, a few at a time.
+//! Copies and deletes rows between two changes of the map, in small batches.
 //!
-//! Rows are *listed* by reads that nobody validates, so that writers cannot make them fail. That is enough: whatever is written after the map has
-//! named a target is written there too. What is copied is read again under locks, for which writers wait instead of failing.
+//! Rows are found by scans that are not validated with the copy, so writers cannot make them fail. That suffices,
+//! because every write after the map has named a target also goes to the target. Each row is read again under a lock
+//! before it is copied, so writers wait instead of failing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,11 +14,11 @@ use super::{Extent, Phase, Schema};
 use crate::coordinator::{Options, RetryCause, ScanRange, Transaction, TxnError};
 use crate::protocol::SetId;
 
-/// Bounds of a listed page. A writer that meets one of its rows waits until all of them are copied.
+/// The limits of a scanned page. A writer that needs one of its rows waits until all of them are copied.
 const PAGE_ROWS: u32 = 1024;
 const PAGE_BYTES: u32 = 512 << 10;
 
-/// How long the mover stays away from rows over which it has lost.
+/// The first and the longest pause after a conflict.
 const BACKOFF: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
@@ -38,7 +39,8 @@ pub(super) fn scan_range((start, end): (Bytes, Bytes)) -> ScanRange {
     }
 }
 
-/// Whether what has failed so may be done again as it is. All that a mover does can be done twice, but not by an outdated map.
+/// Whether the failed work can be retried unchanged. All of a mover's work is idempotent, but none may use an outdated
+/// map.
 fn may_retry(schema: &dyn Schema, error: &TxnError) -> bool {
     match error {
         TxnError::Retry { key, .. } => *key != Some(schema.map_key()),
@@ -46,7 +48,7 @@ fn may_retry(schema: &dyn Schema, error: &TxnError) -> bool {
     }
 }
 
-/// Does some work until it has not lost to others, with ever longer pauses.
+/// Retries `work` after conflicts, with exponential backoff.
 pub(super) async fn with_retries<T, Work>(schema: &dyn Schema, work: impl Fn() -> Work) -> Result<T, TxnError>
 where
     Work: Future<Output = Result<T, TxnError>>,
@@ -61,14 +63,14 @@ where
     }
 }
 
-/// A row as it was listed, and the set that is to get it.
+/// A scanned row, and the set to copy it to.
 struct RowToCopy {
     key: Bytes,
     scanned_value: Option<Bytes>,
     to: SetId,
 }
 
-/// Goes through the rows of an extent in one set; each page is as it was at some moment after the call for it.
+/// Scans an extent in one set. Each page has its own snapshot, taken after the page was requested.
 struct RowScanner<'a> {
     mover: &'a Mover<'a>,
     set: SetId,
@@ -105,7 +107,7 @@ impl Mover<'_> {
         RowScanner { mover: self, set, remaining: Some(scan_range((extent.start.clone(), extent.end.clone()))) }
     }
 
-    /// Brings the rows that every set has to the members that are filling, and deletes there what the others have not.
+    /// Copies the duplicated rows to the filling members, and deletes the rows there that the source does not have.
     pub(super) async fn fill(&self, stored: &StoredCatalog) -> Result<(), TxnError> {
         let (from, mut extents) = (stored.source, self.schema.extents(&stored.catalog)?);
         extents.retain(|extent| extent.slot_of.is_none());
@@ -132,7 +134,8 @@ impl Mover<'_> {
         Ok(())
     }
 
-    /// Copies the rows of all slots that have a target. Unless those `are_new`, somebody may have done a part of it.
+    /// Copies the rows of all slots that have a target. Unless the targets `are_new`, an earlier mover may have copied
+    /// some.
     pub(super) async fn copy(&self, stored: &StoredCatalog, are_new: bool) -> Result<(), TxnError> {
         let (map, extents) = (&stored.map, self.schema.extents(&stored.catalog)?);
         let (sources, mut counted) = (Vec::from_iter(map.sources()), 0);
@@ -163,7 +166,7 @@ impl Mover<'_> {
         Ok(())
     }
 
-    /// Deletes the rows of slots that a set does not own. Nobody writes those, as there are no targets.
+    /// Deletes the rows of slots that a set does not own. No transaction writes them, because the map has no targets.
     pub(super) async fn purge(&self, stored: &StoredCatalog, set: SetId) -> Result<(), TxnError> {
         self.observer.enter_phase(Phase::Purging);
         for extent in &self.schema.extents(&stored.catalog)? {
@@ -193,7 +196,7 @@ impl Mover<'_> {
         self.commit(txn, stored, if stored.map.members.contains_key(&set) { set } else { stored.source }).await
     }
 
-    /// What a set has under some keys, at no particular moment.
+    /// Reads some keys of a set, in a transaction of its own.
     async fn read_keys(&self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, TxnError> {
         let rows = with_retries(self.schema, || async {
             let mut reader = self.coordinator.begin(Options::default());
@@ -203,7 +206,8 @@ impl Mover<'_> {
         rows.await
     }
 
-    /// Those that their sets do not have as they were listed. A row that is alike in both places stays so, since writers write both.
+    /// Keeps the rows whose target does not have the scanned value. A row that is equal in both sets stays so, since
+    /// writers write both.
     async fn filter_outdated(&self, rows_to_copy: Vec<RowToCopy>) -> Result<Vec<RowToCopy>, TxnError> {
         let mut by_set: BTreeMap<SetId, Vec<RowToCopy>> = BTreeMap::new();
         rows_to_copy.into_iter().for_each(|row_to_copy| by_set.entry(row_to_copy.to).or_default().push(row_to_copy));
@@ -220,7 +224,7 @@ impl Mover<'_> {
         Ok(lacking)
     }
 
-    /// Copies what is under their keys now: in one transaction, or in smaller ones as long as it loses to writers.
+    /// Copies the current values of the rows in one transaction, or in smaller ones after conflicts with writers.
     async fn copy_rows(
         &self,
         stored: &StoredCatalog,
@@ -253,7 +257,7 @@ impl Mover<'_> {
         let rows = match self.faults.copy_without_rereading {
             true => rows_to_copy.iter().map(|row_to_copy| row_to_copy.scanned_value.clone()).collect(),
             false => {
-                // One alone first, as in a change of the map.
+                // Lock a single key first, as in `write_map`.
                 txn.lock_get(from, &keys[..1]).await?;
                 txn.lock_get(from, &keys).await?
             }
@@ -264,7 +268,7 @@ impl Mover<'_> {
         self.commit(txn, stored, from).await
     }
 
-    /// Commits if the map is still the one by which the rows were chosen; it is read at `set`.
+    /// Commits if the map in `set` is still the one by which the rows were chosen.
     async fn commit(&self, mut txn: Transaction, stored: &StoredCatalog, set: SetId) -> Result<(), TxnError> {
         let key = self.schema.map_key();
         if !self.faults.skip_map_check

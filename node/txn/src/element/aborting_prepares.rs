@@ -1,10 +1,11 @@
-//! Validation for whoever holds others back: who has locked a system key ([`crate::protocol::is_system_key`]), and a large transaction at its prepare,
-//! which would else lose all its work to any short one that has just read one of its rows.
+//! Lets two kinds of transactions wait for a conflicting prepare instead of failing validation: the holder of a
+//! [system key](crate::protocol::is_system_key), and a large transaction at its prepare. The latter would otherwise
+//! lose all its work to any short transaction that has just read one of its rows.
 //!
-//! Those others read such a key in one of their sets only. They are refused there, but prepare in the rest, and are in the holder's way until their
-//! abort has come: *stragglers*. The holder would lose against transactions that never commit, so it alone waits for their outcomes, and is then
-//! validated anew: nothing that is promised rests on the waiting. It is refused after [`OUTCOME_TIMEOUT`], or earlier if its other participants
-//! take it for a transaction in doubt.
+//! Both kinds make other commits fail, but perhaps in only one set. Those commits still prepare in their other sets,
+//! and conflict there until their abort arrives. To avoid losing against transactions that never commit, the holder
+//! waits for their outcomes and is validated again. Correctness does not depend on this wait. The holder is refused
+//! after [`OUTCOME_TIMEOUT`], or earlier if its other participants treat it as in doubt.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use super::validate::ValidationRequest;
 use crate::protocol::{Failure, Refusal, Term, TxnId};
 
 impl ReplicaSet {
-    /// [`ReplicaSet::validate_then`], after stragglers have ended.
+    /// [`ReplicaSet::validate_then`], which first waits for conflicting prepares if the transaction outranks them.
     pub(super) async fn validate_past_aborting_prepares<T>(
         &self,
         term: Option<Term>,
@@ -35,7 +36,7 @@ impl ReplicaSet {
                 return Err(Failure::Refused(refusal));
             }
             let until = *since.get_or_insert_with(|| self.now()) + OUTCOME_TIMEOUT;
-            // Boxed, since every commit would carry the room for it.
+            // Boxed, so that the future of an ordinary commit stays small.
             if self.now() >= until || Box::pin(self.await_outcome(txn, other, until)).await? == WaitResult::TimedOut {
                 return Err(Failure::Refused(refusal));
             }
@@ -43,7 +44,7 @@ impl ReplicaSet {
         }
     }
 
-    /// Whether the first holds others back, and ranks higher: two of one rank would wait for each other.
+    /// Whether `txn` may wait for `other`. Its rank must be strictly higher, or the two could wait for each other.
     fn outranks(&self, txn: TxnId, other: TxnId) -> Result<bool, Failure> {
         let state = self.lock_leader_state()?;
         let leader = state.leader.as_ref().expect("checked by leading_state");

@@ -1,8 +1,8 @@
 //! Bulk backfill at the leader (rule 29): commits index entries whose keys have no version, and reports the others.
 //!
-//! A writer that changes a row during the build leaves a version, if only a deletion, under the row's old entry key. An
-//! entry whose key has no version therefore still belongs to its row. A backfill gives way to every other transaction,
-//! and a transaction that meets one in flight waits for it instead of failing.
+//! A writer that changes a row during the build leaves a version, at least a deletion, under the row's old entry key.
+//! An entry whose key has no version therefore still belongs to its row. A backfill skips every key that another
+//! transaction uses. A transaction that conflicts with a backfill in flight waits for it instead of failing.
 
 use bytes::Bytes;
 
@@ -19,12 +19,12 @@ use crate::store::kv::Family;
 use crate::store::record::{LoggedWrite, VersionHead};
 use crate::traits::Proposal;
 
-/// The store is read again this often if the leader's memory no longer reaches back to the previous reading.
+/// How often the store is read again if the recent commits no longer reach back to the previous read.
 const ROUNDS_MAX: usize = 8;
 /// The state of the key of one write.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum KeyState {
-    /// It has no version, and nobody claims it.
+    /// It has no version, and no transaction has an intent or a lock on it.
     Unused,
     /// It has the value of the write already.
     Equal,
@@ -50,7 +50,7 @@ impl ReplicaSet {
         }
         let term = self.lock_leader()?.term;
         match self.execute_once(term, *txn, EndsTxn::Always, self.filter_and_commit(term, request)).await {
-            // Nobody needs the outcome. The gateway tries again with another transaction.
+            // The outcome does not matter, because the gateway retries with another transaction.
             Err(Failure::Unknown) => Err(Failure::Refused(Refusal::Aborted)),
             result => result,
         }
@@ -111,7 +111,8 @@ impl ReplicaSet {
         Ok(states)
     }
 
-    /// Adds the leader's memory to `keys`, which the store has shown as of the claim's snapshot, and proposes the rest.
+    /// Marks the keys as used that have changed, or got an intent or a lock, since the store was read. Proposes the
+    /// rest.
     fn propose_unused(
         &self,
         state: &mut State,
@@ -123,7 +124,7 @@ impl ReplicaSet {
         if let Some(refusal) = state.refusal_if_stale(*txn) {
             return Err(Failure::Refused(refusal));
         }
-        // Only now: compaction may have dropped deletions while the store was read.
+        // Check after the read, because compaction may have dropped deletions during it.
         if *snapshot < state.gc_threshold.max(state.last_orphan_abort) {
             return Err(Failure::Refused(Refusal::SnapshotTooOld));
         }
@@ -178,7 +179,7 @@ impl ReplicaSet {
         ))
     }
 
-    /// [`ReplicaSet::validate_then`], after the backfills in the way are applied. They wait for nobody, so this cannot
+    /// [`ReplicaSet::validate_then`], which first waits for conflicting backfills. These never wait, so there is no
     /// deadlock.
     pub(super) async fn validate_past_backfills<T>(
         &self,

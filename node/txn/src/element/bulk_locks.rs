@@ -1,5 +1,5 @@
-//! Shortcuts for lock requests with many keys. Each gives the same result as the key-by-key path in `locking`, and
-//! leaves to that path whatever involves another transaction.
+//! Fast paths for lock requests with many keys. Each has the same result as the key-by-key path in `locking`, and falls
+//! back to that path if another transaction is involved.
 
 use bytes::Bytes;
 
@@ -18,7 +18,7 @@ use crate::store::record::VersionHead;
 
 /// Fewer keys are not worth an iterator.
 pub(super) const BULK_KEYS_MIN: usize = 32;
-/// A pass cannot stop when the response is full, so it covers only so many rows, which may be wide.
+/// A pass cannot stop when the response is full, so it covers only this many rows, which may be wide.
 const KEYS_PER_PASS: usize = 64;
 
 impl ReplicaSet {
@@ -27,7 +27,8 @@ impl ReplicaSet {
     pub(super) async fn lock_scanned(&self, request: &LockScanned, mode: LockMode) -> Result<bool, Failure> {
         let LockScanned { txn, age, ref keys, since, snapshot } = *request;
         let Some(range) = Span::covering(keys).filter(|_| keys.is_sorted_by(|a, b| a < b)) else { return Ok(false) };
-        // In this order: the locks keep new writers out, and an earlier one is either still pending or found below.
+        // The order matters: the locks keep new writers out, and an earlier writer is either still pending or found by
+        // validation.
         if self.lock_leading_keys(txn, age, keys, mode)? < keys.len()
             || has_writers(&mut *self.lock_leader_state()?, txn, &range)
         {
@@ -40,7 +41,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Locks the leading free ones of ascending keys with one acquisition of the mutex. Returns their number.
+    /// Locks ascending keys up to the first one that is not free, under one acquisition of the mutex. Returns their
+    /// number.
     pub(super) fn lock_leading_keys(
         &self,
         txn: TxnId,
@@ -114,7 +116,7 @@ impl ReplicaSet {
             return Ok(true);
         }
         let Some(own) = txn.and_then(|txn| self.state.lock().staged.get(&txn).cloned()) else { return Ok(false) };
-        // No iterator: it would pass all staged writes of an earlier rollback, however far behind the keys they lie.
+        // No iterator: it would walk all tombstones of an earlier rollback, however far beyond the keys they lie.
         for key in keys.iter().filter(|key| own.first[..] <= ***key && ***key <= own.last[..]) {
             if self.store.staged(key).map_err(|error| self.fatal(error))?.is_some() {
                 return Ok(true);

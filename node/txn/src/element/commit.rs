@@ -1,4 +1,5 @@
-//! Commit and prepare at the leader: taken once, validated, stamped and proposed under one mutex, answered when applied.
+//! Commit and prepare at the leader. A request is deduplicated first. It is then validated, given its timestamp and
+//! proposed under one mutex. The response is sent when the command is applied.
 
 use std::collections::BTreeSet;
 
@@ -19,17 +20,17 @@ use crate::protocol::{
 use crate::store::record::{LoggedWrite, PrepareRecord};
 use crate::traits::{Proposal, ProposalError};
 
-/// This set's part of a transaction, as a message brings it.
+/// This set's part of a transaction.
 struct CommitRequest {
     term: Term,
     txn: TxnId,
-    /// The clock of its message.
+    /// The sender's clock in the request.
     sent_at: Timestamp,
     snapshot: Timestamp,
     reads: Vec<Span>,
     writes: Vec<Write>,
     locks: RequiredLocks,
-    /// `None`: the whole transaction, to be committed at once.
+    /// `None` for a one-phase commit.
     prepare: Option<PrepareParams>,
 }
 
@@ -38,13 +39,13 @@ struct PrepareParams {
     participants: Vec<SetId>,
 }
 
-/// What became of a message that may be a duplicate.
+/// Whether a request is a duplicate.
 enum Dedup {
-    /// It is new, and marked as being worked on.
+    /// The request is new, and now marked as in progress.
     New,
-    /// Another copy is being worked on.
+    /// Another copy is in progress.
     InProgress(oneshot::Receiver<Result<Reply, Failure>>),
-    /// All there is to say is known; if nothing is, this is the answer.
+    /// The request must not be executed. It gets the transaction's recorded result, or `fallback` if there is none.
     Finished { fallback: Failure },
 }
 
@@ -70,7 +71,7 @@ impl ReplicaSet {
         self.execute_once(term, txn, EndsTxn::Always, self.validate_and_commit(request)).await
     }
 
-    /// Executes a message at most once in its term; duplicates get the same answer (rule 8).
+    /// Executes a request at most once in its term. Duplicates get the same response (rule 8, at-most-once commit).
     pub(super) async fn execute_once(
         &self,
         term: Term,
@@ -96,7 +97,7 @@ impl ReplicaSet {
         let late = state.refusal_if_stale(txn);
         let known = state.prepared.contains_key(&txn);
         let leader = leader(&mut state);
-        // Before its memory is asked: what it has refused of a copy addressed to itself, its successor may execute.
+        // Check this first. A newer leader may execute a request although this one has refused an earlier copy.
         if leader.term < term && !self.options.faults.skip_term_fencing {
             return Ok(Dedup::Finished { fallback: Failure::NotLeader { hint: None } });
         }
@@ -114,14 +115,15 @@ impl ReplicaSet {
             return Ok(Dedup::Finished { fallback: lost_or_refused() });
         }
         if leader.term != term && !self.options.faults.skip_term_fencing {
-            // Everything of earlier terms is applied or lost for ever, so what is not recorded was not executed.
+            // All proposals of earlier terms are applied or permanently lost, so a request without a record was not
+            // executed.
             return Ok(Dedup::Finished { fallback: Failure::Refused(Refusal::WrongTerm) });
         }
         leader.executing.insert(txn, Vec::new());
         Ok(Dedup::New)
     }
 
-    /// What the log says about a transaction: forgotten, ended or prepared.
+    /// The transaction's replicated state, if it is forgotten, ended or prepared.
     pub(super) fn recorded_result(&self, txn: TxnId) -> Result<Option<ApplyResult>, Failure> {
         {
             let state = self.state.lock();
@@ -132,7 +134,7 @@ impl ReplicaSet {
                 return Ok(Some(ApplyResult::Prepared(prepared.at)));
             }
         }
-        // In this order: an outcome is in the store before its prepare leaves memory.
+        // Read the store second, because an outcome is stored before its prepare leaves memory.
         let outcome = self.store.outcome(txn).map_err(|error| self.fatal(error))?;
         Ok(outcome.map(ApplyResult::Ended))
     }
@@ -150,12 +152,12 @@ impl ReplicaSet {
             writes: &writes,
             purpose: ValidationPurpose::Committing,
         };
-        // First, for the transaction may be aborted meanwhile.
+        // Wait before the next check, because the transaction may be aborted meanwhile.
         self.wait_for_predecessors(txn, sent_at, &validation).await?;
         if !self.options.faults.replace_first_prepare
             && let Some(applied) = self.recorded_result(txn)?
         {
-            // Executed in an earlier term: its own writes must not be held against it.
+            // It was executed in an earlier term, and validation would conflict with its own writes.
             return reply_for(applied);
         }
         if prepare.as_ref().is_some_and(|prepare| prepare.staged > 0)
@@ -205,7 +207,7 @@ impl ReplicaSet {
             }
             Ok(Some((at, leader.propose(log, at, command, Some(txn)))))
         };
-        // While the set is frozen for a cut nothing gets a timestamp; what was validated before has to be again.
+        // A frozen set assigns no timestamps. After the freeze, the request is validated again.
         let proposal = loop {
             match self.validate_past_aborting_prepares(Some(term), &validation, stamp).await {
                 Ok(None) => self.wait_until_unfrozen().await?,
@@ -222,7 +224,7 @@ impl ReplicaSet {
                 reply_for(applied)
             }
             Err(Failure::Refused(refusal @ Refusal::Duplicate { .. })) => {
-                // An answer that depends on data: a deposed leader must not give it.
+                // This response depends on data, so a deposed leader must not send it.
                 self.check_quorum(term).await?;
                 Err(Failure::Refused(refusal))
             }
@@ -253,7 +255,8 @@ impl ReplicaSet {
         Ok(())
     }
 
-    /// Whether the staged writes are all there and in nobody's way; their keys are exclusive since they were staged.
+    /// Checks that all batches have arrived, and that no other transaction holds a staged key as read or shared. Other
+    /// writers were excluded when the keys were staged.
     fn check_staged(&self, state: &mut State, txn: TxnId, batches: u32) -> Result<(), Failure> {
         let staged = state.staged.get(&txn);
         if staged.map_or(0, |staged| staged.batches) != batches {
@@ -288,8 +291,8 @@ impl ReplicaSet {
         }
     }
 
-    /// [`ReplicaSet::await_proposal`] for what a transaction proposed with claims at `at`: they go if the log has not taken it, so that the
-    /// message can be repeated.
+    /// [`ReplicaSet::await_proposal`] for a transaction's proposal with the timestamp `at`. If the log rejects it, its
+    /// intents are removed, so that the request can be retried.
     pub(super) async fn await_txn_proposal(
         &self,
         term: Term,
@@ -308,7 +311,8 @@ impl ReplicaSet {
         applied
     }
 
-    /// A proposal was lost, perhaps without this element losing its lead. When a later one is applied, it is known to be over.
+    /// Retires a lost proposal, since this element may still lead. Once a later command is applied, the lost one never
+    /// will be.
     fn propose_noop(&self) {
         let Ok(log) = self.log() else { return };
         if let Ok(mut leader) = self.lock_leader() {
@@ -318,7 +322,7 @@ impl ReplicaSet {
     }
 }
 
-/// The mark that a message is being worked on; taken off also when the work is dropped half way.
+/// Marks a request as in progress. The mark is also removed if the request's future is dropped.
 struct ExecutionGuard<'a> {
     set: &'a ReplicaSet,
     term: Term,
@@ -327,7 +331,7 @@ struct ExecutionGuard<'a> {
     done: bool,
 }
 
-/// Whether a message is the last of its transaction in a set.
+/// Whether a request is the last of its transaction in a set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EndsTxn {
     /// A commit or prepare.
@@ -393,7 +397,7 @@ impl ReplicaSet {
     }
 }
 
-/// The answer to a message that commits or prepares.
+/// The response to a commit, prepare or staged batch.
 pub(super) fn reply_for(applied: ApplyResult) -> Result<Reply, Failure> {
     match applied {
         ApplyResult::Done => Ok(Reply::Done),

@@ -1,6 +1,8 @@
-//! Giving room back: rows that nobody will ask for again are discarded by one command, whatever their number, and the store is compacted (rule 23).
+//! Frees disk space. One command discards whole ranges of unused rows, and the store is then compacted (rule 23,
+//! reclaiming dropped tables).
 //!
-//! Which rows those are, only the caller knows. What is made sure of here is that no moment can be read any more at which they were still in use.
+//! The caller decides which rows are unused. This module ensures that no timestamp at which they were in use is still
+//! readable.
 
 use std::cell::Cell;
 use std::ops::{ControlFlow, Range};
@@ -18,25 +20,25 @@ use crate::store::StoreError;
 use crate::store::kv::{Family, KeyRange, ReclaimRequest};
 use crate::store::record;
 
-/// So much of staged writes that are over may stay on disk.
+/// This many bytes of installed or dropped staged writes may stay on disk.
 const DEAD_STAGED_BYTES_MAX: u64 = 1 << 20;
 
-/// What a compaction on request is for.
+/// What a requested compaction removes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReclaimScope {
-    /// The rows that were discarded since the last one, and what large transactions have left.
+    /// The rows that were discarded since the last one, and the remains of staged writes.
     Discarded,
-    /// Those, and all garbage: it writes the whole store anew.
+    /// All garbage. This rewrites the whole store.
     Everything,
 }
 
 impl ReplicaSet {
-    /// What this element keeps of the past, as far as it has applied.
+    /// This element's epochs, as far as it has applied the log.
     pub fn epoch_status(&self) -> EpochStatus {
         self.state.lock().epoch_status()
     }
 
-    /// Whether something before a moment can still be read, and it takes more epochs to end that.
+    /// Whether a timestamp before `since` is still readable, and stays so until newer epochs are created.
     pub fn needs_newer_epochs(&self, since: Timestamp) -> bool {
         let state = self.state.lock();
         state.ledger.readable_from(state.gc_threshold) < since && !state.ledger.kept_epochs_are_since(since)
@@ -47,7 +49,7 @@ impl ReplicaSet {
         self.state.lock().superseded_bytes
     }
 
-    /// The newest value that this element has of a key, and when it was committed. Nothing is proved.
+    /// This element's newest value of a key, and its commit timestamp. There is no quorum check, so it may be stale.
     pub fn newest(&self, key: &[u8]) -> Result<Option<(Timestamp, Bytes)>, StoreError> {
         self.store.newest(key).map(|row| Some(row.committed_at).zip(row.value))
     }
@@ -63,8 +65,8 @@ impl ReplicaSet {
         Ok(first)
     }
 
-    /// Removes the rows of some ranges, which have no key of the system's and which nobody reads at `since` or later. False, with nothing removed, as
-    /// long as anything earlier can be read. May be repeated after any failure.
+    /// Removes the rows of some ranges. They must contain no system key, and be unused from `since` on. Returns false
+    /// and removes nothing while an earlier timestamp is readable. Idempotent.
     pub async fn discard(&self, since: Timestamp, ranges: Vec<Range<Bytes>>) -> Result<bool, Failure> {
         let proposal = {
             let mut state = self.lock_leader_state()?;
@@ -76,13 +78,15 @@ impl ReplicaSet {
         Ok(self.await_proposal(proposal).await? == ApplyResult::Done)
     }
 
-    /// About how many bytes of disk staged writes will take once more when they are installed, before their first place is given back.
+    /// The approximate additional disk space for installing the staged writes, before their staged copies are
+    /// reclaimed.
     pub fn disk_space_to_install(&self) -> u64 {
         let has_staged = self.store.backlog().is_some() || !self.state.lock().staged.is_empty();
         if has_staged { self.store.kv().bytes_on_disk(Family::Staged) } else { 0 }
     }
 
-    /// Whether there is anything for [`ReclaimScope::Discarded`]. A restart forgets discarded rows: they go when the store compacts by itself.
+    /// Whether [`ReclaimScope::Discarded`] has work to do. A restart forgets the discarded ranges, and leaves them to
+    /// regular compactions.
     pub fn has_discarded(&self) -> bool {
         self.has_dead_staged() || !self.state.lock().discarded.is_empty()
     }
@@ -93,7 +97,7 @@ impl ReplicaSet {
             state.staged.is_empty() && self.store.backlog().is_none() && std::mem::take(&mut state.has_staged)
         };
         let is_due = is_over(&mut self.state.lock());
-        // Not under the mutex: RocksDB may have to wait for its own.
+        // Outside the mutex, because RocksDB may block on its own.
         let is_spent = is_due && self.store.kv().bytes_on_disk(Family::Staged) > DEAD_STAGED_BYTES_MAX;
         if is_spent {
             self.state.lock().has_staged = true;
@@ -101,9 +105,11 @@ impl ReplicaSet {
         is_spent
     }
 
-    /// Compacts the store in steps. `has_disk_space` is asked before each whether so many bytes may be written; one that may not is left out, and still
-    /// to be done. Says whether none was. Blocks for long, but not beyond the step during which the element is closed.
-    /// Errors of the store go to [`Options::on_fatal`](super::Options::on_fatal).
+    /// Compacts the store in steps, and returns whether all of them ran. Before each step, `has_disk_space` decides
+    /// whether that many bytes may be written. A skipped step stays pending.
+    ///
+    /// Blocks for long, but stops after the current step if the element is closed. Store errors go to
+    /// [`Options::on_fatal`](super::Options::on_fatal).
     pub fn reclaim(&self, what: ReclaimScope, has_disk_space: &dyn Fn(u64) -> bool) -> bool {
         let _reclaiming = self.reclaiming.lock();
         let discarded = std::mem::take(&mut self.state.lock().discarded);
@@ -112,13 +118,13 @@ impl ReplicaSet {
         let compact = |family, dead| self.store.kv().reclaim(ReclaimRequest { family, dead, may_write });
         let older = |key: &[u8]| record::history_key(key, Timestamp(u64::MAX));
         let replicated = self.replicated.lock().clone();
-        // Compaction follows only what is durable.
+        // Compaction follows only durable thresholds.
         let mut done = self.store.flush(&replicated);
         for range in &discarded {
             for family in [Family::Rows, Family::Staged] {
                 done = done.and_then(|()| compact(family, Some((&range.start, &range.end))));
             }
-            // Each was superseded before `since`, which makes it garbage.
+            // All older versions in the range were replaced before `since`, so they are garbage.
             let (start, end) = (older(&range.start), older(&range.end));
             let dead = Some((&*start, &*end));
             done = done
@@ -138,8 +144,8 @@ impl ReplicaSet {
         is_whole.get()
     }
 
-    /// Merges small files and removes expired rows and versions, in a bounded number of compactions. `has_disk_space` is as
-    /// for [`ReplicaSet::reclaim`]. Returns whether it has come to the end of the store, and left nothing out.
+    /// Merges small files and removes expired rows and versions, in a bounded number of compactions. `has_disk_space`
+    /// is as for [`ReplicaSet::reclaim`]. Returns whether it has reached the end of the store without skipping a step.
     pub fn sweep(&self, has_disk_space: &dyn Fn(u64) -> bool) -> bool {
         let (_reclaiming, is_whole) = (self.reclaiming.lock(), Cell::new(true));
         let swept = self.store.kv().sweep(&self.compaction_gate(has_disk_space, &is_whole));
@@ -151,7 +157,7 @@ impl ReplicaSet {
         self.store.kv().dead_bytes()
     }
 
-    /// Allows a compaction unless the element is closed or there is no room for it, and records a refusal.
+    /// Allows a compaction unless the element is closed or disk space is short. A refusal clears `is_whole`.
     fn compaction_gate(&self, has_disk_space: &dyn Fn(u64) -> bool, is_whole: &Cell<bool>) -> impl Fn(u64) -> bool {
         move |bytes| {
             let may = !self.closed.load(Ordering::Acquire) && has_disk_space(bytes);
@@ -160,8 +166,8 @@ impl ReplicaSet {
         }
     }
 
-    /// While this is set, the element as leader keeps no more of the past than it has to: the last epochs, those that are held, and open snapshots. And of
-    /// the backlog it works off only what leaves no older versions.
+    /// While this is set, a leader keeps only the history that it must: the last epochs, held epochs, and open
+    /// snapshots. It also installs only backlog entries that need no history.
     pub fn set_low_on_disk(&self, is_low_on_disk: bool) {
         self.is_low_on_disk.store(is_low_on_disk, Ordering::Relaxed);
     }

@@ -1,9 +1,16 @@
-//! Outcomes: told by the gateway, asked for by whoever is in doubt, found out together with the other participants.
+//! Records and reports outcomes, and resolves transactions in doubt. A gateway's crash, a leader change and a lost
+//! message all end here.
 //!
-//! A participant that waits too long asks all others. Any committed: commit. All prepared: commit at the highest prepare
-//! timestamp. Any not prepared: that one first replicates a refusal, so that a late prepare is rejected there, and all
-//! abort. Any forgotten: all abort, since a commit is forgotten only when all participants have applied it; what came here
-//! while the others were asked counts first. A gateway's crash, a leader's change and lost messages all end here.
+//! A participant that has waited too long for an outcome asks all the others:
+//!
+//! | Response | Outcome |
+//! |---|---|
+//! | One has committed | Commit |
+//! | All have prepared | Commit at the highest prepare timestamp |
+//! | One has not prepared | Abort. That set first replicates a refusal, so that it rejects a late prepare |
+//! | One has forgotten it | Abort, unless the outcome has arrived here meanwhile |
+//!
+//! The last case is safe because a commit is forgotten only after all participants have applied it.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -22,7 +29,7 @@ use crate::command::{ApplyResult, Command};
 use crate::protocol::{Failure, Operation, Outcome, Refusal, Reply, Request, Sender, SetId, TxnId, TxnStatus};
 use crate::store::record::OutcomeKind;
 
-/// How long another participant may take to answer.
+/// How long another participant may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ReplicaSet {
@@ -44,7 +51,8 @@ impl ReplicaSet {
             return Ok(Reply::Resolved(known));
         }
         if self.state.lock().is_orphan(txn) && !self.options.faults.ignore_orphans {
-            // The teller goes on until the participants have settled it, and so keeps them from forgetting it.
+            // The sender keeps retrying until the survivors have resolved the transaction, which keeps them from
+            // forgetting it.
             return Err(Failure::Unknown);
         }
         crate::failpoint::hit("element.before_outcome");
@@ -52,7 +60,8 @@ impl ReplicaSet {
             let mut state = self.lock_leader_state()?;
             state.prepared.entry(txn).and_modify(|prepared| prepared.is_outcome_proposed = true);
             let leader = leader(&mut state);
-            // Above the commit timestamp (rule 3): what is assigned next lies above the outcome (rule 2).
+            // The outcome's timestamp is above the commit's (rule 3, uncertainty interval), and so are all later ones
+            // (rule 2, commit ordering).
             let over = if self.options.faults.skip_outcome_clock { Timestamp::ZERO } else { over };
             let at = leader.assign_timestamp(&self.clock, over);
             let proposal = leader.propose(self.log()?, at, Command::Resolve { txn, outcome }, None);
@@ -78,14 +87,15 @@ impl ReplicaSet {
         if refuse {
             self.wait_for_queued_prepare(txn).await;
         }
-        // Only what the log says, so it may be said by any leader, however old: none of it is ever taken back.
+        // The status comes only from the applied log and is never revoked, so even a deposed leader may report it.
         let is_fenced = self.state.lock().is_gateway_dead(txn.gateway());
         let mut recorded = self.recorded_result(txn)?;
         if recorded.is_none() && refuse {
             if self.options.faults.unlogged_refusal {
                 return Ok(Reply::Status(TxnStatus::Ended(Outcome::Aborted)));
             }
-            // A leader that was deposed without its knowledge would propose in vain, again and again; its successor is asked instead.
+            // A deposed leader would propose in vain, again and again. Failing the check redirects the sender to the
+            // new leader.
             let term = self.lock_leader()?.term;
             self.check_quorum(term).await?;
             let proposal = {
@@ -106,7 +116,7 @@ impl ReplicaSet {
         Ok(Reply::Status(status))
     }
 
-    /// Finds out the outcome of a prepared transaction and applies it here; what is missing is tried again later.
+    /// Determines the outcome of a prepared transaction and applies it here. A failed attempt is retried later.
     pub(super) async fn resolve_in_doubt(self: Arc<Self>, txn: TxnId, at: Timestamp, participants: Vec<SetId>) {
         if self.state.lock().is_orphan(txn) {
             self.resolve_orphan(txn, at, &participants).await;
@@ -124,8 +134,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Whether the transaction's other prepares have had their time. With a short `in_doubt_timeout`, refusals would
-    /// otherwise overtake the prepares for a slow participant again and again, and nothing would commit.
+    /// Whether the transaction's other prepares have had enough time to arrive. With a short `in_doubt_timeout`,
+    /// refusals would otherwise keep overtaking the prepares for a slow participant, and nothing would commit.
     fn may_abort(&self, txn: TxnId) -> bool {
         let (state, now) = (self.state.lock(), self.now());
         let is_overdue = |prepared: &PreparedTxn| now >= prepared.since + self.options.gateway_silence_max;
@@ -140,8 +150,8 @@ impl ReplicaSet {
         let missing: Vec<SetId> =
             others.iter().zip(&responses).filter(|(_, response)| response.is_none()).map(|(set, _)| *set).collect();
         let mut decision = decide(at, &responses);
-        // A set forgets an outcome only once all have it: then it came here while the others were asked, and says more
-        // than that one has forgotten it.
+        // A set forgets an outcome only after all participants have it. So a commit would have arrived here meanwhile,
+        // and it takes precedence.
         let forgotten = responses.iter().any(|response| matches!(response, Some(TxnStatus::Forgotten)));
         if forgotten
             && !responses.iter().any(|response| matches!(response, Some(TxnStatus::Ended(_))))
@@ -179,7 +189,7 @@ impl ReplicaSet {
 
     async fn send_outcome(&self, set: SetId, txn: TxnId, outcome: Outcome) {
         if let Some(sets) = self.router.get() {
-            // If it fails, that participant asks in its turn.
+            // If this fails, that participant resolves the transaction itself.
             let told = sets.call(set, self.request(Operation::Resolve { txn, outcome }));
             let _ = tokio::time::timeout(RESPONSE_TIMEOUT, told).await;
         }
@@ -207,7 +217,8 @@ impl ReplicaSet {
     }
 }
 
-/// The outcome that the answers of the other participants leave, if they are enough.
+/// The outcome that follows from the other participants' responses, if they suffice. `own` is this set's prepare
+/// timestamp.
 pub(super) fn decide(own: Timestamp, responses: &[Option<TxnStatus>]) -> Option<Outcome> {
     let mut highest = own;
     let mut all_prepared = true;
@@ -217,8 +228,8 @@ pub(super) fn decide(own: Timestamp, responses: &[Option<TxnStatus>]) -> Option<
             Some(TxnStatus::Ended(outcome @ Outcome::Committed(_))) => return Some(*outcome),
             Some(TxnStatus::Ended(Outcome::Aborted)) => aborted = true,
             Some(TxnStatus::Prepared(at)) => highest = highest.max(*at),
-            // Its gateway has finished it: had it been committed, the outcome would have been applied here before. So the
-            // prepare here is a late copy of one that was given up.
+            // The gateway has finished the transaction, so a commit would already be applied here. This prepare is a
+            // late copy of an aborted one.
             Some(TxnStatus::Forgotten) => aborted = true,
             // The prepare may still arrive.
             Some(TxnStatus::Absent) | None => all_prepared = false,

@@ -1,9 +1,12 @@
-//! Commits whose outcome is proposed and not applied yet. The locks on what they write are handed on at once, so that the next holder's client works while the entry is
-//! replicated (rule 28).
+//! Early lock release (rule 28). A commit releases the locks on its writes as soon as its outcome is proposed, so that
+//! the next holder's client can work while the entry is replicated.
 //!
-//! Their intents stay. A next holder that has waited since before the prepare is given the intent's value, at a promised snapshot that is not below the outcome, and is validated only
-//! when the outcome is no longer in flight. If that was lost, it is logged again above the snapshot, and validation refuses. The loss of a participant may
-//! even turn it into an abort, which leaves no version to be found: so that refuses all older snapshots ([`State::last_orphan_abort`]).
+//! The intents stay. A next holder that has waited since before the prepare gets the intent's value, at a promised
+//! snapshot at or above the outcome. It is validated only once the outcome is no longer in flight. If the proposal was
+//! lost, the outcome is logged again above that snapshot, and validation fails.
+//!
+//! The loss of a participant can even turn the commit into an abort, which leaves no version for validation to find.
+//! Such an abort therefore invalidates all older snapshots ([`State::last_orphan_abort`]).
 
 use std::time::Duration;
 
@@ -18,13 +21,13 @@ use crate::clock::Timestamp;
 use crate::protocol::{Failure, LockMode, LockRequest, LockedRow, NO_INDEX, TxnId};
 
 impl State {
-    /// Of a transaction that has handed its locks on, while its outcome is in flight.
+    /// The timestamps of a transaction that has released its locks early, while its outcome is in flight.
     pub(super) fn early_release(&self, txn: TxnId) -> Option<OutcomeTimestamps> {
         let leader = self.leader.as_ref()?;
         leader.released_early.get(&txn).copied().filter(|timestamps| leader.in_flight.contains_key(&timestamps.outcome))
     }
 
-    /// An outcome in flight that a claim has read, or writes behind.
+    /// The latest such outcome in flight whose intents conflict with the validation.
     fn blocking_outcome(&self, validation: &ValidationRequest<'_>) -> Option<Timestamp> {
         let txn =
             validation.txn.filter(|_| self.leader.as_ref().is_some_and(|leader| !leader.released_early.is_empty()))?;
@@ -32,7 +35,7 @@ impl State {
         let read =
             read.filter_map(|key_intent| self.early_release(key_intent.txn)).map(|timestamps| timestamps.outcome).max();
         if read > Some(validation.snapshot) {
-            // It has read what is overwritten, and is refused at once.
+            // The transaction has read a value that is being overwritten, so it is refused without waiting.
             return None;
         }
         let written = validation.writes.iter().filter_map(|write| {
@@ -47,8 +50,8 @@ impl State {
 }
 
 impl ReplicaSet {
-    /// To be called under the mutex under which a commit's outcome was proposed. Keys that it has only locked stay so: nothing would move
-    /// their next holder's snapshot past this commit.
+    /// Must be called under the same mutex as the proposal of the commit's outcome. Keys that were locked but not
+    /// written stay locked, because nothing would advance their next holder's snapshot past this commit.
     pub(super) fn release_locks_early(&self, state: &mut State, txn: TxnId, timestamps: OutcomeTimestamps) {
         if state.prepared.get(&txn).is_some_and(|prepared| prepared.may_release_early)
             && state.early_release(txn).is_none()
@@ -59,10 +62,11 @@ impl ReplicaSet {
         }
     }
 
-    /// The answer to a request that has locked one key, if that is about to be written by such a commit and nothing else has to be waited for.
+    /// Serves a request that has locked a single key from the intent of an early-released commit, if nothing else
+    /// blocks it.
     ///
-    /// Only if it has waited `since` before that commit was prepared. A later one may come from the commit's own client, which contends with nobody
-    /// and must not be refused because the outcome is lost in a change of leader.
+    /// The request must have waited `since` before that commit was prepared. A later request may come from the commit's
+    /// own client. That client contends with no other, and must not fail because a leader change has lost the outcome.
     pub(super) fn read_early_released(
         &self,
         txn: TxnId,
@@ -81,7 +85,8 @@ impl ReplicaSet {
                 return Ok(None);
             };
             let snapshot = timestamps.outcome.max(request.at.unwrap_or_default());
-            // Promised, and within the horizon: whatever else may end this intent is stamped above it.
+            // The snapshot must be promised and within the horizon, so that any other outcome of this intent gets a
+            // higher timestamp.
             if !self.have_no_pending_writes(&state, &[])
                 || self.adopt_snapshot(&mut state, snapshot)? != Err(Wait::ProposalsDone(snapshot))
             {
@@ -105,7 +110,8 @@ impl ReplicaSet {
         }))
     }
 
-    /// Before a validation, which would refuse over the intents of such commits. It waits for nothing but the log, and so is part of no circle.
+    /// Waits for early-released commits whose intents would fail the validation. This waits only for the log, so it
+    /// cannot deadlock.
     pub(super) async fn wait_for_early_releases(&self, validation: &ValidationRequest<'_>) -> Result<(), Failure> {
         let mut since = None;
         loop {
@@ -119,7 +125,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Before a transaction in doubt is refused: a prepare that only waits for the log goes first, as it would if it were in the log's queue.
+    /// Called before a transaction in doubt is refused. If its prepare only waits for the log, it goes first, as if it
+    /// were already proposed.
     pub(super) async fn wait_for_queued_prepare(&self, txn: TxnId) {
         let (sender, answered) = tokio::sync::oneshot::channel();
         {
@@ -135,7 +142,7 @@ impl ReplicaSet {
             };
             others.push(sender);
         }
-        // The log says what came of it.
+        // The caller reads the result from the log.
         drop(answered.await);
     }
 }

@@ -1,4 +1,5 @@
-//! A copy that does not run, when all sets go back to an epoch (rule 21): which ones it has, and its way back to one.
+//! Rolls an offline replica back to an epoch (rule 21, recovery at durability 0), and lists the epochs that it can roll
+//! back to.
 
 use super::ReplicaSet;
 use crate::apply::{AppliedEntry, Applier, FatalError};
@@ -7,7 +8,7 @@ use crate::command::{Command, LoggedCommand};
 use crate::protocol::Epoch;
 use crate::store::ledger::EpochLedger;
 
-/// The epochs that a copy can go back to.
+/// The epochs that a replica can roll back to.
 #[derive(Debug)]
 pub struct RollbackTargets {
     ledger: EpochLedger,
@@ -15,7 +16,7 @@ pub struct RollbackTargets {
 }
 
 impl RollbackTargets {
-    /// Counts in an entry of its log that it has not applied; they come in order.
+    /// Includes a log entry that the replica has not applied. Entries must be added in order.
     pub fn add(&mut self, entry: &AppliedEntry) {
         let commands = entry.commands.iter().filter(|command| !crate::may_skip_fsync(command));
         let commands = commands.filter_map(|command| LoggedCommand::decode(command.clone()).ok());
@@ -31,7 +32,7 @@ impl RollbackTargets {
         }
     }
 
-    /// Ascending.
+    /// The epochs, ascending.
     #[must_use]
     pub fn epochs(&self) -> Vec<Epoch> {
         self.ledger.recent().cloned().collect()
@@ -39,14 +40,14 @@ impl RollbackTargets {
 }
 
 impl ReplicaSet {
-    /// By what it has applied.
+    /// The targets according to the applied log.
     pub fn rollback_targets(&self) -> RollbackTargets {
         let state = self.state.lock();
         RollbackTargets { ledger: state.ledger.clone(), gc_threshold: state.gc_threshold }
     }
 
-    /// Makes all rows what they were at one of its [`RollbackTargets::epochs`], and aborts what is unfinished. Reads the whole store. Only for an element that has
-    /// never been attached to a log, and is closed next.
+    /// Restores all rows to one of the [`RollbackTargets::epochs`], and aborts unfinished transactions. Reads the whole
+    /// store. The element must never have been attached to a log, and must be closed next.
     pub fn roll_back_to_epoch(&self, epoch: Timestamp) -> Result<(), FatalError> {
         let (mut replicated, now) = (self.replicated.lock(), self.now());
         let applier = Applier::new(&self.store, &mut replicated, &self.options.faults);

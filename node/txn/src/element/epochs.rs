@@ -1,5 +1,5 @@
-//! The leader's part of epochs (rule 20): it logs marks and holds, says which epochs there are, reads what differs between two, and keeps the garbage
-//! threshold below those that are within the retention.
+//! The leader's side of epochs (rule 20). It logs marks and holds, finds epochs, compares two of them, and keeps the GC
+//! threshold below the epochs within the retention.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
@@ -16,16 +16,16 @@ use crate::command::{ApplyResult, Command};
 use crate::protocol::{ChangePage, Epoch, EpochOperation, EpochReply, EpochSelector, EpochStatus, Failure, Refusal};
 use crate::store::changes::EpochDiff;
 
-/// How long a transaction that an epoch may contain is waited for before it is called blocked.
+/// How long a mark waits for the outcome of a transaction that may belong to the epoch, before it fails as blocked.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The threshold passes no more epochs at once: they are gone through under the mutex.
+/// The most epochs that the GC threshold passes at once, because they are scanned under the mutex.
 const EXPIRED_EPOCHS_MAX: usize = 1024;
 
-/// How much of the past is kept. Both bounds hold at once; the last two epochs are kept beyond them.
+/// How much history is kept. Both limits apply, but the last two epochs are always kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// What the database was so long ago.
+    /// The age of the oldest state to keep.
     pub time: Duration,
     /// Bytes of keys and values of older versions, before compression.
     pub bytes: u64,
@@ -62,7 +62,7 @@ impl ReplicaSet {
             }
             EpochOperation::Mark(epoch) => {
                 check_timestamp(epoch.at)?;
-                // So the log up to the mark has the whole epoch, and nobody has to be asked about it ever again.
+                // The log up to the mark then has the whole epoch, and reading it never involves other participants.
                 self.await_outcomes(epoch.at).await?;
                 Command::MarkEpoch(epoch)
             }
@@ -76,7 +76,7 @@ impl ReplicaSet {
             let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
             leader.propose(self.log()?, at, command, None)
         };
-        // Whatever became of it, it may be proposed again.
+        // The command is idempotent, so the sender may retry after any failure.
         let accepted = self.await_proposal(proposal).await.map_err(|_| Failure::Unknown)? == ApplyResult::Done;
         Ok(EpochReply::EpochStatus { accepted, status: self.state.lock().epoch_status() })
     }
@@ -100,7 +100,8 @@ impl ReplicaSet {
             }
             ControlFlow::Continue(())
         };
-        // Before the list and after it: an epoch may leave that for the ledger meanwhile, and the ledger hears of it later.
+        // Read the pinned epochs before and after the records, because an epoch may move from the records to the ledger
+        // meanwhile. The second read uses the store, since the copy in memory is updated later.
         let mut pinned: Vec<Epoch> = self.state.lock().ledger.complete().cloned().collect();
         self.store
             .scan_epoch_records(Timestamp(u64::MAX), true, |listed| visit(listed.epoch))
@@ -127,7 +128,7 @@ impl ReplicaSet {
         let journaled = |since| self.store.journaled_changes([since, at], start.clone()..end.clone(), pick);
         let page = since.map_or(Ok(None), journaled).transpose().unwrap_or_else(|| comparison().scan(&start, &end));
         let page = page.map_err(|error| self.fatal(error))?;
-        // Only now: what is no longer readable never becomes so again.
+        // Check after the read. An epoch that is readable now was readable throughout.
         let state = self.state.lock();
         if !since
             .into_iter()
@@ -139,7 +140,7 @@ impl ReplicaSet {
         Ok(page)
     }
 
-    /// Waits until nothing that may be committed at or below a cut is undecided.
+    /// Waits for the outcomes of all transactions that are prepared at or below `at`.
     async fn await_outcomes(&self, at: Timestamp) -> Result<(), Failure> {
         let until = self.now() + OUTCOME_TIMEOUT;
         loop {
@@ -151,7 +152,8 @@ impl ReplicaSet {
         }
     }
 
-    /// How far the garbage threshold may rise: to just below the oldest epoch within the retention, which pins the one before it.
+    /// How far the GC threshold may rise: to just below the oldest epoch within the retention, which pins the epoch
+    /// before it.
     pub(super) fn retained_from(&self, state: &State) -> Timestamp {
         let Retention { time, bytes } = self.options.retention;
         let time = if self.is_low_on_disk.load(Ordering::Relaxed) { Duration::ZERO } else { time };
@@ -159,7 +161,7 @@ impl ReplicaSet {
         let mut bound = Timestamp(u64::MAX);
         let listed = self.store.scan_epoch_records(bound, false, |listed| {
             passed += 1;
-            // One that a clock far ahead has made must not be kept until that time comes.
+            // The absolute difference keeps an epoch from a clock far ahead from being retained until that time.
             let is_recent = Duration::from_millis(now_ms.abs_diff(listed.epoch.time_ms)) < time;
             if (is_recent && state.superseded_bytes.saturating_sub(listed.superseded_bytes) <= bytes)
                 || passed > EXPIRED_EPOCHS_MAX

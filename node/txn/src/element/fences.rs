@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::protocol::{Span, TxnId};
 
-/// The ranges in which others' commits are refused for a moment.
+/// The fences of a leader, by owner.
 #[derive(Debug, Default)]
 pub(crate) struct Fences(BTreeMap<TxnId, Fence>);
 
@@ -19,7 +19,8 @@ struct Fence {
 }
 
 impl Fences {
-    /// Whose fence keeps a transaction from writing a key. Of two that have fences the older passes, else neither would.
+    /// The owner of a fence that keeps `txn` from writing a key. If both have fences the older one passes, or else
+    /// neither could commit.
     pub(super) fn write_blocker(&self, key: &[u8], txn: TxnId) -> Option<TxnId> {
         let is_older =
             |other: TxnId, fence: &Fence| self.0.get(&txn).is_none_or(|own| (fence.age, other) < (own.age, txn));

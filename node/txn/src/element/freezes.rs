@@ -5,27 +5,27 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The most that writers have for themselves after a cut.
+/// The longest time that is reserved for writers after a freeze.
 const COOLDOWN_MAX: Duration = Duration::from_millis(20);
 
 /// The freezes of a leader.
 #[derive(Debug, Default)]
 pub(crate) struct Freezes {
     last_id: u64,
-    /// When each ends by itself.
+    /// The expiry time of each freeze, by its id.
     active: BTreeMap<u64, Duration>,
-    /// When the first of those that overlap began.
+    /// When the set became frozen.
     since: Duration,
-    /// Until then no cut begins here.
+    /// Until then, no global snapshot starts with this set.
     cooldown_until: Duration,
 }
 
-/// Whether a set may be frozen.
+/// The result of an attempt to freeze the set.
 pub(super) enum FreezeAttempt {
     Frozen(u64),
-    /// Another cut is being made.
+    /// Another global snapshot is in progress.
     Busy,
-    /// Writers go first.
+    /// Writers run until this time.
     Cooldown(Duration),
 }
 
@@ -50,15 +50,15 @@ impl Freezes {
         FreezeAttempt::Frozen(self.last_id)
     }
 
-    /// Whether the set is frozen, for a writer. If not, what ended by itself is gone for good.
+    /// Whether a writer must wait. Removes expired freezes, so that their snapshots are refused.
     pub(crate) fn is_frozen(&mut self, now: Duration) -> bool {
         self.expire(now);
         !self.active.is_empty()
     }
 
-    /// Ends a freeze; whether it was in place until now.
+    /// Ends a freeze, and returns whether it has lasted until now.
     pub(super) fn end(&mut self, freeze_id: u64, now: Duration) -> bool {
-        // One whose time is over, but that nobody has noticed, was in place.
+        // An expired freeze that is still listed has lasted, because no writer has passed it.
         let held = self.active.remove(&freeze_id).is_some();
         if held {
             self.start_cooldown(now);
@@ -73,7 +73,7 @@ impl Freezes {
         }
     }
 
-    /// After the last freeze writers have as much time as it took, within reason.
+    /// After the last freeze ends, writers run for as long as the set was frozen, up to [`COOLDOWN_MAX`].
     fn start_cooldown(&mut self, now: Duration) {
         if self.active.is_empty() {
             self.cooldown_until = now + now.saturating_sub(self.since).min(COOLDOWN_MAX);
@@ -120,7 +120,7 @@ mod tests {
         assert!(matches!(freezes.begin(ms(1001), MAX, true), FreezeAttempt::Busy));
         assert!(freezes.end(first, ms(1004)));
         assert!(matches!(freezes.begin(ms(1005), MAX, true), FreezeAttempt::Cooldown(until) if until == ms(1008)));
-        // Whose turn it is in the first set need not wait in others.
+        // A snapshot that has its turn in the first set does not wait in the others.
         let second = frozen(freezes.begin(ms(1005), MAX, false));
         let third = frozen(freezes.begin(ms(1006), MAX, false));
         assert!(freezes.end(second, ms(1007)) && freezes.is_frozen(ms(1007)));

@@ -1,16 +1,16 @@
-//! The leader's part of a cut through all sets: a snapshot at which read-only transactions see several sets as they were at one
-//! instant, whatever is written meanwhile (rule 17 in `docs/internals/transactions.md`).
+//! The leader's side of global read snapshots (rule 17), at which a read-only transaction sees several sets as of one
+//! instant.
 //!
-//! A gateway freezes all sets, waits until each has said so, and then sends all of them the highest timestamp that they answered with:
-//! the cut. While a set is frozen, no commit and no prepare gets a timestamp. So there is an instant, when the last set has
-//! frozen and none has thawed, at which every transaction has either all its timestamps, which lie at or below the cut, or still
-//! misses one, which will lie above. That instant is the reader's place in the order of transactions.
+//! A gateway freezes all sets. When all have confirmed, it sends them the highest timestamp that they returned, which
+//! is the snapshot. A frozen set assigns no timestamps to commits and prepares. There is thus an instant at which all
+//! sets are frozen. At that instant, a transaction either has all its timestamps, which are at or below the snapshot,
+//! or lacks one, which will be above it. That instant is the reader's place in the serial order.
 //!
-//! The lowest set of a cut is frozen before the others. There cuts take turns, and after each writers have as much time
-//! as it took. Cuts through the same sets thus leave writers that time in all of them at once.
+//! The lowest set is frozen before the others. Snapshots take turns there, and after each one, writers run for as long
+//! as it took. Snapshots of the same sets therefore leave writers this time in all sets at once.
 //!
-//! A freeze is a promise in memory. It ends with its term, and by itself when the gateway is too slow; then the cut is refused
-//! and the gateway begins again. So a gateway that dies holds writers up for [`Options::freeze_max`] at most.
+//! A freeze exists only in memory. It ends with its term, or expires if the gateway is too slow. The snapshot is then
+//! refused, and the gateway starts over. A gateway that dies delays writers by at most [`Options::freeze_max`].
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use super::state::{Wait, WaitResult};
 use crate::clock::Timestamp;
 use crate::protocol::{Failure, Refusal, Reply, Term};
 
-/// How long a cut waits for its turn.
+/// How long a global snapshot waits for its turn.
 const TURN_WAIT_MAX: Duration = Duration::from_millis(100);
 
 impl ReplicaSet {
@@ -40,7 +40,7 @@ impl ReplicaSet {
                 let leader = leader(&mut state);
                 leader.last_used = now;
                 match leader.freezes.begin(now, self.options.freeze_max, first) {
-                    // Not above the horizon, if possible: else the cut would have to wait for a higher one.
+                    // Stay within the horizon if possible. Otherwise the snapshot would have to wait for a higher one.
                     FreezeAttempt::Frozen(freeze_id) => {
                         let at = leader.last_timestamp.max(logged).max(self.clock.now().min(horizon));
                         break (leader.term, freeze_id, at);
@@ -62,7 +62,7 @@ impl ReplicaSet {
             }
         };
         let give_up = self.now() + self.options.freeze_max;
-        // Who reads here next must see all that was given a timestamp before the cut.
+        // Later readers must see every command that got its timestamp before the freeze.
         if !self.options.faults.skip_freeze_drain
             && self.wait(Wait::ProposalsDone(at), give_up).await? == WaitResult::TimedOut
         {
@@ -99,12 +99,13 @@ impl ReplicaSet {
                 state.wake();
                 return Err(Failure::Refused(Refusal::NotFrozen));
             }
-            // Under the same mutex: whoever waited for the thaw gets a timestamp above the cut.
+            // Under the same mutex, so that the writers that waited for the freeze get timestamps above the snapshot.
             leader.last_timestamp = leader.last_timestamp.max(at);
             self.clock.merge(at);
             state.wake();
         }
-        // The horizon tells successors. Nobody else has led between the freeze and the proof, so nobody has given out a timestamp.
+        // The horizon binds later leaders. The quorum check shows that no other leader has assigned a timestamp since
+        // the freeze.
         let safe = self.safe_snapshot(Some(at)).await?;
         if safe.term != term && !self.options.faults.ignore_lost_freeze {
             return Err(Failure::Refused(Refusal::NotFrozen));
@@ -123,7 +124,7 @@ impl ReplicaSet {
         Ok(())
     }
 
-    /// Waits until nothing is frozen, or what is has lasted too long.
+    /// Waits until the set is no longer frozen, but at most for the lifetime of one freeze.
     pub(super) async fn wait_until_unfrozen(&self) -> Result<(), Failure> {
         self.wait(Wait::Unfrozen, self.now() + self.options.freeze_max).await.map(drop)
     }

@@ -1,4 +1,5 @@
-//! What transactions hold at a leader, and who waits for whom: for operators who look for the one that holds others up, and for gateways that look for deadlocks.
+//! Reports the locks and waits at a leader. Operators use this to find blocking transactions, and gateways to detect
+//! deadlocks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,19 +9,19 @@ use super::locks::OUTCOME_TIMEOUT;
 use super::state::{State, Wait};
 use crate::protocol::{Failure, TxnId, WaitEdge};
 
-/// What one transaction has at a leader.
+/// One transaction's locks and waits at a leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeldLockInfo {
-    /// For how long this leader has known it as prepared: only its outcome ends it then.
+    /// How long this leader has known the transaction as prepared. Only its outcome can end it then.
     pub prepared_for: Option<Duration>,
     /// It has locks or staged rows, or is prepared.
     pub holds_locks: bool,
-    /// Those whose locks or writes it waits for.
+    /// The transactions whose locks or writes it waits for.
     pub waits_for: Vec<TxnId>,
 }
 
 impl ReplicaSet {
-    /// Transactions that hold something here or wait for somebody. `None` if this element does not lead: others cannot know.
+    /// The transactions that hold locks or wait here. `None` unless this element leads, since only a leader has locks.
     pub fn held_locks(&self) -> Option<BTreeMap<TxnId, HeldLockInfo>> {
         let state = self.state.lock();
         let leader = state.leader.as_ref()?;
@@ -42,12 +43,12 @@ impl ReplicaSet {
         Some(all)
     }
 
-    /// Who waits here for whose locks or writes.
+    /// The waits for locks and for intents in this set.
     pub(super) fn wait_graph(&self, state: &State) -> Vec<WaitEdge> {
         let mut waits = state.leader.as_ref().map(|leader| leader.locks.wait_graph()).unwrap_or_default();
         let for_writes = state.waiters.iter().filter(|waiter| !waiter.sender.is_closed());
         waits.extend(for_writes.filter_map(|waiter| match (waiter.by, waiter.wait) {
-            // Their ages are not kept: they count as the youngest.
+            // The ages of these waiters are not stored, so they count as the youngest.
             (Some(txn), Wait::Ended(holder)) => {
                 Some(WaitEdge { txn, age: u64::MAX, holder, key: None, in_doubt: false })
             }

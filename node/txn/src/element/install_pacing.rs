@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-/// A set is idle when nobody has read or committed in it for so long.
+/// A set is idle after this long without a read or commit.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
-/// An idle set installs chunks of so many times the usual size.
+/// An idle set installs chunks of this many times the usual size.
 const IDLE_FACTOR: usize = 4;
-/// The rate of transactions is measured over so long.
+/// The rate of transactions is measured over this interval.
 const WINDOW: Duration = Duration::from_millis(500);
 /// Transactions per second from which a set is busy.
 const BUSY_RATE: f64 = 100.0;
-/// A busy set installs one chunk in so long, instead of one per tick.
+/// A busy set installs one chunk per this interval, instead of one per tick.
 const BUSY_INTERVAL: Duration = Duration::from_millis(140);
 
-/// A leader's view of its load.
+/// A leader's estimate of its load.
 #[derive(Debug, Default)]
 pub(crate) struct InstallPacing {
     /// When the window began, and how many transactions had ended by then.
@@ -32,8 +32,8 @@ impl InstallPacing {
         }
     }
 
-    /// The size of the next chunk as a multiple of the usual one, or 0 for none. `used` is when the set was last used,
-    /// and `waiting` the length of the backlog: one that grows is never slowed down.
+    /// The size of the next chunk as a multiple of the usual size, or 0 for none. `used` is when the set was last used.
+    /// `waiting` is the number of transactions in the backlog, which is never slowed down if it has several.
     pub(super) fn next_chunk(&mut self, now: Duration, used: Duration, waiting: usize) -> usize {
         if now >= used + IDLE_AFTER {
             return IDLE_FACTOR;

@@ -1,6 +1,7 @@
-//! Who is about to write which keys and holds which spans as read: prepared transactions, and proposals in flight.
+//! An index of intents: the keys that transactions are about to write, and the spans that they hold as read. An element
+//! has one for its prepared transactions, and a leader another for its proposals in flight.
 //!
-//! Claims of a transaction are dropped together, when its outcome is known here.
+//! All intents of a transaction are removed together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -27,7 +28,7 @@ struct Intent {
     point_reads: Vec<Bytes>,
 }
 
-/// A claimed key and its owner.
+/// A key with an intent, and the intent's owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeyIntent {
     pub(crate) key: Bytes,
@@ -37,7 +38,8 @@ pub(crate) struct KeyIntent {
 }
 
 impl IntentTable {
-    /// Claims keys to write and spans read. The keys are kept, so they should not be slices of something large.
+    /// Adds a transaction's writes and reads. The written keys are kept, so they should not be slices of a large
+    /// buffer.
     pub(crate) fn add(&mut self, txn: TxnId, at: Timestamp, writes: Vec<Bytes>, reads: &[Span]) {
         self.remove(txn);
         let claimed = writes.iter().map(|key| (key.clone(), txn));
@@ -60,7 +62,7 @@ impl IntentTable {
         self.owners.insert(txn, Intent { at, writes, point_reads: points });
     }
 
-    /// Drops what a transaction claims, if anything.
+    /// Removes the transaction's intents, if it has any.
     pub(crate) fn remove(&mut self, txn: TxnId) {
         let Some(intent) = self.owners.remove(&txn) else { return };
         if self.is_bulk(&intent.writes) {
@@ -78,17 +80,17 @@ impl IntentTable {
         self.range_reads.retain(|(_, owner)| *owner != txn);
     }
 
-    /// Whether one pass over all claimed writes is cheaper than a search for each of these keys.
+    /// Whether one pass over all write intents is cheaper than a search for each of these keys.
     fn is_bulk(&self, keys: &[Bytes]) -> bool {
         keys.len() >= BULK_KEYS.max(self.writes.len() / 2)
     }
 
-    /// Whether a transaction claims anything.
+    /// Whether the transaction is in the table.
     pub(crate) fn contains(&self, txn: TxnId) -> bool {
         self.owners.contains_key(&txn)
     }
 
-    /// The timestamp under which a transaction claims, if it does.
+    /// The timestamp of the transaction's prepare or proposal.
     pub(crate) fn timestamp_of(&self, txn: TxnId) -> Option<Timestamp> {
         self.owners.get(&txn).map(|intent| intent.at)
     }
@@ -105,7 +107,7 @@ impl IntentTable {
 
     /// A key of the span that another transaction is about to write.
     pub(crate) fn writer_in(&self, span: &Span, except: Option<TxnId>) -> Option<KeyIntent> {
-        // A large transaction asks about each of its keys, and most of the time nothing is claimed.
+        // A large transaction checks each of its keys, and the table is usually empty.
         if self.writes.is_empty() {
             return None;
         }
@@ -116,7 +118,7 @@ impl IntentTable {
     pub(crate) fn writers_in<'a>(&'a self, span: &'a Span) -> impl Iterator<Item = KeyIntent> + 'a {
         let end = match &span.end {
             None => Bound::Included(&span.start[..]),
-            // A reversed range would panic; it holds nothing.
+            // `BTreeMap::range` would panic on a reversed range.
             Some(end) => Bound::Excluded(if end < &span.start { &span.start[..] } else { &end[..] }),
         };
         let bounds = (Bound::Included(&span.start[..]), end);

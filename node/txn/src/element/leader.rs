@@ -21,10 +21,10 @@ use crate::command::{Command, LoggedCommand, Maintenance};
 use crate::protocol::{Failure, GatewayId, Refusal, Reply, SetId, Term, TxnId, Write};
 use crate::traits::{Proposal, ReplicaLog};
 
-/// Remembered refusals of one term; older ones are answered as unknown.
+/// The most refusals that a leader remembers. Duplicates of older ones get an unknown result.
 const REFUSALS_MAX: usize = 10_000;
 
-/// In how many steps a leader's past is remembered.
+/// The number of samples per GC age in `timestamp_history`.
 const HISTORY_STEPS: u32 = 8;
 
 /// A proposal that takes longer may be lost.
@@ -33,32 +33,34 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(500);
 /// Far more than are ever in flight.
 const RECENT_BACKFILLS_MAX: usize = 256;
 
-/// The memory of a leader; it dies with its term.
+/// The state of a leader. It is dropped when the term ends.
 pub(crate) struct Leader {
     pub(crate) term: Term,
     /// The highest timestamp assigned or promised.
     pub(crate) last_timestamp: Timestamp,
-    /// Proposals not yet applied, by their timestamps; those of transactions have claims.
+    /// Proposals that are not applied yet, by timestamp, each with the transaction whose intents end with it.
     pub(crate) in_flight: BTreeMap<Timestamp, Option<TxnId>>,
     pub(crate) in_flight_intents: IntentTable,
     /// Staged batches in flight, each in the order of its keys.
     pub(crate) in_flight_batches: BTreeMap<TxnId, Arc<Vec<Write>>>,
-    /// Proposed prepares with staged writes, which are no claims: they are looked up in the store like those of applied ones.
+    /// Proposed prepares that have staged writes. These writes are not in an intent table, and are looked up in the
+    /// store.
     pub(crate) in_flight_staged_prepares: BTreeMap<TxnId, Timestamp>,
-    /// Transactions with staged writes whose prepare is being validated. Nobody new commits on the ground of their keys.
+    /// Transactions with staged writes whose prepare is being validated. New commits that have read their keys are
+    /// refused.
     pub(crate) validating_staged: BTreeSet<TxnId>,
     pub(crate) locks: LockTable,
-    /// Transactions that were prepared in an earlier term, and whose locks did not come with the leadership.
+    /// Transactions that were prepared in an earlier term, and whose locks were not transferred to this leader.
     pub(crate) lost_locks: BTreeSet<TxnId>,
-    /// Prepared transactions that have handed their locks on.
+    /// Prepared transactions that have released their locks early (rule 28, early lock release).
     pub(crate) released_early: BTreeMap<TxnId, OutcomeTimestamps>,
     pub(crate) admission: LockAdmission,
     pub(crate) pause: Option<TransferPause>,
     pub(crate) fences: Fences,
     pub(crate) freezes: Freezes,
-    /// Commits, prepares and stages that are being worked on, with those who have sent the same again.
+    /// Commits, prepares and staged batches in progress, each with the duplicates that wait for its result.
     pub(crate) executing: BTreeMap<TxnId, Vec<oneshot::Sender<Result<Reply, Failure>>>>,
-    /// Transactions whose commit or prepare was taken, or that ended otherwise.
+    /// Transactions whose commit or prepare was executed, or that have ended otherwise.
     pub(crate) seen: TxnBitmap,
     pub(crate) refused: BTreeMap<TxnId, Refusal>,
     pub(crate) gateways: BTreeMap<GatewayId, GatewayInfo>,
@@ -66,31 +68,32 @@ pub(crate) struct Leader {
     pub(crate) since: Duration,
     /// When it last checked for silent gateways.
     pub(crate) silence_checked_at: Duration,
-    /// When it last did so after a long gap, in which it may have been stalled itself.
+    /// When it last checked after a long pause, during which it may have been stalled itself.
     pub(crate) resumed_at: Option<Duration>,
     /// The highest horizon proposed.
     pub(crate) horizon_proposed: Timestamp,
-    /// The timestamp under which it was proposed.
+    /// The timestamp of that proposal.
     pub(crate) horizon_proposal: Timestamp,
-    /// When somebody last needed timestamps.
+    /// When a request last needed a timestamp.
     pub(crate) last_used: Duration,
     pub(crate) gc_advanced_at: Duration,
-    /// What `last_timestamp` was at some moments of the last while, oldest first.
+    /// Recent samples of `last_timestamp` with their monotonic times, oldest first.
     pub(crate) timestamp_history: VecDeque<(Duration, Timestamp)>,
-    /// The oldest proposal in flight, and since when it is that.
+    /// The oldest proposal in flight, and since when it has been the oldest.
     oldest_in_flight: Option<(Timestamp, Duration)>,
     pub(crate) watermarks_logged_at: Duration,
-    /// The timestamp under which a chunk of the backlog was last proposed.
+    /// The timestamp of the last proposal to install a chunk of the backlog.
     pub(crate) install_proposal: Timestamp,
     pub(crate) install_pacing: InstallPacing,
     pub(crate) backfills: Backfills,
     /// When another feature level was last proposed.
     pub(crate) level_proposed_at: Option<Duration>,
-    /// When another view was.
+    /// When set replacements were last proposed.
     pub(crate) replacements_proposed_at: Option<Duration>,
-    /// Transactions whose outcome is being found out, or whose abandoned writes are being dropped: not again before this.
+    /// Transactions that are being resolved, or whose abandoned writes are being dropped, each with the earliest time
+    /// for another attempt.
     pub(crate) resolving: BTreeMap<TxnId, Duration>,
-    /// Sets that did not answer when a transaction in doubt was to be resolved.
+    /// Sets that did not respond when a transaction in doubt was to be resolved.
     pub(crate) unreachable: BTreeMap<TxnId, Vec<SetId>>,
 }
 
@@ -102,11 +105,11 @@ pub(crate) struct GatewayInfo {
     pub(crate) oldest_snapshot: Option<Timestamp>,
 }
 
-/// The timestamps of such a commit.
+/// The timestamps of a commit that has released its locks early.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OutcomeTimestamps {
     pub(super) commit: Timestamp,
-    /// That of the proposal.
+    /// The timestamp of the outcome's proposal.
     pub(super) outcome: Timestamp,
 }
 
@@ -119,12 +122,13 @@ pub(crate) struct TransferPause {
     pub(super) until: Duration,
 }
 
-/// Who still gets locks.
+/// Decides which transactions get locks while the lock table is drained for a leadership transfer.
 #[derive(Debug, Default)]
 pub(crate) struct LockAdmission {
-    /// Everybody does from then on, by the monotonic clock.
+    /// From this monotonic time on, all transactions are admitted.
     pub(super) until: Duration,
-    /// Before, each gateway's transactions up to its youngest with a lock here. Those that hold one may be waiting elsewhere for any of them.
+    /// Until then, each gateway's transactions are admitted up to its youngest one with a lock here. The lock holders
+    /// may be waiting for any of them in another set.
     pub(super) youngest: BTreeMap<GatewayId, TxnId>,
 }
 
@@ -197,7 +201,7 @@ impl Leader {
         }
     }
 
-    /// Notes where timestamps stand, and forgets what is older than needed to tell where they stood `age` ago.
+    /// Samples the current timestamp. Keeps enough samples to tell which timestamp was current `age` ago.
     pub(crate) fn record_timestamp(&mut self, now: Duration, clock: Timestamp, age: Duration) {
         if self.timestamp_history.back().is_none_or(|(at, _)| now >= *at + age / HISTORY_STEPS) {
             self.timestamp_history.push_back((now, self.last_timestamp.max(clock)));
@@ -207,8 +211,8 @@ impl Leader {
         }
     }
 
-    /// Whether the oldest proposal may be lost. Raft takes none while it hears from no majority, and the term can outlast that; what became of
-    /// them shows only when something behind them is applied. True once for each [`PROPOSAL_TIMEOUT`].
+    /// Whether the oldest proposal may be lost. Raft drops proposals while it hears from no majority, and the term can
+    /// outlast that. The loss shows only when a later command is applied. Returns true once per [`PROPOSAL_TIMEOUT`].
     pub(crate) fn may_have_lost_proposal(&mut self, now: Duration) -> bool {
         let oldest = self.in_flight.first_key_value().map(|(at, _)| *at);
         if self.oldest_in_flight.map(|(at, _)| at) != oldest {
@@ -236,7 +240,8 @@ impl Leader {
         clock.merge(at);
     }
 
-    /// Proposes a command stamped with a timestamp just assigned. `intent_owner`: the transaction whose claims in flight end with it.
+    /// Proposes a command with the timestamp that was just assigned. The in-flight intents of `intent_owner` end with
+    /// the proposal.
     pub(crate) fn propose(
         &mut self,
         log: &Arc<dyn ReplicaLog>,
@@ -252,7 +257,8 @@ impl Leader {
         log.propose(LoggedCommand { term: self.term, at, command }.encode())
     }
 
-    /// Takes back a proposal that the log has not taken, and its claims unless others of the transaction are in flight.
+    /// Removes a proposal that the log has rejected. Also removes the transaction's intents, unless it has other
+    /// proposals in flight.
     pub(crate) fn withdraw(&mut self, txn: TxnId, at: Timestamp) {
         self.in_flight.remove(&at);
         if !self.in_flight.values().any(|owner| *owner == Some(txn)) {
@@ -262,7 +268,7 @@ impl Leader {
         }
     }
 
-    /// Proposes a higher horizon, unless one that suffices is on its way.
+    /// Proposes a higher horizon, unless a sufficient one is already proposed.
     pub(crate) fn extend_horizon(
         &mut self,
         log: &Arc<dyn ReplicaLog>,
@@ -277,7 +283,7 @@ impl Leader {
         let horizon = at.max(needed).plus(options.horizon_ahead);
         (self.horizon_proposed, self.horizon_proposal) = (horizon, at);
         let maintenance = Maintenance { horizon, ..Maintenance::default() };
-        // Its effect is awaited, not its reply; if it is lost, that is found out ([`Leader::may_have_lost_proposal`]).
+        // Requests wait for the horizon itself, not for the reply. `may_have_lost_proposal` detects a loss.
         drop(self.propose(log, at, Command::Maintenance(maintenance), None));
     }
 

@@ -1,8 +1,8 @@
-//! Emptying the table of locks before the lead is handed over. Locks die with a leader, and whoever loses one that another wants has to repeat
-//! its transaction: a move that nothing forces should cost nobody that.
+//! Drains the lock table before a leadership transfer. Locks can be lost with their leader, and a transaction that
+//! loses a contended lock must be retried. A planned transfer should not cause that.
 //!
-//! Newcomers are answered as by an element that does not lead, so they look for the leader until there is another or the time is over. Nothing that is
-//! promised rests on any of this.
+//! While the table drains, new transactions get `NotLeader`. They keep looking for the leader until there is a new one
+//! or the drain times out. Correctness does not depend on any of this.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,8 +12,10 @@ use super::leader::LockAdmission;
 use super::read::leader;
 
 impl ReplicaSet {
-    /// Gives no locks to newcomers for so long, and says whether nobody holds any or has staged writes: then nobody gets any within that time. To be called
-    /// again and again until it says so, and with zero to give up. False unless this element leads.
+    /// Denies locks to new transactions for `time`. Returns whether no transaction has locks or staged writes, in which
+    /// case none gets any within that time. False unless this element leads.
+    ///
+    /// The caller polls this until it is true, or passes zero to give up.
     pub fn drain_locks(&self, time: Duration) -> bool {
         let Ok(mut state) = self.lock_leader_state() else { return false };
         let has_staged = !state.staged.is_empty();

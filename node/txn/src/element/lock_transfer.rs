@@ -1,13 +1,14 @@
-//! Passes a leader's locks to the successor of a leadership transfer, from feature level 4 on.
+//! Passes a leader's locks to the new leader in a leadership transfer, from feature level 4 on.
 //!
 //! ```text
 //! old leader:  stop serving → wait for proposals in flight → export ─┐→ transfer leadership
-//! successor:                                          keep the export ┘  → import it before serving the next term
+//! new leader:                                         keep the export ┘  → import it before serving the next term
 //! ```
 //!
-//! The import keeps tenures (rule 31, guards), so the export must be the old leader's last word. Two checks ensure
-//! that. An old leader serves again only after it has logged a command, and the successor ignores an export if the log
-//! has a later command. The successor also ignores it in any term but the next, so that no third leader came between.
+//! The import keeps lock sessions (rule 31, guards), so the export must be the old leader's final state. Two checks
+//! ensure that. An old leader serves again only after it has logged a command, and the new leader ignores an export if
+//! the log has a later command. The new leader also ignores it in any term but the next, so that no third leader came
+//! between.
 
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use crate::protocol::Term;
 
 /// How long an export waits for proposals in flight. Their gateways might otherwise not learn the result.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// A leader that still leads this long after it stopped serving takes the transfer for abandoned.
+/// A leader that still leads this long after it stopped serving treats the transfer as abandoned.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 impl State {
@@ -48,7 +49,7 @@ impl State {
 }
 
 impl ReplicaSet {
-    /// Stops serving, and returns the locks for [`ReplicaSet::receive_locks`] at the successor, if there are any. The
+    /// Stops serving, and returns the locks for [`ReplicaSet::receive_locks`] at the new leader, if there are any. The
     /// caller must transfer leadership next, or else the replica set is unavailable for some seconds.
     pub async fn export_locks(&self) -> Option<Bytes> {
         let (term, last) = {
@@ -64,12 +65,13 @@ impl ReplicaSet {
         let locks = {
             let state = self.state.lock();
             let leader = state.leader.as_ref().filter(|leader| leader.term == term)?;
-            // The end of these may be in flight. The successor would then never release their locks.
+            // The outcome of these transactions may be in flight. The new leader would then never release their locks.
             let may_end = |txn| {
                 leader.in_flight_intents.contains(txn)
                     || state.prepared.get(&txn).is_some_and(|prepared| prepared.is_outcome_proposed)
             };
-            // A lockless transaction has only its key shares here, which must not pass for all its locks.
+            // A transaction in `lost_locks` has only its key shares here, and the new leader must not take them for all
+            // its locks.
             leader.locks.export(|txn| !may_end(txn) && !leader.lost_locks.contains(&txn))
         };
         (!locks.is_empty())

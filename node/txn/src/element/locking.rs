@@ -1,4 +1,5 @@
-//! Requests for locks at the leader: they are taken one by one, then whoever is about to write the keys is waited for, and then they are read.
+//! Lock requests at the leader. A request takes its locks one by one, waits for the pending writes to its keys, and
+//! then reads the rows.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,7 +38,7 @@ impl ReplicaSet {
         Ok(Reply::LockedRows { snapshot: safe.snapshot, index: safe.index, rows, system_index })
     }
 
-    /// It only rises, so what it is by now is enough for an earlier snapshot too.
+    /// The index only increases, so its current value also covers an earlier snapshot.
     fn system_index(&self, state: &State) -> u64 {
         if self.options.faults.zero_system_index { 0 } else { state.system_index }
     }
@@ -50,7 +51,7 @@ impl ReplicaSet {
         quorum_check: QuorumCheck,
     ) -> Result<Reply, Failure> {
         let (txn, mode) = (owner(&request.wait_policy)?, request.mode);
-        // Before the locks are taken: those of earlier requests stay, also on absent keys.
+        // Check before locking, because locks from earlier requests must be kept even on absent keys.
         let (held, absent) = if options.existing_only { self.precheck_keys(txn, request)? } else { Default::default() };
         let session_before = self.lock_session(txn)?;
         let (safe, rows) = match options.reads.is_empty() {
@@ -81,7 +82,7 @@ impl ReplicaSet {
         if is_unvalidated || gone().next().is_some() {
             self.check_quorum_if_required(quorum_check, safe.term).await?;
         }
-        // Locks that were dropped during this request must not count for the tenure that began afterwards.
+        // If locks were dropped during this request, the response must not name the lock session that began afterwards.
         let lock_session = {
             let mut leader = self.lock_leader()?;
             let term = leader.term;
@@ -113,8 +114,8 @@ impl ReplicaSet {
         Ok(leader.locks.lock_session(txn, term))
     }
 
-    /// Says of each key of a request whether the transaction holds it already, and finds those without a row if the
-    /// request would otherwise wait or miss. Without contention no row is read here, so that none is read twice.
+    /// Returns whether the transaction already holds each key. If the request would wait or skip a key, also returns
+    /// the keys without a row. Without contention no row is read here, so that none is read twice.
     fn precheck_keys(&self, txn: TxnId, request: &LockRequest) -> Result<(Vec<bool>, AbsentRows), Failure> {
         let (held, candidates): (Vec<bool>, Vec<&Bytes>) = {
             let state = self.lock_leader_state()?;
@@ -145,7 +146,8 @@ impl ReplicaSet {
         Ok((held, absent))
     }
 
-    /// Takes the locks of a request, and reads other keys. Only their writers are waited for.
+    /// Takes the locks of a request, and reads the keys `reads` instead of the locked ones. Waits only for the writers
+    /// of `reads`.
     async fn lock_and_read_others(
         &self,
         txn: TxnId,
@@ -184,18 +186,21 @@ impl ReplicaSet {
         Ok(Reply::Done)
     }
 
-    /// See [`crate::protocol::Operation::UnlockKeys`]. A late copy may release a lock that was taken again. The
-    /// commit validates the row, and transactions with explicit locks send numbered releases instead.
+    /// See [`crate::protocol::Operation::UnlockKeys`]. A late duplicate may release a lock that was taken again. That
+    /// is safe because the commit validates the row, and transactions with explicit locks send numbered releases
+    /// instead.
     pub(super) fn unlock_keys(&self, txn: TxnId, keys: &[Bytes]) -> Result<Reply, Failure> {
         let mut state = self.lock_leader_state()?;
-        // From the commit on, locks go with the outcome.
+        // Once the commit has begun, only its outcome releases locks.
         if !state.prepared.contains_key(&txn) && !leader(&mut state).in_flight_intents.contains(txn) {
             leader(&mut state).locks.release_keys(self.now(), txn, keys);
         }
         Ok(Reply::Done)
     }
 
-    /// `yields_to_older`: with its first key the transaction becomes one that holds locks, and gives way to older ones. Such an asker needs an index that is settled.
+    /// With `yields_to_older`, the transaction counts as a lock holder from its first key on, and gives up in a
+    /// possible deadlock with an older one. Its response needs a real log index, so it never reads an early-released
+    /// intent.
     async fn lock_and_read(
         &self,
         request: &LockRequest,
@@ -225,7 +230,7 @@ impl ReplicaSet {
             self.wait_for_lost_locks(txn, &spans, &left()).await?;
         }
         self.wait_for_writers(txn, &spans, &left()).await?;
-        // From here on the locks keep everybody else's commits away from these keys.
+        // From here on, the locks keep other commits away from these keys.
         let mut safe = self.safe_snapshot(None).await?;
         if request.at.is_some_and(|at| at > safe.snapshot) {
             safe = self.safe_snapshot_for_spans(request.at, Some(&spans)).await?;
@@ -250,8 +255,9 @@ impl ReplicaSet {
             bytes += row.as_ref().and_then(|row| row.value.as_ref()).map_or(0, Bytes::len);
             rows.push(row);
         }
-        // A large transaction whose rows are being installed: its end is waited for, since a snapshot below it would find them changed.
-        // Keys that are not locked may have changed since they were read: their asker sees that the snapshot is behind, and reads again.
+        // The rows of a large transaction may be newer than the snapshot while they are installed. Wait for a snapshot
+        // that includes them, or validation would find them changed. Unlocked keys may change at any time. Their reader
+        // sees that the snapshot is behind, and reads again.
         let newest = rows.iter().flatten().map(|row| row.changed_at).max().unwrap_or(Timestamp::ZERO);
         if newest > safe.snapshot && request.mode != LockMode::Unlocked {
             safe = self.safe_snapshot(Some(newest)).await?;
@@ -270,7 +276,7 @@ impl ReplicaSet {
         let is_bulk = keys.len() >= BULK_KEYS_MIN && request.mode.is_exclusive();
         let taken = if is_bulk { self.lock_leading_keys(txn, wait_policy.age, keys, request.mode)? } else { 0 };
         let (keys, holds_locks) = (&keys[taken..], wait_policy.holds_locks || (yields_to_older && taken > 0));
-        // Whoever has locked a key as well as staged it is waited for in the key's queue.
+        // If a transaction has both locked and staged a key, the wait for it happens in the key's queue.
         let (unlocked, staged): (Vec<Span>, _) = {
             let mut state = self.lock_leader_state()?;
             let locks = &leader(&mut state).locks;
@@ -289,7 +295,8 @@ impl ReplicaSet {
                     let mut state = self.lock_leader_state()?;
                     check_may_lock(&mut state, txn, self.now())?;
                     let locks = &mut leader(&mut state).locks;
-                    // Else it may be free only because its holder has staged it meanwhile.
+                    // If staging has released locks since the last check, the key may only seem free because its holder
+                    // has staged it.
                     if std::mem::replace(&mut looked_at, locks.released_by_staging) == locks.released_by_staging
                         || locks.holder(key).is_some()
                     {
@@ -304,7 +311,8 @@ impl ReplicaSet {
         Ok(())
     }
 
-    /// Locks those of the keys that nobody else holds, and gives them. A holder that is prepared may have been acknowledged, so it is waited for.
+    /// Locks the keys that no other transaction holds, and returns them. Waits for a prepared holder, whose commit may
+    /// have been acknowledged.
     async fn acquire_free_keys(
         &self,
         txn: TxnId,
@@ -320,7 +328,8 @@ impl ReplicaSet {
                 let prepared = {
                     let mut state = self.lock_leader_state()?;
                     check_may_lock(&mut state, txn, self.now())?;
-                    // A prepared writer holds its row also without the lock: handed on, lost with a leader, or never taken.
+                    // A prepared writer holds its row even without the lock, which may be released early, lost with a
+                    // leader, or never taken.
                     let writer = state.intents.writer_of(&key, txn).map(|key_intent| key_intent.txn);
                     let writer = writer.or_else(|| state.lost_lock_holder(txn, &Span::key(key.clone())));
                     let locks = &mut leader(&mut state).locks;
@@ -328,7 +337,7 @@ impl ReplicaSet {
                         writer.filter(|_| locks.holder(&key) != Some(txn) && !locks.holds_span_with(txn, &key));
                     let locker = locks.first_blocker(txn, &key, request.mode);
                     let Some(holder) = staged_writer.or(locker).or(writer) else {
-                        // Else it may be free only because its holder has staged it meanwhile.
+                        // The key may only seem free because its holder has staged it meanwhile.
                         if locks.released_by_staging != looked_at {
                             continue;
                         }
@@ -349,7 +358,7 @@ impl ReplicaSet {
     }
 
     /// Queues for a key that only a backfill holds, since NOWAIT and SKIP LOCKED must notice only other clients.
-    /// Returns whether its turn has come.
+    /// Returns whether the lock was granted.
     async fn wait_for_backfill_lock(
         &self,
         txn: TxnId,
@@ -409,7 +418,8 @@ impl ReplicaSet {
         Ok(Reply::Done)
     }
 
-    /// What is left of a request's patience, in milliseconds: it is one for all that it waits for, since its gateway waits no longer.
+    /// The rest of a request's time limit, in milliseconds. All its waits share the limit, because the gateway waits no
+    /// longer.
     fn remaining_ms(&self, wait_policy: &WaitPolicy, since: Duration) -> u32 {
         let waited = u32::try_from(self.now().saturating_sub(since).as_millis()).unwrap_or(u32::MAX);
         wait_policy.limit_ms.saturating_sub(waited)
@@ -418,7 +428,7 @@ impl ReplicaSet {
     async fn await_grant(&self, acquired: Acquisition, key: &Bytes, wait_policy: &WaitPolicy) -> Result<(), Failure> {
         let Acquisition::Queued(mut receiver) = acquired else { return Ok(()) };
         let limit = Duration::from_millis(u64::from(wait_policy.limit_ms));
-        // The next tick would overshoot a short limit many times over.
+        // Use a timer, because the next tick would overshoot a short limit many times over.
         let received = match Box::pin(tokio::time::timeout(limit, &mut receiver)).await {
             Ok(received) => received,
             Err(_) => {
@@ -426,10 +436,10 @@ impl ReplicaSet {
                 receiver.await
             }
         };
-        // Closed: the leader's memory is gone, or the transaction has ended meanwhile.
+        // The channel closes if leadership is lost, or the transaction has ended meanwhile.
         let grant: GrantResult = received.map_err(|_| Failure::NotLeader { hint: None })?;
-        // A late request can lock for a transaction that has ended. The next watermark of its gateway would release
-        // that lock, but the waiter may be what holds the watermark back.
+        // A late request can take a lock for a transaction that has ended. Its gateway's next watermark would release
+        // that lock, but this waiter may be what holds the watermark back.
         if let Err(Some(holder)) = grant
             && let Some(ApplyResult::Ended(_) | ApplyResult::Forgotten) = self.recorded_result(holder)?
         {
@@ -443,7 +453,8 @@ pub(super) fn owner(wait_policy: &WaitPolicy) -> Result<TxnId, Failure> {
     wait_policy.txn.ok_or_else(|| Failure::Refused(Refusal::Limit("a lock needs a transaction id".to_owned())))
 }
 
-/// A transaction that has ended here gets no more locks: the message that ended it may have overtaken this one.
+/// Refuses locks for a transaction that has ended here, since the message that ended it may have overtaken this
+/// request. Also redirects new transactions while the lock table is drained.
 pub(super) fn check_may_lock(state: &mut State, txn: TxnId, now: Duration) -> Result<(), Failure> {
     if let Some(refusal) = state.refusal_if_stale(txn) {
         return Err(Failure::Refused(refusal));

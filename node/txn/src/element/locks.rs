@@ -1,13 +1,17 @@
-//! Locks in a leader's memory: exclusive on keys, shared on spans. They make transactions wait instead of fail. A
-//! commit relies on them only through the claims that it states, see [`key_shares`].
+//! A leader's in-memory lock table: exclusive locks on keys, and shared locks on spans. Locks make transactions wait
+//! instead of fail. A commit relies on a lock only if it says so (see [`key_shares`]).
 //!
-//! Keys have a holder and a queue in order of arrival. A waiter waits for the holder and for all before it in the queue; if it
-//! holds locks itself (somewhere) and is younger than one of them, it gives up once nothing has moved for the deadlock
-//! timeout. In every circle of waiters the youngest waits for an older one, so no deadlock lasts. A holder that is prepared or
-//! committing is part of no circle, and its locks go as soon as its outcome has come: that is waited for a little longer
-//! ([`OUTCOME_TIMEOUT`]). Shared spans keep writers out: a later request for a key within waits, and a commit that writes into a span held by another is refused.
-//! Nobody queues behind those who wait for it. Sessions do not say that they hold locks: they stay in their queues, and look for circles in
-//! [`LockTable::wait_graph`] of all sets.
+//! Each key has a holder and a queue in order of arrival. A shared span blocks later requests for its keys, and a
+//! commit that writes into another transaction's span is refused. A request bypasses the waiters that are blocked by
+//! its own transaction.
+//!
+//! Deadlocks end in one of two ways:
+//!
+//! - A waiter with `holds_locks` gives up if it is younger than the holder or an earlier waiter, and its queue has not
+//!   moved for the deadlock timeout. The youngest transaction in a cycle always waits for an older one, so no deadlock
+//!   lasts. A prepared or committing holder is in no cycle, so its waiters get the longer [`OUTCOME_TIMEOUT`].
+//! - SQL sessions do not set `holds_locks`. They stay in their queues, and their gateway searches the
+//!   [`LockTable::wait_graph`] of all sets for cycles.
 
 mod check;
 mod key_shares;
@@ -30,18 +34,18 @@ use crate::protocol::{
     BACKGROUND_AGE, GatewayId, LockMode, LockSessionId, Span, TxnId, WaitEdge, WaitPolicy, is_system_key,
 };
 
-/// How long whoever holds locks waits for the outcome of a transaction that only needs to be told: longer than it takes under load, and than it
-/// takes to find out what became of one whose gateway has gone; short enough not to hold others up when a set is down.
+/// How long a lock holder waits for the outcome of a prepared transaction. It is longer than an outcome takes under
+/// load, or after its gateway has died. It is short enough not to block others for long when a set is down.
 pub(crate) const OUTCOME_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A waiter's fate: granted, or whom it waited for in vain.
+/// The result of a wait. The error names the blocking transaction, if it is known.
 pub(crate) type GrantResult = Result<(), Option<TxnId>>;
 
-/// Whether a lock is there at once.
+/// The immediate result of a lock request.
 #[derive(Debug)]
 pub(crate) enum Acquisition {
     Granted,
-    /// Resolves when the lock is granted or given up; closes when the leader's memory is gone.
+    /// Resolves when the lock is granted or the wait times out. Closes if leadership is lost.
     Queued(oneshot::Receiver<GrantResult>),
 }
 
@@ -49,7 +53,7 @@ pub(crate) enum Acquisition {
 pub(crate) struct LockTable {
     keys: BTreeMap<Bytes, KeyLock>,
     runs: LockRuns,
-    /// Keys with waiters; few, while a transaction may hold very many keys.
+    /// The keys with waiters. These are few, while `keys` can be very large.
     queued: BTreeSet<Bytes>,
     spans: Vec<SpanLock>,
     owners: BTreeMap<TxnId, Owner>,
@@ -64,7 +68,7 @@ pub(crate) struct LockTable {
 #[derive(Debug, Default)]
 struct KeyLock {
     holder: Option<(TxnId, u64)>,
-    /// The holder has the key in [`LockMode::Removal`]. Of no meaning without a holder.
+    /// The holder has the key in [`LockMode::Removal`]. Meaningless without a holder.
     excludes_key_shares: bool,
     /// The holders in [`LockMode::KeyShare`].
     sharers: BTreeSet<TxnId>,
@@ -99,7 +103,7 @@ struct SpanLock {
 }
 
 impl SpanLock {
-    /// Whether a request of this arrival for a key in the span has to wait for it.
+    /// Whether this lock blocks a request for one of its keys that has the sequence number `arrival`.
     fn blocks(&self, txn: TxnId, arrival: u64) -> bool {
         self.txn != txn && (self.waiting.is_none() || self.arrival < arrival)
     }
@@ -113,7 +117,7 @@ struct Waiter {
     arrival: u64,
     holds_locks: bool,
     until: Duration,
-    /// When something last moved that this waits for.
+    /// When this waiter's queue last moved.
     last_progress: Duration,
     sender: oneshot::Sender<GrantResult>,
 }
@@ -130,7 +134,7 @@ struct Owner {
 }
 
 impl LockTable {
-    /// Locks a key, at once or later.
+    /// Locks a key, or queues for it.
     pub(crate) fn lock_key(
         &mut self,
         now: Duration,
@@ -151,7 +155,7 @@ impl LockTable {
             }
             _ => self.take_out_of_run(key),
         }
-        // Whoever is in the queue of a free key waits for a span or a sharer, and that may be this transaction.
+        // The waiters for a free key are blocked by a span or a key share, which may be this transaction's.
         let is_first = self.is_upgrade(txn, key);
         if self.blockers(key, txn, mode, if is_first { 0 } else { u64::MAX }).next().is_none() {
             self.grant(key, (txn, wait_policy.age), mode);
@@ -193,12 +197,12 @@ impl LockTable {
         }
     }
 
-    /// Whether the transaction has a weaker lock on the key already, so that those in its queue may be waiting for it.
+    /// Whether the transaction already has a weaker lock on the key, so that the key's waiters may be waiting for it.
     fn is_upgrade(&self, txn: TxnId, key: &Bytes) -> bool {
         self.holds_span_with(txn, key) || self.keys.get(key).is_some_and(|lock| lock.sharers.contains(&txn))
     }
 
-    /// The transactions for which a request of this arrival has to wait. The key is in no run.
+    /// The transactions that block a request with the sequence number `arrival`. The key must not be in a run.
     fn blockers<'a>(
         &'a self,
         key: &'a Bytes,
@@ -225,7 +229,7 @@ impl LockTable {
         is_locked
     }
 
-    /// Somebody whom [`LockTable::lock_key`] would wait for.
+    /// A transaction that [`LockTable::lock_key`] would wait for.
     pub(crate) fn first_blocker(&self, txn: TxnId, key: &Bytes, mode: LockMode) -> Option<TxnId> {
         match (mode, self.runs.holder(key, None)) {
             (LockMode::Unlocked | LockMode::Guard, _) => None,
@@ -242,7 +246,7 @@ impl LockTable {
         self.spans.iter().any(|lock| lock.txn == txn && lock.waiting.is_none() && lock.span.contains(key))
     }
 
-    /// Locks a span against writers, at once or later.
+    /// Locks a span against writers, or queues for it.
     pub(crate) fn lock_shared(
         &mut self,
         now: Duration,
@@ -267,12 +271,12 @@ impl LockTable {
         Acquisition::Queued(grant)
     }
 
-    /// Who has locked a key for itself.
+    /// The exclusive holder of a key.
     pub(crate) fn holder(&self, key: &Bytes) -> Option<TxnId> {
         self.holder_except(key, None)
     }
 
-    /// Whether a backfill holds a key, and nobody waits for it yet.
+    /// Whether a backfill holds the key, and it has no waiters yet.
     pub(crate) fn is_held_only_by_backfill(&self, key: &Bytes) -> bool {
         let holder = self.keys.get(key).and_then(|lock| lock.holder).or_else(|| self.runs.holder(key, None));
         holder.is_some_and(|(_, age)| age == BACKGROUND_AGE) && !self.queued.contains(key)
@@ -283,7 +287,7 @@ impl LockTable {
         holder.map(|(holder, _)| holder).filter(|holder| Some(*holder) != except)
     }
 
-    /// Whether a transaction has locked one of the system's keys, which come before all others.
+    /// Whether the transaction has locked a system key. These sort before all other keys.
     pub(crate) fn holds_system_key(&self, txn: TxnId) -> bool {
         self.owners.get(&txn).and_then(|owner| owner.keys.first()).is_some_and(|key| is_system_key(key))
     }
@@ -297,7 +301,7 @@ impl LockTable {
         })
     }
 
-    /// Spans that other transactions hold and that overlap one.
+    /// The span locks of other transactions that overlap `span`.
     pub(crate) fn shared_within(&self, span: &Span, txn: TxnId) -> Vec<(Span, TxnId)> {
         let held =
             self.spans.iter().filter(|lock| lock.txn != txn && lock.waiting.is_none() && lock.span.overlaps(span));
@@ -345,8 +349,10 @@ impl LockTable {
         self.grant_spans(now, |span| keys.iter().any(|key| span.contains(key)));
     }
 
-    /// Drops the locks on keys that their holder has staged, each with whether it is deleted. Locks stay on system keys
-    /// and where somebody waits. So do those that exclude key shares, which only a staged deletion would keep out.
+    /// Releases the locks on keys that their holder has staged. `writes` has each key, and whether it is deleted.
+    ///
+    /// Locks on system keys and locks with waiters stay. So do locks that exclude key shares, unless the key is
+    /// deleted, because only a staged deletion keeps key shares out.
     pub(crate) fn release_staged<'k>(&mut self, txn: TxnId, writes: impl Iterator<Item = (&'k Bytes, bool)>) {
         let Some(owner) = self.owners.get_mut(&txn) else { return };
         if self.spans.iter().any(|lock| lock.waiting.is_some()) {
@@ -369,12 +375,12 @@ impl LockTable {
         }
     }
 
-    /// Transactions with locks, of one gateway process or of all, in order.
+    /// The transactions with locks, in the order of their ids.
     pub(crate) fn owners(&self) -> impl Iterator<Item = TxnId> + '_ {
         self.owners.keys().copied()
     }
 
-    /// Each transaction that waits, with each that it waits for.
+    /// An edge from each waiting transaction to each transaction that blocks it.
     pub(crate) fn wait_graph(&self) -> Vec<WaitEdge> {
         let mut waits = Vec::new();
         let mut note = |waiter: &Waiter, holder, key: &Bytes| {
@@ -413,8 +419,8 @@ impl LockTable {
         self.owners.range(first..below).map(|(txn, _)| *txn).collect()
     }
 
-    /// Ends the waits that have timed out or may be part of a deadlock, for spans and for these keys. `decided` tells
-    /// the transactions that wait for nobody any more.
+    /// Ends the waits for spans and for these keys that have timed out or may be in a deadlock. `decided` is true for
+    /// transactions that are committing, and so no longer wait for locks.
     pub(crate) fn expire_within(
         &mut self,
         keys: impl RangeBounds<Bytes>,
@@ -441,7 +447,7 @@ impl LockTable {
                     continue;
                 }
                 if stuck || now >= waiter.until {
-                    // Whoever waited may have gone; then nobody needs to know.
+                    // Report the blocking transaction. The send fails if the request was cancelled.
                     let sharer = || lock.sharers.iter().copied().find(|sharer| *sharer != waiter.txn);
                     let holder = holder.filter(|holder| *holder != waiter.txn).or_else(sharer);
                     let _ = waiter.sender.send(Err(holder));
@@ -463,8 +469,8 @@ impl LockTable {
         self.grant_spans(now, |span| tried.iter().any(|key| span.contains(key)));
     }
 
-    /// A span waits for the holders of keys in it, and for who asked for them earlier; it gives up after the deadlock timeout if it is younger
-    /// than one of them.
+    /// Ends the timed-out waits for spans, and returns those spans. A span waits for the holders and earlier waiters of
+    /// its keys, and gives up after the deadlock timeout if it is younger than one of them.
     fn expire_spans(
         &mut self,
         now: Duration,
@@ -514,7 +520,7 @@ impl LockTable {
         self.grant_in_spans(now, &spans);
     }
 
-    /// The owners of the spans that keep a key from being locked by a request of this arrival.
+    /// The owners of the span locks that block a request for `key` with the sequence number `arrival`.
     fn blocking_span_owners<'a>(
         &'a self,
         key: &'a Bytes,
@@ -528,12 +534,12 @@ impl LockTable {
         around.filter(move |lock| !waits_for_it(lock)).map(|lock| lock.txn)
     }
 
-    /// Whether no key of the span is held by, or was asked for earlier by, another transaction.
+    /// Whether no other transaction holds a key of the span, or has queued for one earlier.
     fn can_grant_span(&self, lock: &SpanLock) -> bool {
         self.span_blockers(&lock.span, lock.txn, lock.arrival).next().is_none()
     }
 
-    /// Those who hold a key of a span, or have asked for one before a request of this arrival and do not wait for the asker.
+    /// The transactions that hold a key of the span, or queued for one before `arrival` and are not blocked by `txn`.
     fn span_blockers<'a>(&'a self, span: &Span, txn: TxnId, arrival: u64) -> impl Iterator<Item = TxnId> + use<'a> {
         let of_others = keys_in(&self.keys, span).filter(move |(_, lock)| lock.holder.is_none_or(|(by, _)| by != txn));
         let of_keys = of_others.flat_map(move |(key, lock)| {
@@ -545,8 +551,8 @@ impl LockTable {
         of_keys.chain(self.runs.holders_in(span).map(|(holder, _)| holder).filter(move |holder| *holder != txn))
     }
 
-    /// Grants the waiting requests for a key that nothing blocks any more, in the order of the queue. A transaction may
-    /// wait several times: a request is sent again when its connection broke, and a cancelled statement is repeated.
+    /// Grants the waiting requests for a key that are no longer blocked, in queue order. A transaction may be in the
+    /// queue several times, after a broken connection or a cancelled statement.
     fn grant_key(&mut self, now: Duration, key: &Bytes) {
         let is_free = |table: &Self, it: &Waiter| table.blockers(key, it.txn, it.mode, it.arrival).next().is_none();
         while let Some(at) = self.keys.get(key).and_then(|lock| lock.queue.iter().position(|it| is_free(self, it))) {
@@ -575,12 +581,13 @@ impl LockTable {
         }
     }
 
-    /// `last_progress` tells whether anything has changed in a span.
+    /// Grants the waiting spans that are no longer blocked. The others count as having made progress if `moved` is
+    /// true.
     fn grant_spans(&mut self, now: Duration, moved: impl Fn(&Span) -> bool) {
         for at in 0..self.spans.len() {
             if self.spans[at].waiting.is_some() && self.can_grant_span(&self.spans[at]) {
                 let waiter = self.spans[at].waiting.take().expect("it waits");
-                // If nobody waits any more, the lock ends with its transaction like any other.
+                // If the request was cancelled, the lock ends with its transaction like any other.
                 let _ = waiter.sender.send(Ok(()));
                 continue;
             }
@@ -594,7 +601,7 @@ impl LockTable {
     }
 }
 
-/// How long whoever holds locks and is younger waits for a holder while nothing moves.
+/// How long a younger waiter that holds locks waits for `holder` without progress.
 fn timeout_for(holder: Option<TxnId>, deadlock_timeout: Duration, decided: &dyn Fn(TxnId) -> bool) -> Duration {
     if holder.is_some_and(decided) { OUTCOME_TIMEOUT.max(deadlock_timeout) } else { deadlock_timeout }
 }

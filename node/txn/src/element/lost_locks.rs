@@ -1,7 +1,7 @@
-//! Prepared transactions whose locks were lost with an earlier leader (rule 33, explicit locks).
+//! Protects prepared transactions whose locks were lost with an earlier leader (rule 33, explicit locks).
 //!
-//! The prepare has checked the transaction's tenure, so it may commit, while its writes in other sets are still on
-//! their way. A next holder of its lock would not see them. The prepare record does not say which of its reads were
+//! The prepare has checked the transaction's lock session, so it may commit, while its writes to other sets are still
+//! in transit. A next holder of its lock would not see them. The prepare record does not say which of its reads were
 //! locked, or in which mode. Until the outcome, all of them therefore count as locked against every mode.
 
 use super::ReplicaSet;
@@ -10,7 +10,7 @@ use super::state::State;
 use crate::protocol::{Failure, Span, TxnId, WaitPolicy};
 
 impl State {
-    /// Such a transaction, other than `txn`, that may have locked a key of the span.
+    /// A prepared transaction other than `txn` that may have lost a lock on a key of the span.
     pub(super) fn lost_lock_holder(&self, txn: TxnId, span: &Span) -> Option<TxnId> {
         let lost_locks = &self.leader.as_ref().filter(|leader| !leader.lost_locks.is_empty())?.lost_locks;
         self.intents.readers_in(span).find(|reader| *reader != txn && lost_locks.contains(reader))

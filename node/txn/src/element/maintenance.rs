@@ -1,7 +1,7 @@
-//! Background duties, driven by a timer: ends waits that last too long, drops what silent gateways hold, keeps the horizon ahead,
-//! raises thresholds and the feature level through the log, works off the backlog, and has transactions in doubt resolved.
+//! A leader's periodic maintenance. It times out waits, drops the locks of silent gateways, extends the horizon, raises
+//! thresholds and the feature level, installs the backlog, and starts the resolution of transactions in doubt.
 //!
-//! A set on which nothing happens writes nothing to its log.
+//! An idle set writes nothing to its log.
 
 use std::ops::RangeBounds;
 use std::sync::Arc;
@@ -17,23 +17,24 @@ use crate::command::{Command, Maintenance};
 use crate::protocol::{GatewayId, TxnId};
 use crate::traits::ReplicaLog;
 
-/// How long the horizon is kept ahead after somebody last needed it.
+/// How long the horizon is kept ahead after its last use.
 const HORIZON_IDLE_AFTER: Duration = Duration::from_secs(10);
 
-/// Gateways that were silent for so long no longer hold back garbage collection, and are forgotten.
+/// A gateway that is silent for this long is forgotten, and no longer holds back garbage collection.
 const GATEWAY_FORGOTTEN_AFTER: Duration = Duration::from_secs(30);
 
 /// After such a gap between two ticks, the messages of gateways may still be waiting to be read.
 const STALL_MIN: Duration = Duration::from_secs(1);
 
-/// A chunk of the usual size delays other applies for about so long. See [`super::install_pacing`] for larger ones.
+/// A chunk of the usual size delays other applies for about this long. See [`super::install_pacing`] for larger ones.
 const INSTALL_TIME: Duration = Duration::from_millis(5);
 
-/// However slow the machine is, a chunk has so many writes.
+/// The fewest writes in a chunk, however slow the machine is.
 const INSTALL_WRITES_MIN: u32 = 128;
 
 impl ReplicaSet {
-    /// Does what is due. To be called every 50 ms or so from within a tokio runtime; never blocks for long.
+    /// Runs the maintenance that is due. Must be called about every 50 ms, within a tokio runtime. Never blocks for
+    /// long.
     pub fn tick(self: &Arc<Self>) {
         if self.options.checks_invariants && !self.options.faults.any() {
             self.state.lock().check();
@@ -54,7 +55,8 @@ impl ReplicaSet {
                 self.propose_maintenance(&mut state, log, now);
                 self.propose_level(&mut state, log, now);
                 self.propose_install(&mut state, log, now);
-                // Until the log knows of a loss, the answers of the others may be taken for more than they say.
+                // Resolve nothing until the log has recorded a set's loss, or the other participants' responses could
+                // be misread.
                 if self.propose_set_replacements(&mut state, log, now) {
                     Vec::new()
                 } else {
@@ -67,7 +69,7 @@ impl ReplicaSet {
         }
     }
 
-    /// Ends the waits for locks whose time is over.
+    /// Ends the lock waits that have timed out.
     pub(super) fn expire_waits(&self, state: &mut State, keys: impl RangeBounds<Bytes>, now: Duration) {
         let State { leader: Some(leader), prepared, .. } = state else { return };
         let decided = |txn| prepared.contains_key(&txn) || leader.in_flight_intents.contains(txn);
@@ -78,14 +80,15 @@ impl ReplicaSet {
     fn expire_silent_gateways(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
         let State { leader: Some(leader), prepared, staged, incarnations, .. } = state else { return };
         leader.fences.expire(now);
-        // Not twice in a row, or a leader whose ticks are always late would never drop a lock.
+        // After a stall, give gateways time to be heard. But not twice in a row, or a leader whose ticks are always
+        // late would never drop a lock.
         let checked = std::mem::replace(&mut leader.silence_checked_at, now);
         if now >= checked + STALL_MIN && leader.resumed_at != Some(checked) {
             leader.resumed_at = Some(now);
         }
         let has_listened = leader.resumed_at.is_none_or(|resumed| now >= resumed + self.options.gateway_silence_max);
         let silent_for = |gateway: GatewayId| {
-            // What was only heard counts too: a leader may be deposed before it has logged that.
+            // A newer incarnation counts even before it is logged, since the leader may be deposed before that.
             let is_successor = |heard: &GatewayId| {
                 heard.instance() == gateway.instance() && heard.incarnation() > gateway.incarnation()
             };
@@ -135,7 +138,7 @@ impl ReplicaSet {
         let retained_from = frees_any.then(|| self.retained_from(state));
         let State { leader: Some(leader), watermarks, incarnations, .. } = state else { return };
         if leader.horizon_proposed > horizon && !leader.in_flight.contains_key(&leader.horizon_proposal) {
-            // It was lost, and somebody may wait for it.
+            // The horizon's proposal was lost, and a request may be waiting for it.
             let needed = leader.horizon_proposed.minus(self.options.horizon_ahead);
             leader.horizon_proposed = horizon;
             leader.extend_horizon(log, &self.clock, &self.options, needed);
@@ -161,7 +164,8 @@ impl ReplicaSet {
         if let Some(retained_from) = retained_from {
             let open = leader.gateways.values().filter_map(|heard| heard.oldest_snapshot).min();
             let old = leader.last_timestamp.max(self.clock.last()).minus(self.options.gc_age);
-            // Behind a clock that was far ahead for a moment timestamps stand nearly still: then only their own past tells their age.
+            // After some clock was far ahead, timestamps barely advance. Their age is then known only from the recorded
+            // samples.
             let old = leader
                 .timestamp_history
                 .front()
@@ -178,12 +182,12 @@ impl ReplicaSet {
         if maintenance == Maintenance::default() && !leader.may_have_lost_proposal(now) {
             return;
         }
-        // Above the threshold, so that snapshots given out from its application on are above it too.
+        // The timestamp is above the new threshold, so all snapshots issued after this command are too.
         let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
         if !(maintenance.watermarks.is_empty() && maintenance.incarnations.is_empty()) {
             leader.watermarks_logged_at = now;
         }
-        // Its effect is awaited, not its reply; what is lost is due again.
+        // The reply is not needed. If the proposal is lost, a later tick repeats it.
         drop(leader.propose(log, at, Command::Maintenance(maintenance), None));
     }
 
@@ -196,11 +200,12 @@ impl ReplicaSet {
         }
         leader.level_proposed_at = Some(now);
         let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
-        // As above: what is lost is due again.
+        // If the proposal is lost, a later tick repeats it.
         drop(leader.propose(log, at, Command::RaiseLevel { level }, None));
     }
 
-    /// One chunk at a time, so that nobody waits behind more; a larger one when the backlog grows or the set is idle.
+    /// Proposes one chunk of the backlog at a time, so that no commit queues behind more. Chunks are larger if the
+    /// backlog grows or the set is idle.
     fn propose_install(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) {
         let Some(leader) = &mut state.leader else { return };
         leader.install_pacing.observe(now, state.ended_count);
@@ -211,7 +216,8 @@ impl ReplicaSet {
         let pace = self.install_pace.load(Ordering::Relaxed).max(INSTALL_WRITES_MIN);
         let size = leader.install_pacing.next_chunk(now, leader.last_used, backlog.len());
         let writes = pace.saturating_mul(size as u32).min(self.options.install_writes);
-        // Without room for the older versions of its rows, a transaction waits until nobody can ask for them.
+        // Without disk space for the replaced versions, a transaction stays in the backlog until they are no longer
+        // readable.
         let is_low_on_disk = self.is_low_on_disk.load(Ordering::Relaxed);
         let next = backlog
             .iter()
@@ -220,18 +226,18 @@ impl ReplicaSet {
         {
             let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
             leader.install_proposal = at;
-            // As above: what is lost is due again.
+            // If the proposal is lost, a later tick repeats it.
             drop(leader.propose(log, at, Command::Install { txn, writes }, None));
         }
     }
 
-    /// Notes how long a chunk has taken, with whatever else kept the processor busy.
+    /// Records how long a chunk took, including any time that the CPU spent on other work.
     pub(super) fn record_install_pace(&self, writes: usize, took: Duration) {
         let pace = INSTALL_TIME.as_micros() * writes as u128 / took.as_micros().max(1);
         self.install_pace.store(u32::try_from(pace).unwrap_or(u32::MAX), Ordering::Relaxed);
     }
 
-    /// Prepared transactions whose outcome should have come.
+    /// The prepared transactions whose outcome is overdue.
     fn in_doubt(&self, state: &State, now: Duration) -> Vec<TxnId> {
         let Some(leader) = &state.leader else { return Vec::new() };
         let waited = |since: Duration| now.saturating_sub(since.max(leader.since));

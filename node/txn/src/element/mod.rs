@@ -1,12 +1,11 @@
-//! One element of a replica set: its store, what is kept in memory beside it, and, while it leads, the leader's part of the
-//! transaction protocol (`docs/internals/transactions.md`; the rules named in comments are those of that text).
+//! One element of a replica set: its store, its in-memory state, and the leader's side of the transaction protocol.
 //!
-//! [`ReplicaSet::apply`] is called by the consensus layer, [`ReplicaSet::serve`] by the network for messages to the leader,
-//! [`LocalReads::read`](crate::traits::LocalReads::read) by the gateway of the same instance, [`ReplicaSet::tick`] by a timer. Timestamps are assigned and
-//! commands proposed under one mutex, so the order of timestamps is the order of the log.
+//! The consensus layer calls [`ReplicaSet::apply`], the network [`ReplicaSet::serve`], the gateway of the same instance
+//! [`LocalReads::read`](crate::traits::LocalReads::read), and a timer [`ReplicaSet::tick`]. Timestamps are assigned and
+//! commands proposed under one mutex, so timestamps increase in log order.
 //!
-//! What may fail and how: a refused or lost request is an answer ([`Failure`]); an error of the store is reported to
-//! [`Options::on_fatal`], for it means that the process must end.
+//! A refused or lost request is a normal result ([`Failure`]). A store error is reported to [`Options::on_fatal`],
+//! because the process must end.
 
 mod aborting_prepares;
 mod backfill;
@@ -80,10 +79,10 @@ const HASHES_MAX: usize = 16;
 /// The default of [`Options::lock_silence_max`]. It outlasts a stall of two seconds.
 pub const LOCK_SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// Bounds and times of an element. All times are measured by the local monotonic clock.
+/// The limits and timeouts of an element. All times are measured by the local monotonic clock.
 #[derive(Clone)]
 pub struct Options {
-    /// How far ahead the horizon is moved; renewed at half of it.
+    /// How far the horizon is moved ahead. It is renewed when half of this is left.
     pub horizon_ahead: Duration,
     /// How long a prepared transaction may wait for its outcome before the other participants are asked.
     pub in_doubt_timeout: Duration,
@@ -93,25 +92,26 @@ pub struct Options {
     pub lock_silence_max: Duration,
     /// How long a gateway may be silent before its staged writes are dropped.
     pub staged_silence_max: Duration,
-    /// After how long without progress the younger waiter gives up.
+    /// How long the younger waiter in a possible deadlock waits without progress.
     pub deadlock_timeout: Duration,
-    /// When a freeze for a cut ends by itself.
+    /// How long a freeze for a global snapshot lasts at most.
     pub freeze_max: Duration,
     /// Versions younger than this are never collected.
     pub gc_age: Duration,
-    /// Nor those that epochs within this need.
+    /// Versions that the epochs within this retention need are kept too.
     pub retention: Retention,
     /// How often the garbage-collection threshold is raised.
     pub gc_interval: Duration,
     /// How often gateways' watermarks are written to the log.
     pub watermark_interval: Duration,
-    /// Commits that are kept in memory for validation, by key.
+    /// The number of committed keys that are kept in memory for validation.
     pub recent_commits_max: usize,
-    /// The most staged writes that are installed with one tick; with 0 only those that are in somebody's way.
+    /// The most staged writes that one tick installs. With 0, a write is installed only when its key is written again.
     pub install_writes: u32,
-    /// How long after its commit a transaction that is alone in the backlog is left there: what it has written is still being flushed, and is often read next.
+    /// How long the only transaction in the backlog stays there after its commit. Its writes are still being flushed,
+    /// and are often read next.
     pub install_delay: Duration,
-    /// Understands the programs of scans.
+    /// Runs the pushdown plans of scans.
     pub pushdown: Arc<dyn PushdownEngine>,
     /// Called when this element can no longer be trusted: the process must end.
     pub on_fatal: Arc<dyn Fn(&FatalError) + Send + Sync>,
@@ -164,7 +164,7 @@ pub struct RowsHash {
     pub hash: u64,
 }
 
-/// What an element is doing.
+/// The status of an element, for monitoring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ElementStatus {
     /// The last position applied.
@@ -175,7 +175,7 @@ pub struct ElementStatus {
     pub prepared: usize,
     /// For how long the oldest of them has been known here.
     pub prepared_for: Duration,
-    /// Sets that did not answer when a transaction in doubt was to be resolved.
+    /// Sets that did not respond when a transaction in doubt was to be resolved.
     pub unreachable: Vec<SetId>,
     /// Transactions with staged writes.
     pub staged: usize,
@@ -183,19 +183,19 @@ pub struct ElementStatus {
     pub backlog: usize,
     /// Transactions with locks.
     pub locking: usize,
-    /// Reads below are refused.
+    /// Reads below this timestamp are refused.
     pub gc_threshold: Timestamp,
     /// The feature level at which the log is applied.
     pub level: u32,
 }
 
-/// One element of a replica set. See the module's text.
+/// One element of a replica set.
 pub struct ReplicaSet {
     set: SetId,
     clock: Arc<Clock>,
     options: Options,
     store: Store,
-    /// What the log has said; locked by apply for the whole of a call.
+    /// The state that results from the log. Apply holds the lock for a whole call.
     replicated: Mutex<ReplicatedState>,
     state: Mutex<State>,
     log: OnceLock<Arc<dyn ReplicaLog>>,
@@ -206,13 +206,13 @@ pub struct ReplicaSet {
     violations: AtomicU64,
     /// The feature level at which the log should be applied.
     target_level: AtomicU32,
-    /// How many staged writes apply has lately installed in the time that it is given for that.
+    /// How many staged writes apply can install within the time for one chunk, as last measured.
     install_pace: AtomicU32,
     /// See [`ReplicaSet::set_low_on_disk`].
     is_low_on_disk: AtomicBool,
-    /// Held during [`ReplicaSet::reclaim`], whose step under way is waited for at the close.
+    /// Held during [`ReplicaSet::reclaim`], so that closing can wait for the step in progress.
     reclaiming: Mutex<()>,
-    /// Its files may go away: what is still read from them says nothing.
+    /// The element is closed. Its files may be deleted, so read errors no longer indicate damage.
     closed: Arc<AtomicBool>,
 }
 
@@ -253,7 +253,7 @@ impl ReplicaSet {
         }))
     }
 
-    /// Joins the element with its log and with the other sets. To be called once.
+    /// Connects the element to its log and to the other sets. Must be called exactly once.
     pub fn attach(&self, log: Arc<dyn ReplicaLog>, sets: Arc<dyn SetRouter>) {
         let first = self.log.set(log).is_ok() && self.router.set(sets).is_ok();
         assert!(first, "an element is attached once");
@@ -264,12 +264,12 @@ impl ReplicaSet {
         self.set
     }
 
-    /// How often this element was told what the protocol excludes. Anything but zero is an error of the product.
+    /// How many protocol violations this element has observed. Anything but zero is a bug.
     pub fn violations(&self) -> u64 {
         self.violations.load(Ordering::Acquire)
     }
 
-    /// Has the log applied at this feature level soon, if this element leads: everybody who holds a copy must understand it.
+    /// Requests this feature level for the log. A leader proposes it soon, so all replicas must support it.
     pub fn raise_level(&self, level: u32) {
         self.target_level.store(level, Ordering::Release);
     }
@@ -279,9 +279,9 @@ impl ReplicaSet {
         &self.clock
     }
 
-    /// Applies entries of the log in one batch (a large transaction's outcome in several) and stores the raft state with
-    /// the last. Returns a reply for each command, the same on every replica. Calls come one after the other, from one
-    /// thread. Entries at or below the store's own position are skipped. An error is fatal: the process must end.
+    /// Applies log entries, and stores the Raft state with the last batch. Returns a reply for each command, the same
+    /// on every replica. Entries that the store already has are skipped. Calls must not overlap. After an error, the
+    /// process must end.
     pub fn apply(&self, entries: &[AppliedEntry], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, FatalError> {
         let mut replicated = self.replicated.lock();
         let now = self.now();
@@ -308,21 +308,21 @@ impl ReplicaSet {
         Ok(replies)
     }
 
-    /// Position of the last entry applied; at the start it may be ahead of the raft state.
+    /// The index of the last applied entry. After a restart, it may be ahead of the Raft state.
     pub fn applied(&self) -> LogIndex {
         self.state.lock().applied
     }
 
-    /// How many transactions have ended here since it was opened; one over several sets counts by its share.
+    /// How many transactions have ended here since the element was opened. One that spans n sets counts as 1/n.
     pub fn transactions_ended(&self) -> f64 {
         self.state.lock().ended_count
     }
 
-    /// Makes all that was applied before the call durable, and returns the raft state that is then on disk: the log up to
-    /// it may be purged.
+    /// Makes all applied entries durable, and returns the Raft state that is now on disk. The log may be purged up to
+    /// there.
     pub fn flush(&self) -> Result<Option<Bytes>, StoreError> {
         let (replicated, written) = {
-            // Apply holds the first lock from its first write to its last, so both belong together.
+            // Apply holds the first lock during all its writes, so the two values are consistent.
             let replicated = self.replicated.lock();
             (replicated.clone(), self.raft_state.lock().written.clone())
         };
@@ -353,7 +353,7 @@ impl ReplicaSet {
 
     /// Copies the store into a directory that does not exist yet. Returns the raft state of the copy.
     pub fn checkpoint(&self, target: &Path) -> Result<Option<Bytes>, StoreError> {
-        // Most of the work first, so that apply waits for the rest only.
+        // Flush most data before taking the lock, so that apply waits only for the rest.
         self.flush()?;
         // Under apply's lock, so that the raft state returned is exactly that of the copy.
         let _replicated = self.replicated.lock();
@@ -366,13 +366,13 @@ impl ReplicaSet {
         self.replicated.is_locked()
     }
 
-    /// Drops what garbage collection allows now; the store does so by itself, bit by bit. Takes long.
+    /// Drops all garbage now, which takes long. The store otherwise does so gradually.
     pub fn compact(&self) -> Result<(), StoreError> {
         self.store.compact()
     }
 
-    /// Flushes, ends the element's leading and everybody's waiting for it; the store is closed when the last reference is
-    /// dropped, and nothing is [`ReplicaSet::in_use`].
+    /// Flushes, stops leading, and ends all waits. The files are closed after the last reference is dropped. See
+    /// [`ReplicaSet::in_use`].
     pub fn close(&self) -> Result<(), StoreError> {
         self.closed.store(true, Ordering::Release);
         self.state.lock().close();
@@ -380,20 +380,22 @@ impl ReplicaSet {
         self.flush().map(drop)
     }
 
-    /// Tells whether the store is open still, also when this is gone: rows may be hashed.
+    /// Returns a probe for whether the store is still open. It can outlive the element, for example while rows are
+    /// being hashed.
     pub fn in_use(&self) -> impl Fn() -> bool + Send + use<> {
         let (kv, files) = (Arc::downgrade(self.store.kv()), self.store.kv().open_files());
         move || kv.strong_count() > 0 || files.strong_count() > 0
     }
 
-    /// This element leads now; it notices by itself too. `term` is the one that [`ReplicaLog::term`] says.
+    /// Reports that this element leads in `term`, as returned by [`ReplicaLog::term`]. Without the call, it notices at
+    /// its next request or tick.
     pub fn became_leader(&self, term: Term) {
         if self.log.get().is_some_and(|log| log.term() == Some(term)) {
             let _ = self.lock_leader();
         }
     }
 
-    /// This element leads no longer: locks are gone, and who waits for the leader is told.
+    /// Reports that this element no longer leads. Its locks are dropped, and waiting requests fail.
     pub fn lost_leadership(&self) {
         self.state.lock().become_follower();
     }
@@ -404,7 +406,7 @@ impl ReplicaSet {
         self.hashes.lock().get(&nonce).copied().flatten()
     }
 
-    /// What the element is doing.
+    /// The element's current status.
     pub fn status(&self) -> ElementStatus {
         let now = self.now();
         let state = self.state.lock();
@@ -427,8 +429,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Answers a message to the leader. It may wait for long (locks, intents), so calls run beside each other; a call that
-    /// was begun should be driven to its end, since the messages of its transaction are executed only once.
+    /// Serves a request to the leader. It may wait long for locks or intents, so calls run concurrently. A call should
+    /// be driven to its end, because a commit message is executed only once.
     pub async fn serve(self: &Arc<Self>, request: Request) -> Response {
         self.clock.merge(request.clock);
         let result = match self.record_sender(&request.sender) {
@@ -440,7 +442,8 @@ impl ReplicaSet {
         Response { clock: self.clock.last(), term, result }
     }
 
-    /// A future is as large as its largest branch, and is copied on its way to a task: so all but the smallest are boxed.
+    /// A future is as large as its largest branch, and is copied when it is spawned. All but the smallest branches are
+    /// therefore boxed.
     async fn dispatch(
         self: &Arc<Self>,
         operation: Operation,
@@ -505,7 +508,7 @@ impl ReplicaSet {
         }
     }
 
-    /// Notes what a gateway says about itself; it drops what belongs to transactions and processes that have ended.
+    /// Records a gateway's status, and drops the state of its finished transactions and earlier incarnations.
     fn record_sender(&self, sender: &Sender) -> Result<(), Failure> {
         let now = self.now();
         let mut state = self.lock_leader_state()?;
@@ -537,7 +540,7 @@ impl ReplicaSet {
         gateway_info.last_seen = now;
         gateway_info.oldest_snapshot = status.oldest_snapshot;
         let before = gateway_info.watermark;
-        // A watermark of somebody else's transactions says nothing.
+        // Ignore a watermark that belongs to another gateway.
         if status.watermark > before && status.watermark.gateway() == status.gateway {
             gateway_info.watermark = status.watermark;
             for txn in leader.locks.owners_below(status.gateway, status.watermark) {
@@ -562,7 +565,7 @@ impl ReplicaSet {
         self.await_proposal(proposal).await.map(|_| Reply::Checkpoint)
     }
 
-    /// Hashes the rows as they are now, and goes on while that is computed.
+    /// Starts to hash the current rows in the background.
     fn hash_rows(&self, nonce: u64, index: LogIndex) {
         {
             let mut hashes = self.hashes.lock();
@@ -581,7 +584,7 @@ impl ReplicaSet {
             let (hash, rows, damaged) = &mut *into.lock();
             match VersionHead::split(version) {
                 None => *damaged = true,
-                // Compaction drops old deletions at its own time.
+                // Skip deletions, because each replica compacts them at a different time.
                 Some((head, _)) if head.deleted => {}
                 Some((head, value)) => {
                     hash.update(&(key.len() as u64).to_be_bytes());
@@ -623,11 +626,11 @@ impl ReplicaSet {
         self.log.get().ok_or(Failure::NotLeader { hint: None })
     }
 
-    /// The state, if this element leads. Begins to lead when the log says so for the first time in a term.
+    /// Locks the state, and fails unless this element leads. Creates the leader's state at the first call in a term.
     fn lock_leader_state(&self) -> Result<MutexGuard<'_, State>, Failure> {
         let log = self.log()?;
         let mut state = self.state.lock();
-        // Asked under the mutex: apply publishes the term's first entry before the log says that it leads.
+        // Read the term under the mutex. Apply publishes the term's first entry before the log reports leadership.
         let term = log.term();
         match (term, state.leader.as_ref().map(|leader| leader.term)) {
             (Some(term), Some(known)) if term == known && state.is_paused() => Err(Failure::NotLeader { hint: None }),
@@ -648,12 +651,12 @@ impl ReplicaSet {
         Ok(MutexGuard::map(state, |state| state.leader.as_mut().expect("checked by leading_state")))
     }
 
-    /// Waits; an error when leadership is lost meanwhile, else how the wait ended.
+    /// Waits for a condition until `until`. Fails if leadership is lost meanwhile.
     async fn wait(&self, wait: Wait, until: Duration) -> Result<WaitResult, Failure> {
         self.wait_as(None, wait, until).await
     }
 
-    /// As [`Self::wait`], for a transaction, so that operators see whom it waits for.
+    /// Like [`Self::wait`], but names the waiting transaction for the wait-for graph.
     async fn wait_as(&self, by: Option<TxnId>, wait: Wait, until: Duration) -> Result<WaitResult, Failure> {
         let receiver = self.state.lock().wait(wait, by, until);
         match receiver {
@@ -662,7 +665,7 @@ impl ReplicaSet {
         }
     }
 
-    /// Reports an error of the store; there is no answer any more.
+    /// Reports a store error, and returns the failure for the current request.
     fn fatal(&self, error: StoreError) -> Failure {
         if !self.closed.load(Ordering::Acquire) {
             (self.options.on_fatal)(&FatalError::Store(error));

@@ -1,7 +1,9 @@
-//! A writer waits for the outcomes of its *predecessors*: transactions in its way that were prepared before it began to commit, or are decided (rule 13).
+//! Lets a writer wait for the outcomes of its *predecessors*: conflicting transactions that were prepared before it
+//! began to commit, or whose outcome is already proposed (rule 13, bounded waiting).
 //!
-//! Their clients are answered before the sets hear the outcome, so a client would else lose against its own last transaction. All prepares of a transaction carry
-//! one reading of the clock and are stamped above it, so these waits make no circle. Validation follows however they end: nothing that is promised rests on them.
+//! A client gets its response before the sets learn the outcome, so it could otherwise conflict with its own previous
+//! transaction. All prepares of a transaction carry the same clock reading and get timestamps above it, so these waits
+//! form no cycle. Validation follows in any case, so correctness does not depend on them.
 
 use std::time::Duration;
 
@@ -13,7 +15,8 @@ use crate::clock::Timestamp;
 use crate::protocol::{Failure, TxnId};
 
 impl ReplicaSet {
-    /// Waits until no predecessor claims a key of the writes, for [`OUTCOME_TIMEOUT`] at most. `sent_at` is the clock of their message.
+    /// Waits until no predecessor has an intent on a written key, for at most [`OUTCOME_TIMEOUT`]. `sent_at` is the
+    /// sender's clock in the request.
     pub(super) async fn wait_for_predecessors(
         &self,
         txn: TxnId,
@@ -23,7 +26,8 @@ impl ReplicaSet {
         self.wait_for_early_releases(validation).await?;
         let since = self.now();
         while let Some(other) = self.predecessor(txn, (sent_at, since), validation)? {
-            // One that is undecided may wait for this one elsewhere, as for a straggler, and then this one should give up first.
+            // An undecided predecessor may be waiting for this transaction in another set (see `aborting_prepares`).
+            // This one should then give up first.
             let is_decided = self.state.lock().prepared.get(&other).is_none_or(|other| other.is_outcome_proposed);
             let until = since
                 + if is_decided { OUTCOME_TIMEOUT } else { OUTCOME_TIMEOUT.min(self.options.in_doubt_timeout) / 2 };
@@ -35,7 +39,7 @@ impl ReplicaSet {
         Ok(())
     }
 
-    /// One that is worth waiting for.
+    /// A predecessor that is worth waiting for. There is none if the transaction's reads would fail validation anyway.
     fn predecessor(
         &self,
         txn: TxnId,

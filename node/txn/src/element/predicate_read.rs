@@ -1,8 +1,9 @@
-//! Searches at the leader (rule 25): whether one still holds, a page at a time, and the fences that let its transaction commit in a range that others write all
-//! the time.
+//! Validates predicate reads at the leader (rule 25), one page at a time. Also sets the fences that let their
+//! transaction commit in a range that others write constantly.
 //!
-//! Commits and prepares know no conditions. The gateway moves its snapshot past the changes that do not matter, and then has its searches validated as plain spans.
-//! A fence only makes it likely that nothing comes in between: nothing that is promised rests on it.
+//! Commits and prepares do not handle predicates. The gateway first advances its snapshot past the changes that do not
+//! match, and then has the ranges validated as plain spans. A fence makes a change between these steps unlikely.
+//! Correctness does not depend on it.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::clock::Timestamp;
 use crate::protocol::{Failure, Refusal, Reply, Span, TxnId, ValidatePredicate, WaitPolicy};
 use crate::store::predicates::{CHANGED_MAX, ChangedKeys};
 
-/// When a fence ends by itself. Its transaction needs three rounds of messages.
+/// How long a fence lasts at most. Its transaction needs three rounds of messages.
 const FENCE_MAX: Duration = Duration::from_millis(500);
 
 impl ReplicaSet {
@@ -45,7 +46,7 @@ impl ReplicaSet {
             }
         };
         self.check_changed_rows(request, &changed)?;
-        // Only now: compaction may have dropped versions while they were read.
+        // Check after the read, because compaction may have dropped versions during it.
         if request.snapshot < self.state.lock().gc_threshold && !self.options.faults.ignore_gc_threshold {
             return Err(Failure::Refused(Refusal::SnapshotTooOld));
         }
@@ -69,7 +70,8 @@ impl ReplicaSet {
             .map(|(key, txn)| KeyConflict { key, txn })
     }
 
-    /// Refuses if one of the rows meets the condition, or has met it. One that cannot be asked does.
+    /// Fails if a changed row matches the predicate, or has matched it. If the plan cannot run, every row counts as
+    /// matching.
     fn check_changed_rows(&self, request: &ValidatePredicate, changed: &ChangedKeys) -> Result<(), Failure> {
         if changed.keys.is_empty() {
             return Ok(());

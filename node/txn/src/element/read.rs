@@ -1,9 +1,10 @@
-//! Snapshots and reads: at the leader, and at any replica that has applied what the leader named.
+//! Snapshots and reads, at the leader or at any replica that has applied the leader's log index.
 //!
-//! A snapshot S is safe when every entry at or below it is applied and nothing later can take a timestamp at or below it
-//! (rule 1). It stays at or below the replicated horizon, so that no successor can either (rule 4). With that, what a
-//! replica has applied up to the leader's index is all there will ever be at or below S: intents among it are waited for, and
-//! uncertain versions move S up (rule 3).
+//! A snapshot S is *safe* when every entry at or below it is applied, and no later entry can get a timestamp at or
+//! below it (rule 1, safe snapshots). S stays at or below the replicated horizon, so this also holds under later
+//! leaders (rule 4, timestamp horizon). A replica that has applied the leader's index therefore has everything at or
+//! below S. Reads wait for the intents among these entries, and an uncertain version advances S (rule 3, uncertainty
+//! interval).
 
 use std::time::Duration;
 
@@ -24,11 +25,11 @@ use crate::protocol::{
 use crate::store::versions::ReadAt;
 use crate::traits::LocalReads;
 
-/// How long a request waits for the log to move when its patience says nothing about that.
+/// How long a request waits for the log to advance, if its wait policy does not apply.
 pub(super) const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// After a rest the horizon lies in the past. A new snapshot is no older than this, half the default `garbage_age`: the threshold could pass it
-/// before its gateway has said that it is open.
+/// The highest age of a new snapshot, half the default `gc_age`. After an idle period the horizon is in the past, and
+/// the GC threshold could pass an older snapshot before its gateway has reported it as open.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// A snapshot that is safe in a term.
@@ -39,7 +40,7 @@ pub(super) struct SafeSnapshot {
     pub(super) term: Term,
 }
 
-/// What stands in the way of a reader.
+/// A transaction that blocks a request, and the contended key.
 #[derive(Clone, Debug)]
 pub(super) struct KeyConflict {
     pub(super) key: Bytes,
@@ -61,7 +62,7 @@ impl ReplicaSet {
         reads: &[ReadOp],
     ) -> Result<Reply, Failure> {
         let mut wanted = at;
-        // Others want an index, to go on at their own element.
+        // A reader without locks needs a real log index, so that it can continue at its local element.
         let spans: Option<Vec<Span>> = wait_policy.holds_locks.then(|| reads.iter().map(span_of).collect());
         loop {
             let safe = self.safe_snapshot_for_spans(wanted, spans.as_deref()).await?;
@@ -71,14 +72,14 @@ impl ReplicaSet {
                     return Ok(Reply::Read { snapshot: safe.snapshot, index: safe.index, results });
                 }
                 ReadResponse::Uncertain(outcome) if at.is_some() => return Ok(Reply::Uncertain(outcome)),
-                // Nothing was read before, so nothing needs to be validated: only move.
+                // The transaction has read nothing yet, so the snapshot can advance without validation.
                 ReadResponse::Uncertain(outcome) => wanted = Some(outcome),
             }
         }
     }
 
-    /// Reads at a snapshot that the set's leader has made safe, at this element, leader or not. Waits until `index` is
-    /// applied, and for intents at or below the snapshot, as long as the patience lasts.
+    /// Reads at a safe snapshot at this element, leader or not. Waits until `index` is applied, and for intents at or
+    /// below the snapshot, within the wait policy's limit.
     pub async fn read_at(
         &self,
         snapshot: Timestamp,
@@ -93,13 +94,13 @@ impl ReplicaSet {
         self.read_safe(snapshot, false, wait_policy, reads).await
     }
 
-    /// About how much the files of `[start, end)` take, compressed, as a fraction of the block cache.
+    /// The approximate compressed size of `[start, end)` on disk, as a fraction of the block cache.
     pub fn cache_share(&self, start: &[u8], end: &[u8]) -> f64 {
         self.store.kv().cache_share(start, end)
     }
 
-    /// Reads at a cut, at this element, leader or not. The index says all that there will ever be at or below the cut, so
-    /// no leadership has to be proved. Waits for intents as long as the patience lasts.
+    /// Reads at a global snapshot at this element, leader or not. `index` covers everything at or below the snapshot,
+    /// so no quorum check is needed. Waits for intents within the wait policy's limit.
     pub(super) async fn read_at_global_snapshot(
         &self,
         at: Timestamp,
@@ -118,13 +119,13 @@ impl ReplicaSet {
         }
     }
 
-    /// A snapshot (a new one, or the one given) that is safe here from now on, and the position that covers it.
+    /// Makes the given snapshot safe in this set, or issues a new one.
     pub(super) fn safe_snapshot(&self, at: Option<Timestamp>) -> impl Future<Output = Result<SafeSnapshot, Failure>> {
         self.safe_snapshot_for_spans(at, None)
     }
 
-    /// The same for who needs it to be safe only in these spans and in the system's rows. That takes no wait for entries which concern other keys; its
-    /// index is [`NO_INDEX`] then.
+    /// Like [`Self::safe_snapshot`], but with `spans`, the snapshot has to be safe only for them and for system rows.
+    /// Entries in flight for other keys are then not awaited, and the index may be [`NO_INDEX`].
     pub(super) async fn safe_snapshot_for_spans(
         &self,
         at: Option<Timestamp>,
@@ -157,24 +158,24 @@ impl ReplicaSet {
         }
     }
 
-    /// Whether nothing in flight can write into the spans or the system's rows: no commit, no prepare, and no outcome.
+    /// Whether no commit, prepare or outcome in flight can write into the spans or the system rows.
     pub(super) fn have_no_pending_writes(&self, state: &State, spans: &[Span]) -> bool {
         let Some(leader) = &state.leader else { return false };
         let is_claimed = |span: &Span| {
             [&leader.in_flight_intents, &state.intents].iter().any(|intent_table| {
-                // A reader does not change the key, but would have the asker's write of it refused.
+                // A read intent does not change the key, but it would conflict with the caller's write.
                 let is_read = !is_system_key(&span.start) && intent_table.reader_of(&span.start, None).is_some();
                 is_read || intent_table.writer_in(span, None).is_some()
             })
         };
-        // Staged writes are no claims.
+        // Staged writes are not in the intent tables.
         let may_tell = state.level >= Feature::UnsettledReads.level()
             && state.staged.is_empty()
             && leader.in_flight_batches.is_empty();
         may_tell && (self.options.faults.ignore_in_flight_writes || !spans.iter().chain([&SYSTEM_ROWS]).any(is_claimed))
     }
 
-    /// A new snapshot: everything applied is at or below it.
+    /// Issues a new snapshot that includes everything applied, or returns the condition to wait for.
     fn issue_snapshot(&self, state: &mut State) -> Result<Timestamp, Wait> {
         let (logged, horizon) = (state.max_timestamp, state.horizon);
         let leader = leader(state);
@@ -189,7 +190,7 @@ impl ReplicaSet {
         }
         let log = self.log.get().expect("an element that leads is attached");
         leader.extend_horizon(log, &self.clock, &self.options, candidate.plus(self.options.horizon_ahead / 2));
-        // Anything from the last entry up is as good; what was promised never lies above the horizon.
+        // Any timestamp from the last applied entry on will do, but a promise must not exceed the horizon.
         let snapshot = candidate.min(horizon);
         if snapshot < logged {
             return Err(Wait::Horizon(logged));
@@ -201,7 +202,8 @@ impl ReplicaSet {
         Ok(snapshot)
     }
 
-    /// A snapshot given out elsewhere, or moved: nothing may be assigned at or below it from now on (rule 5).
+    /// Promises that no timestamp will be assigned at or below a snapshot that was issued elsewhere or has advanced
+    /// (rule 5, foreign snapshots). The inner `Err` is the condition to wait for before it is safe.
     pub(super) fn adopt_snapshot(&self, state: &mut State, at: Timestamp) -> Result<Result<Timestamp, Wait>, Failure> {
         check_timestamp(at)?;
         if !state.is_readable(at, true) && !self.options.faults.ignore_gc_threshold {
@@ -243,7 +245,7 @@ impl ReplicaSet {
         }
     }
 
-    /// Reads once; the obstacle if an intent is in the way, `None` below the garbage-collection threshold.
+    /// Makes one attempt to read. Returns the conflict if an intent blocks it, and `None` below the GC threshold.
     fn try_read(
         &self,
         snapshot: Timestamp,
@@ -251,7 +253,8 @@ impl ReplicaSet {
         own: Option<TxnId>,
         reads: &[ReadOp],
     ) -> Result<Option<Result<ReadResponse, KeyConflict>>, Failure> {
-        // Intents first: one that is resolved meanwhile has its rows in the store before it leaves the index.
+        // Collect the intents before reading. An intent that is resolved meanwhile is in the store before it leaves the
+        // table.
         let pending = {
             let state = self.state.lock();
             if !state.is_readable(snapshot, is_global) && !self.options.faults.ignore_gc_threshold {
@@ -270,7 +273,7 @@ impl ReplicaSet {
             (pending, own_staged)
         };
         let (mut pending, own_staged) = pending;
-        // Staged ones too: those that become rows while these are read would be found in neither place.
+        // Likewise for staged writes. One that is installed during the read would otherwise be found in neither place.
         for (pending, read) in pending.iter_mut().zip(reads) {
             pending.staged = self.first_staged(&pending.staged_writers, &span_of(read))?;
         }
@@ -303,8 +306,8 @@ impl ReplicaSet {
         Ok(staged.map(|(key, txn)| KeyConflict { key, txn }))
     }
 
-    /// How long a request waits for another transaction's writes: they obey the same rule as locks (rule 13), their owners counting as
-    /// older. `decided`: the other one waits for nobody any more.
+    /// How long a request waits for another transaction's writes. The rule is the same as for locks (rule 13, bounded
+    /// waiting), with the writer counting as older. `decided` means that the writer no longer waits for locks.
     pub(super) fn wait_limit(&self, wait_policy: &WaitPolicy, decided: bool) -> Duration {
         let limit = Duration::from_millis(u64::from(wait_policy.limit_ms));
         match (wait_policy.holds_locks, decided) {
@@ -327,7 +330,7 @@ impl ReplicaSet {
         Ok(())
     }
 
-    /// Waits until the transaction in the way has ended. `since` is when the request first waited.
+    /// Waits until the conflicting transaction has ended. `since` is when the request first waited.
     pub(super) async fn wait_for_conflict(
         &self,
         conflict: &KeyConflict,
@@ -341,7 +344,7 @@ impl ReplicaSet {
             if self.wait_as(wait_policy.txn, Wait::Ended(conflict.txn), until).await? == WaitResult::Ready {
                 return Ok(());
             }
-            // It may have prepared while it was waited for.
+            // If the transaction has prepared during the wait, the longer limit applies.
             if decided || !is_decided() {
                 break;
             }
@@ -355,10 +358,10 @@ impl ReplicaSet {
     }
 }
 
-/// Intents at or below a snapshot that may lie in what is read.
+/// The intents at or below a snapshot that may affect one read.
 struct PendingWrites {
     intents: Vec<KeyConflict>,
-    /// Transactions with staged writes nearby.
+    /// Prepared transactions whose staged writes may lie in the range.
     staged_writers: Vec<TxnId>,
     /// The first of these writes.
     staged: Option<KeyConflict>,
@@ -383,8 +386,8 @@ impl PendingWrites {
         }
     }
 
-    /// What stands in the way of a read, by what it has touched. From the other end, the first staged write says nothing about the
-    /// next ones, so it counts wherever it is.
+    /// The intent that blocks a read, given the span that its result covers. In a reverse scan, the first staged write
+    /// says nothing about later ones, so it blocks wherever it is.
     fn conflict(&self, read: &ReadOp, result: Option<&ReadResult>) -> Option<KeyConflict> {
         let span = span_read(read, result);
         let backwards = matches!(read, ReadOp::Scan { reverse: true, .. });
@@ -407,7 +410,7 @@ fn span_of(read: &ReadOp) -> Span {
     }
 }
 
-/// The span that a read has touched, by its result: the page is shorter than the range.
+/// The span that a read's result covers. A page may end before its range does.
 fn span_read(read: &ReadOp, result: Option<&ReadResult>) -> Span {
     match (read, result) {
         (
@@ -424,12 +427,12 @@ fn span_read(read: &ReadOp, result: Option<&ReadResult>) -> Span {
     }
 }
 
-/// The leader's memory; only called where `lock_leader_state` has seen to it.
+/// The leader's state. `state` must come from `lock_leader_state`.
 pub(super) fn leader(state: &mut State) -> &mut Leader {
     state.leader.as_mut().expect("leading_state was called under the same lock")
 }
 
-/// Refuses timestamps that no clock with valid readings can have reached: taking them over would use up the numbers.
+/// Refuses a timestamp that no valid clock can have reached. Adopting it could exhaust the timestamps.
 pub(super) fn check_timestamp(at: Timestamp) -> Result<(), Failure> {
     if at.ms() > 2 * PHYSICAL_MS_MAX {
         return Err(Failure::Refused(Refusal::Limit(format!("the timestamp {at} is out of all reason"))));

@@ -1,21 +1,21 @@
-//! Proof that this element leads, without which nothing that depends on data is answered (rule 7).
+//! Confirms leadership before a response that depends on data (rule 7, ReadIndex).
 //!
-//! It fails as [`Failure::NotLeader`], after which the asker looks for another leader.
+//! A failed check returns [`Failure::NotLeader`], so the sender looks for another leader.
 
 use super::ReplicaSet;
 use crate::protocol::{Failure, Term, Voucher};
 
-/// What a reader asks of the leader's standing.
+/// Whether a request needs a quorum check.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum QuorumCheck {
-    /// Its transaction validates later.
+    /// No check, because the transaction validates later.
     Skip,
-    /// That it led at some moment after the request was sent.
+    /// The element must have led at some moment after the request was sent.
     Required(Option<Voucher>),
 }
 
 impl ReplicaSet {
-    /// Proof that this element led in the term at some moment after the call began.
+    /// Confirms that this element led in `term` at some moment after the call began.
     pub(super) async fn check_quorum(&self, term: Term) -> Result<(), Failure> {
         if self.options.faults.skip_quorum_check || self.log()?.check_quorum(term).await {
             Ok(())
@@ -24,8 +24,7 @@ impl ReplicaSet {
         }
     }
 
-    /// The proof that a reader has asked for. Other voters are asked only if its voucher does not make a quorum, and
-    /// the leader has no lease.
+    /// Contacts the other voters only if the request's voucher does not complete a quorum, and the leader has no lease.
     pub(super) async fn check_quorum_if_required(&self, quorum_check: QuorumCheck, term: Term) -> Result<(), Failure> {
         match quorum_check {
             QuorumCheck::Skip => Ok(()),

@@ -1,8 +1,7 @@
-//! Recent commits by timestamp and key, above a floor: what validation asks first. Only a snapshot below the floor costs a look into
-//! the store.
+//! The keys of recent commits, which validation checks first. Only a snapshot below the *floor* needs the store.
 //!
-//! Most transactions are so short that few commits came after their snapshot, and those are just gone through. Commits are put in the order of
-//! their keys only when somebody asks about many.
+//! Most transactions are so short that few commits follow their snapshot, and a linear search is enough. An index by
+//! key is built only when a validation has to cover many commits or many spans.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -12,23 +11,23 @@ use bytes::Bytes;
 use crate::clock::Timestamp;
 use crate::protocol::{Span, TxnId};
 
-/// Up to so many newer commits, a span is compared with each of them; beyond, it is looked up by key.
+/// Up to this many newer commits are searched linearly. Beyond that, the index by key is used.
 const WALK_MAX: usize = 256;
 
-/// After so many spans with the same snapshot, the index pays off even for few commits.
+/// After this many spans with the same snapshot, the index pays off even for few commits.
 const WALKS_MAX: usize = 128;
 
 #[derive(Debug)]
 pub(crate) struct RecentCommits {
-    /// Nothing is known of commits at or below.
+    /// Commits at or below this timestamp may be missing.
     floor: Timestamp,
-    /// In the order of the log, so by timestamp.
+    /// In log order, and therefore by timestamp.
     order: VecDeque<(Timestamp, TxnId, Bytes)>,
-    /// The newest commit of each key among those at the places `indexed` of `order`.
+    /// The newest commit of each key in `order[indexed]`.
     keys: BTreeMap<Bytes, (Timestamp, TxnId)>,
     indexed: Range<usize>,
     len_max: usize,
-    /// The snapshot of the latest spans, and their number.
+    /// The snapshot of the latest lookups, and how many in a row have used it.
     repeated_lookups: (Timestamp, usize),
 }
 
@@ -48,7 +47,7 @@ impl RecentCommits {
         self.floor
     }
 
-    /// Notes a committed key; timestamps never fall.
+    /// Adds a committed key. Timestamps must not decrease.
     pub(crate) fn insert(&mut self, at: Timestamp, key: Bytes, txn: TxnId) {
         debug_assert!(self.order.back().is_none_or(|(last, ..)| *last <= at), "commits come in the order of the log");
         self.order.push_back((at, txn, key));
@@ -62,7 +61,7 @@ impl RecentCommits {
         }
     }
 
-    /// Forgets everything up to a timestamp that is at least that of the last commit noted.
+    /// Forgets all commits. `floor` must be at least the timestamp of the last one.
     pub(crate) fn reset(&mut self, floor: Timestamp) {
         self.floor = self.floor.max(floor);
         self.order.clear();
@@ -70,7 +69,8 @@ impl RecentCommits {
         self.indexed = 0..0;
     }
 
-    /// A key of the span that was committed after the snapshot, which is not below the floor.
+    /// A key in the span that was committed after the snapshot, and its writer. The snapshot must not be below the
+    /// floor.
     pub(crate) fn changed_since(&mut self, span: &Span, snapshot: Timestamp) -> Option<(Bytes, TxnId)> {
         assert!(snapshot >= self.floor, "below the floor only the store knows");
         let is_few = self.order.iter().nth_back(WALK_MAX).is_none_or(|(at, ..)| *at <= snapshot);
@@ -89,13 +89,13 @@ impl RecentCommits {
         }
     }
 
-    /// All keys of the span that were committed after the snapshot, each as often as it was. `None` below the floor.
+    /// The keys in the span that were committed after the snapshot, once for each commit. `None` below the floor.
     pub(crate) fn keys_since(&self, span: &Span, snapshot: Timestamp) -> Option<Vec<Bytes>> {
         let newer = self.order.iter().rev().take_while(|(at, ..)| *at > snapshot).map(|(.., key)| key);
         (snapshot >= self.floor).then(|| newer.filter(|key| span.contains(key)).cloned().collect())
     }
 
-    /// Has `keys` cover all commits from a place of `order` on.
+    /// Extends the index `keys` to all of `order[first..]`.
     fn index_from(&mut self, first: usize) {
         if first > self.indexed.end {
             self.keys.clear();

@@ -1,8 +1,11 @@
-//! What a leader does about replica sets that have ended, and for copies that may have to succeed theirs (rules 18 and 19).
+//! Handles the loss of replica sets (rule 18, lost participants), and keeps outcomes for replicas that may revive a set
+//! (rule 19, outcome retention for revived replicas).
 //!
-//! A prepared transaction that names an ended set is an *orphan*. The log's entry that says so *seals* it: from then on no such prepare is taken, and no
-//! outcome from outside, so what each participant had at that point stays. Each settles the orphan alone, from the answers of all who are left; a
-//! successor answers for the set that it was founded from. All come to the same outcome, since they go by the same answers or by each other's outcomes.
+//! A prepared transaction with an ended participant is an *orphan*. Once a set has logged the loss, it accepts no
+//! prepares of orphans, and no outcomes for them from outside. Each participant's state at that point therefore stays
+//! fixed. Each survivor resolves the orphan itself, from the responses of all survivors. A replacement set responds for
+//! the set that it was bootstrapped from. All survivors reach the same outcome, because they use the same responses or
+//! each other's outcomes.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -25,21 +28,21 @@ use crate::store::kv::{Family, KeyRange};
 use crate::store::record::{LoggedWrite, VersionHead};
 use crate::traits::ReplicaLog;
 
-/// What a copy would bring to a set that is founded from it.
+/// The state that a surviving replica would give to a set that is bootstrapped from it.
 #[derive(Clone, Debug, Default)]
 pub struct SurvivorState {
     /// The highest timestamp that it has.
     pub max_timestamp: Timestamp,
-    /// Its set may have forgotten what was committed up to here.
+    /// Its set may have forgotten the outcomes of commits up to this timestamp.
     pub outcomes_released: Timestamp,
-    /// The rows of the range that was asked for, as they are if all that it has prepared is committed.
+    /// The rows of the requested range, assuming that all its prepared transactions commit.
     pub rows: BTreeMap<Bytes, Bytes>,
     range: Range<Bytes>,
     prepared: BTreeMap<TxnId, Timestamp>,
 }
 
 impl SurvivorState {
-    /// Counts in an entry of its log that it has not applied; they come in order.
+    /// Includes a log entry that the replica has not applied. Entries must be added in order.
     pub fn add(&mut self, entry: &AppliedEntry) {
         let commands = entry.commands.iter().filter_map(|command| LoggedCommand::decode(command.clone()).ok());
         for LoggedCommand { at, command, .. } in commands.filter(|logged| logged.term == entry.term) {
@@ -65,14 +68,14 @@ impl SurvivorState {
         }
     }
 
-    /// When the oldest transaction was prepared whose outcome it lacks.
+    /// The oldest prepare timestamp of a transaction whose outcome the replica lacks.
     pub fn oldest_prepared(&self) -> Option<Timestamp> {
         self.prepared.values().min().copied()
     }
 }
 
 impl ReplicaSet {
-    /// By what it has applied, with the rows of a small `range`.
+    /// The state according to the applied log, with the rows of a small `range`.
     pub fn survivor_state(&self, range: Range<Bytes>) -> Result<SurvivorState, StoreError> {
         let mut survivor = {
             let state = self.state.lock();
@@ -99,7 +102,7 @@ impl ReplicaSet {
         Ok(survivor)
     }
 
-    /// Whether the log lacks successions that this instance knows; they are proposed then.
+    /// Proposes the set replacements that this instance knows and the log lacks. Returns whether there are any.
     pub(super) fn propose_set_replacements(&self, state: &mut State, log: &Arc<dyn ReplicaLog>, now: Duration) -> bool {
         let known = self.router.get().map(|sets| sets.set_replacements()).unwrap_or_default();
         if known.len() <= state.set_replacements.len() {
@@ -111,7 +114,7 @@ impl ReplicaSet {
         {
             leader.replacements_proposed_at = Some(now);
             let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
-            // Its effect is awaited, not its reply; what is lost is due again.
+            // If the proposal is lost, a later tick repeats it.
             drop(leader.propose(log, at, Command::ReplaceSets(known), None));
         }
         true
@@ -128,12 +131,13 @@ impl ReplicaSet {
                 return Ok(Reply::Status(TxnStatus::Prepared(prepared.at)));
             }
         }
-        // Below the watermark too. A commit would be kept, and no prepare is taken any more: so what is not here is aborted.
+        // This holds even below the watermark. A commit's outcome would have been kept, and no prepare is accepted any
+        // more. A transaction without a record has therefore aborted.
         let outcome = self.store.outcome(txn).map_err(|error| self.fatal(error))?;
         Ok(Reply::Status(TxnStatus::Ended(outcome.unwrap_or(Outcome::Aborted))))
     }
 
-    /// Settles an orphan, if all who are left answer.
+    /// Resolves an orphan, if the survivors' responses suffice.
     pub(super) async fn resolve_orphan(&self, txn: TxnId, at: Timestamp, participants: &[SetId]) {
         let set_replacements = self.state.lock().set_replacements.clone();
         let replacement_count = set_replacements.len();
@@ -143,11 +147,11 @@ impl ReplicaSet {
             .filter(|replacement| *replacement != Some(self.set));
         let responses = join_all(others.map(async |replacement| match replacement {
             Some(set) => self.query_status(set, Operation::InquireAfterLoss { txn, replacement_count }).await,
-            // Nobody can say that it had prepared.
+            // The set has no replacement, so nothing shows that it had prepared.
             None => Some(TxnStatus::Ended(Outcome::Aborted)),
         }));
         let responses = responses.await;
-        // Who is silent may have been told of a commit.
+        // An abort needs all responses, because a silent survivor may have received a commit.
         let all = responses.iter().all(Option::is_some) || self.options.faults.resolve_orphans_early;
         let Some(outcome) = decide(at, &responses).filter(|outcome| all || *outcome != Outcome::Aborted) else {
             return;

@@ -1,8 +1,11 @@
 //! Staged writes of large transactions at the leader.
 //!
-//! A staged key is exclusive to its transaction from the moment its batch is validated: other writers are refused as if it
-//! were locked, readers are not, since the transaction will be stamped when it prepares. So a prepare needs to look
-//! only at what others have read meanwhile, and the key's lock can go: else the end of the transaction would hold everybody up while it drops them all.
+//! A staged key is exclusive to its transaction once its batch is validated. Other writers are refused as if it were
+//! locked. Readers are not, because the transaction gets its timestamp only when it prepares. The prepare therefore has
+//! to check only what others have read meanwhile.
+//!
+//! Staging releases the key's lock. Otherwise the end of the transaction would block the leader while it drops all its
+//! locks.
 
 use std::sync::Arc;
 
@@ -97,19 +100,19 @@ impl ReplicaSet {
         let refusal = {
             let mut state = self.lock_leader_state()?;
             if state.prepared.contains_key(&txn) {
-                // It is no longer the gateway's alone to end it.
+                // The gateway alone can no longer abort a prepared transaction.
                 return Ok(Reply::Done);
             }
             let staged = state.staged.contains_key(&txn);
             let now = self.now();
             let leader = leader(&mut state);
-            // A batch on its way is refused behind itself in the log; left there, it would stand in the way of the transaction's repetition.
+            // A batch in flight needs a refusal after it in the log. Otherwise it would block the transaction's retry.
             let staging = leader.in_flight_batches.contains_key(&txn);
             if leader.in_flight_intents.contains(txn) {
                 return Ok(Reply::Done);
             }
             if leader.executing.contains_key(&txn) && !staging {
-                // A batch or a commit that is being validated: what becomes of it is known soon.
+                // A batch or a commit is being validated. The sender retries when its result is known.
                 return Err(Failure::Unknown);
             }
             leader.seen.insert(txn);

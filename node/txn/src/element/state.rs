@@ -1,7 +1,7 @@
-//! What an element keeps in memory beside its store: indexes of what the log says, the leader's own memory, and those who wait.
+//! An element's in-memory state: indexes over the applied log, the leader's state, and the waiting requests.
 //!
-//! Everything here is under one mutex, never held across an await or a slow read. Apply writes the store first and then this, so
-//! whoever finds no intent here finds the rows it has become there.
+//! One mutex protects all of it, and is never held across an await or a slow read. Apply updates the store before this
+//! state. So if a committed intent is gone from here, its row is already in the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,17 +25,18 @@ use crate::store::ReplicatedState;
 use crate::store::ledger::EpochLedger;
 use crate::store::record::{PrepareRecord, StagedRecord};
 
-/// Each next holder has the prepare record decoded, on a thread of consensus: at most so many keys and spans, and bytes written.
+/// The most keys and spans, and written bytes, of a transaction that releases its locks early. Each next holder decodes
+/// the prepare record on a consensus thread.
 const EARLY_RELEASE_KEYS_MAX: usize = 256;
 const EARLY_RELEASE_BYTES_MAX: usize = 64 << 10;
 
-/// See the module's text.
+/// The in-memory state of an element. Many fields mirror those of [`ReplicatedState`].
 pub(crate) struct State {
-    // What the log says, up to `applied`.
+    // The state that results from the log, up to `applied`.
     pub(crate) applied: LogIndex,
-    /// Who has applied this has everything that is here: more than `applied` while a large transaction is being installed.
+    /// The log index that covers everything here. It is above `applied` while an entry is partly applied.
     pub(crate) covering_index: LogIndex,
-    /// The same for the system's rows and their intents alone, which change seldom.
+    /// Like `covering_index`, but only for system rows and their intents, which rarely change.
     pub(crate) system_index: LogIndex,
     pub(crate) max_timestamp: Timestamp,
     pub(crate) horizon: Timestamp,
@@ -56,20 +57,20 @@ pub(crate) struct State {
     pub(crate) recent_commits: RecentCommits,
     /// When rows were last written.
     pub(crate) last_write: Timestamp,
-    /// Transactions that have ended since the element was opened; one over several sets counts by its share.
+    /// Transactions that have ended since the element was opened. One that spans n sets counts as 1/n.
     pub(crate) ended_count: f64,
-    /// When the last one with staged writes was committed, by the monotonic clock.
+    /// When a transaction with staged writes was last committed, by the monotonic clock.
     pub(crate) backlog_grew_at: Duration,
-    /// Rows that were discarded, and still take room.
+    /// Discarded ranges that still take disk space.
     pub(crate) discarded: Vec<std::ops::Range<Bytes>>,
-    /// Staged writes have come or gone since their room was last looked at.
+    /// Staged writes were added or removed since their disk space was last checked.
     pub(crate) has_staged: bool,
-    // What only this element knows.
+    // The state that is not replicated.
     pub(crate) leader: Option<Leader>,
     /// The locks of a leader that is transferring leadership to this element.
     pub(crate) lock_export: Option<LockExport>,
     pub(crate) waiters: Vec<Waiter>,
-    /// Nothing will happen here any more, so nobody may wait for it.
+    /// The element is closed, so waits fail at once.
     pub(crate) closed: bool,
 }
 
@@ -82,15 +83,15 @@ pub(crate) struct PreparedTxn {
     pub(crate) staged: Option<Span>,
     /// The keys that it holds in [`crate::protocol::LockMode::KeyShare`], under any leader.
     key_shares: Vec<Bytes>,
-    /// See [`early_release::may_release_early`].
+    /// See [`may_release_early`].
     pub(crate) may_release_early: bool,
     /// This element has proposed its outcome.
     pub(crate) is_outcome_proposed: bool,
-    /// When this element learnt of it, by its monotonic clock.
+    /// When this element applied or loaded the prepare, by its monotonic clock.
     pub(crate) since: Duration,
 }
 
-/// What somebody waits for.
+/// A condition that a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wait {
     /// This position of the log is applied.
@@ -105,7 +106,7 @@ pub(crate) enum Wait {
     Unfrozen,
 }
 
-/// Somebody who waits. Its end closes when leadership is lost, if only a leader can do what is waited for.
+/// A waiting request. If only a leader can fulfill its condition, its channel closes when leadership is lost.
 #[derive(Debug)]
 pub(crate) struct Waiter {
     pub(crate) wait: Wait,
@@ -122,7 +123,7 @@ pub(crate) enum WaitResult {
     TimedOut,
 }
 
-/// The message to the successor.
+/// The locks that a leader sends to the next one.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct LockExport {
     pub(super) term: Term,
@@ -131,7 +132,8 @@ pub(crate) struct LockExport {
     pub(super) locks: Vec<ExportedLocks>,
 }
 
-/// Whether a transaction hands its locks on before its outcome is applied. DDL holds others back by them.
+/// Whether a transaction may release its locks before its outcome is applied (rule 28, early lock release). DDL may
+/// not, because its locks on system keys hold other commits back.
 fn may_release_early(record: &PrepareRecord) -> bool {
     let bytes = record.writes.iter().map(|write| write.key.len() + write.value.as_ref().map_or(0, Bytes::len));
     record.staged == 0
@@ -204,7 +206,7 @@ impl State {
         );
     }
 
-    /// Takes over what a written batch has changed, and wakes those who waited for it.
+    /// Takes over the effects of a written batch, and wakes the requests that waited for them.
     pub(crate) fn publish(&mut self, replicated: &ReplicatedState, effects: Vec<Effect>, now: Duration) {
         (self.applied, self.covering_index) = (replicated.applied, replicated.covering_index());
         (self.max_timestamp, self.superseded_bytes) = (replicated.max_timestamp, replicated.superseded_bytes);
@@ -241,7 +243,7 @@ impl State {
         self.wake();
     }
 
-    /// A command with this timestamp was applied: earlier proposals of this term were too, or are lost for ever.
+    /// A command with this timestamp was applied, so earlier proposals of this term are applied or permanently lost.
     fn retire_proposals(&mut self, at: Timestamp) {
         let Some(leader) = &mut self.leader else { return };
         leader.in_flight_staged_prepares.retain(|_, proposed| *proposed > at);
@@ -265,7 +267,7 @@ impl State {
         }
         if matches!(outcome, Outcome::Committed(_)) {
             self.last_write = self.last_write.max(at);
-            // Only a leader validates; a new one asks the store about what came before its time.
+            // Only a leader validates. A new leader looks up earlier commits in the store.
             if staged || self.leader.is_none() {
                 self.recent_commits.reset(at);
             } else {
@@ -287,7 +289,7 @@ impl State {
     /// Begins to lead in a term whose first entry is applied.
     pub(crate) fn become_leader(&mut self, term: Term, clock: &Clock, faults: &InjectedFaults, now: Duration) {
         self.become_follower();
-        // Above everything the log says and everything an earlier leader has promised.
+        // Start above all timestamps in the log, and all that an earlier leader may have promised.
         let last = if faults.ignore_horizon { self.max_timestamp } else { self.max_timestamp.max(self.horizon) };
         clock.merge(last);
         let mut locks = self.inherited_locks(term, faults);
@@ -300,13 +302,13 @@ impl State {
         self.leader = Some(Leader::new(term, last, self.horizon, locks, lost_locks, now));
     }
 
-    /// Leads no longer: the leader's memory is gone, and who waits for what only a leader can do is told.
+    /// Drops the leader's state, and fails the waits that only a leader can fulfill.
     pub(crate) fn become_follower(&mut self) {
         self.leader = None;
         self.waiters.retain(|waiter| matches!(waiter.wait, Wait::Applied(_) | Wait::Ended(_)));
     }
 
-    /// What a replica must have applied to be read at a snapshot that was promised here.
+    /// The log index that a replica must have applied to read at a snapshot that this leader has promised.
     pub(crate) fn index_for_snapshot(&self, snapshot: Timestamp) -> LogIndex {
         if self.is_satisfied(Wait::ProposalsDone(snapshot)) { self.covering_index } else { NO_INDEX }
     }
@@ -328,7 +330,7 @@ impl State {
         let waiters = std::mem::take(&mut self.waiters);
         for waiter in waiters {
             if self.is_satisfied(waiter.wait) {
-                // Whoever waited may have gone.
+                // The request may have been cancelled.
                 let _ = waiter.sender.send(WaitResult::Ready);
             } else {
                 self.waiters.push(waiter);
@@ -336,7 +338,7 @@ impl State {
         }
     }
 
-    /// Wakes those whose time is over.
+    /// Wakes the waiters that have timed out.
     pub(crate) fn expire(&mut self, now: Duration) {
         let waiters = std::mem::take(&mut self.waiters);
         for waiter in waiters {
@@ -348,7 +350,7 @@ impl State {
         }
     }
 
-    /// Joins those who wait; `None` if there is nothing to wait for.
+    /// Registers a waiter. `None` if the condition already holds.
     pub(crate) fn wait(
         &mut self,
         wait: Wait,
@@ -365,19 +367,20 @@ impl State {
         Some(receiver)
     }
 
-    /// Ends all waits, and those that are still to come: nobody will call apply or tick any more.
+    /// Fails all current and future waits, because apply and tick will not be called again.
     pub(crate) fn close(&mut self) {
         self.become_follower();
         self.waiters.clear();
         self.closed = true;
     }
 
-    /// Whether all versions are there that a snapshot sees; below the threshold only those of a `is_global` that is pinned are.
+    /// Whether the store has all versions that a snapshot sees. Below the GC threshold, this holds only for a pinned
+    /// global snapshot.
     pub(crate) fn is_readable(&self, snapshot: Timestamp, is_global: bool) -> bool {
         snapshot >= self.gc_threshold || (is_global && self.ledger.is_readable(snapshot, self.gc_threshold))
     }
 
-    /// Whether a transaction lies below its gateway's watermark, as the log has it.
+    /// Whether a transaction is below its gateway's replicated watermark.
     pub(crate) fn is_forgotten(&self, txn: TxnId) -> bool {
         self.watermarks.get(&txn.gateway()).is_some_and(|below| txn < *below)
     }
@@ -392,7 +395,7 @@ impl State {
         self.incarnations.get(&gateway.instance()).is_some_and(|running| gateway.incarnation() < *running)
     }
 
-    /// Why a new message of a transaction must be refused without looking at what it asks for.
+    /// The refusal for any new request of a transaction that is finished, or whose gateway is dead.
     pub(crate) fn refusal_if_stale(&self, txn: TxnId) -> Option<Refusal> {
         let gateway_info = self.leader.as_ref().and_then(|leader| leader.gateways.get(&txn.gateway()));
         if self.is_forgotten(txn) || gateway_info.is_some_and(|gateway_info| txn < gateway_info.watermark) {
@@ -411,7 +414,8 @@ impl State {
         staged.map(|(txn, _)| *txn).collect()
     }
 
-    /// Transactions with staged writes whose prepare is applied, or (`proposed`) on its way.
+    /// Transactions with staged writes whose prepare is applied. With `proposed`, also those being validated or in
+    /// flight.
     pub(crate) fn staged_prepares(&self, proposed: bool) -> BTreeSet<TxnId> {
         let applied = self.prepared.iter().filter(|(_, prepared)| prepared.staged.is_some()).map(|(txn, _)| *txn);
         let leader = self.leader.as_ref().filter(|_| proposed);
@@ -424,7 +428,7 @@ impl State {
             .collect()
     }
 
-    /// The participants of a prepared transaction.
+    /// The failure for a request that is blocked by this prepared transaction.
     pub(crate) fn blocked_by(&self, txn: TxnId, this: SetId) -> Failure {
         let participants = self.prepared.get(&txn).map(|prepared| prepared.participants.clone()).unwrap_or_default();
         Failure::Blocked { by: txn, participants: participants.into_iter().filter(|set| *set != this).collect() }

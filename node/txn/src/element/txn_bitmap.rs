@@ -1,5 +1,5 @@
-//! Which transactions' messages a leader has taken: one bit each, for at most one execution in a term (rule 8 in
-//! `docs/internals/transactions.md`).
+//! A bitmap of transaction ids. A leader uses it to execute each commit at most once in its term (rule 8, at-most-once
+//! commit).
 
 use std::collections::BTreeMap;
 
@@ -23,9 +23,10 @@ impl TxnBitmap {
         self.0.get(&(txn.0 >> 6)).is_some_and(|word| word & (1 << (txn.0 & 63)) != 0)
     }
 
-    /// Forgets transactions of one gateway below `to`, those below `from` having been forgotten before; the last 63 may be kept for now.
+    /// Forgets one gateway's transactions in `from..to`. Those below `from` must already be forgotten. Up to 63 may
+    /// stay until a later call.
     pub(crate) fn forget(&mut self, from: TxnId, to: TxnId) {
-        // A word is of one gateway, since their ids differ in higher bits.
+        // No word is shared between gateways, since their ids differ in the high bits.
         let (first, last) = (from.0 >> 6, to.0 >> 6);
         if first < last {
             let words: Vec<u64> = self.0.range(first..last).map(|(word, _)| *word).collect();

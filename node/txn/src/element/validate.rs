@@ -1,8 +1,9 @@
-//! Validation: whether what a transaction read still holds here and what it writes is nobody else's.
+//! Validates a transaction at the leader. Its read set must be unchanged, and no other transaction may hold an intent
+//! or a lock on its write set.
 //!
-//! The answer rests on memory (claims of others, locks, recent commits) and, where memory does not reach, on the store. The store
-//! is asked without the mutex: what it says holds up to the timestamp logged when the asking began, and recent commits tell what
-//! came after.
+//! Validation uses the in-memory state (intents, locks and recent commits), and the store for anything older. The store
+//! is read first, without the mutex. That result holds up to the timestamp that was applied when the read began, and
+//! the recent commits cover the time since.
 
 use std::collections::BTreeSet;
 
@@ -17,41 +18,42 @@ use crate::clock::Timestamp;
 use crate::protocol::{Failure, Refusal, Reply, Span, Term, TxnId, WaitPolicy, Write, is_system_key};
 use crate::store::StoreError;
 
-/// How often facts from the store are gathered again because memory has moved on meanwhile.
+/// How often the prefetch is repeated because the in-memory state has changed too much meanwhile.
 const ROUNDS_MAX: usize = 16;
-/// Where others stage all the time, facts are never fresh. What may have been staged since is looked up under the mutex then: for so few writes
-/// at once, for more after so many rounds.
+/// While other transactions stage constantly, a prefetch is always stale. Newly staged keys are then looked up under
+/// the mutex: at once for few writes, and for more writes after some failed rounds.
 const LOOKUP_WRITES: usize = 64;
 const LOOKUP_WRITES_MAX: usize = 16_384;
 const ROUNDS_BEFORE_LARGE_LOOKUP: usize = 3;
 
-/// What is to be validated.
+/// The reads and writes to validate.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ValidationRequest<'a> {
     pub(super) txn: Option<TxnId>,
     pub(super) snapshot: Timestamp,
     pub(super) reads: &'a [Span],
     pub(super) writes: &'a [Write],
-    /// What it is wanted for.
+    /// Decides which conflicts count.
     pub(super) purpose: ValidationPurpose,
 }
 
-/// What a validation is wanted for.
+/// The purpose of a validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ValidationPurpose {
-    /// To know whether spans are unchanged. Proposals in flight are not there yet; they may come after.
+    /// To check that spans are unchanged. Proposals in flight are no conflict, since they can be ordered after the
+    /// reader.
     Reading,
-    /// To stage writes. They are stamped later, so it does not matter yet who has read their keys.
+    /// To stage writes. They get their timestamp later, so readers of their keys are no conflict yet.
     Staging,
     /// To commit or prepare.
     Committing,
 }
 
-/// What the store said.
+/// The result of reading the store before a validation.
 pub(super) struct Prefetched {
-    /// The spans read are unchanged up to this.
+    /// The read spans are unchanged up to this timestamp.
     reads_valid_until: Timestamp,
-    /// What follows holds up to this.
+    /// The following fields hold up to this timestamp.
     max_timestamp: Timestamp,
     staged_changes: u64,
     /// Prepared transactions whose staged writes lie outside the spans read.
@@ -60,16 +62,17 @@ pub(super) struct Prefetched {
     duplicate: Option<Bytes>,
 }
 
-/// Whether facts still reach as far as memory does.
+/// The result of a validation under the mutex.
 pub(super) enum ValidationResult {
     Valid,
     Invalid(Refusal),
-    /// Gather facts again.
+    /// The prefetch is outdated, and must be repeated.
     Stale,
 }
 
 impl ReplicaSet {
-    /// Asks the store what memory cannot know. `Err(Ok(refusal))` when that is enough to refuse.
+    /// Reads from the store what the in-memory state cannot tell. Returns `Err(Ok(refusal))` if that is enough to
+    /// refuse.
     pub(super) fn prefetch_for_validation(
         &self,
         validation: &ValidationRequest<'_>,
@@ -115,7 +118,8 @@ impl ReplicaSet {
                     if let Some((key, by)) = self.store.staged_in(span, &others).map_err(failed)? {
                         return Err(Ok(conflict(key, by)));
                     }
-                    // One that is being installed leaves there key by key, and memory hears of its rows only at the end.
+                    // A transaction that is being installed leaves `staged` key by key, and reaches the recent commits
+                    // only at the end.
                     if let Some((key, by)) = self.store.changed_since(span, validation.snapshot).map_err(failed)?
                         && !self.options.faults.skip_read_validation
                     {
@@ -128,7 +132,8 @@ impl ReplicaSet {
         Ok(prefetched)
     }
 
-    /// The first inserted key under which there is a row, as the transaction sees it: at the places in `own` it has staged a write.
+    /// The first inserted key that already has a row. `own` lists the transaction's own staged writes, which take
+    /// precedence over the stored rows.
     fn first_duplicate(&self, writes: &[Write], own: &[(usize, TxnId, bool)]) -> Result<Option<Bytes>, StoreError> {
         let inserts = || writes.iter().enumerate().filter(|(_, write)| write.insert);
         let keys: Vec<&[u8]> = inserts().map(|(_, write)| &write.key[..]).collect();
@@ -138,7 +143,8 @@ impl ReplicaSet {
         Ok(duplicate.map(|((_, write), _)| write.key.clone()))
     }
 
-    /// Judges under the mutex, by the facts and by memory. `look_up`: and by the store, for writes that others may have staged since.
+    /// Validates under the mutex, from the prefetch and the in-memory state. With `look_up`, it also reads the store
+    /// for keys that others may have staged since.
     fn validate_prefetched(
         &self,
         state: &mut State,
@@ -175,7 +181,7 @@ impl ReplicaSet {
                         return ValidationResult::Invalid(conflict(write.key.clone(), by));
                     }
                     Ok(_) => {}
-                    // Gathering meets it again, and reports it.
+                    // The next prefetch meets the error again, and reports it.
                     Err(_) => return ValidationResult::Stale,
                 }
             }
@@ -201,7 +207,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Validates, and hands the state to `then` under the mutex when all is well. Only in the term given, if one is.
+    /// Validates, and on success calls `then` under the same mutex. With a `term`, fails unless this element leads in
+    /// it.
     pub(super) fn validate_then<T>(
         &self,
         term: Option<Term>,
@@ -241,7 +248,7 @@ impl ReplicaSet {
         check_timestamp(snapshot)?;
 
         if let Some(advance_to) = advance_to {
-            // First, since it may wait: the horizon must cover what is promised below.
+            // Do this first, because it may wait: the horizon must cover the promise below.
             self.safe_snapshot_for_spans(Some(advance_to), txn.map(|_| spans)).await?;
         }
         let validation =
@@ -249,12 +256,13 @@ impl ReplicaSet {
         self.wait_for_early_releases(&validation).await?;
         let promise = |state: &mut State| {
             if let Some(advance_to) = advance_to {
-                // Nothing can be assigned at or below it any more, and nothing in flight lies there: the spans stay as they are.
+                // No timestamp at or below `advance_to` can be assigned or is in flight any more, so the spans stay
+                // unchanged there.
                 let horizon = state.horizon;
                 let promised = leader(state).last_timestamp >= advance_to
                     && (horizon >= advance_to || self.options.faults.ignore_horizon);
                 if !promised && !self.options.faults.any() {
-                    // Another term than the one that promised.
+                    // The promise was made in an earlier term.
                     return Err(Failure::NotLeader { hint: None });
                 }
             }
@@ -265,8 +273,9 @@ impl ReplicaSet {
         Ok(Reply::Valid { index })
     }
 
-    /// Waits until no other transaction has staged writes in the spans, for those who are about to lock them: a staged key is its transaction's
-    /// as if it were locked, and that one may ask for the lock as well. Whoever held it already, and waited, would wait for ever.
+    /// Waits until no other transaction has staged writes in the spans. Must be called before they are locked. A staged
+    /// key counts as locked, and its transaction may request the real lock too. If the caller took that lock first, the
+    /// two would deadlock.
     pub(super) async fn wait_for_staged_writers(
         &self,
         txn: TxnId,
@@ -276,8 +285,8 @@ impl ReplicaSet {
         self.wait_for_conflicts(wait_policy, || self.staged_by_others(txn, spans)).await
     }
 
-    /// Waits until nobody else is about to write into the spans, or to commit on the ground of a system key or a
-    /// guarded key among them; for those who hold locks on them, so nobody new comes.
+    /// Waits until no other transaction is about to write into the spans, or is committing after reading one of their
+    /// locked system keys or guarded keys. The caller holds the locks, so no new such transaction can appear.
     pub(super) async fn wait_for_writers(
         &self,
         txn: TxnId,
@@ -285,8 +294,8 @@ impl ReplicaSet {
         wait_policy: &WaitPolicy,
     ) -> Result<(), Failure> {
         let since = self.now();
-        // Staged writes were waited for before the locks were taken. One that is met here all the same came in between: its transaction may want
-        // these locks, so they are not held for long against it.
+        // Staged writes were awaited before the locks were taken, so any found here were staged in between. Their
+        // transaction may need these locks, so the wait for it is short.
         let holding = WaitPolicy { holds_locks: true, ..*wait_policy };
         loop {
             let (intent, flight) = {
@@ -304,7 +313,7 @@ impl ReplicaSet {
                         .or_else(|| own.iter().find_map(|key| intent_table.reader_of(key, Some(txn))))
                 };
                 let (intent, flight) = (blocker(&state.intents), blocker(&leader(&mut state).in_flight_intents));
-                // Who has handed its locks on is in no doubt: to wait for it in vain is to wait for a lock in vain.
+                // An early-released commit is not in doubt, so a timeout on it is reported as a lock timeout.
                 let decided = intent.clone().and_then(|key_intent| {
                     Some(KeyIntent { at: state.early_release(key_intent.txn)?.outcome, ..key_intent })
                 });
@@ -341,7 +350,7 @@ impl ReplicaSet {
     }
 }
 
-/// A conflict with what others claim: prepared transactions, proposals in flight, locks.
+/// A conflict with another transaction's intents (prepared or in flight), locks or fences.
 fn conflict_with_others(state: &mut State, validation: &ValidationRequest<'_>) -> Option<Refusal> {
     let except = validation.txn;
     for span in validation.reads {

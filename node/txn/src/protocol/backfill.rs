@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{TxnId, Write};
 use crate::clock::Timestamp;
 
-/// Commits those of the writes whose keys nobody else has written or is about to.
+/// Commits the writes whose keys no other transaction has written or is about to write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backfill {
     /// A transaction that does nothing else.

@@ -1,7 +1,5 @@
-//! What travels about epochs: cuts through all sets that every one of them has logged, and can be read later (rule 20
-//! in `docs/internals/transactions.md`).
-//!
-//! All of it needs feature level 2.
+//! The messages about epochs (rule 20), from feature level 2 on. An epoch is a global read snapshot that every set has
+//! marked in its log, and that can be read later.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -9,59 +7,61 @@ use serde::{Deserialize, Serialize};
 use super::SetId;
 use crate::clock::Timestamp;
 
-/// A moment of a whole database.
+/// A consistent point in time of a whole database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Epoch {
-    /// From 1; a later one has a higher number. An attempt that fails leaves a gap.
+    /// Starts at 1 and increases. A failed attempt leaves a gap.
     pub number: u64,
-    /// The cut's timestamp.
+    /// The timestamp of its global snapshot.
     pub at: Timestamp,
-    /// What its maker's clock showed just after the cut, in milliseconds since 1970.
+    /// The creator's wall clock just after the snapshot, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The sets that it goes through.
+    /// The sets that it covers.
     pub sets: Vec<SetId>,
 }
 
-/// Which of the complete epochs are meant.
+/// Selects among the complete epochs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EpochSelector {
     /// The one with this number.
     Number(u64),
-    /// The newest whose time, in milliseconds since 1970, is no later than this.
+    /// The newest epoch at or before this time, in milliseconds since 1970.
     Until(u64),
-    /// The newest, so many.
+    /// This many of the newest epochs.
     Newest(u32),
 }
 
-/// Keeps epochs readable beyond the retention, for somebody who is not done with them.
+/// Keeps epochs readable beyond the retention, for example for a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hold {
-    /// Their timestamps; none ends the hold.
+    /// The epochs' timestamps. An empty list ends the hold.
     pub epochs: Vec<Timestamp>,
-    /// It ends by itself when the garbage threshold has passed this.
+    /// The hold expires when the GC threshold passes this timestamp.
     pub until: Timestamp,
-    /// Changes since these epochs are read continuously. Older programs track changed keys only for such a hold.
+    /// Changes since these epochs are read continuously. Older binaries track changed keys only for such a hold.
     pub tracks_changes: bool,
 }
 
-/// What a leader is asked about epochs. All of it may be repeated freely.
+/// A request about epochs. All are idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EpochOperation {
-    /// Changes nothing. Answered by [`EpochReply::EpochStatus`], without proof.
+    /// Changes nothing. Returns [`EpochReply::EpochStatus`], without a quorum check.
     Status,
-    /// Logs that a cut is to become an epoch, if it comes after all that were. Answered by [`EpochReply::EpochStatus`], with `accepted`.
+    /// Logs that a global snapshot is to become an epoch. Accepted only if it is later than all earlier marks. Returns
+    /// [`EpochReply::EpochStatus`].
     Mark(Epoch),
-    /// Logs that all its sets have marked it. Answered by [`EpochReply::EpochStatus`].
+    /// Logs that all sets of the epoch have marked it. Returns [`EpochReply::EpochStatus`].
     Complete(Epoch),
-    /// Logs a hold in the place of the one with this name, unless one of its epochs is gone. Answered by [`EpochReply::EpochStatus`], with `accepted`.
+    /// Logs a hold, which replaces the one with the same id. Accepted only if all its epochs are still readable.
+    /// Returns [`EpochReply::EpochStatus`].
     Hold(u64, Hold),
-    /// Answered by [`EpochReply::Found`], with proof.
+    /// Returns [`EpochReply::Found`], after a quorum check.
     Find(EpochSelector),
-    /// Reads the rows of `[start, end)` in which an epoch differs from an earlier one, or from nothing. Answered by [`EpochReply::Changes`].
+    /// Reads the rows of `[start, end)` that differ between two epochs. Returns [`EpochReply::Changes`].
     Changes {
-        /// The earlier epoch.
+        /// The earlier epoch. With `None`, all rows count as changed.
         since: Option<Timestamp>,
-        /// The epoch.
+        /// The later epoch.
         at: Timestamp,
         /// First key.
         start: Bytes,
@@ -70,39 +70,39 @@ pub enum EpochOperation {
     },
 }
 
-/// The answer to an [`EpochOperation`].
+/// The result of an [`EpochOperation`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EpochReply {
-    /// How things are after the operation.
+    /// The state after the operation.
     EpochStatus {
-        /// What was to be logged has taken effect.
+        /// Whether the operation has taken effect.
         accepted: bool,
-        /// The set's.
+        /// The set's status.
         status: EpochStatus,
     },
     /// Complete epochs that can be read here, the newest first.
     Found(Vec<Epoch>),
-    /// A piece of what has changed, perhaps an empty one.
+    /// A page of changes, which may be empty.
     Changes(ChangePage),
 }
 
-/// What one set knows of epochs.
+/// The epochs of one set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochStatus {
-    /// The highest number that it has marked; 0 if none.
+    /// The highest epoch number that the set has marked, or 0.
     pub last_marked: u64,
-    /// The newest that it knows to be complete.
+    /// The newest epoch that the set knows to be complete.
     pub last_complete: Option<Epoch>,
     /// No row was written after this.
     pub last_write: Timestamp,
-    /// Everything from here on can be read.
+    /// Every timestamp from here on can be read.
     pub gc_threshold: Timestamp,
-    /// So can these, ascending.
+    /// Timestamps that stay readable even below the threshold, ascending.
     pub pinned: Vec<Timestamp>,
 }
 
 impl EpochStatus {
-    /// The oldest moment that can be read.
+    /// The oldest timestamp that can be read.
     #[must_use]
     pub fn readable_from(&self) -> Timestamp {
         self.pinned.iter().copied().fold(self.gc_threshold, Timestamp::min)
@@ -114,7 +114,7 @@ impl EpochStatus {
         epoch.at >= self.gc_threshold || self.pinned.contains(&epoch.at)
     }
 
-    /// Whether the set is as it was at its newest epoch.
+    /// Whether the set is unchanged since its newest complete epoch.
     #[must_use]
     pub fn is_unchanged(&self) -> bool {
         self.last_complete.as_ref().is_some_and(|epoch| self.last_write <= epoch.at)
@@ -126,17 +126,17 @@ impl EpochStatus {
 pub struct Change {
     /// Its key.
     pub key: Bytes,
-    /// Its value at the later epoch; if it is deleted there, at the earlier one.
+    /// Its value at the later epoch, or at the earlier one if it is deleted.
     pub value: Bytes,
-    /// Only the earlier one has it.
+    /// The row exists only at the earlier epoch.
     pub deleted: bool,
 }
 
 /// Changes in key order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChangePage {
-    /// About 1 MiB of them at most.
+    /// At most about 1 MiB.
     pub changes: Vec<Change>,
-    /// The next `start`; `None`: the range is complete.
+    /// The next page's `start`, or `None` if the range is complete.
     pub resume: Option<Bytes>,
 }

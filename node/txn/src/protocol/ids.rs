@@ -2,20 +2,20 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Names a replica set of one database, from 1. One that is founded anew has another name: to transactions it is another set.
+/// Identifies a replica set of one database, starting at 1. A set that is bootstrapped from a survivor gets a new id.
 pub type SetId = u32;
 
-/// A replica set that has ended: nothing that it says counts any more. A database's list of these only grows, so its length, the *view*, tells
-/// who knows more.
+/// Records that a replica set has *ended*: it was removed or lost, and its responses no longer count. A database's list
+/// of these records only grows, so its length (the *replacement count*) shows which of two lists is newer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SetReplacement {
-    /// The set.
+    /// The set that has ended.
     pub set: SetId,
-    /// The one that was founded from a copy of it, and has some of its records.
+    /// The set that was bootstrapped from one of its replicas, and so has some of its records.
     pub replacement: Option<SetId>,
 }
 
-/// The set that answers for `set` after these successions: itself, a successor, or none.
+/// The set that responds for `set` after these replacements: the set itself, its replacement, or none.
 #[must_use]
 pub fn surviving_set(set_replacements: &[SetReplacement], set: SetId) -> Option<SetId> {
     set_replacements.iter().try_fold(set, |set, ended| if ended.set == set { ended.replacement } else { Some(set) })
@@ -33,8 +33,9 @@ pub type Term = u64;
 /// Position of an entry in a replica set's log.
 pub type LogIndex = u64;
 
-/// In place of the position that covers a snapshot: entries at or below it are still in flight, and none of them concerns what was asked (rule 5). No replica
-/// ever reaches it. From feature level 2 on, and only in answers to transactions that have an id.
+/// Replaces the log index of a snapshot while entries at or below the snapshot are in flight, none of which touches the
+/// requested keys (rule 5, foreign snapshots). No replica ever reaches this index. Used from feature level 2 on, and
+/// only in responses to transactions that have an id.
 pub const NO_INDEX: LogIndex = LogIndex::MAX;
 
 /// Bits of a transaction id that count within one incarnation of a gateway.
@@ -43,10 +44,10 @@ pub const TXN_COUNTER_BITS: u32 = 35;
 /// Bits of a gateway id that count the starts of one instance.
 pub const INCARNATION_BITS: u32 = 18;
 
-/// Identifies a transaction in the whole grid, for ever: 63 bits, so that it is a positive SQL bigint.
+/// Identifies a transaction in the whole grid, and is never reused. It has 63 bits, so it is a positive SQL bigint.
 ///
-/// From the most significant bit: instance number (10 bits), the instance's incarnation (18 bits, made durable before its
-/// first use, one more at each start), counter (35 bits).
+/// From the most significant bit: instance number (10 bits), incarnation (18 bits), counter (35 bits). The incarnation
+/// increases at each start of the instance, and is made durable before its first use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TxnId(pub u64);
 
@@ -73,7 +74,7 @@ impl TxnId {
 pub struct GatewayId(pub u32);
 
 impl GatewayId {
-    /// The process that is the `incarnation`th start of an instance.
+    /// The process that the `incarnation`th start of an instance has created.
     pub fn new(instance: u32, incarnation: u32) -> Self {
         assert!(instance < 1 << 10, "instance numbers have 10 bits");
         assert!(incarnation < 1 << INCARNATION_BITS, "incarnations have {INCARNATION_BITS} bits");

@@ -6,17 +6,19 @@ use serde::{Deserialize, Serialize};
 #[cfg(doc)]
 use super::{LockMode, Refusal};
 
-/// Whether a key is one of the system's, which very many commits read and few write. While such a key is locked, commits that have read it are
-/// refused, and the lock is granted only when those under way have ended: else its writer would find a reader in its way at every attempt.
+/// Whether this is a system key, such as a catalog row's. Many commits read these keys and few write them.
+///
+/// While a system key is locked, commits that have read it are refused, and the lock request waits for the commits in
+/// progress. Otherwise the writer would conflict with some reader at every attempt.
 pub fn is_system_key(key: &[u8]) -> bool {
     key.starts_with(&[0; 3])
 }
 
-/// All of these keys.
+/// The span of all system keys.
 pub(crate) static SYSTEM_ROWS: Span =
     Span { start: Bytes::from_static(&[0; 3]), end: Some(Bytes::from_static(&[0, 0, 1])) };
 
-/// The first key after a key.
+/// The smallest key that is greater than `key`.
 #[must_use]
 pub fn next_key(key: &[u8]) -> Bytes {
     let mut next = Vec::with_capacity(key.len() + 1);
@@ -25,7 +27,7 @@ pub fn next_key(key: &[u8]) -> Bytes {
     next.into()
 }
 
-/// Keys that were read: one key, or all keys of `[start, end)`. Absent keys count as read.
+/// A single key, or all keys of `[start, end)`. A span that was read includes its absent keys.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Span {
     /// First key.
@@ -50,12 +52,12 @@ impl Span {
         Some(Span::range(keys.first()?.clone(), next_key(keys.last()?)))
     }
 
-    /// A span without keys, by which a prepare record remembers a lock in [`LockMode::KeyShare`] for later leaders.
+    /// An empty span that encodes a [`LockMode::KeyShare`] lock in a prepare record, so that later leaders keep it.
     pub(crate) fn key_share(key: Bytes) -> Self {
         Span { start: key, end: Some(Bytes::new()) }
     }
 
-    /// Whether it was made by [`Span::key_share`].
+    /// Whether this span was created by [`Span::key_share`].
     pub(crate) fn is_key_share(&self) -> bool {
         self.end.as_ref().is_some_and(Bytes::is_empty)
     }
@@ -87,6 +89,6 @@ pub struct Write {
     pub key: Bytes,
     /// New value; `None` deletes.
     pub value: Option<Bytes>,
-    /// The key must be absent when the write is validated; else the transaction is refused with [`Refusal::Duplicate`].
+    /// The key must be absent at validation. Otherwise the transaction is refused with [`Refusal::Duplicate`].
     pub insert: bool,
 }

@@ -1,4 +1,4 @@
-//! What travels about locks, from feature level 2 on.
+//! The parts of requests and responses that concern locks and waiting.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -6,56 +6,60 @@ use serde::{Deserialize, Serialize};
 use super::{LogIndex, Operation, Span, Term, TxnId};
 use crate::clock::Timestamp;
 
-/// Asks for locks on keys, and for their newest values. Who asks so never gives way to an older holder: it looks for deadlocks itself.
+/// Requests locks on keys, and their newest values, from feature level 2 on. The leader never aborts this request in
+/// favor of an older holder, because the sender detects deadlocks itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockRequest {
-    /// The transaction (its id is needed) and its patience.
+    /// Must have a transaction id.
     pub wait_policy: WaitPolicy,
-    /// Locked in key order, answered in the order given.
+    /// Locked in key order, and returned in the given order.
     pub keys: Vec<Bytes>,
-    /// How they are held.
+    /// The mode for all keys.
     pub mode: LockMode,
-    /// Keys that others hold are passed over.
+    /// Skip the keys that other transactions hold.
     pub skip_locked: bool,
-    /// The transaction's snapshot: the answer's is not below it.
+    /// The transaction's snapshot. The response's snapshot is at least this high.
     pub at: Option<Timestamp>,
 }
 
-/// Asks for exclusive locks on keys whose rows the transaction has read already. It takes the leading free keys, and
-/// waits for none.
+/// Requests exclusive locks on rows that the transaction has already read. It locks the keys up to the first one that
+/// another transaction holds, and never waits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockScanned {
     /// The transaction.
     pub txn: TxnId,
-    /// Its [age](Patience::age).
+    /// Its [age](WaitPolicy::age).
     pub age: u64,
     /// Ascending.
     pub keys: Vec<Bytes>,
-    /// The rows must not have changed after this. It is neither above `snapshot`, nor above the one they were read at.
+    /// The rows must not have changed after this timestamp. It is at most `snapshot`, and at most the snapshot at which
+    /// they were read.
     pub since: Timestamp,
-    /// The transaction's snapshot, from which on its commit validates the rows.
+    /// The transaction's snapshot. Its commit validates the rows from here on.
     pub snapshot: Timestamp,
 }
 
 /// How a key is held. The modes after [`LockMode::Unlocked`] need feature level 4.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockMode {
-    /// Against all other writers and [`LockMode::Shared`]. SQL's FOR NO KEY UPDATE.
+    /// Conflicts with other writers and [`LockMode::Shared`]. SQL's FOR NO KEY UPDATE.
     #[default]
     Exclusive,
-    /// Against writers.
+    /// Conflicts with writers.
     Shared,
-    /// Not at all: only its newest version is wanted.
+    /// Takes no lock, and only reads the newest version.
     Unlocked,
-    /// As [`LockMode::Exclusive`], and against [`LockMode::KeyShare`] too. SQL's FOR UPDATE.
+    /// Like [`LockMode::Exclusive`], but also conflicts with [`LockMode::KeyShare`]. SQL's FOR UPDATE.
     Removal,
-    /// As [`LockMode::Removal`], for a row that gets another key. Those who then find it gone are told so.
+    /// Like [`LockMode::Removal`], for a row whose key changes. Later requests that find the row gone learn that it has
+    /// moved.
     Move,
-    /// Against [`LockMode::Removal`] and deletion. The row may change meanwhile, so it does not join the read set.
+    /// Conflicts with [`LockMode::Removal`] and deletion. The row may change meanwhile, so it does not join the read
+    /// set.
     KeyShare,
-    /// Not at all: the request waits as for [`LockMode::KeyShare`], and reads the newest version.
+    /// Takes no lock, but waits like [`LockMode::KeyShare`], and reads the newest version.
     Probe,
-    /// Against commits that have read the key (rule 31, guards). It waits only for those in progress.
+    /// Refuses commits that have read the key (rule 31, guards). The request waits only for those in progress.
     Guard,
 }
 
@@ -92,11 +96,11 @@ impl LockOptions {
 pub struct LockedKeys {
     /// A safe snapshot at which the rows are the newest.
     pub snapshot: Timestamp,
-    /// The log index that a replica must have applied to read at `snapshot`; may be [`super::UNSETTLED`].
+    /// The log index that a replica must have applied to read at `snapshot`, or [`super::NO_INDEX`].
     pub index: LogIndex,
     /// The log index that is enough to read system keys at `snapshot`.
     pub system_index: LogIndex,
-    /// `None` for a key that was passed over.
+    /// `None` for a key that was skipped.
     pub rows: Vec<Option<LockedRow>>,
     /// The positions of the rows whose deletion was a [move](LockMode::Move), as far as the leader remembers.
     pub moved: Vec<u32>,
@@ -104,8 +108,9 @@ pub struct LockedKeys {
     pub lock_session: Option<LockSessionId>,
 }
 
-/// Identifies an unbroken period in which a leader has kept a transaction's locks. A transaction that loses its locks
-/// and takes new ones gets another. A tenure lasts through a leadership transfer that passes the locks on.
+/// Identifies a *lock session*: an unbroken period in which a set's leader has kept a transaction's locks. A
+/// transaction that loses its locks and takes new ones starts a new session. A session survives a leadership transfer
+/// that passes the locks on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockSessionId {
     /// The term in which it began.
@@ -117,7 +122,7 @@ pub struct LockSessionId {
 /// The locks that a commit relies on, because its read set does not cover them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequiredLocks {
-    /// The transaction's locks must have lasted since they were granted.
+    /// The transaction's lock session must still be this one.
     pub lock_session: Option<LockSessionId>,
     /// The commit takes these keys in [`LockMode::KeyShare`] unless it holds them, and is refused if it cannot.
     pub key_shares: Vec<Bytes>,
@@ -134,10 +139,10 @@ impl RequiredLocks {
     }
 }
 
-/// Locks that a transaction gives up before its end. Its waiting requests for them end too.
+/// Locks that a transaction releases before its end. Its waiting requests for them end too.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockRelease {
-    /// Rises within the transaction, so that a late copy cannot release a lock that was taken again.
+    /// Increases within the transaction, so that a late duplicate cannot release a lock that was taken again.
     pub number: u64,
     /// Keys that are held exclusively or in [`LockMode::Shared`].
     pub keys: Vec<Bytes>,
@@ -149,48 +154,48 @@ pub struct LockRelease {
     pub ranges: Vec<Span>,
 }
 
-/// The newest version of a locked key. All is zero if it was never written, or too long ago to be known.
+/// The newest version of a locked key. The timestamps are zero if the store has no version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockedRow {
     /// The value, if there is a row.
     pub value: Option<Bytes>,
     /// As [`super::NewestRow::changed_at`].
     pub changed_at: Timestamp,
-    /// Its commit's timestamp, by which a cut sees it or not.
+    /// The commit timestamp, which decides whether a global snapshot sees the version.
     pub committed_at: Timestamp,
-    /// Who wrote it.
+    /// The transaction that wrote it.
     pub writer: Option<TxnId>,
 }
 
-/// One transaction waits for another.
+/// An edge of the wait-for graph: one transaction waits for another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WaitEdge {
-    /// Who waits.
+    /// The waiting transaction.
     pub txn: TxnId,
-    /// Its [age](Patience::age).
+    /// Its [age](WaitPolicy::age).
     pub age: u64,
-    /// Who has to end first.
+    /// The transaction that it waits for.
     pub holder: TxnId,
-    /// What it waits for, if that is known.
+    /// The contended key, if it is known.
     pub key: Option<Bytes>,
-    /// The holder has been prepared for longer than an outcome takes.
+    /// The holder has been prepared for longer than an outcome normally takes.
     pub in_doubt: bool,
 }
 
-/// The age of the grid's own backfills. They give way to everybody, and hold their locks only briefly.
+/// The age of the grid's own backfills. They count as the youngest transactions, and hold their locks only briefly.
 pub const BACKGROUND_AGE: u64 = u64::MAX;
 
-/// How long a request may wait for locks and intents, and what its transaction is to the others who wait.
+/// How long a request may wait for locks and intents, and its priority in a deadlock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitPolicy {
-    /// The waiting transaction, if it has an id yet. Its own locks and writes do not stand in its way.
+    /// The waiting transaction, if it has an id yet. Its own locks and writes do not block it.
     pub txn: Option<TxnId>,
-    /// Its age: the lower the older, kept when it is repeated. Only compared, so its source may be any.
+    /// The transaction's start time in any unit: lower is older. A retry keeps the age of the first attempt.
     pub age: u64,
-    /// It holds locks somewhere, so it may be part of a deadlock: being younger than the holder, it gives up after
-    /// `deadlock_timeout` with [`Refusal::LockTimeout`].
+    /// The transaction holds locks in some set, so it may be part of a deadlock. If it is younger than the holder, it
+    /// gives up after `deadlock_timeout` with [`super::Refusal::LockTimeout`].
     pub holds_locks: bool,
-    /// The most it waits, in milliseconds.
+    /// The longest wait, in milliseconds.
     pub limit_ms: u32,
 }
 
@@ -199,7 +204,7 @@ pub struct WaitPolicy {
 pub struct NewestRow {
     /// The value, if there is a row.
     pub value: Option<Bytes>,
-    /// When the key was last written (its commit's or outcome's timestamp, the higher one); zero if never, or too long ago to be
-    /// known.
+    /// When the key was last written: the higher of the commit and outcome timestamps. Zero if it was never written, or
+    /// if its deletion has been garbage-collected.
     pub changed_at: Timestamp,
 }

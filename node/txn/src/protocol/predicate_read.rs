@@ -1,4 +1,4 @@
-//! Ranges that were read for some of their rows only (rule 25).
+//! Predicate reads: scans whose result depends only on the rows that match a filter (rule 25).
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -6,35 +6,36 @@ use serde::{Deserialize, Serialize};
 use super::{Span, WaitPolicy};
 use crate::clock::Timestamp;
 
-/// The rows of `[start, end)` that meet a condition were read; of the others only that they do not.
+/// A read of the rows in `[start, end)` that match a predicate. The reader knows of the other rows only that they do
+/// not match.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PredicateRead {
     /// First key.
     pub start: Bytes,
     /// First key after the range.
     pub end: Bytes,
-    /// A program, of which only [`PushdownRunner::matches`](crate::traits::RowProgram::meets) is asked.
+    /// A pushdown plan, of which only [`matches`](crate::traits::PushdownRunner::matches) is used.
     pub predicate: Bytes,
 }
 
 impl PredicateRead {
-    /// All its keys.
+    /// The whole range.
     pub fn span(&self) -> Span {
         Span::range(self.start.clone(), self.end.clone())
     }
 }
 
-/// [`Operation::Validate`](super::Operation::Validate) for the beginning of a search.
+/// Validates a predicate read. The response may cover only the first part of its range.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ValidatePredicate {
-    /// The asking transaction, and how long it waits for intents.
+    /// The validating transaction, and how long it waits for intents.
     pub wait_policy: WaitPolicy,
-    /// The snapshot at which the search holds.
+    /// The snapshot at which the range was read.
     pub snapshot: Timestamp,
-    /// What is left of it.
+    /// The part that is not validated yet.
     pub predicate_read: PredicateRead,
-    /// Move the snapshot.
+    /// Advances the snapshot, as in [`Operation::Validate`](super::Operation::Validate).
     pub advance_to: Option<Timestamp>,
-    /// Prove leadership.
+    /// Confirm leadership.
     pub quorum_check: bool,
 }

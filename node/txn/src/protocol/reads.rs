@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use super::{Operation, Response};
 use crate::clock::Timestamp;
 
-/// Once so many bytes are in an answer, it ends: what was asked for behind that is to be asked for again.
+/// A response ends once it has this many bytes. The caller must request the remaining reads again.
 pub const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
-/// One read of a [`Operation::Read`].
+/// One read of an [`Operation::Read`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadOp {
     /// One key.
@@ -28,35 +28,35 @@ pub enum ReadOp {
         reverse: bool,
         /// The most rows of the page; at least 1.
         rows_max: u32,
-        /// Ends the page once so many bytes are in it.
+        /// The page ends once it has this many bytes.
         bytes_max: u32,
-        /// Run over the rows instead of sending them ([`PushdownEngine`](crate::traits::Programs)); answered by [`ReadResult::Output`]. The bounds are
-        /// then about the rows that it is run over.
+        /// A [pushdown plan](crate::traits::PushdownEngine) to run over the rows, which returns [`ReadResult::Output`]
+        /// instead of them. The limits then apply to the plan's input.
         pushdown: Option<Bytes>,
     },
 }
 
-/// The answer to one [`ReadOp`].
+/// The result of one [`ReadOp`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadResult {
-    /// To a `Get`: the value, if there is a row.
+    /// The result of a `Get`: the value, if there is a row.
     Value(Option<Bytes>),
-    /// To a `Scan`.
+    /// The result of a `Scan`.
     Page {
-        /// Keys and values in the order asked for.
+        /// Keys and values in scan order.
         rows: Vec<(Bytes, Bytes)>,
-        /// Where the next page goes on: the next `start` (ascending) or the next `end` (descending). `None`: the range is
-        /// complete. The span read is what lies before (after) it.
+        /// The next page's `start`, or its `end` in a descending scan. The page covers the range up to this key. `None`
+        /// if the range is complete.
         resume: Option<Bytes>,
     },
-    /// To a `Scan` with a program.
+    /// The result of a `Scan` with a pushdown plan.
     Output {
-        /// What the program gave for the rows of the page; or what it says is wrong with the first of them.
+        /// The plan's output for the page, or its error for the page's first row.
         result: Result<Bytes, Bytes>,
-        /// As in a page; behind the row that is wrong.
+        /// As in a page. After an error, the scan resumes behind the failing row.
         resume: Option<Bytes>,
-        /// The number of rows that the program was run over; 0 from a binary that does not report it. It is sent after
-        /// the [`Response`], where those binaries do not look.
+        /// The number of input rows, or 0 from a binary that does not report it. It is sent after the encoded
+        /// [`Response`], where those binaries ignore it.
         #[serde(skip)]
         examined: u32,
     },
@@ -76,9 +76,9 @@ impl ReadResult {
 /// Rows read at a snapshot by one replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadResponse {
-    /// One result for each read, all at the snapshot, up to [`RESPONSE_BYTES_MAX`]; at least one.
+    /// One result for each read, up to [`RESPONSE_BYTES_MAX`], and at least one.
     Rows(Vec<ReadResult>),
-    /// A version is uncertain at the snapshot (rule 3): move the snapshot to this timestamp, with everything read before
-    /// validated, have the leader make it safe ([`Operation::Snapshot`]), and read again.
+    /// A version is uncertain at the snapshot (rule 3, uncertainty interval). The reader must validate its earlier
+    /// reads, advance to this timestamp, have the leader make it safe ([`Operation::Snapshot`]), and read again.
     Uncertain(Timestamp),
 }

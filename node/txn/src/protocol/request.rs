@@ -18,7 +18,7 @@ use crate::clock::Timestamp;
 /// The most bytes of keys and values in a staged batch of several writes.
 pub const STAGED_BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// The most bytes of key and value in one write. Binaries below feature level 3 take only [`STAGED_BATCH_BYTES_MAX`].
+/// The most bytes of key and value in one write. Binaries below feature level 3 accept only [`STAGED_BATCH_BYTES_MAX`].
 pub const WRITE_BYTES_MAX: usize = 16 << 20;
 
 /// The most bytes of keys and values in one commit or prepare; larger transactions stage their writes.
@@ -27,37 +27,39 @@ pub const COMMIT_BYTES_MAX: usize = 8 << 20;
 /// A message to the leader of a replica set.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// Who sends it.
+    /// The sender.
     pub sender: Sender,
-    /// The sender's clock, merged by the receiver. All prepares of one transaction have the same (rule 13).
+    /// The sender's clock, merged by the receiver. All prepares of one transaction have the same (rule 13, bounded
+    /// waiting).
     pub clock: Timestamp,
-    /// What is asked for.
+    /// The requested operation.
     pub operation: Operation,
-    /// With an operation that [asks for proof](Operation::asks_for_proof), where the sender has an element of the set. It travels behind the
-    /// request, where programs that know nothing of it do not look.
+    /// Set if the operation [needs a quorum check](Operation::needs_quorum_check) and the sender has an element of the
+    /// set. It is sent after the encoded request, where older binaries ignore it.
     #[serde(skip)]
     pub voucher: Option<Voucher>,
 }
 
 impl Request {
-    /// One without a voucher.
+    /// A request without a voucher.
     pub fn new(sender: Sender, clock: Timestamp, operation: Operation) -> Request {
         Request { sender, clock, operation, voucher: None }
     }
 }
 
-/// The vote that an element held when a request left its instance, and so after all that the request is to prove something about (rule 7).
+/// The Raft vote of the sender's own element, read just before the request was sent. The leader can count it towards
+/// the request's quorum check, and so save a round of messages (rule 7, ReadIndex).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Voucher {
-    /// The element that held it.
+    /// The element that has voted.
     pub voter: u64,
-    /// The element that it was for.
+    /// The element that it has voted for.
     pub leader: u64,
-    /// In this term.
+    /// The term of the vote.
     pub term: Term,
 }
 
-/// Who sends a request.
+/// The sender of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sender {
     /// A gateway process.
@@ -66,35 +68,37 @@ pub enum Sender {
     Set(SetId),
 }
 
-/// What every message of a gateway says about it.
+/// The gateway's state, which is part of each of its requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GatewayStatus {
     /// The gateway process. A higher incarnation of the same instance proves that all lower ones have ended.
     pub gateway: GatewayId,
-    /// The low watermark: every transaction of this process with a lower id is finished, its outcome applied by all its
-    /// participants, and nobody at the gateway will send or ask anything about it any more.
+    /// The low watermark. Every transaction of this process with a lower id is finished: all its participants have
+    /// applied its outcome, and the gateway sends no further request about it.
     pub watermark: TxnId,
-    /// The lowest snapshot that is still read or will be validated; garbage collection stays below it.
+    /// The oldest snapshot that is still read or will be validated. Garbage collection stays below it.
     pub oldest_snapshot: Option<Timestamp>,
 }
 
-/// What a leader is asked to do. Operations marked *any time* may be repeated freely; the others are recognised by their
-/// transaction (and batch) and executed at most once in a term.
+/// An operation for a leader. *Idempotent* operations may be resent at any time. The others are recognized by their
+/// transaction (and batch number), and executed at most once in a term.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
-    /// The gateway lives. Sent at least every 150 ms to each set where it holds locks, every second to all others.
-    /// Any time; answered by [`Reply::Done`].
+    /// Shows that the gateway is alive. Sent at least every 150 ms to each set where it holds locks, and every second
+    /// to the others. Idempotent. Returns [`Reply::Done`].
     Heartbeat,
-    /// Asks for a snapshot that any replica can read at, once it has applied the index in the answer. Any time; answered by
+    /// Requests a snapshot that any replica can read once it has applied the returned log index. Idempotent. Returns
     /// [`Reply::Snapshot`].
     Snapshot {
-        /// `None`: a new snapshot, which shows everything acknowledged before the request. `Some`: a snapshot given out by
-        /// another set, or one moved up past an uncertain version; this leader makes it safe here.
+        /// `None` requests a new snapshot, which includes everything acknowledged before the request. Otherwise the
+        /// leader makes this snapshot safe in its set. Another set has issued it, or it has advanced past an uncertain
+        /// version.
         at: Option<Timestamp>,
-        /// Prove leadership. Without, every set of the transaction must be validated with proof before it ends (rule 11).
+        /// Confirm leadership. If false, the transaction must validate every set with a quorum check before it ends
+        /// (rule 11, validation before results).
         quorum_check: bool,
     },
-    /// Reads at the leader. Any time; answered by [`Reply::Read`] or [`Reply::Uncertain`].
+    /// Reads at the leader. Idempotent. Returns [`Reply::Read`] or [`Reply::Uncertain`].
     Read {
         /// As in [`Operation::Snapshot`].
         at: Option<Timestamp>,
@@ -105,90 +109,94 @@ pub enum Operation {
         /// What to read.
         reads: Vec<ReadOp>,
     },
-    /// Reads at a cut, at any element that has applied what its leader named. Any time; answered by [`Reply::Read`].
+    /// Reads at a global snapshot, at any element that has applied `index`. Idempotent. Returns [`Reply::Read`].
     ReadAtGlobalSnapshot {
-        /// The cut's timestamp.
+        /// The snapshot's timestamp.
         at: Timestamp,
-        /// What came with [`Operation::Cut`] from this set.
+        /// The log index that this set has returned for [`Operation::Cut`].
         index: LogIndex,
-        /// How long to wait for intents at or below the cut.
+        /// How long to wait for intents at or below the snapshot.
         wait_policy: WaitPolicy,
         /// What to read.
         reads: Vec<ReadOp>,
     },
-    /// The first half of a cut through all sets (rule 17): from now on no commit and no prepare gets a timestamp here, until
-    /// [`Operation::Cut`] comes or too much time has passed. Any time; answered by [`Reply::Frozen`] once all that has one is applied.
+    /// The first step of a global snapshot (rule 17, global read snapshots). The leader assigns no timestamps to
+    /// commits and prepares until [`Operation::Cut`] arrives or the freeze expires. Idempotent. Returns
+    /// [`Reply::Frozen`] once all commands that already have a timestamp are applied.
     Freeze {
-        /// It is the first set of a cut, frozen before the others: here cuts take turns, and leave writers time in between.
+        /// This set is frozen before the others. Snapshots take turns here, with a pause for writers between them.
         first: bool,
     },
-    /// The second half, sent when all sets are frozen: what gets a timestamp from now on lies above the cut. Answered by
-    /// [`Reply::Snapshot`] with proof that this element has led since it froze; refused with [`Refusal::NotFrozen`] if it was not frozen all
-    /// the time.
+    /// The second step of a global snapshot, sent when all sets are frozen. It ends the freeze, and later timestamps
+    /// are above `at`. Returns [`Reply::Snapshot`] after a quorum check in the freeze's term, or [`Refusal::NotFrozen`]
+    /// if the freeze did not last.
     Cut {
-        /// The term in which it was frozen.
+        /// The term of the freeze.
         term: Term,
         /// The number of the freeze.
         freeze_id: u64,
-        /// The highest timestamp that the sets answered with. `None`: there will be no cut, only thaw; answered by [`Reply::Done`].
+        /// The highest timestamp that the frozen sets have returned. `None` only ends the freeze, and returns
+        /// [`Reply::Done`].
         at: Option<Timestamp>,
     },
-    /// Locks keys exclusively and reads their newest values. Keys already locked by the transaction are just read. The locks
-    /// end with the transaction: a refusal or timeout here leaves those obtained before. Any time; answered by [`Reply::Locked`].
+    /// Locks keys exclusively and reads their newest values. Keys that the transaction holds already are only read.
+    /// Locks last until the transaction ends, so a refusal or timeout keeps those already granted. Idempotent. Returns
+    /// [`Reply::Locked`].
     Lock {
-        /// The transaction (its id is needed) and its patience.
+        /// Must have a transaction id.
         wait_policy: WaitPolicy,
-        /// The keys; locked in key order, answered in the order given.
+        /// Locked in key order, and returned in the given order.
         keys: Vec<Bytes>,
     },
-    /// Locks spans against writers, for a transaction whose validation has failed too often. A commit that writes into them
-    /// is refused. Any time; answered by [`Reply::Done`].
+    /// Locks spans against writers, for a transaction whose validation has failed too often. A commit that writes into
+    /// them is refused. Idempotent. Returns [`Reply::Done`].
     LockShared {
-        /// The transaction (its id is needed) and its patience.
+        /// Must have a transaction id.
         wait_policy: WaitPolicy,
         /// The spans.
         spans: Vec<Span>,
     },
-    /// Drops the locks of a transaction that ends without commit, and its staged writes. Any time; answered by [`Reply::Done`].
+    /// Drops the locks and staged writes of a transaction that ends without a commit. Idempotent. Returns
+    /// [`Reply::Done`].
     Unlock {
         /// The transaction.
         txn: TxnId,
     },
-    /// Validates and commits a transaction whose only participant is this set, as one entry. Answered by
+    /// Validates and commits a transaction whose only participant is this set, with one log entry. Returns
     /// [`Reply::Committed`].
     Commit {
         /// The only term that may execute this.
         term: Term,
         /// The transaction.
         txn: TxnId,
-        /// The snapshot at which `reads` hold; of no meaning without reads.
+        /// The snapshot at which `reads` were read. Ignored without reads.
         snapshot: Timestamp,
         /// Everything read in this set.
         reads: Vec<Span>,
         /// Everything written in this set.
         writes: Vec<Write>,
     },
-    /// Validates and prepares this set's part of a transaction. Once all participants are prepared the transaction is
-    /// committed at the highest prepare timestamp. Answered by [`Reply::Prepared`] after it is applied here. A transaction with
-    /// staged writes always ends this way, also when this set is its only participant.
+    /// Validates and prepares this set's part of a transaction. Once all participants have prepared, the transaction is
+    /// committed at the highest prepare timestamp. Returns [`Reply::Prepared`] once it is applied. A transaction with
+    /// staged writes always prepares, even if this set is its only participant.
     Prepare {
         /// The only term that may execute this.
         term: Term,
         /// The transaction.
         txn: TxnId,
-        /// The snapshot at which `reads` hold; of no meaning without reads.
+        /// The snapshot at which `reads` were read. Ignored without reads.
         snapshot: Timestamp,
         /// Everything read in this set.
         reads: Vec<Span>,
         /// Everything written in this set that was not staged.
         writes: Vec<Write>,
-        /// How many batches were staged here before; all must be there.
+        /// The number of batches staged in this set. All of them must have arrived.
         staged: u32,
         /// All sets that take part, this one included.
         participants: Vec<SetId>,
     },
-    /// Stages a batch of a large transaction's writes (at most [`STAGED_BATCH_BYTES_MAX`]); a batch is sent when the one before
-    /// it is acknowledged. Its keys are locked from now on. A refusal is final for the transaction. Answered by [`Reply::Done`].
+    /// Stages a batch of a large transaction's writes, of at most [`STAGED_BATCH_BYTES_MAX`], and locks its keys. A
+    /// batch is sent when the previous one is acknowledged. A refusal ends the transaction. Returns [`Reply::Done`].
     Stage {
         /// The only term that may execute this.
         term: Term,
@@ -196,82 +204,89 @@ pub enum Operation {
         txn: TxnId,
         /// Number of the batch in this set, from 0 without gaps.
         batch: u32,
-        /// The writes; they replace staged writes of the same keys. Shared, since the sender keeps them for another attempt.
+        /// They replace earlier staged writes of the same keys. Shared, because the sender keeps them for a retry.
         writes: Arc<Vec<Write>>,
     },
-    /// Tells the outcome. Answered by [`Reply::Resolved`] when it is applied. Any time, until it succeeds.
+    /// Delivers a transaction's outcome. Idempotent, and resent until it succeeds. Returns [`Reply::Resolved`] once it
+    /// is applied.
     Resolve {
         /// The transaction.
         txn: TxnId,
         /// Its outcome.
         outcome: Outcome,
     },
-    /// Asks what became of a transaction. Any time; answered by [`Reply::Status`].
+    /// Requests a transaction's status. Idempotent. Returns [`Reply::Status`].
     Inquire {
         /// The transaction.
         txn: TxnId,
-        /// If nothing is known of it, replicate a refusal first, so that the answer is final.
+        /// If the transaction is unknown here, replicate a refusal first, so that the status is final.
         refuse: bool,
     },
-    /// Whether nothing in the spans has changed since the snapshot, and nothing is about to. Any time; answered by
-    /// [`Reply::Valid`] or refused with [`Refusal::Conflict`].
+    /// Checks that nothing in the spans has changed since the snapshot, or is about to. Idempotent. Returns
+    /// [`Reply::Valid`] or [`Refusal::Conflict`].
     Validate {
-        /// The asking transaction, if it has an id; its own writes and locks do not count.
+        /// The validating transaction, if it has an id. Its own writes and locks are no conflict.
         txn: Option<TxnId>,
         /// The snapshot at which the spans were read.
         snapshot: Timestamp,
         /// The spans read in this set.
         spans: Vec<Span>,
-        /// Move the snapshot: when valid, the spans are unchanged up to this timestamp too, and stay so at it for ever.
+        /// Advances the snapshot. On success, the spans are unchanged up to this timestamp, and nothing can commit at
+        /// or below it any more.
         advance_to: Option<Timestamp>,
-        /// Prove leadership after the validation began (needed at the end of a transaction that writes nothing here).
+        /// Confirm leadership after the validation has begun. A transaction that writes nothing here needs this at its
+        /// end.
         quorum_check: bool,
     },
-    /// Marks a position in the log at which every replica hashes its rows. Answered by [`Reply::Checkpoint`].
+    /// Marks a position in the log at which every replica hashes its rows. Returns [`Reply::Checkpoint`].
     Checkpoint {
-        /// Names the hash at each replica.
+        /// Identifies the hash at each replica.
         nonce: u64,
     },
-    /// Asks what became of a transaction of which a participant has ended (rule 18). Any time; answered by [`Reply::Status`].
+    /// Requests the status of a transaction that has lost a participant (rule 18, lost participants). Idempotent.
+    /// Returns [`Reply::Status`].
     InquireAfterLoss {
         /// The transaction.
         txn: TxnId,
-        /// There is no answer before so many successions are in the log.
+        /// The request fails until the log has recorded this many set replacements.
         replacement_count: usize,
     },
-    /// Asks what is prepared. Any time; answered by [`Reply::OldestPrepared`], with proof.
+    /// Requests the oldest prepare timestamp. Idempotent. Returns [`Reply::OldestPrepared`] after a quorum check.
     OldestPrepared {
-        /// There is no answer before so many successions are in the log.
+        /// The request fails until the log has recorded this many set replacements.
         replacement_count: usize,
     },
-    /// No copy that counts lacks the outcome of a commit at or below this timestamp (rule 19). Any time; answered by [`Reply::Done`].
+    /// Allows the set to forget old multi-set commits, because every replica that could revive a set has their outcomes
+    /// (rule 19, outcome retention for revived replicas). Idempotent. Returns [`Reply::Done`].
     ReleaseOutcomes {
-        /// The timestamp.
+        /// Commits at or below this timestamp may be forgotten.
         up_to: Timestamp,
     },
-    /// Something about epochs. Any time; answered by [`Reply::Epochs`].
+    /// An operation on epochs. Idempotent. Returns [`Reply::Epochs`].
     Epochs(Box<EpochOperation>),
-    /// [`Operation::Lock`] in all its ways. Any time; answered by [`Reply::LockedRows`].
+    /// [`Operation::Lock`] with a choice of modes. Idempotent. Returns [`Reply::LockedRows`].
     LockRows(Box<LockRequest>),
-    /// Asks who waits for whom. Any time; answered by [`Reply::WaitGraph`].
+    /// Requests the wait-for graph of this set. Idempotent. Returns [`Reply::WaitGraph`].
     WaitGraph,
-    /// Asks for how long nothing was heard of an instance's gateway. Any time; answered by [`Reply::GatewaySilence`].
+    /// Requests the time since the last message of an instance's gateway. Idempotent. Returns
+    /// [`Reply::GatewaySilence`].
     GatewaySilence {
         /// The instance.
         instance: u32,
     },
-    /// Whether no row of a search has changed that meets its condition or has met it (rule 25). Waits for intents. Any time; answered by
-    /// [`Reply::PredicateValid`] or refused with [`Refusal::Conflict`].
+    /// Checks that no changed row in the range matches the predicate, or has matched it (rule 25, predicate reads).
+    /// Waits for intents. Idempotent. Returns [`Reply::PredicateValid`] or [`Refusal::Conflict`].
     ValidatePredicate(Box<ValidatePredicate>),
-    /// Has commits of others refused that write into the spans, until the transaction's own is answered or a moment has passed, and waits for those under way.
-    /// Any time; answered by [`Reply::Snapshot`], without proof.
+    /// Refuses other commits that write into the spans, and waits for those in progress. The fence ends with the
+    /// transaction's own commit, or after a short time. Idempotent. Returns [`Reply::Snapshot`], without a quorum
+    /// check.
     Fence {
-        /// The transaction (its id is needed) and its age.
+        /// Must have a transaction id. Of two overlapping fences, the older transaction's wins.
         wait_policy: WaitPolicy,
         /// The spans.
         spans: Vec<Span>,
     },
-    /// Releases some exclusive locks of a transaction that goes on. From feature level 3 on. Any time; answered by
+    /// Releases some exclusive locks of a transaction that continues. From feature level 3 on. Idempotent. Returns
     /// [`Reply::Done`].
     UnlockKeys {
         /// The transaction.
@@ -279,22 +294,22 @@ pub enum Operation {
         /// Keys that it does not hold are ignored.
         keys: Vec<Bytes>,
     },
-    /// From feature level 3 on. Any time; answered by [`Reply::Backfilled`], or by [`Reply::Committed`] if an earlier
-    /// copy of it was executed.
+    /// Loads index entries. From feature level 3 on. Idempotent. Returns [`Reply::Backfilled`], or [`Reply::Committed`]
+    /// if an earlier copy of the request was executed.
     Backfill(Box<Backfill>),
-    /// From feature level 3 on. Any time; answered by [`Reply::Unchanged`].
+    /// Locks rows that were just scanned. From feature level 3 on. Idempotent. Returns [`Reply::Unchanged`].
     LockScanned(Box<LockScanned>),
     /// [`Operation::LockScanned`] in [`LockMode::Removal`]. From feature level 4 on.
     LockScannedForRemoval(Box<LockScanned>),
-    /// [`Operation::LockRows`] with options. From feature level 4 on. Any time; answered by [`Reply::LockedKeys`].
+    /// [`Operation::LockRows`] with options. From feature level 4 on. Idempotent. Returns [`Reply::LockedKeys`].
     LockKeys(Box<(LockRequest, LockOptions)>),
-    /// Releases some locks of a transaction that goes on. From feature level 4 on. Any time; answered by
+    /// Releases some locks of a transaction that continues. From feature level 4 on. Idempotent. Returns
     /// [`Reply::Done`].
     ReleaseLocks(TxnId, Box<LockRelease>),
     /// An [`Operation::Commit`] or [`Operation::Prepare`] that relies on locks. From feature level 4 on.
     WithRequiredLocks(Box<(RequiredLocks, Operation)>),
-    /// [`Operation::Freeze`] for a cut through only some sets. Answered by [`Reply::FrozenPartial`]. From feature level
-    /// 4 on.
+    /// [`Operation::Freeze`] for a snapshot of only some sets. From feature level 4 on. Returns
+    /// [`Reply::FrozenPartial`].
     FreezePartial {
         /// As in [`Operation::Freeze`].
         first: bool,
@@ -302,7 +317,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Whether the sender wants proof that the receiver led at some moment after it was sent.
+    /// Whether the receiver must confirm that it was the leader at some moment after the request was sent.
     pub fn needs_quorum_check(&self) -> bool {
         matches!(
             self,

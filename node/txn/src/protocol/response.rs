@@ -12,124 +12,127 @@ use super::{EpochReply, LockedKeys, LockedRow, LogIndex, NewestRow, ReadResult, 
 use super::{NO_INDEX, Operation, RESPONSE_BYTES_MAX, ReadResponse, is_system_key};
 use crate::clock::Timestamp;
 
-/// A leader's answer.
+/// A leader's response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Response {
-    /// The answering instance's clock, merged by the receiver.
+    /// The responding instance's clock, merged by the receiver.
     pub clock: Timestamp,
-    /// The term in which the answering element leads, if it does.
+    /// The term in which the responding element leads, if it does.
     pub term: Option<Term>,
-    /// The answer.
+    /// The result of the operation.
     pub result: Result<Reply, Failure>,
 }
 
-/// An answer that is no failure.
+/// The result of a successful operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     /// Done.
     Done,
-    /// The snapshot is safe: what any replica has applied up to the index is all there is at or below it.
+    /// The snapshot is safe: the log up to `index` has everything at or below it.
     Snapshot {
         /// The snapshot.
         snapshot: Timestamp,
-        /// What a replica must have applied to read at it.
+        /// The log index that a replica must have applied to read at the snapshot.
         index: LogIndex,
     },
     /// Rows read.
     Read {
-        /// The snapshot read at; with a new snapshot, also where the leader moved it past uncertain versions.
+        /// The snapshot of the results. The leader may have advanced a new snapshot past uncertain versions.
         snapshot: Timestamp,
-        /// What a replica must have applied to read at it; may be [`NO_INDEX`] if the asker holds locks.
+        /// The log index that a replica must have applied to read at the snapshot. May be [`NO_INDEX`] if the reader
+        /// holds locks.
         index: LogIndex,
-        /// One result for each read, up to [`RESPONSE_BYTES_MAX`]; at least one.
+        /// One result for each read, up to [`RESPONSE_BYTES_MAX`], and at least one.
         results: Vec<ReadResult>,
     },
-    /// Frozen: every commit and prepare with a timestamp is applied, and lies at or below `at`.
+    /// The set is frozen. Every commit and prepare that has a timestamp is applied, and is at or below `at`.
     Frozen {
         /// The term in which it is frozen.
         term: Term,
-        /// Names the freeze in this term.
+        /// Identifies the freeze in this term.
         freeze_id: u64,
-        /// The lowest timestamp that a cut may have.
+        /// The lowest timestamp that the global snapshot may have.
         at: Timestamp,
     },
-    /// See [`ReadResponse::Uncertain`]. Only when the snapshot was given by the asker.
+    /// See [`ReadResponse::Uncertain`]. Only returned if the request specified the snapshot.
     Uncertain(Timestamp),
     /// All keys are locked.
     Locked {
-        /// A safe snapshot at which the rows are the newest, for a transaction that has none yet (unproven).
+        /// A safe snapshot at which the rows are the newest, for a transaction that has none yet. No quorum check
+        /// covers it.
         snapshot: Timestamp,
-        /// What a replica must have applied to read at it.
+        /// The log index that a replica must have applied to read at the snapshot.
         index: LogIndex,
-        /// The newest rows, in the order of the keys asked for, up to [`RESPONSE_BYTES_MAX`]; at least one.
+        /// The newest rows, in the order of the requested keys, up to [`RESPONSE_BYTES_MAX`], and at least one.
         rows: Vec<NewestRow>,
     },
     /// Committed at this timestamp.
     Committed(Timestamp),
     /// Prepared at this timestamp.
     Prepared(Timestamp),
-    /// The outcome recorded here: the one told, unless the transaction had ended before.
+    /// The outcome recorded here. It is the delivered one, unless the transaction had ended before.
     Resolved(Outcome),
-    /// What the transaction is here.
+    /// The transaction's status in this set.
     Status(TxnStatus),
     /// The spans are unchanged.
     Valid {
-        /// What a replica must have applied to read at the snapshot moved to, or [`NO_INDEX`].
+        /// The log index that a replica must have applied to read at the advanced snapshot, or [`NO_INDEX`].
         index: LogIndex,
     },
     /// The checkpoint was applied.
     Checkpoint,
-    /// What is prepared.
+    /// The result of [`Operation::OldestPrepared`].
     OldestPrepared {
         /// The lowest prepare timestamp of a transaction that has no outcome yet.
         oldest: Option<Timestamp>,
-        /// The highest timestamp in the log: later prepares lie above.
+        /// The highest timestamp in the log. Later prepares are above it.
         max_timestamp: Timestamp,
     },
-    /// To [`Operation::Epochs`].
+    /// The result of [`Operation::Epochs`].
     Epochs(Box<EpochReply>),
     /// As [`Reply::Locked`].
     LockedRows {
-        /// A safe snapshot at which the rows are the newest (unproven).
+        /// A safe snapshot at which the rows are the newest. No quorum check covers it.
         snapshot: Timestamp,
-        /// What a replica must have applied to read at it; may be [`NO_INDEX`].
+        /// The log index that a replica must have applied to read at the snapshot, or [`NO_INDEX`].
         index: LogIndex,
-        /// `None` for a key that was passed over.
+        /// `None` for a key that was skipped.
         rows: Vec<Option<LockedRow>>,
-        /// So much is enough to read [system keys](is_system_key) at it: no later entry up to `index` writes one, or prepares to.
+        /// The log index that is enough to read [system keys](is_system_key) at the snapshot. No later entry up to
+        /// `index` writes one or prepares to.
         system_index: LogIndex,
     },
-    /// To [`Operation::WaitGraph`].
+    /// The result of [`Operation::WaitGraph`].
     WaitGraph(Vec<WaitEdge>),
-    /// To [`Operation::GatewaySilence`]; no longer than this element has led.
+    /// The result of [`Operation::GatewaySilence`]. At most the time for which this element has led.
     GatewaySilence(Duration),
-    /// The search holds up to `resume`.
+    /// The predicate read is still valid, up to `resume`.
     PredicateValid {
-        /// What a replica must have applied to read at the snapshot moved to.
+        /// The log index that a replica must have applied to read at the advanced snapshot.
         index: LogIndex,
-        /// Other rows have changed.
+        /// Rows in the range have changed that do not match the predicate.
         has_changes: bool,
-        /// From where on it has to be asked again.
+        /// The start of the part that still has to be validated.
         resume: Option<Bytes>,
     },
-    /// To [`Operation::Backfill`].
+    /// The result of [`Operation::Backfill`].
     Backfilled {
-        /// The positions of the writes that were not committed, unless their keys had the same values already.
+        /// The positions of the writes that were not committed, except those whose keys had the same value already.
         skipped: Vec<u32>,
     },
-    /// To [`Operation::LockScanned`]: whether all keys are locked, and none of their rows has changed.
+    /// The result of [`Operation::LockScanned`]: whether all keys are locked, and none of their rows has changed.
     Unchanged(bool),
-    /// To [`Operation::LockKeys`].
+    /// The result of [`Operation::LockKeys`].
     LockedKeys(Box<LockedKeys>),
     /// [`Reply::Frozen`], where `at` also covers the commit timestamps of all resolved transactions.
     FrozenPartial {
         /// The term in which it is frozen.
         term: Term,
-        /// Names the freeze in this term.
+        /// Identifies the freeze in this term.
         freeze_id: u64,
-        /// The lowest timestamp that a cut may have.
+        /// The lowest timestamp that the global snapshot may have.
         at: Timestamp,
-        /// The participants of its unresolved prepares, which the cut must freeze too.
+        /// The participants of the set's unresolved prepares, which must be frozen too.
         participants: Vec<SetId>,
     },
 }
@@ -137,16 +140,16 @@ pub enum Reply {
 /// Why there is no [`Reply`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
-    /// This element does not lead (or not yet, or not provably). Nothing was executed, by this message.
+    /// This element is not the leader, or cannot confirm that it is. This copy of the request had no effect.
     NotLeader {
-        /// The instance that may lead; filled in by the node.
+        /// The instance that may be the leader. Filled in by the node.
         hint: Option<u32>,
     },
     /// Refused.
     Refused(Refusal),
-    /// The proposal was lost from sight: it may or may not be executed. Inquire.
+    /// The proposal may or may not be applied. The sender must inquire about the outcome.
     Unknown,
-    /// An intent that has to be waited for is not resolved: some participant of its transaction does not answer.
+    /// The request is blocked by an intent that cannot be resolved, because a participant does not respond.
     Blocked {
         /// The transaction in doubt.
         by: TxnId,
@@ -158,50 +161,51 @@ pub enum Failure {
 /// Why a leader refused. A refusal of a commit, prepare or stage is final for its transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// Something read has changed, or is about to: the transaction must be repeated (40001).
+    /// Something that was read has changed, or is about to. The transaction must be retried (40001).
     Conflict {
-        /// The key over which the transaction lost, if it is known.
+        /// The conflicting key, if it is known.
         key: Option<Bytes>,
         /// The other transaction, if it is known.
         with: Option<TxnId>,
     },
-    /// An inserted key exists (23505). Leadership was proven after it was found, and what the message read was valid.
+    /// An inserted key exists (23505). The request's reads were valid, and a quorum check has followed the discovery.
     Duplicate {
         /// The key.
         key: Bytes,
     },
     /// The snapshot is below the garbage-collection threshold (40001).
     SnapshotTooOld,
-    /// The message was addressed to another term, or is a duplicate whose first copy was refused or lost. Whether a first copy was
-    /// executed is not said: inquire before calling it failed.
+    /// The request was addressed to another term, or is a duplicate whose first copy was refused or lost. An earlier
+    /// copy may have been executed, so the sender must inquire before it reports a failure.
     WrongTerm,
-    /// The transaction was already refused here while it was in doubt, what it staged is not all here, or its gateway process has ended (40001).
+    /// The transaction was refused here while it was in doubt, some of its staged batches are missing, or its gateway
+    /// process has ended (40001).
     Aborted,
-    /// Its outcome was forgotten, or it lies below the gateway's watermark (40003).
+    /// The transaction is below its gateway's watermark, so its outcome may have been forgotten (40003).
     Forgotten,
-    /// A lock was not obtained, or an intent not resolved, within the time its age allows (40001).
+    /// A lock was not granted, or an intent not resolved, within the time that the wait policy allows (40001).
     LockTimeout {
         /// The key waited for.
         key: Bytes,
         /// The holder.
         holder: Option<TxnId>,
     },
-    /// The set cannot be frozen now, or was not frozen all the time until the cut came.
+    /// The set cannot be frozen now, or its freeze ended before [`Operation::Cut`] arrived.
     NotFrozen,
-    /// A bound of the leader was reached (53200, 54000).
+    /// A limit of the leader was reached (53200, 54000).
     Limit(String),
 }
 
-/// What a transaction is in one set.
+/// The status of a transaction in one set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnStatus {
     /// Its outcome is known here.
     Ended(Outcome),
     /// Prepared at this timestamp, outcome not known here.
     Prepared(Timestamp),
-    /// Its outcome was known by all participants and has been forgotten.
+    /// All participants knew its outcome, and this set has forgotten it.
     Forgotten,
-    /// Nothing is known of it (only when no refusal was asked for).
+    /// The set has no record of it. Only returned if the inquiry requested no refusal.
     Absent,
 }
 

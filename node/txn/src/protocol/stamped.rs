@@ -30,14 +30,14 @@ pub(crate) fn is_unstamped(key: &[u8]) -> bool {
     key.starts_with(&PROVISIONAL_PREFIX)
 }
 
-/// Gives a provisional key its final form, and leaves any other alone.
+/// Replaces the zeros in a provisional key by the commit timestamp. Other keys stay unchanged.
 pub(crate) fn stamp(key: &mut Bytes, commit: Timestamp) {
     if let Some(suffix) = key.strip_prefix(&PROVISIONAL_PREFIX) {
         *key = [&STAMPED_PREFIX[..], &commit.0.to_be_bytes(), suffix].concat().into();
     }
 }
 
-/// Whether a key is that of a row which the transaction with this commit timestamp has stamped.
+/// Whether the key is stamped with this commit timestamp.
 pub(crate) fn has_stamp(key: &[u8], commit: Timestamp) -> bool {
     key.strip_prefix(&STAMPED_PREFIX).is_some_and(|rest| rest.starts_with(&commit.0.to_be_bytes()))
 }

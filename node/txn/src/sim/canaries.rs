@@ -1,9 +1,9 @@
-//! Canaries: the simulation with one rule left out must notice it, else it proves nothing about that rule.
+//! Canaries: each disables one rule, and the simulation must detect that. Otherwise it proves nothing about the rule.
 
 use super::run;
 use super::world::{Feature, SimFaults};
 
-/// A rule left out, the disturbances under which its absence shows soonest, and a seed that has shown it.
+/// A disabled rule, the features under which that shows soonest, and a seed that has shown it.
 struct Canary {
     rule: &'static str,
     faults: SimFaults,
@@ -215,9 +215,9 @@ fn canaries() -> Vec<Canary> {
 }
 
 impl Canary {
-    /// What is noticed at a seed.
+    /// The failure that this seed finds, if any.
     fn detects(&self, seed: u64, features: &[Feature]) -> Option<String> {
-        // Without a rule an invariant of the product may break: noticed as well.
+        // A disabled rule may also trip an assertion in the product, which counts as detected.
         let run = || run(seed, &self.faults, Some(features));
         match std::panic::catch_unwind(run) {
             Ok(Ok(_)) => None,
@@ -227,7 +227,7 @@ impl Canary {
     }
 }
 
-/// Each is noticed at the seed that once showed it, or, since any change of the code moves the seeds, within so many others.
+/// Each canary tries its known seed first. Any code change can shift the seeds, so it then tries up to 3,000 others.
 #[test]
 fn every_disabled_rule_is_detected() {
     let mut missed = Vec::new();

@@ -1,6 +1,9 @@
-//! Who makes epochs in a simulated world and reads them later, and the oracle of rule 20: whenever and however an epoch is read, it has the commits at
-//! or below its timestamp, which are all that were acknowledged before it was asked for; and the last two, and those that are held, can be read.
-//! Writers also leave a stamped row, and a scan at any consistent moment has exactly those committed by then (rule 32).
+//! A simulated client that creates epochs and reads them later, and the checker for them (rule 20).
+//!
+//! However and whenever an epoch is read, it must have exactly the commits at or below its timestamp. These include all
+//! that were acknowledged before it was requested. The last two epochs and the held ones must stay readable. Writers
+//! also leave a stamped row, and a scan at any consistent snapshot must find exactly those committed by then (rule 32,
+//! stamped writes).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,16 +19,16 @@ use crate::coordinator::{Coordinator, Options, ScanRange, Transaction, TxnError}
 use crate::protocol::stamped::STAMPED_PREFIX;
 use crate::protocol::{Epoch, EpochSelector, SetId};
 
-/// What was made and seen.
+/// The epochs that were created, and the results of reading them.
 #[derive(Debug, Default)]
 pub(crate) struct EpochHistory {
-    /// With the events at which each was asked for, and given.
+    /// Each epoch, with the event numbers of its request and its response.
     made: Vec<(Epoch, u64, u64)>,
     held: Vec<Epoch>,
     rows: Vec<(Timestamp, Key, Value)>,
-    /// For a key and two epochs, the value at the later one if it was said to differ.
+    /// For two epochs and a key, the value at the later epoch if a change was reported.
     changes: Vec<(Option<Timestamp>, Timestamp, Key, Option<Value>)>,
-    /// For a moment, the stamps and writers of the stamped rows that were found.
+    /// For a snapshot, the stamps and writers of the stamped rows that were found.
     stamped: Vec<(Timestamp, BTreeSet<(u64, u32)>)>,
 }
 
@@ -33,7 +36,7 @@ fn sets_of(world: &World) -> Vec<SetId> {
     world.sets.iter().map(|set| set.set).collect()
 }
 
-/// Makes a few epochs, holds some, and looks at earlier ones. What fails is left.
+/// Creates a few epochs, holds some, and reads earlier ones. Failed operations are not retried.
 pub(crate) async fn epoch_client(world: Arc<World>, gateway: usize) {
     let (rng, coordinator) = (&world.rng, world.coordinator_of(gateway));
     for _ in 0..rng.within(2, 4) {
@@ -68,7 +71,7 @@ pub(crate) async fn epoch_client(world: Arc<World>, gateway: usize) {
     }
 }
 
-/// Notes what would be left; the world goes on.
+/// Records what a power cut would leave, without disturbing the running world.
 fn cut_power(world: &World) {
     let (rolled_back, mut epoch_history) = (super::power_cuts::roll_back_to_epoch(world), world.epoch_history.lock());
     let given = epoch_history.made.iter().map(|(epoch, ..)| epoch.number).max();
@@ -110,7 +113,7 @@ async fn read(world: &World, coordinator: &Coordinator, epoch: &Epoch) -> Result
 async fn scan_stamped(world: &World, reader: &mut Transaction, at: Timestamp) -> Result<(), TxnError> {
     let mut found = BTreeSet::new();
     for set in sets_of(world) {
-        // As a reader that has passed the provisional keys.
+        // Start after the provisional keys, like a reader that has already passed them.
         let mut next = Some(Bytes::from([&STAMPED_PREFIX[..], &1u64.to_be_bytes()].concat()));
         while let Some(start) = next {
             let end = Bytes::from_static(b"k");
@@ -156,7 +159,7 @@ async fn compare(
     Ok(())
 }
 
-/// In a world that is healed: lets all garbage be collected, and then reads what must have been kept.
+/// Lets a healed world collect all garbage, and then reads the epochs that must have been kept.
 pub(crate) async fn read_retained_epochs(world: &World) -> Result<(), String> {
     let coordinator = world.coordinator_of(0);
     let mut kept = BTreeMap::new();
@@ -190,7 +193,7 @@ async fn retry_until_ok<T>(attempt: impl AsyncFn() -> Result<T, TxnError>) -> Re
 }
 
 impl EpochHistory {
-    /// `committed`: the timestamp of each transaction that the logs have.
+    /// Checks the epochs against the history. `committed` has each transaction's commit timestamp from the logs.
     pub(crate) fn check(&self, history: &[Record], committed: &BTreeMap<u32, BTreeSet<u64>>) -> Result<(), String> {
         let stamp = |record: &Record| committed.get(&record.txn).and_then(BTreeSet::first).copied();
         let value_at = |at: Timestamp, key: Key| {

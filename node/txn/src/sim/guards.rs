@@ -15,7 +15,7 @@ use crate::protocol::LockMode;
 
 const PARENT: Key = 1;
 const CHILD: Key = KEYS_PER_SET + 1;
-/// Written by clients that have only seen the parent.
+/// Written by clients that have only read the parent.
 const OTHER: Key = KEYS_PER_SET;
 
 /// No other kind of client may run beside these, since it would write the keys without their locks.
@@ -47,7 +47,7 @@ async fn lock_parent(session: &mut Session, mode: LockMode) -> Result<(), TxnErr
 
 async fn change_parent(session: &mut Session) -> Result<(), TxnError> {
     let ((parents, parent), (children, child)) = (place(PARENT), place(CHILD));
-    // The guard comes first, so that the lock on the row belongs to its tenure.
+    // Take the guard first, so that the row's lock belongs to the same lock session.
     session.txn.guard(&[(parents, vec![parent])]).await?;
     lock_parent(session, LockMode::Removal).await?;
     let mut view = session.txn.read_view();
@@ -66,7 +66,7 @@ async fn change_child(session: &mut Session) -> Result<(), TxnError> {
 async fn share_parent(session: &mut Session) -> Result<(), TxnError> {
     lock_parent(session, LockMode::KeyShare).await?;
     pause(session).await;
-    // Moves the snapshot past changes of the parent, which is not in the read set.
+    // Advance the snapshot past changes of the parent, which is not in the read set.
     session.txn.advance_to_latest(place(OTHER).0).await?;
     session.write(OTHER, false).await
 }

@@ -1,47 +1,47 @@
-//! What the clients of a simulated grid saw, and the two oracles that judge it.
+//! The history that simulated clients have observed, and the two checkers for it.
 //!
-//! [`strictly_serializable`] looks by brute force for an order of all committed and some unknown transactions that fits
-//! real time and explains every read. [`timestamp_order_is_serial`] replays the writers by commit timestamp: a cut at
-//! any timestamp is then consistent.
+//! [`strictly_serializable`] searches by brute force for an order of all committed and some unknown transactions that
+//! respects real time and explains every read. [`timestamp_order_is_serial`] replays the writers by commit timestamp.
+//! If that explains their reads, a snapshot at any timestamp is consistent.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-/// A key of the simulated database, by number; the value is the number of the transaction that wrote it.
+/// A key of the simulated database, by number.
 pub(crate) type Key = usize;
-/// Who wrote a value; `None`: no row.
+/// A value is the number of the transaction that wrote it. `None` means no row.
 pub(crate) type Value = Option<u32>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClientResult {
     Committed,
     Refused,
-    /// Unknown, or its client never got an answer.
+    /// The outcome is unknown, or the client never got a response.
     Unknown,
 }
 
-/// One transaction as its client saw it. Times are any numbers that grow with real time.
+/// One transaction as its client saw it. `invoke` and `respond` are numbers that increase with real time.
 #[derive(Clone, Debug)]
 pub(crate) struct Record {
     pub(crate) txn: u32,
     pub(crate) invoke: u64,
     pub(crate) respond: u64,
     pub(crate) result: ClientResult,
-    /// First value seen of each key, own writes left out; a scan reads each key of its range.
+    /// The first value read for each key, excluding own writes. A scan reads every key of its range.
     pub(crate) reads: BTreeMap<Key, Value>,
-    /// Keys it was told to exist (23505).
+    /// Keys that were reported as duplicates (23505).
     pub(crate) exists: BTreeSet<Key>,
-    /// Keys of which a search has told it only that they do not [meet](meets) the condition.
+    /// Keys of which a predicate read has shown only that they do not [match](matches_predicate).
     pub(crate) non_matching: BTreeSet<Key>,
     pub(crate) writes: BTreeMap<Key, Value>,
 }
 
-/// The condition of all searches.
+/// The predicate of all predicate reads.
 pub(crate) fn matches_predicate(value: Value) -> bool {
     value.is_some_and(|writer| writer % 2 == 1)
 }
 
 impl Record {
-    /// Whether a state explains everything it was told.
+    /// Whether a database state explains all that the transaction has observed.
     fn is_explained_by(&self, state: &[Value]) -> bool {
         self.result != ClientResult::Committed
             || (self.reads.iter().all(|(&k, v)| state[k] == *v)
@@ -49,7 +49,7 @@ impl Record {
                 && !self.non_matching.iter().any(|&k| matches_predicate(state[k])))
     }
 
-    /// Whether one of the writes of `other` would explain something that this transaction was told.
+    /// Whether a write of `other` would explain something that this transaction has observed.
     fn may_observe(&self, other: &Record) -> bool {
         other.writes.iter().any(|(key, value)| {
             self.reads.get(key) == Some(value)
@@ -68,8 +68,8 @@ pub(crate) fn strictly_serializable(history: &[Record], keys: usize) -> bool {
     let must = (0..txns.len()).filter(|&i| txns[i].result == ClientResult::Committed).fold(0u128, |m, i| m | 1 << i);
     let end: Vec<u64> =
         txns.iter().map(|t| if t.result == ClientResult::Committed { t.respond } else { u64::MAX }).collect();
-    // An unknown transaction helps only while a committed one that may observe it is left. Without this rule the search
-    // tries all subsets of the unknown ones, of which a lost set leaves dozens.
+    // An unknown transaction is worth ordering only while a committed one that may observe it is left. Otherwise the
+    // search would try all subsets of the unknown ones, and a lost set leaves dozens.
     let observers = |t: &Record| (0..txns.len()).filter(|&i| txns[i].may_observe(t)).fold(0u128, |m, i| m | 1 << i);
     let needed_by: Vec<u128> = (0..txns.len()).map(|i| must & (1 << i | observers(txns[i]))).collect();
     let mut seen = HashSet::new();
@@ -86,7 +86,7 @@ pub(crate) fn strictly_serializable(history: &[Record], keys: usize) -> bool {
         let bound = left.clone().map(|i| end[i]).min().unwrap_or(u64::MAX);
         for i in left {
             let t = txns[i];
-            // Somebody else had answered before it began, so that one goes first.
+            // Another remaining transaction had ended before this one began, and so must go first.
             let too_early = t.invoke > bound;
             if too_early || needed_by[i] & !done == 0 || !t.is_explained_by(&state) {
                 continue;
@@ -101,7 +101,8 @@ pub(crate) fn strictly_serializable(history: &[Record], keys: usize) -> bool {
     false
 }
 
-/// `committed`: transaction → the commit timestamps with which its writes were installed anywhere.
+/// Whether the commit timestamps give a serial order. `committed` has the timestamps with which any set has installed
+/// each transaction.
 pub(crate) fn timestamp_order_is_serial(
     history: &[Record],
     committed: &BTreeMap<u32, BTreeSet<u64>>,

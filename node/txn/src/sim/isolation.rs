@@ -1,8 +1,8 @@
 //! Clients at the weaker isolation levels (rule 22).
 //!
-//! What such a transaction locks, checks and writes is one line of the history, and each of its views another; all of them together have to be
-//! strictly serializable. So no update is lost, and every view is one moment that is not stale. At REPEATABLE READ the view's line also gets the rows
-//! that were locked.
+//! A transaction's locks, checks and writes form one record of the history, and each of its read views another. All
+//! records together must be strictly serializable. So no update is lost, and every view is consistent and not stale. At
+//! REPEATABLE READ, the view's record also gets the locked rows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use super::world::{Feature, KEYS_PER_SET, World, new_record, writer_of};
 use crate::coordinator::{LockParams, LockResult, LockWaitLimit, Options, ReadView, ScanRange, TxnError};
 use crate::protocol::{LockMode, SetId};
 
-/// The search for an order takes a bounded number of lines.
+/// The most read views in the history, since the checker handles only a limited number of records.
 const VIEWS_MAX: u64 = 20;
 
-/// A view and what was seen in it.
+/// A read view, and the values that were read in it.
 struct ViewRecorder {
     view: ReadView,
     invoke: u64,
@@ -68,12 +68,12 @@ async fn read_committed(session: &mut Session) -> Result<(), TxnError> {
                     }
                     recorder.statement(session).await
                 };
-                // The transaction outlives a view that fails.
+                // The transaction survives a failed view.
                 if seen.await.is_ok() {
                     recorder.record(&world);
                 }
             }
-            // As a constraint does.
+            // Read like a constraint check.
             4 if world.has(Feature::Batches) => {
                 session.txn.advance_to_latest_in(&Vec::from_iter(world.sets.iter().map(|set| set.set))).await?;
                 session.read_batch().await?;
@@ -116,7 +116,8 @@ async fn repeatable_read(
     Ok(())
 }
 
-/// Locks a key in some way, and mostly writes it. Gives what others had left there, unless that was a deletion, which may be forgotten.
+/// Locks a key in a random mode, and usually writes it. Returns the value that another transaction had written.
+/// Deletions are left out, because they may be garbage-collected.
 async fn change(session: &mut Session, key: Key, read_view: Option<&ReadView>) -> Result<Option<Value>, TxnError> {
     let (rng, (set, bytes)) = (Arc::clone(&session.world.rng), place(key));
     let mode =
@@ -149,7 +150,7 @@ impl ViewRecorder {
         self.view.take_global_snapshot(&world.sets.iter().map(|set| set.set).collect::<Vec<SetId>>()).await
     }
 
-    /// Reads some keys, and takes note of them once that may be given out.
+    /// Reads some keys, and records them once the view is validated.
     async fn statement(&mut self, session: &mut Session) -> Result<(), TxnError> {
         let world = Arc::clone(&session.world);
         let mut seen = Vec::new();
@@ -181,7 +182,7 @@ impl ViewRecorder {
         for (key, value) in seen {
             match own(session, key) {
                 None => self.record_read(&world, key, value),
-                // Writes that were staged may be lost with a gateway that was silent for long; then there is no commit.
+                // Staged writes may be lost if the gateway was silent for long. The transaction then must not commit.
                 Some(_) => session.record_read(key, value),
             }
         }

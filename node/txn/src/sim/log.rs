@@ -1,7 +1,8 @@
-//! A replica set whose log is simulated: proposals are in flight until they are committed in order, a leader change
-//! keeps a prefix of what is in flight and loses the rest, a deposed leader goes on believing until it is told.
+//! A replica set with a simulated log. Proposals stay in flight until they are committed in order. A leader change
+//! keeps a prefix of them and loses the rest. A deposed leader keeps acting as the leader until it is told to step
+//! down.
 //!
-//! Every replica is a whole [`Element`](crate::element::ReplicaSet) over a store in memory.
+//! Every replica is a real [element](crate::element::ReplicaSet) over an in-memory store.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -22,22 +23,22 @@ pub(crate) struct SimSet {
     pub(crate) set: SetId,
     rng: Arc<Rng>,
     state: Mutex<SetState>,
-    /// Every deposed leader proves that it leads (the rule that it must not is left out).
+    /// An injected fault: a deposed leader's quorum checks succeed.
     pub(crate) false_quorum_checks: bool,
 }
 
 struct SetState {
     term: Term,
     leader: usize,
-    /// Committed entries; the first has index 1.
+    /// The committed entries. The first has index 1.
     log: Vec<AppliedEntry>,
-    /// What the first replica to apply each entry answered.
+    /// For each entry, the replies of the first replica that applied it.
     replies: Vec<Vec<Bytes>>,
     in_flight: VecDeque<(Bytes, ProposalSender)>,
     replicas: Vec<SimReplica>,
-    /// Nothing is committed for now: the majority is away.
+    /// The majority is unreachable, so nothing is committed.
     pub(crate) stalled: bool,
-    /// And it has been away for so long that the log takes nothing any more.
+    /// The stall has lasted so long that the log rejects proposals.
     rejects_proposals: bool,
 }
 
@@ -50,7 +51,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// What comes of some work of the process; `None` if it dies before that is done.
+    /// Runs work in this process. `None` if the process dies first.
     pub(crate) async fn run<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
@@ -63,15 +64,15 @@ impl Process {
 /// A replica.
 struct SimReplica {
     running: Option<Process>,
-    /// Counts its processes. What an earlier one still does has no effect.
+    /// The number of its current process. Calls from earlier processes have no effect.
     process: usize,
-    /// Replies of entries up to this are unknown: the store had them when the process began.
+    /// The store had the entries up to this index when the process started, so their replies are not compared.
     applied_at_start: usize,
-    /// Entries of the log handed to it.
+    /// The number of log entries that were passed to it.
     applied: usize,
-    /// The term in which it believes to lead.
+    /// The term in which it acts as the leader, even if it is deposed.
     leads: Option<Term>,
-    /// Proposals it will never hear of again.
+    /// Proposals that will never be applied. They fail when it steps down.
     lost_proposals: Vec<ProposalSender>,
 }
 
@@ -83,7 +84,7 @@ pub(crate) struct SimReplicaLog {
 }
 
 impl SimSet {
-    /// A set without leader; the elements are seated next.
+    /// A set without a leader or elements. [`SimSet::start`] starts these.
     pub(crate) fn new(set: SetId, replicas: usize, rng: Arc<Rng>, false_quorum_checks: bool) -> Arc<Self> {
         let replica = |_| SimReplica {
             running: None,
@@ -106,7 +107,7 @@ impl SimSet {
         Arc::new(SimSet { set, rng, state: Mutex::new(state), false_quorum_checks })
     }
 
-    /// Begins a process of a replica: `open` makes its element, over what is left of its disk.
+    /// Starts a new process of a replica. `open` creates its element from the replica's disk.
     pub(crate) fn start(self: &Arc<Self>, replica: usize, open: impl FnOnce(Arc<SimReplicaLog>) -> Arc<ReplicaSet>) {
         self.step_down(replica);
         let process = {
@@ -127,7 +128,8 @@ impl SimSet {
         state.replicas[replica].running = Some(Process { element, death: Arc::new(Semaphore::new(0)) });
     }
 
-    /// The log of one copy: the committed one, less `behind` entries or with `ahead` of the commands in flight.
+    /// The log as one replica might have it: without the last `behind` committed entries, or with `ahead` of the
+    /// commands in flight.
     pub(crate) fn copy(&self, behind: usize, ahead: usize) -> Vec<AppliedEntry> {
         let state = self.state.lock();
         let mut log = state.log[..state.log.len().saturating_sub(behind)].to_vec();
@@ -137,13 +139,13 @@ impl SimSet {
         log
     }
 
-    /// Gives a set whose elements are not seated yet the log to begin with.
+    /// Sets the initial log, before the elements are started.
     pub(crate) fn inherit(&self, log: Vec<AppliedEntry>) {
         let mut state = self.state.lock();
         (state.term, state.log) = (log.last().map_or(0, |entry| entry.term), log);
     }
 
-    /// What its running elements count of what the protocol excludes.
+    /// The protocol violations that its running elements have observed.
     pub(crate) fn violations(&self) -> u64 {
         let running: Vec<_> = self.state.lock().replicas.iter().filter_map(|replica| replica.running.clone()).collect();
         running.iter().map(|process| process.element.violations()).sum()
@@ -177,7 +179,7 @@ impl SimSet {
         self.state.lock().in_flight.len()
     }
 
-    /// Seats that believe to lead and do not.
+    /// The replicas that are deposed but still act as leaders.
     pub(crate) fn deposed(&self) -> Vec<usize> {
         let state = self.state.lock();
         (0..state.replicas.len())
@@ -190,7 +192,7 @@ impl SimSet {
         (state.stalled, state.rejects_proposals) = (stalled, false);
     }
 
-    /// Takes no proposals until the majority is back.
+    /// Rejects proposals until the stall ends.
     pub(crate) fn reject_proposals(&self) {
         let mut state = self.state.lock();
         state.rejects_proposals = state.stalled;
@@ -200,14 +202,15 @@ impl SimSet {
         self.state.lock().stalled
     }
 
-    /// All commands that were ever applied, and what apply answered.
+    /// All applied commands, each with its reply.
     pub(crate) fn applied(&self) -> Vec<(Bytes, Bytes)> {
         let state = self.state.lock();
         let pairs = state.log.iter().zip(&state.replies);
         pairs.flat_map(|(entry, replies)| entry.commands.iter().cloned().zip(replies.iter().cloned())).collect()
     }
 
-    /// Commits the first `commands` in flight as one entry, and the leader applies it. With `lost`, nobody hears the replies.
+    /// Commits the first `commands` proposals as one entry, which the leader applies. With `lost`, the replies are
+    /// dropped.
     pub(crate) fn commit(&self, commands: usize, lost: bool) {
         let (leader, senders) = {
             let mut state = self.state.lock();
@@ -230,7 +233,7 @@ impl SimSet {
         }
     }
 
-    /// A replica applies up to so many entries.
+    /// Lets a replica apply up to `most` entries.
     pub(crate) fn catch_up(&self, replica: usize, most: usize) -> Vec<Vec<Bytes>> {
         let mut replies = Vec::new();
         for _ in 0..most {
@@ -266,12 +269,12 @@ impl SimSet {
         replies
     }
 
-    /// Flushes a replica's store; what comes later is lost if its process dies.
+    /// Flushes a replica's store. Later writes are lost if its process dies.
     pub(crate) fn flush(&self, replica: usize) {
         self.element(replica).flush().expect("a store in memory can be flushed");
     }
 
-    /// Another replica takes over, with the first `keep` proposals in flight; the old leader goes on believing.
+    /// Makes `to` the leader, keeping the first `keep` proposals in flight. The old leader does not notice.
     pub(crate) fn change_leader(&self, to: usize, keep: usize) {
         let old = {
             let mut state = self.state.lock();
@@ -290,7 +293,7 @@ impl SimSet {
         if old == to {
             self.step_down(old);
         }
-        // Its last term is over by now, at the latest.
+        // The new leader may still be acting in an earlier term.
         self.step_down(to);
         let term = {
             let mut state = self.state.lock();
@@ -303,7 +306,7 @@ impl SimSet {
         self.element(to).became_leader(term);
     }
 
-    /// A deposed leader learns that it is one.
+    /// Tells a deposed leader that it no longer leads.
     pub(crate) fn step_down(&self, replica: usize) {
         let (running, lost_proposals) = {
             let mut state = self.state.lock();
@@ -318,7 +321,7 @@ impl SimSet {
         }
     }
 
-    /// The vote that a replica holds: for itself while it believes to lead, else for the newest leader.
+    /// A replica's vote: for itself while it acts as the leader, and otherwise for the current leader.
     pub(crate) fn voucher(&self, replica: usize) -> Voucher {
         let state = self.state.lock();
         let (leader, term) = state.replicas[replica].leads.map_or((state.leader, state.term), |term| (replica, term));
@@ -370,7 +373,7 @@ impl ReplicaLog for SimReplicaLog {
         proposal
     }
 
-    /// Also after it was deposed, as long as it has not heard of that.
+    /// Also true for a deposed leader that has not stepped down.
     fn is_confirmed_by(&self, term: Term, Voucher { voter, leader, term: vouched }: Voucher) -> bool {
         self.term() == Some(term) && (leader, vouched) == (self.replica as u64, term) && voter != leader
     }
@@ -385,7 +388,7 @@ impl ReplicaLog for SimReplicaLog {
         if set.false_quorum_checks {
             return true;
         }
-        // A deposed leader waits for answers that do not come.
+        // A deposed leader waits for responses that never come.
         let wait = set.rng.ms(0, 300);
         drop(set);
         tokio::time::sleep(wait.max(Duration::from_millis(1))).await;

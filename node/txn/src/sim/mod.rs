@@ -1,11 +1,19 @@
-//! Whole grids in one thread, from one seed: the real stores, leaders and coordinators over simulated logs, network and
-//! clocks. Tests only.
+//! A deterministic simulation of the transaction layer, for tests. It runs the real stores, leaders and coordinators on
+//! one thread, over simulated logs, network and clocks. Raft and SQL are not part of it; `tests/simulate` covers those.
 //!
-//! `QUORATE_SEED` runs one seed and prints its history, `QUORATE_SCRIPT` one script; `QUORATE_RUNS` sets how many seeds
-//! run, `QUORATE_FIRST` the first of them. `UPDATE_GOLDENFILES=1` writes what scripts print. Reading order: `history`
-//! (the oracles), `log` and `network` (the fakes), `world`, `workload`, `batches`, `levels`, `parents`, `mutexes`,
-//! `epochs` and `power_cuts`, `canaries` (each rule left out is noticed), `script` (directed schedules), `moves` (sets
-//! come and go), `round_trips` (the cost of statements).
+//! `QUORATE_SEED` runs one seed and prints its history, and `QUORATE_SCRIPT` runs one script. `QUORATE_RUNS` sets how
+//! many seeds run, and `QUORATE_FIRST` the first of them. `UPDATE_GOLDENFILES=1` rewrites the scripts' expected output.
+//!
+//! | Modules | Purpose |
+//! |---|---|
+//! | `history` | The checkers |
+//! | `log`, `network`, `world` | The simulated environment and its faults |
+//! | `workload`, `batches`, `isolation`, `guards`, `mutexes` | Clients |
+//! | `epochs`, `power_cuts` | Epochs, and the rollback to one |
+//! | `canaries` | Shows that each disabled rule is detected |
+//! | `script`, `step` | Scripted schedules |
+//! | `moves` | Adding, removing and losing sets |
+//! | `round_trips` | The cost of statements |
 
 mod batches;
 mod canaries;
@@ -26,10 +34,10 @@ mod world;
 
 use world::{Feature, SimFaults, World};
 
-/// Whether to print what happens.
+/// Whether to print a trace.
 static TRACE: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
 
-/// One line of what happens, with the simulated time, if a single seed runs.
+/// Prints one line of the trace, if a single seed or script runs.
 fn trace(line: impl FnOnce() -> String) {
     if TRACE.load(std::sync::atomic::Ordering::Relaxed) {
         eprintln!("{}", line());
@@ -44,7 +52,7 @@ fn runtime() -> tokio::runtime::Runtime {
         .expect("a runtime without I/O can always be built")
 }
 
-/// What a seed leads to: how many transactions were committed, refused and unknown, or what is wrong and the history.
+/// Runs one seed. Returns the numbers of committed, refused and unknown transactions, or the failure and the history.
 fn run(seed: u64, faults: &SimFaults, features: Option<&[Feature]>) -> Result<[usize; 3], (String, String)> {
     let runtime = runtime();
     runtime.block_on(async {
@@ -79,7 +87,7 @@ fn random_grids_are_strictly_serializable() {
     assert!(committed > refused + unknown, "a simulation in which little happens proves little");
 }
 
-/// In this run a guard is granted by a leader, and the next lock by its deposed predecessor.
+/// In this run, a leader grants a guard, and its deposed predecessor grants the next lock.
 #[test]
 fn a_lock_from_a_deposed_leader_is_requested_again() {
     assert_eq!(run(6744, &SimFaults::default(), None).map(drop), Ok(()));

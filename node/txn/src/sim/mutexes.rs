@@ -35,7 +35,7 @@ async fn lock(session: &mut Session, mode: LockMode) -> Result<bool, TxnError> {
     Ok(locked != [LockResult::Skipped])
 }
 
-/// Reads as a READ COMMITTED statement does, and takes its time.
+/// Reads like a READ COMMITTED statement, and then pauses.
 async fn read_in_view(session: &mut Session, key: Key) -> Result<(), TxnError> {
     let ((set, bytes), mut view) = (place(key), session.txn.read_view());
     let rows = session.txn.get_in(&mut view, set, &[bytes]).await?;

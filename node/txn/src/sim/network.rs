@@ -1,5 +1,5 @@
-//! The simulated network: messages are late, lost before or after they are executed, delivered twice, or taken to a leader of
-//! the past.
+//! The simulated network. Messages are delayed, lost before or after their execution, duplicated, or delivered to a
+//! deposed leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -19,7 +19,7 @@ use crate::protocol::{
 use crate::rng::Rng;
 use crate::traits::{CallError, LocalReads, SetRouter};
 
-/// How the network behaves, in percent of messages. A healed network does none of it.
+/// The network's faults, in percent of messages. A healed network has none.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NetworkFaults {
     pub(crate) slow: usize,
@@ -28,9 +28,9 @@ pub(crate) struct NetworkFaults {
     pub(crate) request_lost: usize,
     pub(crate) response_lost: usize,
     pub(crate) duplicated: usize,
-    /// Of messages to a set with a deposed leader: how many it gets.
+    /// The share of a set's messages that go to a deposed leader, if it has one.
     pub(crate) to_deposed: usize,
-    /// Messages carry the sender's clock, as real ones do; without, the clocks of the sets have nothing to do with each other.
+    /// Messages carry the sender's clock, like real ones. Otherwise the sets' clocks are unrelated.
     pub(crate) clocks: bool,
 }
 
@@ -40,27 +40,27 @@ pub(crate) struct Network {
     pub(crate) faults: NetworkFaults,
     pub(crate) healed: AtomicBool,
     sets: Vec<Weak<SimSet>>,
-    /// Messages that were executed.
+    /// The number of executed messages.
     pub(crate) served: AtomicUsize,
     scripted: Mutex<ScriptedFaults>,
-    /// The sets that have ended, each with when that was decided.
+    /// The sets that have ended, each with the time of that decision.
     pub(crate) set_replacements: Mutex<Vec<(Instant, SetReplacement)>>,
     router_count: AtomicUsize,
 }
 
-/// What a script has ordered.
+/// The faults that a script has requested.
 #[derive(Debug, Default)]
 struct ScriptedFaults {
-    /// A script runs: nothing is left to chance.
+    /// A script is running, so there are no random delays.
     directed: bool,
     rules: Vec<Rule>,
     /// Sets whose messages go to the deposed leader.
     to_deposed: BTreeSet<SetId>,
-    /// The last message that commits or prepares.
+    /// The last commit or prepare request.
     last: Option<(SetId, Request)>,
 }
 
-/// What happens to messages of one kind to one set.
+/// A fault for the messages of one kind to one set.
 #[derive(Clone, Debug)]
 pub(crate) struct Rule {
     set: SetId,
@@ -70,11 +70,11 @@ pub(crate) struct Rule {
 
 #[derive(Clone, Debug)]
 enum MessageFault {
-    /// They stay on their way until the other end is dropped.
+    /// The messages stay in transit until the semaphore is closed.
     Held(Arc<Semaphore>),
-    /// The next one never arrives.
+    /// The next request never arrives.
     RequestLost,
-    /// The answer to the next one never arrives.
+    /// The response to the next request never arrives.
     ResponseLost,
 }
 
@@ -120,7 +120,7 @@ impl Network {
         percent > 0 && !self.healed.load(Ordering::Relaxed) && self.rng.chance(percent)
     }
 
-    /// From now on chance plays no part.
+    /// Turns random delays off.
     pub(crate) fn directed(&self) {
         self.scripted.lock().directed = true;
     }
@@ -129,7 +129,7 @@ impl Network {
         self.scripted.lock().rules.push(rule);
     }
 
-    /// Lets go what is held on its way to a set.
+    /// Delivers the messages that are held for a set.
     pub(crate) fn release(&self, set: SetId) {
         self.scripted.lock().rules.retain(|rule| {
             if rule.set == set
@@ -150,7 +150,7 @@ impl Network {
         }
     }
 
-    /// Delivers the last message that commits or prepares once more.
+    /// Delivers the last commit or prepare request again.
     pub(crate) async fn redeliver_last(self: Arc<Self>) {
         let last = self.scripted.lock().last.clone();
         if let Some((set, request)) = last {
@@ -158,7 +158,7 @@ impl Network {
         }
     }
 
-    /// What was ordered for a message. A loss happens once.
+    /// The scripted fault for a message. A loss happens only once.
     fn scripted_fault(&self, set: SetId, operation: &Operation) -> Option<MessageFault> {
         let mut scripted = self.scripted.lock();
         let at = scripted.rules.iter().position(|rule| rule.set == set && rule.kind == kind(operation))?;
@@ -180,7 +180,7 @@ impl Network {
         tokio::time::sleep(self.rng.ms(0, most)).await;
     }
 
-    /// Whom a message for the leader finds.
+    /// The replica that receives a message for the leader.
     fn receiver(&self, set: &SimSet) -> Process {
         let deposed = set.deposed();
         let ordered = self.scripted.lock().to_deposed.contains(&set.set);
@@ -215,7 +215,7 @@ impl Network {
     }
 }
 
-/// Messages that a network may deliver a second time without anybody having sent them again.
+/// Whether the network may deliver this message twice although it was sent once.
 fn may_be_duplicated(operation: &Operation) -> bool {
     matches!(
         operation,
@@ -240,19 +240,19 @@ pub(crate) struct SimRouter {
     pub(crate) network: Arc<Network>,
     /// The replica of every set that this instance's gateway reads at.
     pub(crate) local_replica: Option<usize>,
-    /// The rule that a follower answers only what its leader's index covers is left out.
+    /// An injected fault: a follower serves reads before it has applied the leader's log index.
     pub(crate) ignore_index: bool,
     pub(crate) false_leases: bool,
-    /// The rule that a vote is read when its request leaves is left out: these were read for the request before.
+    /// An injected fault: each request carries the vote that was read for the previous one.
     pub(crate) early_vouchers: Option<Mutex<BTreeMap<SetId, Voucher>>>,
-    /// It has known of so many successions from the start, and hears of later ones so much later.
+    /// The number of set replacements that it knows from the start, and the delay before it learns of later ones.
     pub(crate) replacement_lag: (usize, Duration),
-    /// Its outcomes often take much longer than anything else.
+    /// Its outcomes are often delayed much longer than other messages.
     pub(crate) delays_outcomes: bool,
 }
 
 impl SimRouter {
-    /// Of an instance without replicas.
+    /// A router for an instance without replicas.
     pub(crate) fn new(network: &Arc<Network>) -> SimRouter {
         let late = [0, 400, 30, 3000, 5][network.router_count.fetch_add(1, Ordering::Relaxed) % 5];
         let informed = (network.set_replacements.lock().len(), Duration::from_millis(late));
@@ -280,7 +280,7 @@ impl SetRouter for SimRouter {
         Some(1)
     }
 
-    /// Each request has its own fate, which includes more cases than a real batch has.
+    /// Each request can fail on its own, which covers more cases than a real batch.
     async fn call_batch(&self, _: u32, requests: Vec<(SetId, Request)>) -> Vec<Option<Response>> {
         let calls = requests.into_iter().map(|(set, request)| self.call(set, request));
         futures::future::join_all(calls).await.into_iter().map(Result::ok).collect()
@@ -311,16 +311,16 @@ impl SetRouter for SimRouter {
         }
         let again = (may_be_duplicated(&request.operation) && net.injects_fault(net.faults.duplicated))
             .then(|| request.clone());
-        // Executed also if the caller stops waiting.
+        // The request is executed even if the caller stops waiting.
         let first = Arc::clone(net);
         let held = if let Some(MessageFault::Held(gate)) = &fault { Some(Arc::clone(gate)) } else { None };
         let executed = tokio::spawn(async move {
             if let Some(gate) = held {
-                // Closed when it is released. What is on its way outlives its sender.
+                // The gate is closed to release the message, which outlives its sender.
                 let _ = gate.acquire().await;
             }
             let response = Arc::clone(&first).execute(set, request).await;
-            // What was answered "not executed" is not executed later either: that much is asked of a network.
+            // After `NotLeader`, no copy of a request may be executed. `SetRouter::call` guarantees that.
             let refused = matches!(&response, Some(Response { result: Err(Failure::NotLeader { .. }), .. }));
             if let (Some(again), false) = (again, refused) {
                 tokio::spawn(async move {
@@ -360,7 +360,7 @@ impl SetRouter for SimRouter {
 struct SimLocalElement {
     process: Process,
     ignore_index: bool,
-    /// What a lease would tell it.
+    /// The commit index that a lease would guarantee.
     committed: LogIndex,
 }
 

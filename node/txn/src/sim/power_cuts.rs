@@ -1,7 +1,8 @@
-//! Power cuts at durability 0 (rule 21): what the disks of a simulated world would hold if it stopped at some moment, and what going back makes of that.
+//! Simulates a power cut at durability 0, and the rollback to an epoch that follows it (rule 21, recovery at
+//! durability 0).
 //!
-//! Of each set one copy is left. Its log ends anywhere between the last entry that a majority had to sync and the last that was proposed, and its store was
-//! flushed and compacted anywhere before that.
+//! One replica of each set survives. Its log ends anywhere between the last entry that a majority had to sync and the
+//! last proposal. Its store was flushed and compacted anywhere before that.
 
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ fn copy(world: &World, place: usize) -> (Arc<ReplicaSet>, Vec<AppliedEntry>) {
     (store, unapplied)
 }
 
-/// The newest epoch that all copies have, and the rows after they have gone back to it.
+/// The newest epoch that all survivors have, and the rows after their rollback to it.
 pub(crate) fn roll_back_to_epoch(world: &World) -> Option<(Epoch, Vec<(Key, Value)>)> {
     let copies = Vec::from_iter((0..world.sets.len()).map(|place| copy(world, place)));
     let marked = Vec::from_iter(copies.iter().map(|(store, unapplied)| {
@@ -51,7 +52,7 @@ pub(crate) fn roll_back_to_epoch(world: &World) -> Option<(Epoch, Vec<(Key, Valu
             store.roll_back_to_epoch(epoch.at).expect("it has said that it can");
         }
         store.flush().expect("flushed");
-        // With what is prepared, of which nothing may be left.
+        // This includes prepared writes, of which none may be left.
         let left = store.survivor_state(Bytes::new()..Bytes::from_static(b"l")).expect("read").rows;
         rows.extend(keys.iter().map(|key| (*key, writer_of(left.get(&place(*key).1)))));
     }

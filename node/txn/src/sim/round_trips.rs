@@ -107,7 +107,7 @@ impl Grid {
     /// The round trips and messages of a transaction, with its commit.
     async fn cost(&self, work: impl AsyncFnOnce(&mut Transaction) -> Result<(), TxnError>) -> (u128, usize) {
         let options = Options { detects_deadlocks: true, batches: self.batches, ..Options::default() };
-        // Outcomes arrive, and all leaders have responded recently.
+        // Let earlier outcomes arrive, and get a recent response from every leader.
         sleep(2 * ROUND_TRIP).await;
         self.coordinator.begin(options.clone()).advance_to_latest_in(&self.sets).await.unwrap();
         let (began, mut txn) = (Instant::now(), self.coordinator.begin(options));
@@ -259,7 +259,7 @@ fn free_rows_of_any_number_of_sets_are_locked_in_one_round_trip() {
     }
 }
 
-/// The keys of so many pipelined statements, which go round the sets.
+/// The keys of this many pipelined statements, spread round-robin over the sets.
 fn pipeline(statements: u32) -> Vec<(SetId, Bytes)> {
     (0..statements).map(|number| (number % 3 + 1, Bytes::from(format!("row {number}")))).collect()
 }
@@ -342,7 +342,7 @@ fn lock_ahead_releases_rows_after_a_miss_and_keeps_earlier_locks() {
     });
 }
 
-/// The work of a transaction at its home, or of one tenant, must not grow with the grid.
+/// The cost of a transaction that stays in one or two sets must not grow with the grid.
 #[test]
 fn requests_with_3_12_and_48_sets() {
     let costs = [3, 12, 48].map(|sets| {

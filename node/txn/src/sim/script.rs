@@ -1,45 +1,49 @@
-//! Directed schedules as golden scripts (`scripts/*`): sets A and B with three replicas each, gateways 1 and 2, a network that
-//! does what it is told. Nothing is left to chance, so a script says exactly who does what when.
+//! Scripted schedules, as golden scripts in `scripts/`. There are two sets, A and B, with three replicas each, and
+//! gateways 1 and 2. Nothing is random, so a script determines the order of all events.
 //!
-//! Commands (`T:` is any transaction's name, keys are `A1`, `B2`, …):
+//! In the commands, `T` is any transaction's name, keys are `A1`, `B2` and so on, and a seat is a replica's number.
 //!
-//!     T: begin [gateway=2] [locks|queues|weak]  T: get KEY…         T: lock KEY…        T: scan A [reverse] [rows=N]
-//!     T: put KEY=VALUE…                 T: insert KEY=VALUE T: delete KEY…
-//!     T: ranges PREFIX… [reverse] [rows=N]   one multi-range scan; `all` is all keys of A and B
-//!     T: lock-sets KEY… [abort]         one call for all sets; `abort` instead of waiting
-//!     T: for-update|for-share|for-key-share KEY…    explicit locks of a `weak` transaction, only on existing rows
-//!     T: lock-table A                   an explicit lock on all keys of a set
-//!     T: check ROW ENTRY                holds ROW against removal, and reads ENTRY    T: guard KEY
-//!     T: back-and-unlock N              for a `weak` transaction
-//!     T: counters                       its reads since the last such command
-//!     T: savepoint N                    T: release N        T: back N           to savepoint N
-//!     T: view-then-lock KEY KEY         as REPEATABLE READ does without a cut, a second apart
-//!     T: cut [A]                        its snapshot is a cut through A and B, or a partial one
-//!     T: validate                       T: commit           T: rollback         T: wait [ms=N]
-//!     T: abandon                        its client goes away in the middle of a step
-//!     T: id                             gives it its id, for `ask`
-//!     ask A T                           what A says about T
-//!     order T…                          transactions that committed, by their timestamps
-//!     ahead A [seat=SEAT]               clocks of A are 100 s ahead
-//!     hold A prepare / release A        messages of a kind to a set stay on their way
-//!     lose A commit request|answer      the next message of the kind, or the answer to it, is lost
-//!     repeat                            the last message that commits is delivered once more
-//!     log A stop|go                     nothing is committed in the set's log meanwhile
-//!     majority A lost|back              nor can its leader prove that it leads meanwhile
-//!     leader A to=SEAT keep=N           another replica leads, with N of the proposals in flight; the old leader goes on believing
-//!     transfer A to=SEAT                a planned transfer, which passes the locks on after `upgrade`
-//!     deposed A on|off                  messages to A go to the deposed leader
-//!     step-down A                       the deposed leader learns that it is one
-//!     flush A seat=SEAT                 a replica writes to its disk what it has applied
-//!     restart A seat=SEAT               a replica that does not lead loses what it had not flushed, and comes back
-//!     upgrade A                         its leader raises the feature level with its next tick
-//!     beside SEAT                       gateways that start from now on read at these replicas
-//!     crash N                           gateway N dies and starts anew
-//!     pass ms=N                         time passes
-//!     prepared                          how many transactions are prepared, staged, locking
-//!     rows                              what the leaders have
+//! ```text
+//! T: begin [gateway=2] [locks|queues|weak]
+//! T: get KEY…           T: lock KEY…         T: scan A [reverse] [rows=N]
+//! T: put KEY=VALUE…     T: insert KEY=VALUE  T: delete KEY…
+//! T: savepoint N        T: release N         T: back N
+//! T: validate           T: commit            T: rollback
+//! T: guard KEY          T: wait [ms=N]
+//! T: ranges PREFIX… [reverse] [rows=N]        one multi-range scan; `all` is all keys of A and B
+//! T: for-update|for-share|for-key-share KEY…  explicit locks of a `weak` transaction, on existing rows
+//! T: lock-sets KEY… [abort]     lock in all sets with one call; `abort` fails instead of waiting
+//! T: lock-table A               take an explicit lock on all keys of a set
+//! T: check ROW ENTRY            hold ROW against removal, and read ENTRY
+//! T: back-and-unlock N          roll a `weak` transaction back to a savepoint, and release its later locks
+//! T: counters                   print its read counters since the last such command
+//! T: view-then-lock KEY KEY     read one key in a view and lock the other a second later (REPEATABLE READ)
+//! T: cut [A]                    take a global snapshot of A and B, or a partial one
+//! T: abandon                    disconnect its client in the middle of a step
+//! T: id                         assign its id, for `ask`
+//! ask A T                       print the status of T in A
+//! order T…                      print committed transactions in timestamp order
+//! ahead A [seat=SEAT]           set the clocks of A 100 s ahead
+//! hold A prepare / release A    keep messages of a kind in transit, or deliver them
+//! lose A commit request|answer  lose the next request of a kind, or its response
+//! repeat                        deliver the last commit or prepare again
+//! log A stop|go                 stop or resume committing entries
+//! majority A lost|back          the same, and quorum checks fail meanwhile
+//! leader A to=SEAT keep=N       change the leader, keeping N proposals; the old leader does not notice
+//! transfer A to=SEAT            transfer leadership, which passes the locks on after `upgrade`
+//! deposed A on|off              send the messages for A to its deposed leader
+//! step-down A                   make the deposed leader step down
+//! flush A seat=SEAT             flush a replica's store
+//! restart A seat=SEAT           restart a follower, which loses its unflushed state
+//! upgrade A                     raise the feature level at the leader's next tick
+//! beside SEAT                   let gateways that start from now on read at these replicas
+//! crash N                       kill and restart gateway N
+//! pass ms=N                     advance time
+//! prepared                      print the numbers of prepared, staging and locking transactions
+//! rows                          print all rows
+//! ```
 //!
-//! A transaction's command that is not answered within 50 ms prints `waits`; `wait` waits for its answer (60 s).
+//! A transaction's command that takes longer than 50 ms prints `waits`. `wait` then waits up to 60 s for its result.
 
 mod marks;
 
@@ -79,13 +83,13 @@ enum SessionState {
     Step(Running),
 }
 
-/// A grid that does what a script says.
+/// The sets and gateways that a script controls.
 pub(super) struct Script {
-    /// Where gateways that start from now on have their own replicas.
+    /// The replica at which gateways that start from now on read.
     local_replica: Option<usize>,
     runtime: Runtime,
     sets: Vec<Arc<SimSet>>,
-    /// Which sets commit what is in flight.
+    /// For each set, whether its log commits proposals.
     is_committing: Vec<Arc<AtomicBool>>,
     network: Arc<Network>,
     disks: Vec<Vec<Disk>>,
@@ -99,7 +103,7 @@ pub(super) struct Script {
 }
 
 impl Script {
-    /// A grid without some rule.
+    /// Starts the sets and gateways, with these rules disabled.
     fn new(faults: &SimFaults) -> Script {
         let runtime = super::runtime();
         let guard = runtime.enter();
@@ -224,7 +228,7 @@ impl Script {
         self.await_response(name, gateway, running, 50)
     }
 
-    /// The answer, if it comes in time.
+    /// The result of a step, or `waits` if it takes longer than `ms`.
     fn await_response(
         &mut self,
         name: &str,
@@ -367,7 +371,7 @@ impl Script {
             "rows" => return self.rows(),
             other => return Err(format!("unknown command {other}").into()),
         }
-        // So that what was ordered has its effect before the next command.
+        // Let the command take effect before the next one.
         self.advance_time(20);
         Ok(String::new())
     }
@@ -382,11 +386,11 @@ impl Script {
         if text.is_empty() { "(none)".into() } else { text.join(", ") }
     }
 
-    /// What the leaders have, read in one transaction.
+    /// Reads all rows in one transaction.
     fn rows(&mut self) -> Result<String, Box<dyn Error>> {
         let range = |set: SetId| Step::Scan { set, reverse: false, rows: 100 };
         let mut text = String::new();
-        // The clocks of the sets have nothing to do with each other, so a snapshot of A may be B's past again and again.
+        // The sets' clocks are unrelated, so a snapshot of A may keep missing B's commits. Shared locks end that.
         for shared_locks in [false, true] {
             let _guard = self.runtime.enter();
             let txn = self.gateways[0].1.begin(Options { shared_locks, ..Options::default() });
@@ -428,7 +432,7 @@ impl Runner for Script {
     }
 }
 
-/// Commits what comes, and lets followers follow, every millisecond.
+/// Commits proposals, updates the followers and ticks all elements, every millisecond.
 pub(super) async fn drive(set: Arc<SimSet>, is_committing: Arc<AtomicBool>) {
     loop {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -466,7 +470,7 @@ fn directed_schedules() {
     }
 }
 
-/// A script of a rule shows the rule only if it ends otherwise without it.
+/// A script demonstrates its rule only if its output changes without the rule.
 #[test]
 fn script_output_changes_when_its_rule_is_disabled() {
     let element = |set: fn(&mut element::InjectedFaults)| {
@@ -520,7 +524,7 @@ fn script_output_changes_when_its_rule_is_disabled() {
     for (script, faults) in without {
         let text = std::fs::read_to_string(path(script)).expect("a readable script");
         let run = || goldenscript::generate(&mut Script::new(&faults), &text);
-        // An invariant of the product may break, or a command find nothing to do.
+        // An assertion in the product may fail, or a command may become invalid. Both count as a change.
         let same = std::panic::catch_unwind(run).is_ok_and(|output| output.is_ok_and(|output| output == text));
         if same {
             shown_nothing.push((script, faults));

@@ -1,4 +1,4 @@
-//! The steps of a transaction in a script, and how their answers are printed.
+//! The steps of a transaction in a script, and how their results are printed.
 
 use std::error::Error;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::clock::Timestamp;
 use crate::coordinator::{IfHeld, KeyCheck, LockParams, LockResult, RangeMerge, ScanRange, Transaction, TxnError};
 use crate::protocol::{LockMode, SetId};
 
-/// What comes of a step. Without the transaction: it has ended.
+/// The result of a step. `txn` is `None` if the transaction has ended.
 pub(super) struct StepResult {
     pub(super) txn: Option<Transaction>,
     pub(super) text: String,
@@ -52,7 +52,7 @@ pub(super) enum Step {
     Savepoint(u64),
     Release(u64),
     RollBackTo(u64),
-    /// Through these sets, or through all.
+    /// A partial snapshot of these sets, or of all if the list is empty.
     GlobalSnapshot(Vec<SetId>),
     Validate,
     Commit,
@@ -226,7 +226,7 @@ impl Step {
             }
             Step::Put { writes, insert } => {
                 for (key, value) in writes {
-                    // `x*2000` is a long value.
+                    // `x*2000` stands for `x` repeated 2,000 times.
                     let value = value.map(|v| match v.split_once('*') {
                         Some((letter, times)) => letter.repeat(times.parse().expect("a number")),
                         None => v,

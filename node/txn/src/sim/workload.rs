@@ -1,4 +1,4 @@
-//! What the clients of a simulated world do: a few transactions each, over a few keys.
+//! The basic simulated clients. Each runs a few random transactions over a few keys.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -14,7 +14,7 @@ use crate::protocol::SetId;
 use crate::protocol::stamped::unstamped_key;
 use crate::traits::{PushdownEngine, PushdownRunner};
 
-/// The one program that there is: the condition of searches.
+/// The only pushdown plan in the simulation. It matches the rows that odd-numbered transactions have written.
 pub(super) struct OddWriterPredicate;
 
 impl PushdownEngine for OddWriterPredicate {
@@ -37,7 +37,7 @@ impl PushdownRunner for OddWriterPredicate {
     }
 }
 
-/// The first key of each set is one of the system's.
+/// The set and the bytes of a key. The first key of each set is a system key.
 pub(crate) fn place(key: Key) -> (SetId, Bytes) {
     let (set, number) = (key / KEYS_PER_SET, key % KEYS_PER_SET);
     let bytes = if number == 0 { vec![0, 0, 0, set as u8] } else { vec![b'k', set as u8, number as u8] };
@@ -48,24 +48,24 @@ fn value(txn: u32) -> Bytes {
     Bytes::copy_from_slice(&txn.to_be_bytes())
 }
 
-/// A transaction and its line in the history.
+/// A transaction, and its record in the history.
 pub(super) struct Session {
     pub(super) world: Arc<World>,
     at: usize,
     number: u32,
     pub(super) txn: Transaction,
-    /// What it has written so far, and has not taken back.
+    /// Its writes so far, except those that were rolled back.
     pub(super) writes: Vec<(Key, Value)>,
     /// The number of its next savepoint.
     savepoint: u64,
-    /// It saw what no single state explains; so it must not commit.
+    /// Set if no single state explains its reads. It must then not commit.
     inconsistency: Option<String>,
-    /// It reads at a cut, so that no writer makes it fail.
+    /// It reads at a global snapshot, so no writer may make it fail.
     has_global_snapshot: bool,
 }
 
 pub(crate) async fn client(world: Arc<World>, gateway: usize, transactions: usize) {
-    // Old versions are missed only where there are several.
+    // Errors with old versions show only after several writes.
     let more = usize::from(world.has(Feature::Straddle)) + 2 * usize::from(world.has(Feature::Gc));
     for _ in 0..transactions + more {
         tokio::time::sleep(world.rng.ms(0, 10)).await;
@@ -119,7 +119,7 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
         }
     }
     if world.has(Feature::Gc) && rng.chance(30) {
-        // One set only, so that nothing is validated at the end.
+        // Read only one set, so that nothing is validated at the end.
         let first = rng.below(world.sets.len()) * KEYS_PER_SET;
         reads = (first..first + KEYS_PER_SET).collect();
     }
@@ -212,7 +212,7 @@ impl Session {
         }
     }
 
-    /// Notes a value seen. A transaction that commits must have seen the same all along.
+    /// Records a read. A transaction that commits must have read the same value every time.
     pub(super) fn record_read(&mut self, key: Key, value: Value) {
         if let Some((_, own)) = self.writes.iter().rev().find(|(k, _)| *k == key) {
             if *own != value {
@@ -256,7 +256,7 @@ impl Session {
         Ok(())
     }
 
-    /// Scans the whole set of a key, in pages of one row.
+    /// Scans the whole set of a key, in small pages.
     async fn scan(&mut self, key: Key) -> Result<(), TxnError> {
         let (set, _) = place(key);
         let first = (set as usize - 1) * KEYS_PER_SET;
@@ -305,7 +305,7 @@ impl Session {
         Ok(())
     }
 
-    /// Writes what nobody may ever see, and goes back to a savepoint from before it.
+    /// Writes a value that must never be seen, and rolls it back to a savepoint.
     async fn write_and_roll_back(&mut self, set: SetId, key: &Bytes) -> Result<(), TxnError> {
         let savepoint = self.savepoint;
         self.savepoint += 2;
@@ -329,7 +329,7 @@ impl Session {
         Ok(())
     }
 
-    /// Commits or rolls back, and notes what the client was told. True if it committed.
+    /// Commits or rolls back, and records the client's result. Returns whether it committed.
     pub(super) async fn end(mut self, so_far: Result<(), TxnError>) -> bool {
         let world = Arc::clone(&self.world);
         let mut ended = match so_far {
@@ -359,7 +359,7 @@ impl Session {
             Ok(()) => ClientResult::Committed,
             Err(TxnError::Unknown { .. }) => ClientResult::Unknown,
             Err(TxnError::Duplicate { key }) => {
-                // An answer like any other: the row was there, and all that was read held.
+                // A duplicate key counts as a committed read: the row existed, and all other reads were valid.
                 let key = world.keys().into_iter().find(|k| place(*k).1 == *key).expect("it is one of the keys");
                 record.writes.clear();
                 record.exists.insert(key);

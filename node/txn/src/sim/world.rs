@@ -1,5 +1,5 @@
-//! A grid in one thread: replica sets with simulated logs, gateways with real coordinators, clients, and a hand that
-//! disturbs them. Everything that happens follows from the seed.
+//! One simulated world: replica sets with simulated logs, gateways with real coordinators, clients, and drivers that
+//! inject faults. It runs on one thread, and the seed determines everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,61 +24,61 @@ use crate::rng::Rng;
 use crate::store::StoreLocation;
 use crate::store::kv::MemoryDisk;
 
-/// Keys of one set.
+/// The number of keys in each set.
 pub(crate) const KEYS_PER_SET: usize = 2;
 
-/// What may disturb a world. Each is drawn afresh for every seed.
+/// A fault or workload that a world may have. The seed selects them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Feature {
     /// Messages take up to half a second.
     Slow,
-    /// Messages and answers are lost.
+    /// Requests and responses are lost.
     Lossy,
     /// Commit messages arrive twice.
     Duplicates,
-    /// Gateways read at replicas of their own instance, which vouch for their leaders.
+    /// Gateways read at local replicas, and send their votes as vouchers.
     Follower,
-    /// Leaders change, and deposed ones go on believing.
+    /// Leaders change, and deposed ones do not notice at once.
     Deposed,
-    /// Gateways die and come back as new ones.
+    /// Gateways die and restart.
     Crash,
     /// Garbage is collected at once, and rows are deleted.
     Gc,
-    /// One-set readers among blind writers of several sets, and a set whose clock is far ahead.
+    /// Single-set readers run among multi-set blind writers, and one set's clock is far ahead.
     Straddle,
-    /// Writes are streamed to their sets before the commit.
+    /// Writes are staged before the commit.
     Staged,
     /// Rows are locked before they are written.
     Locks,
-    /// The clocks of instances are exchanged with messages, as they really are.
+    /// Messages carry clocks, as in production.
     Clocks,
-    /// A set is without majority for some seconds.
+    /// A set loses its majority for some seconds.
     Stall,
-    /// Replicas die and come back with what they had flushed.
+    /// Replicas die and restart from their flushed state.
     Restart,
-    /// Read-only transactions take long, over all sets, at cuts; they lose to no writer.
+    /// Long read-only transactions read all sets at global snapshots, and must not conflict with writers.
     GlobalSnapshots,
     /// Epochs are made, held, and read later.
     Epochs,
-    /// Transactions queue for their locks, and some read in views.
+    /// Transactions queue for their locks, and some use read views.
     IsolationLevels,
-    /// Scans want the rows of odd transactions only.
+    /// Scans filter for the rows of odd-numbered transactions.
     PredicateReads,
-    /// Transactions begin at their gateway's own replica, by a lease or without.
+    /// Transactions begin at a local replica, with or without a lease.
     Local,
     /// Keys and ranges of several sets are read or locked in one batch.
     Batches,
     /// All clients rely on guards and key shares.
     Guards,
-    /// Leaders pass their locks to a successor.
+    /// Leadership is transferred together with the locks.
     Transfers,
-    /// Transactions that queue commit again after a leader change.
+    /// Transactions commit again under a new id after a leader change.
     NewIds,
-    /// Some of the cuts are partial. Odd seeds have it.
+    /// Some global snapshots are partial. Odd seeds have this.
     PartialSnapshots,
-    /// All clients use an explicit lock as a mutex. Every eighth seed has it.
+    /// All clients use an explicit lock as a mutex. Every eighth seed has this.
     Mutexes,
-    /// Leaders take gateways for silent between their heartbeats, as if these stalled. Every 16th seed has it.
+    /// Leaders drop a gateway's locks between its heartbeats, as if it had stalled. Every 16th seed has this.
     SilentGateways,
 }
 
@@ -109,29 +109,29 @@ impl Feature {
     ];
 }
 
-/// Rules left out, to prove that the simulation notices.
+/// Disabled rules, to prove that the simulation detects the anomaly.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SimFaults {
     pub(crate) element: element::InjectedFaults,
     pub(crate) coordinator: coordinator::InjectedFaults,
-    /// A deposed leader's proof succeeds.
+    /// A deposed leader's quorum checks succeed.
     pub(crate) false_quorum_checks: bool,
-    /// A follower answers before it has applied what the leader named.
+    /// A follower serves reads before it has applied the leader's log index.
     pub(crate) ignore_index: bool,
-    /// A request carries a vote that was read before its askers came.
+    /// A request carries a vote that was read before the request began.
     pub(crate) early_vouchers: bool,
-    /// A replica takes itself for current, though commits do not wait for it.
+    /// A replica considers itself current, although commits do not wait for it.
     pub(crate) false_leases: bool,
     pub(crate) mover: crate::distribution::InjectedFaults,
     /// Writers leave out the set that a slot moves to.
     pub(crate) single_writes: bool,
-    /// Scans take all rows that a set has.
+    /// Scans return the rows of slots that a set does not own.
     pub(crate) return_moved_rows: bool,
-    /// Cuts leave out the sets that are being filled.
+    /// Global snapshots leave out the sets that are being filled.
     pub(crate) snapshots_skip_filling_sets: bool,
     /// At durability 0 no command is synced.
     pub(crate) unsynced_marks: bool,
-    /// After a power cut sets keep what they have.
+    /// After a power cut, sets do not roll back to an epoch.
     pub(crate) skip_epoch_rollback: bool,
 }
 
@@ -144,7 +144,7 @@ impl SimFaults {
     }
 }
 
-/// How often things happen, per mille and step of a set.
+/// The probabilities of events in each step of a set's driver, per mille.
 #[derive(Clone, Debug)]
 pub(crate) struct Rates {
     commit: usize,
@@ -157,7 +157,7 @@ pub(crate) struct World {
     pub(crate) rng: Arc<Rng>,
     pub(crate) features: BTreeSet<Feature>,
     pub(crate) sets: Vec<Arc<SimSet>>,
-    /// Sets that do not run before they are founded.
+    /// Sets that start only when they are bootstrapped.
     pub(crate) spares: Vec<Arc<SimSet>>,
     pub(crate) network: Arc<Network>,
     pub(crate) gateways: Vec<Mutex<Arc<Coordinator>>>,
@@ -171,16 +171,16 @@ pub(crate) struct World {
     pub(crate) ids: Mutex<BTreeMap<TxnId, u32>>,
     /// The newest id of each transaction, by its number.
     pub(crate) last_ids: Mutex<BTreeMap<u32, Arc<AtomicU64>>>,
-    /// How many lines of the history are those of views.
+    /// The number of read views that have ended.
     pub(crate) views: AtomicU64,
     pub(crate) epoch_history: Mutex<epochs::EpochHistory>,
-    /// What must not happen and did.
+    /// The anomalies that were detected during the run.
     pub(crate) failures: Mutex<Vec<String>>,
     /// Whether the faults were ended early, because they kept a transaction in doubt.
     pub(crate) healed_early: AtomicBool,
 }
 
-/// Time of a world; every clock has its own offset from it.
+/// The time of a world. Every clock has its own offset from it.
 pub(crate) struct SimTime {
     begin: Instant,
 }
@@ -218,7 +218,7 @@ impl TimeSource for Offset {
     }
 }
 
-/// What of a replica outlives its process.
+/// The parts of a replica that outlive its process.
 pub(crate) struct Disk {
     pub(crate) offset: Offset,
     disk: MemoryDisk,
@@ -247,10 +247,10 @@ impl World {
         World::with_spares(seed, faults, features, 0)
     }
 
-    /// The same, with room for so many sets more.
+    /// Like [`World::new`], with this many spare sets.
     pub(crate) fn with_spares(seed: u64, faults: SimFaults, features: Option<&[Feature]>, spares: usize) -> Arc<World> {
         let rng = Arc::new(Rng::new(seed));
-        // Parents replace all other clients.
+        // Guards are rare, because their clients replace all others.
         let chance = |feature| if feature == Feature::Guards { 15 } else { 40 };
         let periodic = [(Feature::PartialSnapshots, 2, 1), (Feature::Mutexes, 8, 4), (Feature::SilentGateways, 16, 4)];
         let periodic = periodic.into_iter().filter_map(|(feature, every, at)| (seed % every == at).then_some(feature));
@@ -336,7 +336,7 @@ impl World {
         world
     }
 
-    /// Has a spare set begin with a log.
+    /// Starts a spare set with an initial log.
     pub(crate) fn bootstrap_set(&self, set: &Arc<SimSet>, log: Vec<crate::AppliedEntry>) {
         set.inherit(log);
         for (replica, disk) in self.disks[set.set as usize - 1].iter().enumerate() {
@@ -349,7 +349,7 @@ impl World {
         self.features.contains(&feature)
     }
 
-    /// A number that grows with every event a client sees.
+    /// The next event number. These numbers order what clients observe in real time.
     pub(crate) fn event(&self) -> u64 {
         self.events.fetch_add(1, Ordering::Relaxed)
     }
@@ -400,7 +400,7 @@ impl World {
         Arc::new(coordinator)
     }
 
-    /// The process of a gateway dies, with all its sessions; another takes its place.
+    /// Kills a gateway's process with all its sessions, and starts a new one.
     pub(crate) fn crash(&self, at: usize, clients: &mut Vec<(usize, tokio::task::JoinHandle<()>)>) {
         clients.retain(|(gateway, client)| {
             if *gateway == at {
@@ -430,7 +430,7 @@ impl World {
         }
     }
 
-    /// Lets clients work under disturbances, then heals everything and looks at what is left.
+    /// Runs the clients under faults, then heals the world and checks the result.
     pub(crate) async fn run(self: &Arc<Self>) -> Result<(), String> {
         let (mut drivers, rates) = (JoinSet::new(), self.rates());
         for set in &self.sets {
@@ -438,7 +438,7 @@ impl World {
         }
         tokio::select! {
             biased;
-            // A hand never ends, but for a broken invariant.
+            // A driver ends only if it panics on a broken invariant.
             Some(_) = drivers.join_next() => Err("a replica broke an invariant".into()),
             ended = self.work_and_heal() => ended.and_then(|()| self.check_history()),
         }
@@ -485,8 +485,8 @@ impl World {
             // Far more than all their timeouts together.
             let timeout = Duration::from_secs(600);
             let mut ended = tokio::time::timeout(timeout, &mut client).await;
-            // A transaction in doubt keeps its locks until a leader lasts for `in_doubt_timeout`. Any other wait must end
-            // under faults too.
+            // A transaction in doubt keeps its locks until a leader lasts for `in_doubt_timeout`. Any other wait must
+            // end under faults too.
             if ended.is_err() {
                 if self.elections_keep_a_transaction_in_doubt().await {
                     self.healed_early.store(true, Ordering::Relaxed);
@@ -543,7 +543,7 @@ impl World {
         }
     }
 
-    /// Commits what a set has in flight, lets its followers follow, changes its leader.
+    /// Drives a set: commits proposals, updates followers, changes leaders, and restarts replicas.
     pub(crate) async fn drive(self: Arc<Self>, set: Arc<SimSet>, rates: Rates) {
         let rng = &self.rng;
         let per_mille = |n: usize| rng.below(1000) < n;
@@ -558,7 +558,8 @@ impl World {
                 if follows && (healed || per_mille(rates.follow)) {
                     set.catch_up(replica, rng.within(1, 4));
                 }
-                // An upgrade is finalised while everything goes on; who was started anew hears of it again.
+                // The upgrade is finalized during the run. It is requested again at every step, for replicas that have
+                // restarted.
                 let wants_backlog = self.has(Feature::Staged) && self.options.install_writes < 2;
                 let is_new = wants_backlog
                     || self.has(Feature::Transfers)
@@ -580,7 +581,7 @@ impl World {
                 }
             }
             if self.has(Feature::Gc) && per_mille(100) {
-                // Versions go once the threshold is on disk.
+                // Versions are dropped only once the threshold is on disk.
                 set.flush(rng.below(set.replicas()));
             }
             if self.has(Feature::Restart) && !set.stalled() && per_mille(10) {
@@ -597,7 +598,7 @@ impl World {
         }
     }
 
-    /// Whether all replicas of each set hold the same rows.
+    /// Checks that all replicas of each set hold the same rows.
     async fn compare_replicas(&self) -> Result<(), String> {
         for set in &self.sets {
             let nonce = self.event();
@@ -641,7 +642,7 @@ impl World {
         self.epoch_history.lock().check(&history, &self.committed())
     }
 
-    /// Commit timestamps by transaction, as the logs have them.
+    /// The commit timestamps of each transaction, according to the logs.
     fn committed(&self) -> BTreeMap<u32, BTreeSet<u64>> {
         let mut committed: BTreeMap<u32, BTreeSet<u64>> = BTreeMap::new();
         let mut ids = self.ids.lock().clone();
@@ -678,7 +679,7 @@ impl World {
     }
 }
 
-/// What a value says about who wrote it.
+/// The transaction that has written a value.
 pub(crate) fn writer_of(value: Option<&bytes::Bytes>) -> Value {
     value.map(|v| u32::from_be_bytes(v.as_ref().try_into().expect("values are transaction numbers")))
 }

@@ -1,10 +1,13 @@
-//! Staged writes of transactions that have ended, until they are installed or dropped; and the newest versions of rows as they are with these (rule 24).
+//! The backlog: staged writes of ended transactions that are not yet installed or dropped (rule 24, staged write
+//! visibility).
 //!
-//! A staged write of a transaction that is committed *is* the newest version of its key, and what `rows` has is the one before. Nothing else is written to the key
-//! before it is installed. Installing moves it to `rows` in one batch, so whoever looks into `staged` first and then into `rows` misses nothing.
+//! A staged write of a committed transaction *is* the newest version of its key, and `rows` has the previous one. It is
+//! installed before any other write to the key. Installing moves it to `rows` in one batch, so a reader that checks
+//! `staged` first and `rows` second misses nothing.
 //!
-//! A transaction is in the [`Backlog`] before anybody is told of its outcome, and until after its last write has left `staged`. So the backlog is taken first:
-//! an entry whose transaction it lacks was not committed then.
+//! A transaction enters the [`Backlog`] before its outcome is published, and leaves it after its last write has left
+//! `staged`. A reader therefore gets the backlog first. A staged write whose transaction is not in it was not committed
+//! at that time.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -24,18 +27,19 @@ use crate::protocol::TxnId;
 
 pub(super) const PREFIX_BACKLOG: u8 = b'B';
 
-/// A scan reads so many staged writes ahead at first, since most want few rows, and twice as many each time up to the most.
+/// The first and the largest number of staged writes that a scan prefetches. It starts small because most scans need
+/// few rows, and doubles each time.
 const PREFETCH_WRITES: (usize, usize) = (16, 2048);
 const PREFETCH_BYTES: usize = 1 << 20;
 
-/// What is left of one transaction.
+/// The remaining staged writes of one transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BacklogEntry {
-    /// Its staged writes lie from this key on.
+    /// The first key of their range.
     pub(crate) start: Bytes,
-    /// And before this one.
+    /// The first key after their range.
     pub(crate) end: Bytes,
-    /// When it was prepared, committed, and its outcome applied; `None` if it is aborted.
+    /// The prepare, commit and outcome timestamps. `None` if the transaction has aborted.
     pub(crate) committed: Option<[Timestamp; 3]>,
 }
 
@@ -44,26 +48,26 @@ impl BacklogEntry {
         self.start < end && start < self.end
     }
 
-    /// Whether a version of the key may be in it.
+    /// Whether the entry may hold a version of the key.
     fn may_contain(&self, key: &[u8]) -> bool {
         self.committed.is_some() && self.start <= key && key < self.end
     }
 
-    /// Whether nobody can read the versions that it supersedes, if nothing before `readable_from` can be read.
+    /// Whether the versions that it replaces are unreadable, given that nothing before `readable_from` can be read.
     pub(crate) fn needs_no_history(&self, readable_from: Timestamp) -> bool {
         self.committed.is_none_or(|[_, commit, _]| commit <= readable_from)
     }
 
-    /// The head of the version that a staged write of it is.
+    /// The version head for one of its writes. `None` if the transaction has aborted.
     pub(crate) fn head(&self, txn: TxnId, deleted: bool) -> Option<VersionHead> {
         self.committed.map(|[prepare, commit, outcome]| VersionHead { prepare, commit, outcome, txn, deleted })
     }
 }
 
-/// The transactions that have left something.
+/// The ended transactions that have staged writes left.
 pub(crate) type Backlog = BTreeMap<TxnId, BacklogEntry>;
 
-/// The backlog as readers find it. Nearly always it is empty, and costs them one load.
+/// The backlog for readers. It is nearly always empty, and then costs one atomic load.
 #[derive(Default)]
 pub(super) struct SharedBacklog {
     is_non_empty: AtomicBool,
@@ -74,19 +78,19 @@ pub(super) struct SharedBacklog {
 #[derive(Default)]
 struct PrefetchedVersions {
     bytes: Vec<u8>,
-    /// Where each key begins, where its version does, and where that ends.
+    /// The offsets of each key, of its version, and of the version's end.
     offsets: Vec<[usize; 3]>,
-    /// Where it goes on, unless these are all.
+    /// Where to continue, or `None` if there are no further versions.
     resume: Option<Bytes>,
 }
 
 impl Store {
-    /// `None` if it is empty.
+    /// The current backlog, or `None` if it is empty.
     pub(crate) fn backlog(&self) -> Option<Arc<Backlog>> {
         self.backlog.is_non_empty.load(Ordering::Acquire).then(|| self.backlog.backlog.read().clone())
     }
 
-    /// To be called when the batch is written that has changed it.
+    /// Publishes the backlog. Must be called after the batch that changed it is written.
     pub(crate) fn set_backlog(&self, backlog: &Backlog) {
         if !backlog.is_empty() || self.backlog.is_non_empty.load(Ordering::Acquire) {
             *self.backlog.backlog.write() = Arc::new(backlog.clone());
@@ -94,7 +98,7 @@ impl Store {
         }
     }
 
-    /// The version of a key that is committed and not installed, encoded.
+    /// The key's encoded version that is committed but not installed, if there is one.
     pub(crate) fn backlog_version(&self, backlog: &Backlog, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         let mut version = Ok(None);
         if backlog.values().any(|backlog_entry| backlog_entry.may_contain(key)) {
@@ -103,7 +107,7 @@ impl Store {
         version
     }
 
-    /// [`Store::backlog_version`] for many keys: the places of those that have one, each with it.
+    /// [`Store::backlog_version`] for many keys. Returns each version with the position of its key.
     pub(crate) fn backlog_versions(
         &self,
         backlog: &Backlog,
@@ -127,8 +131,8 @@ impl Store {
             .map(|head| head.encode(value)))
     }
 
-    /// Visits the newest version of each key of a range, installed or not. One that comes meanwhile may or may not be seen, and so may a deletion
-    /// that is visible at the snapshot.
+    /// Visits the newest version of each key in a range, installed or not. May skip versions that are written during
+    /// the scan, and deletions that are visible at the snapshot.
     pub(crate) fn scan_newest(
         &self,
         backlog: Option<&Backlog>,
@@ -201,7 +205,7 @@ impl Store {
 }
 
 impl Batch {
-    /// `None`: nothing is left of it.
+    /// Stores a transaction's backlog entry, or deletes it if `None`.
     pub(crate) fn put_backlog_entry(&mut self, txn: TxnId, leftover: Option<&BacklogEntry>) {
         let key = prefixed(PREFIX_BACKLOG, &record::txn_key(txn));
         match leftover {

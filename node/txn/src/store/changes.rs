@@ -1,4 +1,4 @@
-//! The rows in which two cuts differ, a page at a time. Both must be epochs that are readable.
+//! Finds the rows that differ between two readable epochs, one page at a time.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,11 +12,11 @@ use super::{Store, StoreError};
 use crate::clock::Timestamp;
 use crate::protocol::{Change, ChangePage, next_key};
 
-/// A page ends with so many bytes in it.
+/// A page ends at this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
-/// And when so much work was done for it, lest a thread be held: one for a row that is passed over.
+/// A page also ends after this much work, so that it does not occupy a thread for long. Visiting a row costs 1.
 const PAGE_WORK: usize = 1 << 16;
-/// The work of a row whose older versions are looked up.
+/// The work of looking up a row's older versions.
 const LOOKUP_COST: usize = 32;
 
 /// A page while it is being filled.
@@ -37,12 +37,12 @@ pub fn compared_rows() -> u64 {
 }
 
 impl<'a> EpochDiff<'a> {
-    /// Of the cut `at` with the one before it, or with nothing.
+    /// Compares the epoch `at` with the earlier epoch `since`, or with an empty database.
     pub(crate) fn new(store: &'a Store, since: Option<Timestamp>, at: Timestamp) -> Self {
         EpochDiff { store, since, at, page: ChangePage::default(), bytes: 0, work: 0 }
     }
 
-    /// Goes through all rows of `[start, end)`.
+    /// Compares all rows of `[start, end)`.
     pub(crate) fn scan(mut self, start: &[u8], end: &[u8]) -> Result<ChangePage, StoreError> {
         let store = self.store;
         let range = KeyRange { start: Some(start), end: Some(end), reverse: false };
@@ -59,7 +59,7 @@ impl<'a> EpochDiff<'a> {
         Ok(self.page)
     }
 
-    /// Goes through these rows, which are in order; `rest` is where to go on after that.
+    /// Compares only these ascending keys. `rest` is the resume key if all of them fit into the page.
     pub(crate) fn compare_keys(mut self, keys: &[Bytes], rest: Option<Bytes>) -> Result<ChangePage, StoreError> {
         for key in keys {
             self.compare_key(key)?;

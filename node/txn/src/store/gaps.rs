@@ -1,12 +1,12 @@
-//! Gaps: ranges in which `rows` has almost nothing but deletions, so that scans need not walk them. Examples are the
-//! head of a table that is used as a queue, or all of one that was emptied. Compaction drops a deletion only when
-//! nobody can read its past any more.
+//! Lets scans skip *gaps*: ranges of `rows` that contain almost only deletions. Examples are the head of a queue table,
+//! or a table that was emptied. Compaction drops a deletion only once the row's history is unreadable.
 //!
-//! A gap lists its *exceptions*: the live rows in it, and the keys written since. A write adds its key to them before
-//! it is visible, and a scan looks up only those. A scan that has met mostly deletions claims their range, reads it
-//! again, and has a gap if no write has hit the claim meanwhile. No claim is made during a write.
+//! A gap lists its *exceptions*: its live rows, and the keys written since it was created. A write adds its key before
+//! it becomes visible, and a scan looks up only the exceptions. A scan that has met mostly deletions reserves their
+//! range and reads it again. The range becomes a gap if no write was in progress at the start, and none has hit the
+//! reservation.
 //!
-//! Gaps are in memory, and forgetting one is always safe.
+//! Gaps exist only in memory, and forgetting one is always safe.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow, Range};
@@ -23,34 +23,34 @@ use super::record::VersionHead;
 use crate::clock::Timestamp;
 use crate::protocol::next_key;
 
-/// Fewer deletions are walked as quickly as they are jumped over.
+/// Walking fewer deletions than this is as fast as skipping them.
 const DELETIONS_MIN: usize = 64;
 /// Looking up a row costs about as much as walking this many deletions. A new gap needs twice as many for each row.
 const LOOKUP_COST: usize = 8;
-/// One scan reads no more entries again; the next one goes on from there.
+/// The most deletions that one scan verifies. The next scan continues from there.
 const VERIFIED_MAX: usize = 1 << 16;
-/// Beyond so many gaps the smallest is forgotten.
+/// Beyond this many gaps, the smallest is forgotten.
 const GAPS_MAX: usize = 1024;
-/// The memory for the exceptions of all gaps of a store, and what one needs besides its key.
+/// The memory for all exceptions of a store, and the overhead of one exception besides its key.
 const EXCEPTION_BYTES_MAX: usize = 2 << 20;
 const EXCEPTION_OVERHEAD: usize = 64;
 /// A scan fetches this many exceptions under one lock.
 const EXCEPTIONS_PER_FETCH: usize = 16;
-/// A gap serves no snapshot below its last deletion, so it absorbs only exceptions and neighbours of this age.
+/// A gap serves no snapshot below its last deletion, so it absorbs only deletions and neighbors of at least this age.
 const MERGE_AGE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 struct Gap {
     end: Bytes,
     state: GapState,
-    /// About how many it has.
+    /// The approximate number of deletions in the gap.
     deletions: usize,
     exceptions: Exceptions,
 }
 
 #[derive(Debug, Default)]
 struct Exceptions {
-    /// With the timestamp from which the key is deleted; `None` for a live row.
+    /// Each key with the timestamp of its deletion, or `None` for a live row.
     keys: BTreeMap<Bytes, Option<Timestamp>>,
     live: usize,
     bytes: usize,
@@ -58,15 +58,15 @@ struct Exceptions {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum GapState {
-    /// By the scan with this number.
+    /// A scan is verifying the range. The number identifies its reservation.
     Reserved(u64),
     /// All entries but the exceptions are deletions that are visible from this timestamp on.
     Verified(Timestamp),
 }
 
-/// The part of a scan that comes next.
+/// The next part of a scan.
 struct ScanSegment {
-    /// Where it ends, unless it is all of the scan.
+    /// Where it ends. `None` if it extends to the end of the scan.
     boundary: Option<Bytes>,
     access: Access,
 }
@@ -78,7 +78,7 @@ enum Access {
     LookUp(Vec<Bytes>),
 }
 
-/// Consecutive entries of a walk. Deletions add to the score, and other entries take from it.
+/// Consecutive entries of a walk. Deletions raise the score, and other entries lower it.
 #[derive(Default)]
 struct TombstoneRun {
     first: Vec<u8>,
@@ -87,7 +87,7 @@ struct TombstoneRun {
     begins_walk: bool,
 }
 
-/// Of one store, all of whose writes go through it, one at a time.
+/// The gaps of one store. All writes to the store must pass through [`Gaps::wrap_write`], one at a time.
 #[derive(Default)]
 pub(super) struct Gaps {
     is_non_empty: AtomicBool,
@@ -97,7 +97,7 @@ pub(super) struct Gaps {
 
 #[derive(Default)]
 struct GapIndex {
-    /// By their starts; none overlaps another.
+    /// By start key. Gaps never overlap.
     gaps: BTreeMap<Bytes, Gap>,
     reservations: u64,
     /// The sum of all [`Exceptions::bytes`].
@@ -106,7 +106,7 @@ struct GapIndex {
 }
 
 impl Gaps {
-    /// Has `write` write the batch.
+    /// Records the batch's keys as exceptions, and then calls `write`.
     pub(super) fn wrap_write<T>(&self, batch: Batch, write: impl FnOnce(Batch) -> T) -> T {
         self.is_writing.store(true, Ordering::SeqCst);
         if self.is_non_empty.load(Ordering::SeqCst) {
@@ -130,7 +130,7 @@ impl Gaps {
         self.scan_with(kv, &mut SeparateScans(kv, Family::Rows), range, snapshot, visit)
     }
 
-    /// [`Gaps::scan`] through a cursor. New gaps are still proven against the current rows.
+    /// [`Gaps::scan`] through a cursor. New gaps are still verified against the current rows.
     pub(super) fn scan_with(
         &self,
         kv: &dyn Kv,
@@ -170,7 +170,7 @@ impl Gaps {
         }
     }
 
-    /// Makes a gap of the range, or of its first part in the direction of the scan.
+    /// Tries to turn the range into a gap, or its first part in scan order.
     fn verify(&self, kv: &dyn Kv, keys: Range<Bytes>, reverse: bool) -> Result<(), StoreError> {
         let Some(reservation) = self.index.lock().reserve(&keys) else { return Ok(()) };
         self.is_non_empty.store(true, Ordering::SeqCst);
@@ -219,7 +219,7 @@ fn look_up(kv: &dyn Kv, keys: &[Bytes], visit: Visitor<'_>) -> Result<ControlFlo
     Ok(ControlFlow::Continue(()))
 }
 
-/// Visits all entries of a range that has both ends. Also returns the part of it that is worth becoming a gap.
+/// Visits all entries of a bounded range. Also returns the part that is worth turning into a gap.
 fn walk(
     rows: &mut dyn Cursor,
     range: KeyRange<'_>,
@@ -251,11 +251,11 @@ fn walk(
     let (Some(start), Some(end), copy) = (range.start, range.end, Bytes::copy_from_slice) else {
         return Ok((flow, None));
     };
-    // Else each such remainder would cost all later scans an iterator.
+    // Close a sparse range between two gaps, however short. Otherwise it would cost every later scan an iterator.
     if is_between_gaps && flow.is_continue() && visited - deletions <= 1 + deletions / (2 * LOOKUP_COST) {
         return Ok((flow, Some(copy(start)..copy(end))));
     }
-    // From the very beginning if it can, so that it touches the gap before it.
+    // Start at the beginning of the walk if possible, so that the new gap adjoins the previous one.
     let candidate = (best.score > 0).then(|| match range.reverse {
         false => copy(if best.begins_walk { start } else { &best.first })..next_key(&best.last),
         true => copy(&best.last)..if best.begins_walk { copy(end) } else { next_key(&best.first) },
@@ -263,7 +263,7 @@ fn walk(
     Ok((flow, candidate))
 }
 
-/// From when on a version is visible, if it is a deletion.
+/// The timestamp from which a version is visible, if it is a deletion.
 fn deleted_at(version: &[u8]) -> Option<Timestamp> {
     VersionHead::decode(version).filter(|head| head.deleted).map(|head| head.changed_at())
 }
@@ -288,7 +288,7 @@ impl Exceptions {
 }
 
 impl Gap {
-    /// The first exceptions in a range that the snapshot may see as rows. Absorbs the deletions up to `old` on the way.
+    /// The first exceptions in a range that may be live at the snapshot. Deletions up to `old` stop being exceptions.
     fn exceptions_in(&mut self, keys: Range<&[u8]>, reverse: bool, [snapshot, old]: [Timestamp; 2]) -> Vec<Bytes> {
         let (mut found, mut absorbed) = (Vec::new(), Vec::new());
         let mut range = self.exceptions.keys.range::<[u8], _>((Bound::Included(keys.start), Bound::Excluded(keys.end)));
@@ -347,7 +347,7 @@ impl GapIndex {
         ScanSegment { access: Access::Walk { is_between_gaps: follows_gap && boundary.is_some() }, boundary }
     }
 
-    /// `None` if a part of the range is taken.
+    /// Reserves a range for verification. `None` if it overlaps a gap or another reservation.
     fn reserve(&mut self, keys: &Range<Bytes>) -> Option<GapState> {
         if self.last(Bound::Excluded(&keys.end)).is_some_and(|(_, gap)| gap.end > keys.start) {
             return None;
@@ -377,7 +377,7 @@ impl GapIndex {
         }
     }
 
-    /// Joins old neighbours, and keeps to the bound.
+    /// Merges adjacent old gaps, and enforces [`GAPS_MAX`].
     fn merge_and_trim(&mut self) {
         let old = self.newest_deletion.minus(MERGE_AGE);
         let mut kept: Vec<(Bytes, Gap)> = Vec::with_capacity(self.gaps.len());

@@ -1,9 +1,11 @@
 //! The journal: the keys that were written while an epoch is held, so that an incremental backup reads only those.
 //!
-//! Each installed version adds an entry to `meta`, under its commit timestamp and its key, in the same batch. The
-//! journal is complete above [`Journal::since`], except for staged writes that are still in the backlog. Its state is
-//! the tail of the position record. An older program rewrites that record without the tail, and so ends a journal that
-//! it does not keep. Where the journal does not reach, all rows are scanned.
+//! Each installed version adds an entry to `meta` in the same batch, under its commit timestamp and its key. The
+//! journal is complete above [`Journal::since`], except for staged writes that are still in the backlog. Changes that
+//! the journal does not cover are found by a scan of all rows.
+//!
+//! The journal's state is the tail of the position record. An older binary, which keeps no journal, rewrites that
+//! record without the tail and thereby ends the journal.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::{ControlFlow, Range};
@@ -17,24 +19,24 @@ use crate::clock::Timestamp;
 use crate::protocol::ChangePage;
 
 pub(super) const PREFIX_JOURNAL: u8 = b'J';
-/// The prefix and the timestamp.
+/// The length of an entry's prefix and timestamp.
 const KEY_OFFSET: usize = 9;
 
-/// The journal starts again if it grows by more while the oldest held epoch stays the same.
+/// The journal restarts if it grows by more than this while the oldest held epoch stays the same.
 const BYTES_MAX: u64 = 256 << 20;
-/// Each removal leaves a range tombstone, so it waits until the journal has grown by this much.
+/// Each trim leaves a range tombstone, so it waits until the journal has grown by this much.
 const TRIM_BYTES: u64 = 1 << 20;
-/// The memory for the keys that one pass over the journal sorts, and what a key needs besides its bytes.
+/// The memory for the keys that one pass over the journal sorts, and the overhead of each key.
 const WINDOW_BYTES: usize = if cfg!(test) { 1 << 12 } else { 32 << 20 };
 const KEY_OVERHEAD: usize = 48;
-/// So many backups can page through a store at once without repeating their passes.
+/// This many backups can page through a store at once without repeating their passes.
 const WINDOWS_MAX: usize = 3;
 const KEYS_PER_PAGE: usize = if cfg!(test) { 32 } else { 2048 };
 
 /// The state of a journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Journal {
-    /// It has every version that was committed after this.
+    /// The journal has every version that was committed after this timestamp.
     pub(crate) since: Timestamp,
     /// The bytes added since it was last trimmed.
     pub(crate) bytes: u64,
@@ -48,7 +50,7 @@ struct Window {
     bytes: usize,
 }
 
-/// The windows with keys that were not handed out yet, the least recently used first.
+/// The windows that have unread keys, the least recently used first.
 #[derive(Default)]
 pub(super) struct Windows(Mutex<VecDeque<Window>>);
 
@@ -87,7 +89,7 @@ impl ReplicatedState {
 }
 
 impl Window {
-    /// Beyond the limit, the range is cut short instead.
+    /// Adds a key. If the window exceeds its memory limit, its range is shortened.
     fn add(&mut self, key: &[u8]) {
         if *self.range.start <= *key && *key < *self.range.end && self.keys.insert(Bytes::copy_from_slice(key)) {
             self.bytes += key.len() + KEY_OVERHEAD;
@@ -103,9 +105,9 @@ impl Window {
 }
 
 impl Store {
-    /// A page of the changes in a range after the first epoch, up to the second. All outcomes up to that must have been
-    /// applied. `compare` gets the first keys that were written, and where the next ones begin. `None` if the journal
-    /// does not reach back so far.
+    /// Returns a page of the changes between two epochs, or `None` if the journal does not reach back to the first. All
+    /// outcomes up to the second epoch must be applied. `compare` builds the page from the first changed keys and the
+    /// key at which to resume.
     pub(crate) fn journaled_changes(
         &self,
         epochs: [Timestamp; 2],
@@ -136,12 +138,12 @@ impl Store {
         Ok(Some(page))
     }
 
-    /// Frees the windows of backups that were given up. To be called when no epoch is held.
+    /// Frees the windows of abandoned backups. To be called when no epoch is held.
     pub(crate) fn forget_windows(&self) {
         self.windows.0.lock().clear();
     }
 
-    /// Removes the entries of a journal that an older program has ended.
+    /// Removes the entries of a journal that an older binary has ended.
     pub(super) fn remove_ended_journal(&self) -> Result<(), StoreError> {
         let (start, end, mut batch) = ([PREFIX_JOURNAL], [PREFIX_JOURNAL + 1], None);
         self.kv.scan(
@@ -165,7 +167,7 @@ impl Store {
             return Ok(None);
         }
         let mut window = Window { epochs: [since, at], range, keys: BTreeSet::new(), bytes: 0 };
-        // First, since a write moves from there to the journal.
+        // Read the backlog first, because a write moves from there to the journal.
         for backlog_entry in self.backlog().iter().flat_map(|backlog| backlog.values()) {
             let (start, end) = ((&backlog_entry.start).max(&window.range.start).clone(), &backlog_entry.end);
             if start < end && backlog_entry.committed.is_some_and(|[_, commit, _]| since < commit && commit <= at) {
@@ -184,7 +186,7 @@ impl Store {
                 Ok(ControlFlow::Continue(()))
             })?;
         }
-        // Again, since it may have been trimmed meanwhile.
+        // Check again, because the journal may have been trimmed meanwhile.
         Ok(is_complete()?.then_some(window))
     }
 }

@@ -1,8 +1,8 @@
-//! The ordered key-value store under an element, as narrow as the element needs it, and its twin in memory.
+//! The ordered key-value interface below an element's store, and its in-memory implementation.
 //!
-//! [`Kv`] hides RocksDB behind point reads, scans by visitor and atomic batches, so that the same versions, locks and recovery
-//! run over [`MemoryKv`] in the simulation, where thousands of stores are opened and crashed. What is written survives a
-//! crash up to the last flush, all column families at the same point.
+//! [`Kv`] hides RocksDB behind point reads, scans and atomic batches. The simulation, which opens and crashes thousands
+//! of stores, runs the same code over [`MemoryKv`]. After a crash, all column families are at the same point: the last
+//! flush.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -28,7 +28,7 @@ pub(crate) enum Family {
     Outcomes,
     /// Staged writes by row key.
     Staged,
-    /// Everything else: format, positions, thresholds, gateways, open staged transactions.
+    /// Everything else: format, positions, thresholds, gateways, transactions with staged writes.
     Meta,
 }
 
@@ -51,28 +51,28 @@ impl Family {
 /// One change of a [`Batch`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Change {
-    /// Of a key and its value.
+    /// Sets a key's value.
     Put,
-    /// Of a key.
+    /// Deletes a key.
     Delete,
-    /// Of all keys from one, inclusive, to another.
+    /// Deletes all keys of `[start, end)`.
     DeleteRange,
 }
 
-/// Changes that are written together or not at all. Their bytes lie in one buffer, so that a change allocates nothing.
+/// Changes that are written atomically. Their bytes share one buffer, so that a change needs no allocation.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
-    /// With where in `bytes` the key ends, and what follows it.
+    /// Each change with two offsets in `bytes`: the end of its key, and the end of its value or end key.
     changes: Vec<(Change, Family, usize, usize)>,
     bytes: Vec<u8>,
 }
 
-/// Names a value in its [`Batch`].
+/// Refers to a value in its [`Batch`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PutHandle(usize);
 
 impl Batch {
-    /// With room for some small transactions.
+    /// A batch with capacity for a few small transactions.
     pub(crate) fn preallocated() -> Self {
         Batch { changes: Vec::with_capacity(40), bytes: Vec::with_capacity(2048) }
     }
@@ -81,7 +81,7 @@ impl Batch {
         self.push(Change::Put, family, key.as_ref(), value.as_ref());
     }
 
-    /// Puts a key and a value that are appended to a buffer.
+    /// Like [`Batch::put`], but the closures append the key and the value directly to the batch's buffer.
     pub(crate) fn put_with(
         &mut self,
         family: Family,
@@ -119,7 +119,7 @@ impl Batch {
         self.bytes.len()
     }
 
-    /// In their order, each with its key and its value or end.
+    /// The changes in order, each with its key, and its value or end key.
     pub(super) fn changes(&self) -> impl ExactSizeIterator<Item = (Change, Family, &[u8], &[u8])> {
         let mut next = 0;
         self.changes.iter().map(move |&(change, family, key_end, end)| {
@@ -138,7 +138,7 @@ pub(crate) struct KeyRange<'a> {
 }
 
 impl<'a> KeyRange<'a> {
-    /// What a scan of it meets before it comes to a border, and what afterwards.
+    /// Splits the range into the parts before and after `boundary`, in scan order.
     pub(crate) fn split(self, boundary: &'a [u8]) -> (Self, Self) {
         let (low, high) = (KeyRange { end: Some(boundary), ..self }, KeyRange { start: Some(boundary), ..self });
         if self.reverse { (high, low) } else { (low, high) }
@@ -149,27 +149,27 @@ impl<'a> KeyRange<'a> {
     }
 }
 
-/// What a scan calls for every entry.
+/// The callback of a scan, with each entry's key and value.
 pub(crate) type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> Result<ControlFlow<()>, StoreError>;
 
-/// What [`Kv::get_many`] calls.
+/// The callback of [`Kv::get_many`].
 pub(crate) type FoundCallback<'a> = &'a mut dyn FnMut(usize, &[u8]);
 
-/// Sees every entry of a snapshot, unless it ends that.
+/// The callback of [`Kv::visit_snapshot`], with each entry's key and value.
 pub(crate) type EntryVisitor = Box<dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + Send>;
 
-/// Called when a snapshot was visited, or could not be.
+/// Called when [`Kv::visit_snapshot`] has finished or failed.
 pub(crate) type Completion = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 
-/// Fills a new store.
+/// Writes the initial contents of a new store.
 pub(crate) type InitStore<'a> = &'a dyn Fn(&dyn Kv) -> Result<(), StoreError>;
 
-/// What is to be compacted for the sake of room.
+/// A compaction that is requested to free disk space.
 pub(crate) struct ReclaimRequest<'a> {
     pub(crate) family: Family,
-    /// Only these keys, start inclusive, end exclusive, of which nothing will be left.
+    /// Compact only this range, `[start, end)`, which has no live keys.
     pub(crate) dead: Option<(&'a [u8], &'a [u8])>,
-    /// Asked before each step, with the most bytes that it writes.
+    /// Called before each step with the most bytes that it may write. `false` skips the step.
     pub(crate) may_write: &'a dyn Fn(u64) -> bool,
 }
 
@@ -188,19 +188,21 @@ impl<K: Kv + ?Sized> Cursor for SeparateScans<'_, K> {
     }
 }
 
-/// See the module's text.
+/// An ordered key-value store with column families.
 pub(crate) trait Kv: Send + Sync {
-    /// The value of a key, handed to a closure without being copied; that must not use the store. Returns whether the key exists.
+    /// Passes a key's value to `found` without copying it, and returns whether the key exists. `found` must not use the
+    /// store.
     fn get(&self, family: Family, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError>;
 
-    /// [`Kv::get`] for many keys: `found` gets the place and the value of each that exists, in their order. Quicker where they ascend and lie close together.
+    /// [`Kv::get`] for many keys. `found` gets the position and value of each existing key, in order. Faster if the
+    /// keys ascend and lie close together.
     fn get_many(&self, family: Family, keys: &[&[u8]], found: FoundCallback<'_>) -> Result<(), StoreError> {
         let mut places = keys.iter().enumerate();
         places.try_for_each(|(at, key)| self.get(family, key, &mut |value| found(at, value)).map(drop))
     }
 
-    /// Visits entries in order until the visitor breaks. Entries written meanwhile may or may not be seen.
-    /// Of [`Family::History`] a range with a start is certain to show only the versions of the row key in that start.
+    /// Visits entries in order until the visitor breaks. Entries written meanwhile may or may not be seen. In
+    /// [`Family::History`], a scan with a start key is only guaranteed to find the versions of that key's row.
     fn scan(&self, family: Family, range: KeyRange<'_>, visit: Visitor<'_>) -> Result<(), StoreError>;
 
     /// A cursor for many short scans.
@@ -211,18 +213,18 @@ pub(crate) trait Kv: Send + Sync {
     /// Writes a batch. It is visible at once and durable after a flush.
     fn write(&self, batch: Batch) -> Result<(), StoreError>;
 
-    /// Makes durable all that was written before the call.
+    /// Makes all earlier writes durable.
     fn flush(&self) -> Result<(), StoreError>;
 
-    /// Whether the store would work faster after a flush, which it does not start by itself.
+    /// Whether a flush would make the store faster. The caller must start it.
     fn is_flush_due(&self) -> bool {
         false
     }
 
-    /// Drops what the durable thresholds allow; RocksDB does so by itself whenever it compacts.
+    /// Drops the garbage below the durable thresholds. RocksDB also does so in its own compactions.
     fn compact(&self) -> Result<(), StoreError>;
 
-    /// As [`Kv::compact`] for what is flushed, in steps that need little room.
+    /// Like [`Kv::compact`] for the flushed data, in steps that need little disk space.
     fn reclaim(&self, _what: ReclaimRequest<'_>) -> Result<(), StoreError> {
         self.compact()
     }
@@ -238,23 +240,23 @@ pub(crate) trait Kv: Send + Sync {
         0
     }
 
-    /// What the files of a family take, garbage included.
+    /// The size of a family's files, including garbage.
     fn bytes_on_disk(&self, _family: Family) -> u64 {
         0
     }
 
-    /// About how much the files of a range of rows take, as a fraction of the block cache.
+    /// The approximate size of a range of rows on disk, as a fraction of the block cache.
     fn cache_share(&self, _start: &[u8], _end: &[u8]) -> f64 {
         0.0
     }
 
-    /// Copies the store to a directory that does not exist yet, as one consistent state that includes all written before the call.
+    /// Copies a consistent state of the store, including all earlier writes, to a directory that does not exist yet.
     fn checkpoint(&self, target: &Path) -> Result<(), StoreError>;
 
-    /// Takes a consistent picture of a family now and visits it, now or later on a thread of its own; `done` is called at the end.
+    /// Takes a snapshot of a family now, and visits it, possibly on another thread. Calls `done` at the end.
     fn visit_snapshot(self: Arc<Self>, family: Family, visit: EntryVisitor, done: Completion);
 
-    /// Lives until its files are closed, if it has any. That is some time after the last reference to it went.
+    /// A token that lives until the store's files are closed, which is some time after its last reference is dropped.
     fn open_files(&self) -> std::sync::Weak<()> {
         std::sync::Weak::new()
     }
@@ -262,7 +264,7 @@ pub(crate) trait Kv: Send + Sync {
 
 type Families = BTreeMap<Family, BTreeMap<Bytes, Bytes>>;
 
-/// What a [`MemoryKv`] has flushed; outlives it, as a disk outlives a process.
+/// The flushed data of an in-memory store. It outlives the store, as a disk outlives a process.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryDisk(Arc<Mutex<Families>>);
 
@@ -283,7 +285,7 @@ impl MemoryDisk {
     }
 }
 
-/// The twin of RocksDB in memory.
+/// An in-memory replacement for RocksDB.
 pub(crate) struct MemoryKv {
     disk: MemoryDisk,
     current: RwLock<Families>,
@@ -365,7 +367,7 @@ impl Kv for MemoryKv {
     }
 
     fn flush(&self) -> Result<(), StoreError> {
-        // As often as anything, so that simulations meet what compaction leaves.
+        // Compact at every flush, so that simulations exercise reads after garbage collection.
         self.compact()?;
         *self.disk.0.lock() = self.current.read().clone();
         Ok(())

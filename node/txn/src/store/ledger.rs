@@ -1,9 +1,13 @@
-//! The epochs of a replica set as its log has them, and which of them are *pinned*: readable although the garbage threshold has passed them (rule 20).
+//! The epochs of a replica set, and which of them are *pinned*: readable even below the GC threshold (rule 20).
 //!
-//! Pinned are the last two complete epochs, whatever was marked after the earlier of them, the newest complete one at or below the threshold (it is what
-//! the database was for a while above it), and what holds name. Only what is readable becomes pinned, so a version that a pin needs was never dropped.
+//! These epochs are pinned:
 //!
-//! Complete epochs above the threshold are entries of `meta`, by timestamp; all else is one record, the [`EpochLedger`].
+//! - the last two complete ones, and all that were marked after the earlier of the two;
+//! - the newest complete one at or below the threshold, which serves historical reads up to the next epoch;
+//! - those that a hold names.
+//!
+//! Only a readable epoch can become pinned, so its versions have never been dropped. Each complete epoch above the
+//! threshold has its own entry in `meta`. Everything else is in one record, the [`EpochLedger`].
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -21,12 +25,12 @@ const PREFIX_EPOCH: u8 = b'E';
 /// Complete epochs that are always kept.
 const KEPT_EPOCHS: usize = 2;
 
-/// See the module's text.
+/// The pinned epochs of a set, and its holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EpochLedger {
     /// Ascending: the last complete ones, and all that were marked after the first of those.
     recent: Vec<MarkedEpoch>,
-    /// The newest complete one at or below the garbage threshold.
+    /// The newest complete epoch at or below the GC threshold.
     floor: Option<Epoch>,
     holds: BTreeMap<u64, Hold>,
 }
@@ -37,11 +41,11 @@ struct MarkedEpoch {
     complete: bool,
 }
 
-/// A complete epoch above the garbage threshold.
+/// A complete epoch above the GC threshold.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EpochRecord {
     pub(crate) epoch: Epoch,
-    /// [`ReplicatedState::superseded_bytes`](super::Replicated::superseded) when it was completed.
+    /// The value of [`superseded_bytes`](super::ReplicatedState::superseded_bytes) when the epoch was completed.
     pub(crate) superseded_bytes: u64,
 }
 
@@ -56,13 +60,13 @@ impl EpochLedger {
         self.recent.iter().map(|marked| &marked.epoch)
     }
 
-    /// The complete epochs that are pinned as such, ascending.
+    /// The complete epochs that are pinned even without a hold, ascending.
     pub(crate) fn complete(&self) -> impl DoubleEndedIterator<Item = &Epoch> {
         let recent = self.recent.iter().filter(|marked| marked.complete).map(|marked| &marked.epoch);
         self.floor.iter().filter(|floor| self.recent.iter().all(|marked| marked.epoch.at > floor.at)).chain(recent)
     }
 
-    /// Ascending.
+    /// The timestamps of all pinned epochs, ascending.
     pub(crate) fn pinned(&self) -> Vec<Timestamp> {
         let epochs = self.recent.iter().map(|marked| &marked.epoch).chain(&self.floor).map(|epoch| epoch.at);
         let mut pinned: Vec<_> = epochs.chain(self.holds.values().flat_map(|hold| &hold.epochs).copied()).collect();
@@ -71,17 +75,17 @@ impl EpochLedger {
         pinned
     }
 
-    /// Whether a cut can be read, with this garbage threshold.
+    /// Whether a global snapshot can be read, given this GC threshold.
     pub(crate) fn is_readable(&self, at: Timestamp, gc_threshold: Timestamp) -> bool {
         at >= gc_threshold || self.pinned().contains(&at)
     }
 
-    /// The oldest moment that can be read, with this garbage threshold.
+    /// The oldest readable timestamp, given this GC threshold.
     pub(crate) fn readable_from(&self, gc_threshold: Timestamp) -> Timestamp {
         self.pinned().into_iter().fold(gc_threshold, Timestamp::min)
     }
 
-    /// Whether the epochs that are always kept are all at or above a moment. One that was marked and never completed takes no other's place.
+    /// Whether the last [`KEPT_EPOCHS`] complete epochs are all at or above `since`.
     pub(crate) fn kept_epochs_are_since(&self, since: Timestamp) -> bool {
         self.complete().filter(|epoch| epoch.at >= since).count() >= KEPT_EPOCHS
     }
@@ -91,13 +95,15 @@ impl EpochLedger {
         self.holds.values().flat_map(|hold| &hold.epochs).min().copied()
     }
 
-    /// How far the garbage threshold has to rise for all pins to end that could `now`: to the last epoch, which takes the place of the floor, and past holds that are over.
+    /// The GC threshold that would end all pins that can end `now`. It reaches the last complete epoch, which becomes
+    /// the new floor, and passes the expired holds.
     pub(crate) fn unpin_threshold(&self, now: Timestamp) -> Timestamp {
         let over = self.holds.values().filter(|hold| hold.until < now).map(|hold| hold.until.next());
         over.chain(self.complete().next_back().map(|epoch| epoch.at)).max().unwrap_or(Timestamp::ZERO)
     }
 
-    /// Whether it is marked now. Numbers and timestamps rise together, so that no two epochs that are complete disagree about either.
+    /// Marks an epoch, and returns whether it is marked now. Numbers and timestamps must increase together, so that
+    /// both put complete epochs in the same order.
     pub(crate) fn mark(&mut self, epoch: Epoch, gc_threshold: Timestamp) -> bool {
         if self.recent.iter().any(|marked| marked.epoch == epoch) {
             return true;
@@ -110,7 +116,7 @@ impl EpochLedger {
         accepted
     }
 
-    /// Notes that an epoch is complete. The news may come late, when others have taken its place.
+    /// Records that an epoch is complete. Newer epochs may have been completed before it.
     pub(crate) fn record_complete(&mut self, epoch: &Epoch, gc_threshold: Timestamp) {
         if epoch.at <= gc_threshold && self.is_readable(epoch.at, gc_threshold) {
             self.raise_floor(epoch.clone());
@@ -122,7 +128,7 @@ impl EpochLedger {
         }
     }
 
-    /// Whether it is in place now.
+    /// Sets or removes a hold. Returns `false` if one of its epochs is no longer readable.
     pub(crate) fn hold(&mut self, name: u64, hold: Hold, gc_threshold: Timestamp) -> bool {
         let accepted = hold.epochs.iter().all(|at| self.is_readable(*at, gc_threshold));
         if hold.epochs.is_empty() {
@@ -133,7 +139,7 @@ impl EpochLedger {
         accepted
     }
 
-    /// The threshold rises; `passed` is the newest complete epoch that was above it and is no more.
+    /// Follows a rise of the GC threshold. `passed` is the newest complete epoch that the threshold has passed.
     pub(crate) fn advance_gc_threshold(&mut self, gc_threshold: Timestamp, passed: Option<Epoch>) {
         passed.into_iter().for_each(|epoch| self.raise_floor(epoch));
         self.holds.retain(|_, hold| hold.until >= gc_threshold);
@@ -160,7 +166,7 @@ impl Store {
         Ok(stored.transpose().map_err(|_| self.malformed(Family::Meta))?.unwrap_or_default())
     }
 
-    /// Goes through the listed epochs up to a timestamp, until `visit` has had enough.
+    /// Visits the epoch records up to a timestamp, until `visit` breaks.
     pub(crate) fn scan_epoch_records(
         &self,
         up_to: Timestamp,

@@ -1,12 +1,12 @@
 //! The multi-version store of one element.
 //!
-//! It keeps what a replica set's log says, and the position in the log up to which it says so; both change in one atomic batch, so a
-//! store is always some prefix of the log. The log is replayed from the last flushed position after a restart; commands
-//! at or below the position that the store itself carries are skipped (see [`ReplicatedState::applied`]).
+//! It holds the effects of a replica set's log, and the log position that they reflect. Both change in one atomic
+//! batch, so a store always represents a prefix of the log. After a restart, the log is replayed from the last flushed
+//! position, and commands that the store already has are skipped (see [`ReplicatedState::applied`]).
 //!
-//! [`record`] describes what is written, [`versions`] how rows are read, [`thresholds`] what compaction drops, [`ledger`] which epochs there are,
-//! [`backlog`] what is committed and not installed, [`gaps`] what scans may jump over, [`journal`] which keys have
-//! changed since an epoch.
+//! [`record`] describes the on-disk format, [`versions`] how rows are read, and [`thresholds`] what compaction drops.
+//! [`ledger`] tracks epochs, [`backlog`] committed writes that are not installed yet, [`gaps`] the ranges that scans
+//! may skip, and [`journal`] the keys that have changed since an epoch.
 
 pub(crate) mod backlog;
 pub(crate) mod changes;
@@ -61,7 +61,7 @@ const PREFIX_WATERMARK: u8 = b'F';
 const PREFIX_INCARNATION: u8 = b'S';
 const PREFIX_STAGED: u8 = b'T';
 
-/// Why a store cannot be used. The element is rebuilt from its peers; it never goes on with what is left.
+/// Why a store cannot be used. The element is then rebuilt from its peers, and never continues with partial data.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// There is no store where one was expected.
@@ -99,7 +99,7 @@ pub enum StoreError {
         /// The column family.
         family: &'static str,
     },
-    /// Not possible with this kind of store.
+    /// This kind of store does not support the operation.
     #[error("{0}")]
     Unsupported(&'static str),
 }
@@ -109,60 +109,62 @@ pub enum StoreError {
 pub enum StoreLocation {
     /// In a directory, with its share of the process's memory.
     Directory {
-        /// The directory; its parent exists or can be made.
+        /// The directory. Missing parents are created.
         path: PathBuf,
         /// Caches and write buffers.
         memory: StoreMemory,
-        /// Make the store if the directory is missing or empty.
+        /// Create the store if the directory is missing or empty.
         create: bool,
     },
-    /// In memory, for simulations: what was flushed stays on the disk given.
+    /// In memory, for simulations. Flushed data stays on the given disk.
     Memory(MemoryDisk),
 }
 
-/// What the log has said so far, apart from rows, records and outcomes.
+/// The state that results from the log, apart from rows, prepare records and outcomes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReplicatedState {
-    /// Position of the last entry in the store. May be ahead of the raft state: large transactions are installed in several
-    /// batches, and what is behind the position is skipped when the log is replayed.
+    /// The index of the last complete entry in the store. It may be ahead of the stored Raft state, because one apply
+    /// call can write several batches. A replay skips the entries up to here.
     pub(crate) applied: LogIndex,
-    /// How many commands of the entry after it are in the store too.
+    /// How many commands of the next entry are in the store too.
     pub(crate) partial_commands: u32,
     /// The highest timestamp in the log, outcomes included.
     pub(crate) max_timestamp: Timestamp,
-    /// The feature level at which the log is applied. What apply does may depend on it, and on nothing else that changes with the program.
+    /// The feature level at which the log is applied. Apply's behavior may depend on this, but never on the binary's
+    /// version.
     pub(crate) level: u32,
-    /// Everything that leaders have promised is at or below.
+    /// The highest timestamp that a leader may promise to a reader.
     pub(crate) horizon: Timestamp,
-    /// Nobody reads or validates below.
+    /// Reads and validations below this timestamp are refused.
     pub(crate) gc_threshold: Timestamp,
     /// Low watermarks of gateways.
     pub(crate) watermarks: BTreeMap<GatewayId, TxnId>,
-    /// The highest incarnation heard of, by instance number; lower ones have ended.
+    /// The highest known incarnation of each instance. Lower ones have ended.
     pub(crate) incarnations: BTreeMap<u32, u32>,
     /// Transactions that stage writes here, prepared ones included.
     pub(crate) staged: BTreeMap<TxnId, StagedRecord>,
-    /// Those that have ended since, and left some.
+    /// Ended transactions whose staged writes are not yet installed or dropped.
     pub(crate) backlog: Backlog,
     /// Prepare timestamps of prepared transactions.
     pub(crate) prepared: BTreeMap<TxnId, Timestamp>,
     /// The sets that have ended.
     pub(crate) set_replacements: Vec<SetReplacement>,
-    /// Commits in several sets above this are kept for copies that lag.
+    /// The outcomes of multi-set commits above this timestamp are kept for lagging replicas.
     pub(crate) outcomes_released: Timestamp,
-    /// When an orphan was last aborted. Its writes may have been read at any lower snapshot (rule 28).
+    /// When a transaction that had lost a participant was last aborted. Its writes may have been read at any lower
+    /// snapshot (rule 28, early lock release).
     pub(crate) last_orphan_abort: Timestamp,
-    /// Its epochs.
+    /// The pinned epochs and holds.
     pub(crate) ledger: EpochLedger,
-    /// About how many bytes of rows have become older versions since the first epoch was marked. Only leaders' choices rest on it: after a crash within a
-    /// large transaction it differs between elements.
+    /// The approximate bytes of rows that were replaced or deleted since the first epoch was marked. It only guides the
+    /// leader's retention, because it can differ between elements after a crash within a large transaction.
     pub(crate) superseded_bytes: u64,
     /// Kept while an epoch is held. It may differ between elements, and decides no result.
     pub(crate) journal: Option<Journal>,
 }
 
 impl ReplicatedState {
-    /// Position that covers everything in the store: of an entry that is there in part, the entry itself.
+    /// The log index that covers everything in the store, including a partly applied entry.
     pub(crate) fn covering_index(&self) -> LogIndex {
         self.applied + u64::from(self.partial_commands > 0)
     }
@@ -199,7 +201,7 @@ pub(crate) struct Store {
     windows: Windows,
 }
 
-/// A store as opened.
+/// A store, and the state that was loaded from it.
 pub(crate) struct OpenedStore {
     pub(crate) store: Store,
     pub(crate) replicated: ReplicatedState,
@@ -315,7 +317,7 @@ impl Store {
             }
             Ok(ControlFlow::Continue(()))
         };
-        // The journal can be large.
+        // Skip the journal, which can be large.
         self.kv.scan(Family::Meta, KeyRange::default().split(&[PREFIX_JOURNAL]).0, &mut visit)?;
         self.kv.scan(Family::Meta, KeyRange::default().split(&[PREFIX_JOURNAL + 1]).1, &mut visit)?;
         let mut prepared = Vec::new();
@@ -329,7 +331,7 @@ impl Store {
         Ok((replicated, prepared))
     }
 
-    /// Makes durable all that was written before the call; `replicated` is what was written by then.
+    /// Makes all earlier writes durable. `replicated` must be a state that these writes include.
     pub(crate) fn flush(&self, replicated: &ReplicatedState) -> Result<(), StoreError> {
         self.kv.flush()?;
         self.durable_thresholds.set(replicated.thresholds());
@@ -349,7 +351,7 @@ impl Store {
         self.system_rows.wrap_write(batch, |batch| self.gaps.wrap_write(batch, |batch| self.kv.write(batch)))
     }
 
-    /// Hands the newest version of a row to a closure. Whether there is one.
+    /// Passes the newest version of a row to `found`, and returns whether there is one.
     fn version(&self, key: &[u8], found: &mut dyn FnMut(&[u8])) -> Result<bool, StoreError> {
         if let Some(backlog) = self.backlog()
             && let Some(version) = self.backlog_version(&backlog, key)?
@@ -404,7 +406,7 @@ fn new_store() -> Batch {
     batch
 }
 
-/// What enters `meta` with a batch.
+/// Writes to the `meta` family.
 impl Batch {
     pub(crate) fn put_format(&mut self, version: u32) {
         self.put(Family::Meta, KEY_FORMAT, [MAGIC.as_slice(), &version.to_be_bytes()].concat());

@@ -1,7 +1,9 @@
-//! Which transactions certainly have no outcome in a store. The leader and every copy ask that of each commit, and the answer is nearly always no.
+//! A filter that tells which transactions certainly have no outcome in a store. Every replica looks up the outcome of
+//! each commit, and nearly always finds none.
 //!
-//! A gateway's ids ascend, and its transactions end in about that order. So the highest id that has an outcome is kept for each remainder of ids: one that
-//! is higher has none. An outcome is noted before it is written and never forgotten, so the filter errs only towards asking the store.
+//! A gateway's ids ascend, and its transactions end in roughly that order. The filter hashes ids into buckets, and
+//! keeps each bucket's highest id that has an outcome. A higher id has none. An outcome is recorded before it is
+//! written and never removed, so the filter has no false negatives.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -12,10 +14,10 @@ use super::kv::{Batch, Family, KeyRange};
 use super::{Store, StoreError, record};
 use crate::protocol::{GatewayId, TxnId};
 
-/// By fewer later ones a transaction may be overtaken without that costing a look-up.
+/// A transaction needs no lookup unless one that is at least this many ids later has ended first.
 const BUCKETS: usize = 256;
 
-/// Of one store, all of whose writes it is shown.
+/// The filter of one store. It must see all writes to that store.
 #[derive(Default)]
 pub(super) struct OutcomeFilter(RwLock<BTreeMap<GatewayId, Box<[TxnId; BUCKETS]>>>);
 
@@ -77,7 +79,7 @@ mod tests {
             create: true,
         };
         let id = |instance, counter| TxnId::new(GatewayId::new(instance, 1), counter);
-        // Out of order, and many to a remainder.
+        // Out of order, with several ids in each bucket.
         let ended: Vec<TxnId> =
             (1..=3).flat_map(|instance| (0..900).map(move |n| id(instance, n * 37 % 1000))).collect();
         let check = |store: &Store| {

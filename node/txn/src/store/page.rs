@@ -1,9 +1,11 @@
-//! A page of a scan while it is being filled: rows, or what a program makes of them.
+//! Builds one page of a scan: either rows, or the output of a pushdown plan over them.
 //!
-//! A page without a program ends when it has enough rows or bytes. One with a program ends when the program has met enough of them, says so, or has worked
-//! long enough, whatever came out: the reader asks again, others get their turn, and who gave up asking is not worked for. A row that the program fails
-//! on ends the page before it; only if it is the first one the page is an error. So an error is reported when the scan has come to
-//! the row, and not before.
+//! A page ends when it has reached its limit of rows or bytes. With a plan, it also ends when the plan asks for that or
+//! has run long enough, however small the output is. This lets other readers run, and bounds the work for a reader that
+//! has gone away.
+//!
+//! If the plan fails on a row, the page ends before that row. The page is an error only if that row is its first. An
+//! error is thus reported only when the scan really reaches the row.
 
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
@@ -13,17 +15,17 @@ use bytes::Bytes;
 use crate::protocol::{ReadResult, next_key};
 use crate::traits::PushdownRunner;
 
-/// How long a program may work on one page.
+/// How long a pushdown plan may run on one page.
 const PUSHDOWN_TIME_MAX: Duration = Duration::from_millis(10);
-/// The clock is read after so many entries. It costs as much as a cheap row, so it is read less often while the entries
-/// between two readings take less than [`FAST_ENTRIES`].
+/// The clock is read after this many entries. A reading costs as much as a cheap row, so the larger interval applies
+/// while the entries between two readings take less than [`FAST_ENTRIES`].
 const CLOCK_EVERY: (u32, u32) = (4, 32);
 const FAST_ENTRIES: Duration = Duration::from_micros(50);
-/// A program yields the CPU this often. Otherwise the scheduler may delay a woken thread until its next tick, for
+/// A plan yields the CPU this often. Otherwise the scheduler may delay a woken thread until its next tick, for
 /// milliseconds, regardless of priority.
 const YIELD_EVERY: Duration = Duration::from_micros(250);
 
-/// Where a scan goes on after a key.
+/// The resume key that continues a scan after `key`.
 pub(super) fn resume_after(key: &[u8], reverse: bool) -> Bytes {
     if reverse {
         return Bytes::copy_from_slice(key);
@@ -31,34 +33,34 @@ pub(super) fn resume_after(key: &[u8], reverse: bool) -> Bytes {
     next_key(key)
 }
 
-/// Where a scan goes on before a key.
+/// The resume key that continues a scan at `key`.
 fn resume_before(key: &[u8], reverse: bool) -> Bytes {
-    // Ascending scans begin with a key, descending ones end behind it.
+    // An ascending scan resumes with an inclusive start, and a descending scan with an exclusive end.
     resume_after(key, !reverse)
 }
 
-/// The page.
+/// A page that is being filled.
 pub(super) struct Page {
     pub(super) reverse: bool,
     pub(super) rows_max: usize,
     pub(super) bytes_max: usize,
     bytes: usize,
     rows: Vec<(Bytes, Bytes)>,
-    /// Where the next page goes on, once this one is full.
+    /// The resume key. Set once the page is full.
     resume: Option<Bytes>,
     pushdown: Option<RunningPushdown>,
 }
 
-/// The program of a page.
+/// The pushdown plan of a page.
 struct RunningPushdown {
     runner: Box<dyn PushdownRunner>,
-    /// Rows that it has taken in.
+    /// The number of input rows so far.
     rows: usize,
     timer: Timer,
     error: Option<Bytes>,
 }
 
-/// Measures how long a program has worked on its page.
+/// Measures how long a plan has run on its page.
 struct Timer {
     began: Instant,
     /// Entries until the clock is read again.
@@ -94,7 +96,7 @@ impl Timer {
 }
 
 impl Page {
-    /// An empty page: whether it goes backwards, its most rows and bytes, and its program.
+    /// An empty page with a direction, limits of rows and bytes, and perhaps a plan.
     pub(super) fn new(
         (reverse, rows_max, bytes_max): (bool, u32, u32),
         pushdown: Option<Box<dyn PushdownRunner>>,
@@ -115,7 +117,8 @@ impl Page {
         if self.reverse { key > other } else { key < other }
     }
 
-    /// Ends the page before an entry, deleted or not, if its program has worked long enough. A page always comes beyond its first entry.
+    /// Ends the page before this entry, deleted or not, if the plan has run long enough. Never ends it before its first
+    /// entry.
     #[inline]
     pub(super) fn end_if_timed_out(&mut self, key: &[u8]) -> bool {
         let Some(running) = &mut self.pushdown else { return false };
@@ -158,7 +161,7 @@ impl Page {
         ControlFlow::Continue(())
     }
 
-    /// The result; `beyond` is where the scan was cut short for another reason than a full page.
+    /// Returns the result. `beyond` is the resume key if the caller has stopped the scan before the page was full.
     pub(super) fn finish(self, beyond: Option<Bytes>) -> ReadResult {
         let resume = self.resume.or(beyond);
         let Some(RunningPushdown { runner: pushdown, rows, error, .. }) = self.pushdown else {

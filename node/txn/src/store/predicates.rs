@@ -1,5 +1,5 @@
-//! Whether rows have changed that meet a condition (rule 25). Every version counts, from the one that a snapshot sees to the newest: so it does not matter which
-//! of them a later snapshot sees, or finds uncertain.
+//! Finds changed rows that match a predicate (rule 25, predicate reads). Every version counts, from the one that the
+//! snapshot sees to the newest. It therefore does not matter which of them a later snapshot sees, or finds uncertain.
 
 use std::ops::ControlFlow;
 
@@ -11,7 +11,7 @@ use super::{Store, StoreError};
 use crate::clock::Timestamp;
 use crate::protocol::{PredicateRead, TxnId};
 
-/// One look goes through so many entries, and finds so many changed keys.
+/// The most entries that one call visits, and the most changed keys that it returns.
 const ENTRIES_MAX: usize = 16_384;
 pub(crate) const CHANGED_MAX: usize = 1024;
 
@@ -19,12 +19,12 @@ pub(crate) const CHANGED_MAX: usize = 1024;
 #[derive(Debug, Default)]
 pub(crate) struct ChangedKeys {
     pub(crate) keys: Vec<Bytes>,
-    /// From where on there may be more.
+    /// Where to continue, if the range is incomplete.
     pub(crate) resume: Option<Bytes>,
 }
 
 impl Store {
-    /// The first keys of a search's range that have versions newer than the snapshot.
+    /// The first keys in the predicate read's range that have versions newer than the snapshot.
     pub(crate) fn changed_keys(
         &self,
         predicate_read: &PredicateRead,
@@ -46,7 +46,7 @@ impl Store {
         Ok(changed)
     }
 
-    /// Who has last written a key that has changed, if the test applies to its value at the snapshot or to any since.
+    /// The last writer of a changed key, if the predicate matches its value at the snapshot or any later value.
     pub(crate) fn writer_if_any_version_matches(
         &self,
         key: &[u8],
@@ -64,7 +64,8 @@ impl Store {
                 ControlFlow::Continue(())
             })
         };
-        // The way that versions go (rule 24). One that moves meanwhile is met twice.
+        // Read backlog, rows and history in this order, in which versions move (rule 24, staged write visibility). A
+        // version that moves meanwhile is seen twice.
         let mut flow = ControlFlow::Continue(());
         if let Some(backlog) = self.backlog()
             && let Some(version) = self.backlog_version(&backlog, key)?

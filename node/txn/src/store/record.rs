@@ -1,32 +1,31 @@
-//! How an element writes versions, prepare records, outcomes and staged writes to its store.
+//! The on-disk format of versions, prepare records, outcomes and staged writes.
 //!
-//! A version keeps up to three timestamps (rule 3 in `docs/internals/transactions.md`): when it was prepared,
-//! committed, and when its
-//! outcome was applied here. Versions written by this set alone have one timestamp for all three.
+//! A version keeps up to three timestamps (rule 3, uncertainty interval): of its prepare, its commit, and the
+//! application of its outcome in this set. For a single-set commit, all three are the same.
 //!
 //! | family | key | value |
 //! |---|---|---|
 //! | rows | row key | version |
-//! | history | escaped row key, prepare timestamp inverted | timestamp of the successor's commit, version |
+//! | history | escaped row key, prepare timestamp inverted | timestamp of the next version's commit, version |
 //! | prepared | transaction | prepare record |
-//! | outcomes | transaction | 0 aborted, 1 committed with timestamp; plus 2 if in several sets, plus 4 if after a loss |
+//! | outcomes | transaction | 0 aborted, 1 committed with timestamp; plus 2 if multi-set, 4 if after a loss |
 //! | staged | row key | transaction, 0 deletion or 1 and the value |
 //! | meta | `format` | magic, version of everything here |
 //! | meta | `raft_state` | opaque: applied log id and membership of the consensus layer |
-//! | meta | `position` | last entry applied, commands applied of the next, highest timestamp logged, bytes superseded if any were counted |
+//! | meta | `position` | last entry, commands of the next, highest timestamp; optional: superseded bytes, journal |
 //! | meta | `thresholds` | horizon, garbage-collection threshold |
-//! | meta | `successions` | the sets that have ended, each with its successor or 0 |
-//! | meta | `released` | up to where commits in several sets may be forgotten |
+//! | meta | `successions` | the sets that have ended, each with its replacement or 0 |
+//! | meta | `released` | the timestamp up to which multi-set commits may be forgotten |
 //! | meta | `revoked` | when a transaction that had lost a participant was last aborted |
 //! | meta | `ledger` | the epochs that are pinned, and the holds |
-//! | meta | `E`, timestamp | a complete epoch above the garbage threshold |
+//! | meta | `E`, timestamp | a complete epoch above the GC threshold |
 //! | meta | `F`, gateway | its low watermark |
-//! | meta | `S`, instance | its highest incarnation heard of |
+//! | meta | `S`, instance | its highest known incarnation |
 //! | meta | `T`, transaction | batches staged, lowest and highest key |
-//! | meta | `B`, transaction | it has ended: where its staged writes are left, and its timestamps if it is committed |
+//! | meta | `B`, transaction | backlog entry: the range of its staged writes, and its timestamps if committed |
 //!
-//! History is ordered by *prepare* timestamp, newest first: the version that matters at a snapshot S is always the newest with a
-//! prepare at or below S, which is either committed at or below S or uncertain.
+//! History is ordered by *prepare* timestamp, newest first. The version that matters at a snapshot S is the newest with
+//! a prepare at or below S. It is either committed at or below S or uncertain.
 
 use bytes::Bytes;
 
@@ -49,7 +48,7 @@ pub(crate) struct VersionHead {
 }
 
 impl VersionHead {
-    /// The version of a transaction of this set alone.
+    /// The head for a single-set commit.
     pub(crate) fn single(at: Timestamp, txn: TxnId, deleted: bool) -> Self {
         VersionHead { prepare: at, commit: at, outcome: at, txn, deleted }
     }
@@ -109,7 +108,8 @@ impl VersionHead {
     }
 }
 
-/// The prefix that all versions of a key share in history: no key's is a prefix of another's, and the order is that of the keys.
+/// The prefix that all of a row's versions share in history. Prefixes are ordered like the row keys, and none is a
+/// prefix of another.
 pub(crate) fn prefix_of_history_key(key: &[u8]) -> &[u8] {
     &key[..key.len().saturating_sub(size_of::<Timestamp>())]
 }
@@ -132,18 +132,18 @@ pub(crate) fn put_history_key(out: &mut Vec<u8>, key: &[u8], prepare: Timestamp)
     codec::put_timestamp(out, Timestamp(!prepare.0));
 }
 
-/// Appends the value of an older version: when its successor was committed, then the version.
+/// Appends the value of a history entry: the commit timestamp of the next version, then the version itself.
 pub(crate) fn put_history_value(out: &mut Vec<u8>, superseded: Timestamp, version: &[u8]) {
     codec::put_timestamp(out, superseded);
     out.extend_from_slice(version);
 }
 
-/// When the successor of an older version was committed.
+/// The commit timestamp of the version that replaced this history entry.
 pub(crate) fn superseded_at(value: &[u8]) -> Option<Timestamp> {
     Some(Timestamp(u64::from_be_bytes(value.get(..8)?.try_into().ok()?)))
 }
 
-/// The version within an older version's value.
+/// The version in a history entry's value.
 pub(crate) fn history_version(value: &[u8]) -> Option<&[u8]> {
     value.get(8..)
 }
@@ -175,14 +175,14 @@ pub(crate) fn decode_outcome(value: &[u8]) -> Result<Outcome, DecodeError> {
     decode_stored_outcome(value).map(|(outcome, _)| outcome)
 }
 
-/// How a transaction came by its outcome, which says how long that is kept and what it may be compared with.
+/// How an outcome was decided. This determines how long it is kept, and whether it may differ from a delivered one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OutcomeKind {
-    /// Nobody else needs it once its gateway has finished it.
+    /// No other set needs it once the gateway has finished the transaction.
     Local = 0,
-    /// It was committed in other sets too, whose copies may lag.
+    /// The transaction involved other sets too, whose replicas may lag.
     Distributed = 2,
-    /// Without a participant, which may have heard or said otherwise.
+    /// Decided without a lost participant, which may have known another outcome.
     Orphan = 4,
 }
 
@@ -236,7 +236,7 @@ pub(crate) fn read_writes(reader: &mut Reader) -> Result<Vec<LoggedWrite>, Decod
     reader.list(|reader| Ok(LoggedWrite { key: reader.bytes()?, value: reader.option()? }))
 }
 
-/// What a set keeps of a transaction from its prepare to its outcome.
+/// The record of a transaction from its prepare to its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PrepareRecord {
     pub(crate) at: Timestamp,

@@ -1,8 +1,8 @@
-//! An element's store on disk: RocksDB with the write-ahead log off, since the Raft log is the write-ahead log, and atomic
-//! flushes, so that all column families are always recovered at the same point of the log.
+//! An element's store on disk. RocksDB's write-ahead log is off, because the Raft log replaces it. Flushes are atomic,
+//! so all column families always recover to the same log position.
 //!
-//! A new store is made under another name and renamed into place, so a directory either holds a whole store or none. Every error of
-//! RocksDB names the file it is about; none is repaired here: the element is rebuilt from its peers.
+//! A new store is created under another name and then renamed, so a directory holds either a whole store or none.
+//! Errors name the affected file. Nothing is repaired here, because the element is rebuilt from its peers.
 
 mod cursor;
 mod overhead;
@@ -39,30 +39,31 @@ use super::kv::{
 use super::record;
 use super::thresholds::{DurableThresholds, Thresholds};
 
-/// Share of the block cache that the cache of rows takes beside it.
+/// The row cache takes additional memory: the size of the block cache divided by this.
 const ROW_CACHE_SHARE: usize = 4;
-/// Size of the pieces of indexes and filters, in bytes.
+/// The size of index and filter partitions, in bytes.
 const METADATA_BLOCK: usize = 4 << 10;
 
-/// The least and the usual size of a file that a compaction makes.
+/// The smallest and the default target size of a compaction's output files.
 const FILE_BYTES: (u64, u64) = (4 << 20, 64 << 20);
 
-/// For all stores of the process. A flush mostly waits for the disk, once for each family; behind those of other stores, its own store's writes would have to stop.
+/// Shared by all stores of the process. A flush mostly waits for the disk, once for each family. If it queued behind
+/// the flushes of other stores, its own store's writes would stall.
 const FLUSH_THREADS: i32 = 4;
 
 /// Flushes and compactions start writeback after this many bytes. If a whole file reached the disk only with its final
 /// fsync, the Raft log's fsyncs would queue behind it, and all commits with them.
 const WRITEBACK_BYTES: u64 = 1 << 20;
 
-/// So many flushes of staged writes are compacted at once; well below the 20 at which RocksDB slows writes down.
+/// This many flushes of staged writes are compacted at once. RocksDB slows writes down at 20.
 const STAGED_FILES: i32 = 10;
 
-/// Most look-ups in these are for keys that are not there: inserts, and transactions never heard of. So their write
-/// buffers have Bloom filters, of this share of a full buffer.
+/// Most lookups in these families are for absent keys: inserts, and unknown transactions. Their write buffers therefore
+/// have Bloom filters, which take `FILTER_SHARE` of a full buffer.
 const FILTERED_FAMILIES: [Family; 3] = [Family::Rows, Family::Outcomes, Family::Prepared];
 const FILTER_SHARE: f64 = 0.025;
-/// A filter takes all its memory at once. Until a store gets so many bytes between two flushes, its filters are sized
-/// for only that much.
+/// A filter allocates all its memory at once. Filters are sized for only this many bytes, until the store receives more
+/// between two flushes.
 const SMALL_FILTER_BYTES: usize = 1 << 20;
 
 /// The disk space that a MANIFEST takes at a time. RocksDB's default is most of what an empty store needs.
@@ -71,21 +72,22 @@ const MANIFEST_STEP_BYTES: usize = 64 << 10;
 /// RocksDB compacts a file with this share of tombstones into the next level.
 const TOMBSTONE_SHARE: f64 = 0.4;
 
-/// Buckets of a write buffer of older versions: about one for eight versions when it is full. An idle store needs
-/// their memory too.
+/// The hash buckets of history's write buffer: about one per eight versions when it is full. They take memory even in
+/// an idle store.
 const HISTORY_BUCKETS: usize = 16 << 10;
 
-/// Write buffers grow by so many bytes. Blocks are small, since most buffers stay nearly empty.
+/// Write buffers grow by this many bytes. Blocks are small, since most buffers stay nearly empty.
 const ARENA_BLOCK_BYTES: usize = 32 << 10;
 
 /// Removes all cached blocks of a file when it is deleted. Otherwise a small, busy store fills the cache with them.
 const UNCACHE: &str = "uncache_aggressiveness=10000";
 
-/// So many keys are worth an iterator. It may pass as many that nobody has asked for, and [`WALK_SKIPS_PER_KEY`] more for each that was.
+/// `get_many` uses an iterator from this many keys on. The iterator may pass this many unrequested entries, plus
+/// [`WALK_SKIPS_PER_KEY`] for each requested key.
 const WALK_KEYS_MIN: usize = 32;
 const WALK_SKIPS_PER_KEY: usize = 4;
 
-/// Memory that all element stores of a process share, how many files each may keep open, and how large those are.
+/// The caches that all stores of a process share, and each store's limits for write buffers and files.
 #[derive(Clone)]
 pub struct StoreMemory {
     cache: Cache,
@@ -104,10 +106,11 @@ impl StoreMemory {
     /// Default size of the write buffers of one element, in bytes.
     pub const WRITE_BUFFER_BYTES: usize = 16 << 20;
 
-    /// A block cache, index and filter blocks included, of `cache_bytes` for all, a quarter as much for single rows, and write buffers of about
-    /// `write_buffer_bytes` for each; up to three times that while they are flushed more slowly than they are filled.
+    /// Creates a shared block cache of `cache_bytes`, which includes index and filter blocks, and a row cache of a
+    /// quarter of that. Each store gets write buffers of about `write_buffer_bytes`, and up to three times that if
+    /// flushes fall behind.
     pub fn new(cache_bytes: usize, write_buffer_bytes: usize) -> Self {
-        // A hit takes no lock and moves nothing in a list. With 0 it finds out by itself how large entries are.
+        // In this cache, a hit takes no lock and reorders no list. With 0, it estimates the size of entries itself.
         let cache = Cache::new_hyper_clock_cache(cache_bytes, 0);
         StoreMemory {
             overhead: Arc::new(Overhead::new(cache.clone(), cache_bytes)),
@@ -120,18 +123,19 @@ impl StoreMemory {
         }
     }
 
-    /// About how many bytes the open stores take even while they are idle. The block cache gives way to them.
+    /// The approximate memory of the open stores when they are idle. The block cache shrinks to make up for it.
     pub fn overhead_bytes(&self) -> usize {
         self.overhead.bytes()
     }
 
-    /// The same, with stores that keep so many files open each instead of 256.
+    /// Sets how many files each store keeps open. The default is 256.
     #[must_use]
     pub fn with_open_files(self, limit: usize) -> Self {
         StoreMemory { open_files: i32::try_from(limit).unwrap_or(i32::MAX), ..self }
     }
 
-    /// The same, with files so small that a compaction, which writes a dozen of them before it removes any, mostly does with so many bytes.
+    /// Shrinks the files so that a compaction usually needs at most `bytes` of free disk space. It writes about a dozen
+    /// files before it removes any.
     #[must_use]
     pub fn with_compaction_space(self, bytes: u64) -> Self {
         StoreMemory { file_bytes: (bytes / 16).clamp(FILE_BYTES.0, FILE_BYTES.1), ..self }
@@ -149,7 +153,7 @@ pub(crate) struct RocksKv {
     db: DB,
     memory: StoreMemory,
     row_cache: CachedRows,
-    /// For look-ups and writes, each of which would allocate its own.
+    /// Reused, since each lookup or write would otherwise allocate its own options.
     read_options: ReadOptions,
     write_options: WriteOptions,
     path: PathBuf,
@@ -163,7 +167,7 @@ pub(crate) struct RocksKv {
 }
 
 impl RocksKv {
-    /// Opens the store of a directory; with `create`, makes it if nothing is there.
+    /// Opens the store in a directory. With `create`, creates it if the directory is missing or empty.
     pub(crate) fn open(
         path: &Path,
         memory: &StoreMemory,
@@ -241,9 +245,9 @@ impl RocksKv {
         options.create_missing_column_families(create);
         options.set_atomic_flush(true);
         options.set_paranoid_checks(true);
-        // Only apply writes, and hashed write buffers could not take several writers.
+        // Apply is the only writer, and hashed write buffers do not support concurrent writers.
         options.set_allow_concurrent_memtable_write(false);
-        // Under a bound for all stores together, whichever writes next is flushed, however little it holds.
+        // A limit per store. Under a shared limit, the next store to write would be flushed, however little it holds.
         options.set_db_write_buffer_size(memory.write_buffer_bytes);
         options.set_max_background_jobs(2);
         options.set_bytes_per_sync(WRITEBACK_BYTES);
@@ -253,13 +257,14 @@ impl RocksKv {
         options.set_max_open_files(memory.open_files);
         // RocksDB would start 15 threads for each family, whose few lasting allocations pin a memory page each.
         options.set_max_file_opening_threads(1);
-        // Shared out among RocksDB's 64 shards, a few files fill one for good, and any further file there is opened anew for each look-up.
+        // With RocksDB's default of 64 shards, a few files fill a shard permanently, and any further file in it is
+        // reopened for each lookup.
         options.set_table_cache_num_shard_bits(0);
         options.set_info_logger(logger(path));
         options.set_stats_dump_period_sec(0);
         options.set_max_manifest_file_size(32 << 20);
         options.set_manifest_preallocation_size(MANIFEST_STEP_BYTES);
-        // It stays empty, but would get a block cache of its own.
+        // The default family stays empty, but would otherwise get a block cache of its own.
         let (mut unused, mut table) = (Options::default(), BlockBasedOptions::default());
         table.set_block_cache(&memory.cache);
         unused.set_block_based_table_factory(&table);
@@ -292,7 +297,8 @@ impl RocksKv {
         self.db.cf_handle(family.name()).expect("all column families are opened with the store")
     }
 
-    /// Walks along ascending keys as long as that is quicker than looking each up, and says how many it has come past.
+    /// Finds ascending keys with an iterator, as long as that is faster than point lookups. Returns how many keys it
+    /// has covered.
     fn walk(&self, family: Family, keys: &[&[u8]], found: FoundCallback<'_>) -> usize {
         let [first, .., last] = keys else { return 0 };
         let mut options = ReadOptions::default();
@@ -313,7 +319,7 @@ impl RocksKv {
             }
             iterator.next();
         }
-        // Looking up meets an error again, unless it is that of too many deletions.
+        // After an error, the caller's point lookups report it, unless it only meant too many tombstones.
         if iterator.status().is_ok() { keys.len() } else { done }
     }
 
@@ -322,7 +328,8 @@ impl RocksKv {
     }
 }
 
-/// Sends RocksDB's warnings to the instance's log. Its own `LOG` file costs each store a descriptor and 250 kB of memory.
+/// Sends RocksDB's warnings to the instance's log. Its own `LOG` file costs each store a descriptor and 250 kB of
+/// memory.
 fn logger(path: &Path) -> InfoLogger {
     let path = path.to_owned();
     InfoLogger::new_callback_logger(LogLevel::Warn, move |level, text| match level {
@@ -333,7 +340,7 @@ fn logger(path: &Path) -> InfoLogger {
     })
 }
 
-/// An error of the file system itself.
+/// Converts a file system error.
 fn io_error(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     let path = path.to_owned();
     move |error| StoreError::Damaged { path, cause: error.to_string() }
@@ -353,7 +360,7 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     table.set_format_version(5);
-    // In one piece, the index and the filter of a large file take megabytes, and a look-up that does not find them cached reads all of it.
+    // Unpartitioned, the index and filter of a large file take megabytes, and a cache miss would read all of that.
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     table.set_partition_filters(true);
     table.set_metadata_block_size(METADATA_BLOCK);
@@ -366,11 +373,11 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
     }
     let mut options = Options::default().get_options_from_string(UNCACHE).expect("RocksDB knows this option");
     options.set_block_based_table_factory(&table);
-    // They run on other threads, at times that a seed does not determine.
+    // Automatic compactions run on other threads, at times that a simulation's seed does not determine.
     options.set_disable_auto_compactions(quorate_platform::is_simulated());
     options.set_compression_type(DBCompressionType::Lz4);
-    // A full buffer flushes all families, so none may fill up much before the others do; what all of them use together is bounded
-    // as well.
+    // One full buffer flushes all families, so no family may have a smaller one. Their total size is limited
+    // separately.
     options.set_write_buffer_size(memory.write_buffer_bytes);
     options.set_arena_block_size(ARENA_BLOCK_BYTES);
     options.set_max_write_buffer_number(5);
@@ -382,7 +389,8 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
         options.set_memtable_whole_key_filtering(true);
     }
     if family == Family::History {
-        // Every change writes here and few read, one row's versions at a time: so they are not put in order until the buffer is flushed.
+        // Every change writes here, and the rare reads need only one row's versions. So the buffer is hashed, and
+        // sorted only when it is flushed.
         options.set_prefix_extractor(SliceTransform::create("quorate.history", record::prefix_of_history_key, None));
         options.set_memtable_factory(MemtableFactory::HashLinkList { bucket_count: HISTORY_BUCKETS });
     }
@@ -391,11 +399,12 @@ fn family_options(family: Family, memory: &StoreMemory, thresholds: &Arc<Durable
         options.add_compact_on_deletion_collector_factory(0, 0, TOMBSTONE_SHARE);
     }
     if family == Family::Staged {
-        // What is here leaves soon, and is best merged only with its own deletion.
+        // Staged writes are deleted soon, so it is best to merge them only once, with their deletion.
         options.set_level_zero_file_num_compaction_trigger(STAGED_FILES);
     }
     if matches!(family, Family::Outcomes | Family::Prepared) {
-        // Transaction ids ascend, so files rarely overlap, and leveled compaction would keep each of them with its garbage.
+        // Transaction ids ascend, so files rarely overlap, and leveled compaction would keep each of them with its
+        // garbage.
         options.set_compaction_style(DBCompactionStyle::Universal);
     }
     if let Some(name) = filter_name(family) {
@@ -476,7 +485,7 @@ impl Kv for RocksKv {
         let changes = batch.changes();
         self.bytes_since_flush.fetch_add(batch.size(), Ordering::Relaxed);
         let mut out = WriteBatch::with_capacity_bytes(batch.size() + 16 * changes.len() + 16);
-        // Finding a family takes a search by its name.
+        // Cache the handles, because each lookup searches by name.
         let mut families = [None; Family::ALL.len()];
         for (change, family, key, rest) in changes {
             let family = *families[family as usize].get_or_insert_with(|| self.family(family));
@@ -490,12 +499,12 @@ impl Kv for RocksKv {
     }
 
     fn flush(&self) -> Result<(), StoreError> {
-        // The new size holds for the write buffers that this flush begins.
+        // The new filter size applies to the write buffers that this flush creates.
         if self.is_flush_due() {
             self.has_full_filters.store(true, Ordering::Relaxed);
             let share = FILTER_SHARE.to_string();
             for family in FILTERED_FAMILIES {
-                // Small filters are only slower, and an error of the disk shows in the flush.
+                // Ignore errors: small filters are only slower, and the flush reports a disk error.
                 drop(self.db.set_options_cf(self.family(family), &[("memtable_prefix_bloom_size_ratio", &share)]));
             }
         }
@@ -543,11 +552,12 @@ impl Kv for RocksKv {
     }
 
     fn checkpoint(&self, target: &Path) -> Result<(), StoreError> {
-        // A checkpoint takes what is in files: without a write-ahead log the write buffers must be flushed first.
+        // A checkpoint copies only files. Without a write-ahead log, the write buffers must be flushed first.
         self.flush()?;
         let checkpoint = Checkpoint::new(&self.db).map_err(|e| self.damaged(&e))?;
         checkpoint.create_checkpoint(target).map_err(|error| {
-            // It links the store's files into the new place: whose fault it is, only the kind of error tells.
+            // A checkpoint links the store's files into the target. Only the kind of error shows which side is at
+            // fault.
             let gone = error.to_string().contains("No such file") && target.parent().is_some_and(Path::exists);
             let own = error.kind() == rocksdb::ErrorKind::Corruption || gone;
             damaged(if own { &self.path } else { target }, &error)
@@ -555,7 +565,7 @@ impl Kv for RocksKv {
     }
 
     fn visit_snapshot(self: Arc<Self>, family: Family, mut visit: EntryVisitor, done: Completion) {
-        // The snapshot borrows the store, so the thread takes it, and tells when it has.
+        // The snapshot borrows the store, so the thread has to take it. The caller waits for that.
         let (taken, wait) = mpsc::channel();
         quorate_platform::spawn_thread(move || {
             let snapshot = self.db.snapshot();
@@ -621,7 +631,7 @@ mod tests {
     fn older_versions_of_a_row_are_found_in_order_in_write_buffers_and_files() {
         let folder = tempfile::tempdir().unwrap();
         let kv = store_with_many_files(folder.path(), Family::Rows);
-        // Buckets are shared, and that of the first row outgrows a plain list.
+        // Rows share buckets, and the first row's bucket outgrows a plain list.
         let versions = |row: u32| if row == 0 { 1200 } else { 3 };
         let rows = 0..2 * HISTORY_BUCKETS as u32;
         let key = |row: u32, at| record::history_key(&row.to_be_bytes(), Timestamp(at));

@@ -1,8 +1,9 @@
-//! The newest versions of the system's rows ([`is_system_key`]), kept in memory: every transaction reads the catalog rows of its tables, and hardly any
-//! writes one.
+//! A cache of the newest versions of [system rows](is_system_key). Every transaction reads the catalog rows of its
+//! tables, and hardly any writes one.
 //!
-//! What is here is what the store has, or a deletion that compaction has dropped there since. A key is forgotten before it is written, and what was read
-//! from the store while any such write was under way is not kept. Nobody holds the lock while the store is asked.
+//! The cache agrees with the store, except that it may keep a deletion that compaction has dropped. A key is removed
+//! before it is written, and a value that was read during any write to system rows is not cached. The lock is not held
+//! while the store is read.
 
 use std::collections::BTreeMap;
 
@@ -13,12 +14,12 @@ use super::StoreError;
 use super::kv::{Batch, Change, Family, Kv};
 use crate::protocol::is_system_key;
 
-/// Beyond so many bytes all is forgotten, and what is in use comes again.
+/// Beyond this many bytes, the cache is cleared.
 const BYTES_MAX: usize = 1 << 20;
-/// About what a row takes beside its key and its version.
+/// The approximate memory of a row besides its key and version.
 const OVERHEAD: usize = 128;
 
-/// Of one store, all of whose writes go through it, one at a time.
+/// The cache of one store. All writes to the store must pass through `wrap_write`, one at a time.
 #[derive(Default)]
 pub(super) struct SystemRowCache(RwLock<CachedVersions>);
 
@@ -26,9 +27,9 @@ pub(super) struct SystemRowCache(RwLock<CachedVersions>);
 struct CachedVersions {
     /// `None`: there is no such row.
     versions: BTreeMap<Bytes, Option<Bytes>>,
-    /// Of all that was put there since it was empty.
+    /// The bytes inserted since the cache was last cleared.
     bytes: usize,
-    /// Counts beginnings and ends of writes, so it is odd during one.
+    /// Incremented before and after each write, so it is odd during one.
     write_seq: u64,
 }
 
@@ -65,7 +66,7 @@ impl SystemRowCache {
         cache.versions.insert(Bytes::copy_from_slice(key), version);
     }
 
-    /// Has `write` write the batch.
+    /// Removes the batch's system keys from the cache, and then calls `write`.
     pub(super) fn wrap_write<T>(&self, batch: Batch, write: impl FnOnce(Batch) -> T) -> T {
         let mut cache = None;
         for (change, _, key, _) in batch.changes().filter(|(_, family, ..)| *family == Family::Rows) {

@@ -1,8 +1,8 @@
-//! What compaction may drop, and the thresholds behind it.
+//! The thresholds that decide what compaction may drop.
 //!
-//! Only thresholds that are *durable* count. If compaction followed one that a crash takes back, the log would be replayed over a
-//! store that misses what the older threshold still promised: an old outcome, without which a duplicate prepares again,
-//! or a version that a replica must read while it catches up.
+//! Only *durable* thresholds count. If a crash undid a threshold that compaction had followed, the log would be
+//! replayed over a store that lacks data which the older threshold protects. That could be an outcome, without which a
+//! duplicate would prepare again, or a version that the replica must serve while it catches up.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,16 +14,16 @@ use super::record::{self, OutcomeKind, VersionHead};
 use crate::clock::Timestamp;
 use crate::protocol::{GatewayId, Outcome, TxnId};
 
-/// Thresholds of one moment.
+/// A consistent copy of the thresholds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Thresholds {
-    /// Nobody reads or validates below this.
+    /// Reads and validations below this timestamp are refused.
     pub(crate) gc_threshold: Timestamp,
-    /// But at these cuts, ascending (rule 20).
+    /// Epochs that stay readable even below the threshold, ascending (rule 20).
     pub(crate) pinned: Vec<Timestamp>,
     /// Outcomes of a gateway below its watermark are forgotten.
     pub(crate) watermarks: BTreeMap<GatewayId, TxnId>,
-    /// But for commits above this that other sets took part in.
+    /// The outcomes of multi-set commits above this timestamp are kept despite the watermark.
     pub(crate) outcomes_released: Timestamp,
 }
 
@@ -31,14 +31,15 @@ impl Thresholds {
     /// Whether compaction may drop an entry.
     pub(crate) fn is_garbage(&self, family: Family, key: &[u8], value: &[u8]) -> bool {
         match family {
-            // A deletion below the threshold leaves nothing that anybody may ask for: reads at or above find no row either way. But older
-            // versions are found by way of it.
+            // Reads at or above the threshold find no row with or without an old deletion. But a pinned epoch may need
+            // older versions, which are found only through the deletion's entry.
             Family::Rows => VersionHead::decode(value).is_some_and(|version| {
                 version.deleted
                     && version.changed_at() <= self.gc_threshold
                     && self.pinned.first().is_none_or(|oldest| version.commit <= *oldest)
             }),
-            // Who reads at or above the threshold sees the successor, or finds it uncertain: it was committed at or below the threshold.
+            // If the next version was committed at or below the threshold, reads from there on see it or find it
+            // uncertain.
             Family::History => record::superseded_at(value).is_some_and(|superseded| {
                 let version = record::history_version(value).and_then(VersionHead::decode);
                 let is_seen_at = |epoch| version.is_none_or(|version| (version.commit..superseded).contains(epoch));

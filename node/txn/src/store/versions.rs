@@ -1,11 +1,13 @@
-//! How rows are read: at a snapshot, newest, or only whether they have changed.
+//! Reads rows: at a snapshot, in their newest version, or only to see whether they have changed.
 //!
-//! A version is visible at a snapshot when its commit and its outcome are at or below it, uncertain when only its prepare is
-//! (rule 3 in `docs/internals/transactions.md`). At a cut the commit alone decides (rule 17). `rows` holds every key
-//! that has a version anybody may still read, so a scan walks `rows` alone
-//! and looks into `history` only for keys whose newest version is too new. Both are read without a common picture: a version
-//! moves from `rows` to `history` in the batch that writes its successor, so whoever finds the successor first
-//! finds the version after it. What the [backlog](super::backlog) has is laid over `rows`.
+//! A version is visible at a snapshot if its commit and its outcome are at or below it. It is uncertain if only its
+//! prepare is (rule 3, uncertainty interval). At a global snapshot, the commit timestamp alone decides (rule 17, global
+//! read snapshots).
+//!
+//! `rows` has every key with a readable version. A scan therefore walks only `rows`, and looks into `history` for keys
+//! whose newest version is too new. The two need no common RocksDB snapshot: a version moves to `history` in the batch
+//! that writes the next one, so a reader that has seen the newer version also finds the older. The
+//! [backlog](super::backlog) is overlaid on `rows`.
 
 use std::ops::ControlFlow;
 
@@ -19,10 +21,10 @@ use crate::clock::Timestamp;
 use crate::protocol::{LockedRow, RESPONSE_BYTES_MAX, ReadOp, ReadResponse, ReadResult, Span, TxnId};
 use crate::traits::PushdownEngine;
 
-/// A page ends behind so many staged writes of others: else each would go through all that are left.
+/// A page ends after this many staged writes of other transactions. Otherwise each page would scan all remaining ones.
 pub(crate) const FOREIGN_STAGED_MAX: usize = 2048;
 
-/// From so many scans in one request on, they share a cursor.
+/// The scans of one request share a cursor if there are at least this many.
 const SHARED_CURSOR_SCANS: usize = 2;
 
 /// A snapshot, and how to read at it.
@@ -31,7 +33,8 @@ pub(crate) struct ReadAt {
     pub(crate) snapshot: Timestamp,
     /// Merge staged writes of this transaction.
     pub(crate) own_txn: Option<TxnId>,
-    /// The snapshot is a cut (rule 17): a version is visible if its commit is at or below it, and nothing is uncertain.
+    /// This is a global snapshot (rule 17, global read snapshots). A version is visible if its commit is at or below
+    /// it, and nothing is uncertain.
     pub(crate) is_global: bool,
 }
 
@@ -48,7 +51,7 @@ enum Visibility<'v> {
     Absent,
     Value(&'v [u8]),
     Uncertain(Timestamp),
-    /// Prepared above the snapshot: look at older ones.
+    /// Prepared above the snapshot, so an older version applies.
     TooNew,
 }
 
@@ -65,7 +68,7 @@ impl Visibility<'_> {
 }
 
 impl Store {
-    /// Answers reads at a snapshot. Intents are the caller's business.
+    /// Executes reads at a snapshot. The caller must check for intents.
     pub(crate) fn read(
         &self,
         at: ReadAt,
@@ -150,7 +153,7 @@ impl Store {
                 return Ok(ControlFlow::Break(()));
             }
             if record::superseded_at(value).ok_or_else(|| self.malformed(Family::History))? <= at.snapshot {
-                // Its successor would have been met first. It was a deletion, and compaction has dropped it already.
+                // A later version is visible but was not found. It was a deletion that compaction has dropped.
                 return Ok(ControlFlow::Break(()));
             }
             let visible = record::history_version(value).and_then(|version| visibility(at, version));
@@ -165,7 +168,7 @@ impl Store {
         Ok(row)
     }
 
-    /// A page of a range at a snapshot; `Err` with an outcome's timestamp when a version is uncertain.
+    /// Reads a page of a range. The inner `Err` is the outcome timestamp of an uncertain version.
     fn scan_at(
         &self,
         at: ReadAt,
@@ -178,7 +181,7 @@ impl Store {
             Some(own) if start < end => self.staged_page(own, start, end, &page)?,
             _ => StagedPage::default(),
         };
-        // Rows beyond the last staged write that fitted are left to the next page, or a staged write might be passed over.
+        // Stop after the last own staged write that was fetched, or the page could miss a later one.
         let (start, end) = match (&own.resume, page.reverse) {
             (Some(resume), false) => (start, resume),
             (Some(resume), true) => (resume, end),
@@ -190,7 +193,7 @@ impl Store {
             let range = KeyRange { start: Some(start), end: Some(end), reverse: page.reverse };
             let backlog = self.backlog();
             let cursor = cursor.filter(|_| backlog.is_none());
-            // The version before one that is not installed has not moved to history yet.
+            // If the newest version is in the backlog, the previous one is still in `rows`.
             let older = if backlog.is_some() { Self::installed_row_at } else { Self::older_row_at };
             let mut visit = |key: &[u8], version: &[u8]| {
                 while let Some((own_key, value)) = own_rows.next_if(|(k, _)| page.precedes(k, key)) {
@@ -229,7 +232,7 @@ impl Store {
         if let Some(outcome) = uncertain {
             return Ok(Err(outcome));
         }
-        // Those behind a full page come with the next one.
+        // Add the remaining own writes. Those that do not fit are read with the next page.
         for (key, value) in own_rows {
             if page.is_full() || page.push(&key, value.as_deref()).is_break() {
                 break;
@@ -296,7 +299,7 @@ impl Store {
         exist.into_iter().map(|exists| exists.ok_or_else(|| self.malformed(Family::Rows))).collect()
     }
 
-    /// A key of the span with a version newer than the snapshot, and who wrote it.
+    /// A key in the span that has a version newer than the snapshot, and its writer.
     pub(crate) fn changed_since(&self, span: &Span, snapshot: Timestamp) -> Result<Option<(Bytes, TxnId)>, StoreError> {
         let Some(end) = &span.end else {
             let head = self.newest_head(&span.start)?;
@@ -327,7 +330,8 @@ impl Store {
         Ok(found.filter(|(txn, _)| backlog.is_none_or(|backlog| !backlog.contains_key(txn))))
     }
 
-    /// [`Store::staged`] for many keys: the places of those that have one, whose it is, and whether it has a value.
+    /// [`Store::staged`] for many keys. For each staged key, returns its position, its transaction, and whether it has
+    /// a value.
     pub(crate) fn staged_among(&self, keys: &[&[u8]]) -> Result<Vec<(usize, TxnId, bool)>, StoreError> {
         let (backlog, mut found) = (self.backlog(), Vec::new());
         self.kv.get_many(Family::Staged, keys, &mut |at, entry| match record::decode_staged(entry) {
@@ -337,7 +341,7 @@ impl Store {
         found.into_iter().map(|staged| staged.map_err(|_| self.malformed(Family::Staged))).collect()
     }
 
-    /// A key of the span that is staged by a transaction to which the test applies.
+    /// A key in the span that is staged by a transaction for which `test` is true.
     pub(crate) fn staged_in(
         &self,
         span: &Span,

@@ -1,7 +1,7 @@
 //! Sends sorted index entries, or the rows of a restore, to their sets (rule 29, bulk backfill).
 //!
-//! Each batch is a transaction of its own, in one set. Sending it again is harmless, so nobody has to find out what
-//! became of a lost one.
+//! Each batch is a transaction of its own, in one set. Resending it is harmless, so the outcome of a lost one does not
+//! matter.
 
 use std::sync::Arc;
 
@@ -17,14 +17,14 @@ use crate::coordinator::shared::{Backoff, CoordinatorState, unexpected};
 use crate::coordinator::totals;
 use crate::protocol::{Backfill, Operation, Reply, SetId, Write};
 
-/// Bounds of one batch. Its apply delays the set's other commits by a few milliseconds.
+/// The limits of one batch. Applying it delays the set's other commits by a few milliseconds.
 const BATCH_WRITES: usize = 4096;
 const BATCH_BYTES: usize = 512 << 10;
-/// A guard that has just been written may not be applied everywhere yet.
+/// A batch is retried because a guard that has just been written may not be applied everywhere yet.
 const ATTEMPTS_MAX: usize = 6;
 
 impl Transaction {
-    /// Commits the writes of each set, which ascend, all at the same time. Returns those that were left out because
+    /// Commits the ascending writes of each set, all sets in parallel. Returns the writes that were skipped because
     /// their keys are or were in use, or because they exceed a batch. Fails if the key of `guard` has another value.
     /// Needs feature level 3.
     pub async fn backfill(
@@ -87,7 +87,8 @@ async fn send(
                 let skipped: Option<_> = skipped.into_iter().map(|at| writes.get(at as usize).cloned()).collect();
                 return skipped.ok_or_else(|| TxnError::Fatal("a backfill left out an unknown write".into()));
             }
-            // The first response was lost, and with it the list. The next attempt finds the committed entries equal.
+            // The first response was lost, and with it the list of skipped writes. The next attempt finds the committed
+            // entries equal.
             Ok(Reply::Committed(_)) => {}
             Ok(other) => return Err(unexpected("Backfilled", &other)),
             Err(TxnError::Retry { cause, .. }) if cause != RetryCause::SnapshotTooOld => backoff.pause().await,

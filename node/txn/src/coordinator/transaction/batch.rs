@@ -27,13 +27,13 @@ pub struct SetResults {
     /// One value for each key.
     pub values: Vec<Option<Bytes>>,
     /// A page for each of the first ranges, at least one. The others did not fit into the response
-    /// ([`RESPONSE_BYTES_MAX`](crate::protocol::ANSWER_BYTES)) and were not read.
+    /// ([`crate::protocol::RESPONSE_BYTES_MAX`]) and were not read.
     pub pages: Vec<Page>,
 }
 
 impl Transaction {
-    /// Reads a batch at the snapshot, or in one of the transaction's views. There is one result for each set, in the
-    /// same order. If there is no snapshot yet, the first set issues it.
+    /// Reads a batch at the snapshot, or in one of the transaction's read views. There is one result for each set, in
+    /// the same order. If there is no snapshot yet, the first set issues it.
     pub async fn read_batch(
         &mut self,
         view: Option<&mut ReadView>,
@@ -99,7 +99,7 @@ impl Transaction {
             pushdown,
         };
         let (plain, part) = (scan(range.rows_max, range.bytes_max, None), &self.parts[at]);
-        // A program must neither meet a row that an own write hides, nor miss one that an own write creates.
+        // A pushdown plan runs only over stored rows, so it cannot be used where the transaction has written.
         let is_written =
             || part.has_staged(std::slice::from_ref(&plain)) || part.writes.has_writes_in(&range.start, &range.end);
         match &range.pushdown {

@@ -1,7 +1,7 @@
-//! The end of a transaction: commit with one message to one set, or one parallel round of prepares.
+//! Commits a transaction: with one message to a single set, or with one parallel round of prepares.
 //!
-//! From the first message on, somebody must find out what became of it: either this function, or, when its session
-//! gives up or goes away in the middle, the coordinator's background ([`InDoubtGuard`]).
+//! Once the first message is sent, the outcome must be determined. If the session gives up or goes away before that, an
+//! [`InDoubtGuard`] passes the transaction to the coordinator's background task.
 
 use std::sync::Arc;
 
@@ -22,11 +22,12 @@ use crate::coordinator::{InjectedFaults, RetryCause};
 use crate::failpoint;
 use crate::protocol::{COMMIT_BYTES_MAX, Operation, Outcome, SetId, Write};
 
-/// With more than so much buffered for one set, a transaction stages its writes; all of them, but for a small rest.
+/// A transaction with more than `UNSTAGED_MAX` bytes buffered for one set stages its writes, except in sets with at
+/// most `UNSTAGED_REST`.
 const UNSTAGED_MAX: usize = COMMIT_BYTES_MAX / 2;
 const UNSTAGED_REST: usize = 128 << 10;
 
-/// The promise that what became of a transaction will be found out; kept by the background if it is dropped.
+/// Passes a transaction to the background task for resolution, unless it is disarmed before it is dropped.
 struct InDoubtGuard<'a> {
     shared: &'a CoordinatorState,
     txn: &'a Arc<TxnIdGuard>,
@@ -42,19 +43,19 @@ impl InDoubtGuard<'_> {
 impl Drop for InDoubtGuard<'_> {
     fn drop(&mut self) {
         if let Some(participants) = self.participants.take() {
-            // If the coordinator has stopped, the participants find out among themselves.
+            // If the coordinator has stopped, the participants resolve the transaction among themselves.
             let _ = self.shared.in_doubt.send(InDoubt { txn: Arc::clone(self.txn), participants });
         }
     }
 }
 
-/// What is known of one participant's prepare.
+/// The known state of one participant's prepare.
 #[derive(Debug)]
 enum Vote {
     Pending,
     Prepared(Timestamp),
     Unknown,
-    /// Refused, or never reached: no copy of the message will ever prepare.
+    /// Refused or never delivered, so no copy of the request will ever prepare.
     No,
 }
 
@@ -63,15 +64,15 @@ fn faults_of(shared: &CoordinatorState) -> &InjectedFaults {
 }
 
 impl Transaction {
-    /// Commits. `Ok` only if it is committed, with the timestamp if it wrote anything; [`TxnError::Unknown`] if nobody who can
-    /// be reached knows; any other error if it certainly is not and will not be.
+    /// Commits, and returns the commit timestamp if the transaction has written anything. [`TxnError::Unknown`] means
+    /// that no reachable set knows the outcome. Any other error means that it has not committed and never will.
     pub async fn commit(mut self) -> Result<Option<Timestamp>, TxnError> {
         let mut ended = self.try_commit().await;
         if ended.is_err() && self.aborts_sent.is_some() && self.has_written() {
             ended = Box::pin(self.commit_again(ended)).await;
         }
         if matches!(ended, Err(TxnError::Retry { cause: RetryCause::LeaderChanged, .. })) && self.has_explicit_locks() {
-            // A leader refuses a lost tenure like any aborted transaction.
+            // A leader reports a lost lock session like any other abort.
             ended = Err(TxnError::retry(RetryCause::LockLost));
         }
         if faults_of(&self.shared).retry_without_reading
@@ -82,7 +83,8 @@ impl Transaction {
             return self.retry_without_reading().await;
         }
         if ended.is_err() && self.parts.iter().any(|part| part.staged > 0) {
-            // Nobody who inserts waits for staged writes, and the client's next transaction would lose against them.
+            // Wait for the rollback. Inserts do not wait for staged writes, so the client's next transaction could
+            // conflict with them.
             Box::pin(self.roll_back_and_wait()).await;
         }
         ended
@@ -101,7 +103,8 @@ impl Transaction {
             self.release_all_locks().await;
             return Ok(None);
         }
-        // Nothing is taken back any more, so all of it can be staged. What is not, is validated and installed while others wait.
+        // No savepoint is needed any more, so all writes can be staged. Unstaged writes block others while they are
+        // validated and installed.
         (self.marks, self.read_mark) = (Vec::new(), None);
         self.make_savepoints_irreversible();
         if self.parts.iter().any(|part| part.staged > 0 || part.writes.stageable_bytes() > UNSTAGED_MAX) {
@@ -112,9 +115,10 @@ impl Transaction {
             Box::pin(self.finalize_predicate_reads()).await?;
         }
         let id = Arc::clone(self.id_guard());
-        // Sets where a lock was asked for and nothing read or written.
+        // Unlock the sets where a lock was requested but nothing was read or written.
         self.unlock(|part| !part.is_participant());
-        // From here on locks and staged writes go with the outcome. Only where it certainly failed they are dropped by hand.
+        // From here on, the outcome releases locks and staged writes. They are unlocked explicitly only after a certain
+        // failure.
         self.committing = true;
         let (ended, total) = match self.parts.iter().filter(|part| part.is_participant()).count() {
             1 if self.parts.iter().all(|part| part.staged == 0) => {
@@ -207,7 +211,8 @@ impl Transaction {
         let mut failed: Option<TxnError> = None;
         let mut with_duplicates: Vec<SetId> = Vec::new();
         {
-            // One for all, or two transactions could each wait for the other (rule 13).
+            // All prepares carry the same clock reading, or two transactions could each wait for the other (rule 13,
+            // bounded waiting).
             let sent = shared.clock.now();
             let prepare = |at: usize, part: &mut super::TxnPart| {
                 let (reads, writes): (_, Vec<Write>) = (part.read_set.finalize(), part.writes.to_vec());
@@ -241,7 +246,8 @@ impl Transaction {
                 };
                 votes[at] = vote;
                 failpoint::hit("gateway.after_first_prepare");
-                // "Exists" is an answer only if everything else that was read held too, so the other votes decide.
+                // A duplicate key may be reported only if all other reads were valid, so any other error takes
+                // precedence.
                 let is_duplicate = |e: &TxnError| matches!(e, TxnError::Duplicate { .. });
                 with_duplicates.extend(error.as_ref().is_some_and(is_duplicate).then_some(links[at].set));
                 failed = match (failed.take(), error) {
@@ -285,7 +291,8 @@ impl Transaction {
         let told = if faults_of(&shared).early_watermark { id.detached() } else { Arc::clone(id) };
         for (part, vote) in self.parts.iter_mut().filter(|part| part.is_participant()).zip(&votes) {
             if let (Vote::Prepared(at), Some(TxnError::Duplicate { .. })) = (vote, &failed) {
-                // An answer too: the client's next snapshot is to meet these intents, and wait until they are gone.
+                // The error is a result too. The client's next snapshot must meet these intents, and wait until they
+                // are gone.
                 shared.last_acknowledged.fetch_max(at.0, std::sync::atomic::Ordering::Relaxed);
             }
             if !matches!(vote, Vote::No) {
@@ -296,9 +303,11 @@ impl Transaction {
                 part.lock_registration = None;
             }
         }
-        // The last duplicate is reported. The others' sets have kept nothing closed, and may have judged before it existed (rule 11).
+        // Only the last duplicate is reported. The sets with earlier ones have not held their reads, and may have
+        // validated them before that key existed (rule 11, validation before results).
         if let (Some(TxnError::Duplicate { .. }), [others @ .., _]) = (&failed, &with_duplicates[..]) {
-            // The outcome is known: a session that goes away meanwhile gives up what it still holds.
+            // The outcome is known, so if the session goes away during the validation, it must release its remaining
+            // locks.
             self.committing = false;
             Box::pin(self.validate_in(others)).await?;
         }

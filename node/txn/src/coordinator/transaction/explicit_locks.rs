@@ -1,8 +1,8 @@
-//! Locks that a client has asked for by a locking clause or LOCK TABLE (rule 33, explicit locks).
+//! Locks that a client has requested with a locking clause or LOCK TABLE (rule 33, explicit locks).
 //!
-//! The client may use such a lock as a mutex for anything, so no validation of the locked row can stand in for it. The
-//! transaction commits only if, in every set, the tenure in which it got its first explicit lock has lasted. A commit
-//! or prepare names that tenure. A transaction that has written nothing asks the leaders for it.
+//! The client may use such a lock as a mutex for anything, so validating the locked row cannot replace it. The
+//! transaction commits only if, in every set, the lock session of its first explicit lock has lasted. A commit or
+//! prepare names that session. A transaction without writes asks the leaders for their current one.
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -17,7 +17,7 @@ impl Transaction {
     pub async fn lock_range_explicitly(&mut self, set: SetId, start: Bytes, end: Bytes) -> Result<(), TxnError> {
         let at = self.part(set);
         if self.options.lock_sessions && self.parts[at].read_set.explicit_lock_session().is_none() {
-            // The response for a range names no tenure, so the weakest lock on a key begins one first.
+            // The response for a range names no lock session, so first start one with the weakest lock on a key.
             let params = LockParams { mode: LockMode::KeyShare, is_explicit: true, ..LockParams::default() };
             self.lock(set, std::slice::from_ref(&start), params).await?;
         }
@@ -31,7 +31,7 @@ impl Transaction {
         lock_session: Option<LockSessionId>,
     ) -> Result<(), TxnError> {
         if !self.shared.config.faults.ignore_explicit_locks {
-            // A leader of release 0.4 names no tenure if it has dropped the locks while it served the request.
+            // A leader of release 0.4 names no lock session if it has dropped the locks while it served the request.
             let lock_session = lock_session.ok_or_else(|| TxnError::retry(RetryCause::LockLost))?;
             self.parts[at].read_set.add_explicit_lock(lock_session);
         }
@@ -44,7 +44,7 @@ impl Transaction {
         let lock_sessions = Vec::from_iter(self.parts.iter().filter_map(session_of));
         let (shared, txn) = (self.shared.clone(), self.txn());
         let wait_policy = self.wait_policy(shared.config.lock_timeout);
-        // A probe of no keys locks nothing. Its response names the tenure, after a leadership check.
+        // A probe of no keys locks nothing. Its response names the lock session, after a leadership check.
         let probe = LockParams { mode: LockMode::Probe, ..LockParams::default() }.request(wait_policy, &[], None);
         async move {
             let confirmations = lock_sessions.iter().map(|(link, lock_session)| async {

@@ -1,8 +1,8 @@
 //! One attempt to read in one replica set: at this instance's own element if it has the rows, otherwise at the leader.
 //!
 //! A reader asks the leader which log index covers its snapshot, together with other sessions, and then reads at its
-//! own element. A writer waits for no element: unless its own is known to have the rows, it asks the leader for them,
-//! without a leadership check, since the commit validates.
+//! own element. A writer never waits for its own element. If that may lack the rows, it reads at the leader, and skips
+//! the leadership check because the commit validates.
 //!
 //! A [`Fetch`] only borrows the transaction, so that several sets can be read concurrently. The caller must hand its
 //! [`FetchState`] to [`Transaction::finish_fetch`] before it uses the rows.
@@ -81,7 +81,7 @@ impl Fetch<'_> {
         self
     }
 
-    /// Answers the first of the reads, or all of them.
+    /// Executes the reads. A full response may cover only the first of them.
     pub(super) async fn read(mut self, reads: &[ReadOp]) -> Result<ReadResponse, TxnError> {
         let (reader, set) = (self.reader, self.part.link.set);
         if reader.is_historical {
@@ -120,8 +120,8 @@ impl Fetch<'_> {
         self.part.system_index.filter(|(up_to, _)| is_enough(*up_to)).map(|(_, index)| index).or(self.state.index)
     }
 
-    /// Whether this instance's own element has applied an entry, or does so in a moment. After a timeout the element
-    /// is not waited for again for a while: it may be cut off from its leader, or be far behind.
+    /// Whether the local element has applied `index`, after a short wait. After a timeout it is not waited for again
+    /// for a while, since it may be cut off from its leader or far behind.
     async fn wait_applied(&self, local: &dyn LocalReads, index: LogIndex) -> bool {
         if local.applied() >= index {
             return true;
@@ -171,7 +171,7 @@ impl Fetch<'_> {
     ) -> Result<ReadResponse, TxnError> {
         let at = self.state.snapshot.ok_or_else(|| TxnError::Fatal("a cut without a snapshot".into()))?;
         if self.part.has_staged(reads) {
-            // Writes that were staged after the cut lie behind the cut's position in the log.
+            // Writes that were staged after the snapshot are beyond the snapshot's log index.
             index = self.covering_index(true).await?;
         } else if let Some(local) = self.reader.shared.router.local_element(self.part.link.set)
             && self.wait_applied(&*local, index).await
@@ -193,8 +193,8 @@ impl Fetch<'_> {
         }
     }
 
-    /// Whether the request must check leadership because all reads so far are covered by such a check. If not, the
-    /// transaction will have to validate.
+    /// Whether this request needs a quorum check. It does if all reads so far had one, so that the transaction can end
+    /// without validation.
     fn needs_quorum_check(&mut self, writing: bool) -> bool {
         self.state.has_unconfirmed_reads |= writing || !self.is_origin();
         !self.state.has_unconfirmed_reads
@@ -231,7 +231,8 @@ impl Fetch<'_> {
         match self.request_leader(read).await? {
             Reply::Read { snapshot, index, results } => {
                 self.state.snapshot.get_or_insert(snapshot);
-                // An earlier index covers the snapshot too, and the own element may never catch up with the newest.
+                // Keep an earlier index. It covers the snapshot too, and the local element may never catch up with the
+                // newest.
                 if index != NO_INDEX {
                     self.state.index.get_or_insert(index);
                 }

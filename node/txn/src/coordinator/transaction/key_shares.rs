@@ -1,8 +1,9 @@
 //! The locks of foreign keys (rule 31, guards): key shares for the child's side, guards for the parent's, and probes.
-//! All need feature level 4 and a transaction that queues.
+//! All need feature level 4 and `Options::detects_deadlocks`.
 //!
-//! None of these keys joins the read set. A commit claims its key shares, and a commit that has no other evidence also
-//! claims its tenure at the leader. The sets of one call get their requests at once and each may wait, in no order.
+//! None of these keys joins the read set. Instead, a commit *claims* its key shares by listing them. For guards, and
+//! for key shares that it cannot list, it names its lock session. The sets of one call get their requests in parallel,
+//! so the waits have no order.
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -27,7 +28,7 @@ pub struct KeyCheck {
 }
 
 impl Transaction {
-    /// Has the commit take these keys in [`LockMode::KeyShare`], as far as it can claim more. Sends nothing.
+    /// Makes the commit take these keys in [`LockMode::KeyShare`], if they fit into its request. Sends nothing.
     pub fn claim_key_shares(&mut self, set: SetId, keys: &[Bytes]) {
         let at = self.part(set);
         let spans = &mut self.parts[at].read_set;
@@ -49,8 +50,9 @@ impl Transaction {
         self.parts.iter().any(|part| part.link.set == set && part.read_set.has_too_many_key_shares())
     }
 
-    /// Holds rows against removal, and returns the newest values of the reads of each check. Without reads, the
-    /// snapshot moves up to the rows, so that earlier reads which their last writers have changed are a conflict now.
+    /// Holds rows against removal, and returns the newest values of each check's reads. For a check without reads, the
+    /// snapshot advances to the rows themselves. Earlier reads that their last writers have changed are then a
+    /// conflict.
     pub async fn check_keys(&mut self, checks: &[KeyCheck]) -> Result<Vec<Values>, TxnError> {
         let (mut values, mut responses) = (vec![Values::new(); checks.len()], Vec::new());
         for (number, response) in self.request_locks(checks, LockMode::KeyShare).await? {
@@ -97,7 +99,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Has the commit claim the tenure of a response. Fails if earlier locks belong to another.
+    /// Makes the commit rely on a response's lock session. Fails if earlier locks belong to another session.
     fn require_lock_session(&mut self, at: usize, lock_session: Option<LockSessionId>) -> Result<(), TxnError> {
         let claimed = &mut self.parts[at].read_set.lock_session;
         if claimed.is_some() && *claimed != lock_session {
@@ -122,8 +124,8 @@ impl Transaction {
         locked.into_iter().map(LockResult::into_value).collect()
     }
 
-    /// Returns each response with the position of its check. In that order, none lies behind the snapshot that an
-    /// earlier one sets or moves.
+    /// Returns each response with the position of its check. They are sorted by snapshot, so that recording one never
+    /// advances the transaction past the next.
     async fn request_locks(
         &mut self,
         checks: &[KeyCheck],

@@ -1,7 +1,9 @@
-//! A beginning without any message: the snapshot is all that this instance's own element has applied (rule 27).
+//! Begins a transaction without any message, with a snapshot of everything that the local element has applied (rule 27,
+//! local snapshots).
 //!
-//! That is a safe time, since timestamps rise along the log. Whether it is the newest only a lease can tell; without one, what is read is unproven like
-//! what a deposed leader has given, and the end of the transaction validates it.
+//! That snapshot is safe, since timestamps increase along the log. Only a lease can show that it is also the newest.
+//! Without one, the reads may be stale, like those from a deposed leader, and are validated at the end of the
+//! transaction.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,16 +17,19 @@ use crate::clock::Timestamp;
 use crate::coordinator::error::TxnError;
 use crate::protocol::SetId;
 
-/// A leader that has been silent for longer is asked something before a commit is sent to it, whose outcome would be unknown if it is gone.
+/// An optimistic start needs a response from the leader within this time. A commit sent to a leader that is gone would
+/// have an unknown outcome.
 const RECENT_RESPONSE_MS: u64 = 100;
 
 impl Transaction {
-    /// Takes the snapshot from this instance's element of a set if that has a lease, and is current by it. Whether it did; never once anything was read or written.
+    /// Takes the snapshot from the local element of a set, if a lease shows that it is current. Returns whether it did,
+    /// which it never does after a read or write.
     pub fn begin_by_lease(&mut self, set: SetId) -> bool {
         self.begin_locally(set, true)
     }
 
-    /// The same without a lease. The transaction loses if the element lacks a change of what it reads, so it should be one that can be repeated unseen.
+    /// Like [`Self::begin_by_lease`], without a lease. The transaction fails if the element lacks a change to its
+    /// reads, so the caller should be able to retry it automatically.
     pub fn begin_optimistically(&mut self, set: SetId) -> bool {
         let answered = self.shared.link(set).last_response_ms.load(Ordering::Relaxed);
         self.shared.milliseconds() <= answered + RECENT_RESPONSE_MS && self.begin_locally(set, false)
@@ -38,7 +43,8 @@ impl Transaction {
             return false;
         };
         let (snapshot, index) = local.newest_snapshot();
-        // Once the lease has ended, the element may apply what a leader that knows of no leases does not show yet.
+        // Check again. After the lease has ended, the element may apply entries that a leader without leases does not
+        // show yet.
         if by_lease && !local.is_current() {
             return false;
         }
@@ -49,8 +55,9 @@ impl Transaction {
         true
     }
 
-    /// Reads other sets than the one that gave a local snapshot. Such a snapshot is as old as its set's last entry, so
-    /// it moves up. The earlier reads are validated in the same round trip. The new ones count only if that succeeds.
+    /// Reads in other sets than the one that gave a local snapshot. That snapshot is as old as its set's last entry, so
+    /// it advances first. The earlier reads are validated in the same round trip, and the new ones count only if that
+    /// succeeds.
     pub(super) async fn read_beyond_local_snapshot(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
         let to = self.above_snapshot(self.shared.clock.now());
         let mut read = (0..self.parts.len()).filter(|at| !self.parts[*at].read_set.is_empty());
@@ -62,7 +69,7 @@ impl Transaction {
         let (from, shared) = (self.snapshot_below(to)?, Arc::clone(&self.shared));
         let (link, spans) = (Arc::clone(&self.parts[at].link), self.parts[at].read_set.plain_spans());
         let validation = Validation { shared: &shared, txn: self.txn(), snapshot: from, advance_to: Some(to) };
-        // If the caller stops waiting, the move is never validated.
+        // If this future is dropped, the advance is never validated, so the transaction must fail.
         let was_doomed = std::mem::replace(&mut self.doomed, true);
         self.set_snapshot_unvalidated(to);
         let (index, read) = join(validation.validate_spans(&link, &spans), self.read_at_snapshot(requests)).await;

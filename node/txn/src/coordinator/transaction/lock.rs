@@ -1,7 +1,8 @@
-//! Locks: asking for them, waiting, and moving the snapshot up to what was read under them.
+//! Requests locks, waits for them, and advances the snapshot to the rows that were read under them.
 //!
-//! Locks die with their leader, so all that is locked is noted as read: it is validated whenever the snapshot moves, and at the commit.
-//! The locks that must also have lasted are in [`super::key_shares`] and [`super::explicit_locks`].
+//! Locks can be lost with their leader, so locked keys join the read set. They are validated whenever the snapshot
+//! advances, and at the commit. The locks that must also have lasted are in [`super::key_shares`] and
+//! [`super::explicit_locks`].
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -21,23 +22,23 @@ use crate::protocol::{
     Reply, SetId, Span, TxnId, WaitPolicy, is_system_key,
 };
 
-/// Further keys are locked exclusively: a leader goes through all shared locks for every lock that it grants.
+/// Further keys are locked exclusively instead, because a leader scans all shared locks for every lock that it grants.
 const KEYS_SHARED_MAX: usize = 1024;
-/// How long the end of a transaction waits to hear that its locks are gone.
+/// How long the end of a transaction waits for the release of its locks.
 const UNLOCK_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// How keys are locked.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LockParams<'a> {
-    /// How they are held.
+    /// The lock mode.
     pub mode: LockMode,
-    /// Keys that others hold are passed over.
+    /// Skip the keys that other transactions hold.
     pub skip_locked: bool,
-    /// A row that is newer than this view ends the transaction ([`RetryCause::Newer`]).
+    /// A row that is newer than this read view fails the transaction with [`RetryCause::Newer`].
     pub read_view: Option<&'a ReadView>,
     /// Keys without a row are neither waited for, locked nor validated. Needs feature level 4.
     pub existing_only: bool,
-    /// The commit fails if the lock is lost. Must be false without [`Options::lock_sessions`](super::Options::tenures).
+    /// The commit fails if the lock is lost. Must be false without [`super::Options::lock_sessions`].
     pub is_explicit: bool,
 }
 
@@ -59,7 +60,7 @@ impl LockParams<'_> {
     }
 }
 
-/// What came of locking one key.
+/// The result of locking one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LockResult {
     /// Its newest value, own writes included.
@@ -83,7 +84,7 @@ pub(super) struct LockResponse {
     /// A safe snapshot, at which the rows are current.
     pub(super) snapshot: Timestamp,
     index: LogIndex,
-    /// See [`TxnPart::system_index`](super::Part::system_index).
+    /// See [`super::TxnPart::system_index`].
     system_index: Option<LogIndex>,
     /// The rows of the first keys; `None` for a key that was skipped.
     pub(super) rows: Vec<Option<LockedRow>>,
@@ -124,27 +125,27 @@ impl LockResponse {
 /// How long a lock is waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LockWaitLimit {
-    /// For [`Config::lock_timeout`](crate::coordinator::Config::lock_timeout); then the transaction has to be repeated.
+    /// For [`Config::lock_timeout`](crate::coordinator::Config::lock_timeout). The transaction must then be retried.
     Configured,
-    /// For so long; then [`TxnError::Busy`].
+    /// For this long. The request then fails with [`TxnError::Busy`].
     Fixed(Duration),
-    /// Until it comes, or a deadlock is found.
+    /// Until it is granted, or a deadlock is found.
     Unbounded,
 }
 
 impl Transaction {
-    /// For the locks that are asked for from now on.
+    /// Sets the limit for later lock requests.
     pub fn set_lock_wait_limit(&mut self, limit: LockWaitLimit) {
         self.lock_wait_limit = limit;
     }
 
-    /// Locks keys of one set at its leader and reads their newest values, own writes included; one answer a key. The snapshot
-    /// moves up to them if everything read so far is unchanged.
+    /// Locks keys of one set exclusively, and returns the newest value of each, including own writes. The snapshot
+    /// advances to these values if all earlier reads are unchanged.
     pub async fn lock_get(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, TxnError> {
         self.lock(set, keys, LockParams::default()).await?.into_iter().map(LockResult::into_value).collect()
     }
 
-    /// [`Transaction::lock_get`] in any way.
+    /// [`Transaction::lock_get`] with options.
     pub async fn lock(
         &mut self,
         set: SetId,
@@ -168,7 +169,7 @@ impl Transaction {
         Ok(values)
     }
 
-    /// Locks at least one key: as many as one answer holds.
+    /// Locks the keys, and appends as many values as fit into one response, at least one.
     async fn lock_first(
         &mut self,
         set: SetId,
@@ -184,18 +185,18 @@ impl Transaction {
         }
         let response = self.request_keys(at, keys, params).await;
         if response.is_err() {
-            // A refused batch ends the transaction at its leader, and is the error to report.
+            // A refused staged batch ends the transaction at its leader, and is the real cause of the error.
             Box::pin(self.await_staging()).await?;
         }
         self.record_locked(at, keys, params, response?, values).await
     }
 
-    /// Whether a row that was found absent since the last call had got another key after the view's moment.
+    /// Whether a row that was found absent since the last call had its key changed after the view's snapshot.
     pub fn take_move_after(&mut self, view: &ReadView) -> bool {
         self.newest_move.take().is_some_and(|row| view.is_older_than(&row))
     }
 
-    /// Moves the snapshot up to the rows of a response, adds their keys to the read set, and appends their values.
+    /// Advances the snapshot to the rows of a response, adds their keys to the read set, and appends their values.
     pub(super) async fn record_locked(
         &mut self,
         at: usize,
@@ -242,8 +243,8 @@ impl Transaction {
         let read = locked().filter(|(_, row)| is_read(row));
         let reads: Vec<ReadOp> = read.map(|(key, _)| ReadOp::Get { key: key.clone() }).collect();
         let mut are_bound = Vec::from_iter(rows.iter().flatten().map(|row| params.is_relied_on(row))).into_iter();
-        // Commit validates from the snapshot on. A leader that knows less than all there is up to it (its clock is behind, and
-        // it may be deposed) has not told what the rows are at the snapshot.
+        // The commit validates only from the snapshot on. A leader whose safe snapshot is lower (its clock is behind,
+        // and it may be deposed) has not returned the rows as of the snapshot, so they are read again.
         let behind = self.snapshot.is_some_and(|snapshot| safe < snapshot);
         if behind || self.parts[at].has_staged(&reads) {
             self.parts[at].index = None;
@@ -307,7 +308,7 @@ impl Transaction {
         LockResponse::from_reply(self.wait_for_lock(at, request).await?, keys.len())
     }
 
-    /// Locks all keys of `[start, end)` against writers, and moves the snapshot up to now.
+    /// Locks all keys of `[start, end)` against writers, and advances the snapshot to the present.
     pub async fn lock_range(&mut self, set: SetId, start: Bytes, end: Bytes) -> Result<(), TxnError> {
         self.check_writable()?;
         let at = self.part(set);
@@ -317,8 +318,8 @@ impl Transaction {
         Ok(())
     }
 
-    /// Locks what is about to be read against writers and moves the snapshot up to now: what was read before is locked too, so
-    /// it is unchanged.
+    /// Locks the spans of `reads` against writers, and advances the snapshot to the present. Earlier reads are locked
+    /// too, so they are unchanged.
     pub(super) async fn lock_shared(&mut self, at: usize, reads: &[ReadOp]) -> Result<(), TxnError> {
         let span = |read: &ReadOp| match read {
             ReadOp::Get { key } => Span::key(key.clone()),
@@ -341,13 +342,13 @@ impl Transaction {
         request: impl Fn(WaitPolicy) -> Operation,
     ) -> Result<Reply, TxnError> {
         let (txn, wait_policy) = (self.id(), self.wait_policy(self.shared.config.lock_timeout));
-        // Before the message leaves: also a lost one may have locked.
+        // Register before sending, since a request whose response is lost may take locks too.
         self.register_locks(at);
         self.round_trips += 1;
         self.await_lock(at, txn, wait_policy, request).await
     }
 
-    /// Sends a request for locks, and again as long as the limit lasts.
+    /// Sends a lock request, and resends it until the wait limit is reached.
     pub(super) async fn await_lock(
         &self,
         at: usize,
@@ -356,7 +357,7 @@ impl Transaction {
         request: impl Fn(WaitPolicy) -> Operation,
     ) -> Result<Reply, TxnError> {
         let (usual, began) = (self.shared.config.lock_timeout, Instant::now());
-        // Its locks shall not keep others waiting for as long as a set is down.
+        // A lock holder must not keep others waiting for as long as a set is down.
         let aborts_on_doubt = wait_policy.holds_locks && self.lock_wait_limit == LockWaitLimit::Configured;
         wait_policy.holds_locks &= !self.options.detects_deadlocks;
         loop {
@@ -384,7 +385,8 @@ impl Transaction {
         }
     }
 
-    /// Rolls back, and waits a moment until the locks are gone: who is told of the end next must not find them.
+    /// Rolls back, and waits briefly until the locks are released, so that the client's next transaction does not find
+    /// them.
     pub async fn roll_back_and_wait(mut self) {
         self.staging = None;
         self.release_all_locks().await;
@@ -395,7 +397,7 @@ impl Transaction {
         let held = self.parts.iter_mut().filter_map(|part| part.lock_registration.take().map(|_| &part.link));
         let told = held.map(|link| (link.notify_watched(Notification::Unlock, id), link.down.load(Ordering::Relaxed)));
         let heard: Vec<_> = told.filter_map(|(heard, is_down)| (!is_down).then_some(heard)).collect();
-        // A set that does not answer is told in the background.
+        // A set that does not respond is unlocked in the background.
         let _ = Box::pin(tokio::time::timeout(UNLOCK_TIMEOUT, join_all(heard))).await;
     }
 }

@@ -63,7 +63,7 @@ impl Transaction {
             .zip(responses)
             .filter_map(|(set, response)| Some((set, response.filter(|_| set.count_before(end) > 0)?)))
             .collect();
-        // In this order no response lies behind the snapshot that an earlier one has set or moved.
+        // Sort by snapshot, so that recording one response never advances the transaction past the next.
         kept.sort_unstable_by_key(|(set, response)| (response.snapshot, set.at));
         let rows_read = self.rows_read;
         for (set, mut response) in kept {

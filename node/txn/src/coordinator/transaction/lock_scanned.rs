@@ -10,11 +10,11 @@ use crate::coordinator::shared::unexpected;
 use crate::protocol::{LockMode, LockScanned, Operation, Reply, SetId};
 
 impl Transaction {
-    /// Locks ascending keys in an exclusive mode. Their rows were read from `set`, in `view` if there is one. Waits for
-    /// no lock.
+    /// Locks ascending keys in an exclusive mode, without waiting. Their rows were read from `set`, in `view` if there
+    /// is one.
     ///
-    /// Returns whether all are locked and still as they were read. If not, some leading keys may be locked, and the
-    /// caller must pass all of them to [`Transaction::lock`].
+    /// Returns whether all are locked and unchanged. If not, some leading keys may be locked, and the caller must pass
+    /// all keys to [`Transaction::lock`].
     pub async fn lock_scanned(
         &mut self,
         view: Option<&ReadView>,
@@ -29,7 +29,7 @@ impl Transaction {
             return Ok(false);
         }
         let (at, txn, age) = (self.part(set), self.id(), self.age());
-        // Before the message leaves, since a lost one may lock too.
+        // Register before sending, since a request whose response is lost may take locks too.
         self.register_locks(at);
         self.round_trips += 1;
         let since = if self.shared.config.faults.ignore_view_snapshot { snapshot } else { snapshot.min(read_at) };
@@ -43,7 +43,7 @@ impl Transaction {
             Ok(Reply::Unchanged(false)) => return Ok(false),
             Ok(other) => return Err(unexpected("Unchanged", &other)),
             Err(error) => {
-                // A refused batch ends the transaction at its leader, and is the error to report.
+                // A refused staged batch ends the transaction at its leader, and is the real cause of the error.
                 Box::pin(self.await_staging()).await?;
                 return Err(error);
             }

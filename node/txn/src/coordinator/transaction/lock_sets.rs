@@ -60,7 +60,8 @@ struct HeldRow {
 }
 
 impl TxnPart {
-    /// The callers of system keys lock them again to find out whether they still hold them.
+    /// Remembers a locked row. System keys are left out, because callers lock them again to check that they still hold
+    /// them.
     pub(super) fn remember_locked(
         &mut self,
         key: &Bytes,
@@ -78,7 +79,7 @@ impl TxnPart {
         self.held_rows.rows.push(HeldRow { key: key.clone(), value: value.cloned(), mode, lock_session });
     }
 
-    /// Forgets the remembered rows unless so many more fit, so that the new ones are not forgotten with them.
+    /// Forgets the remembered rows unless `rows` more fit, so that the new ones are not evicted halfway.
     pub(super) fn reserve_held_rows(&mut self, rows: usize) {
         if self.held_rows.rows.len() + rows > HELD_ROWS_MAX {
             self.held_rows.rows.clear();
@@ -90,8 +91,8 @@ impl TxnPart {
         self.value_held_in(key, LockParams::default())
     }
 
-    /// The stored value of a key that is known to be locked at least in this way. A staged write would hide it, and
-    /// drops the lock.
+    /// The stored value of a key that is known to be locked at least as `wanted`. `None` once writes are staged, since
+    /// staging hides the value and releases the lock.
     fn value_held_in(&self, key: &Bytes, wanted: LockParams<'_>) -> Option<&Option<Bytes>> {
         let is_current = self.staged == 0 && self.held_rows.term == self.link.term();
         let suffices = |mode: LockMode| match wanted.mode {
@@ -151,8 +152,9 @@ impl Transaction {
         Ok(LockedSets { values, last_requested: open.last().map(|at| batch[*at].0) })
     }
 
-    /// Locks the same keys exclusively in each of the sets, and reads their newest values. Without contention, that takes
-    /// two round trips. All callers must name the same set first: they queue there, so the other locks need no order.
+    /// Locks the same keys exclusively in each of the sets, and reads their newest values. Without contention, that
+    /// takes two round trips. All callers must name the same set first: they queue there, so the other locks need no
+    /// order.
     pub async fn lock_in_all_sets(&mut self, sets: &[SetId], keys: &[Bytes]) -> Result<Vec<Values>, TxnError> {
         let mut values = vec![Values::new(); sets.len()];
         let Some((first, others)) = sets.split_first().filter(|_| !keys.is_empty()) else { return Ok(values) };
@@ -165,7 +167,7 @@ impl Transaction {
                 response.filter(|it| it.rows.iter().flatten().count() == keys.len()).map(|it| (it, position))
             });
             let mut responses: Vec<(LockResponse, usize)> = responses.collect();
-            // In this order no response lies behind the snapshot that an earlier one has moved.
+            // Sort by snapshot, so that recording one response never advances the transaction past the next.
             responses.sort_unstable_by_key(|(response, position)| (response.snapshot, *position));
             for (response, position) in responses {
                 let (at, mut locked) = (self.part(sets[position]), Vec::new());
@@ -207,15 +209,15 @@ impl Transaction {
         is_possible && self.may_try_locks()
     }
 
-    /// Whether [`Self::try_locks`] may precede a wait. It would not heed a short limit.
+    /// Whether [`Self::try_locks`] may be used before a wait. It would ignore a short lock timeout.
     pub(super) fn may_try_locks(&self) -> bool {
         self.options.detects_deadlocks
             && !matches!(self.lock_wait_limit, LockWaitLimit::Fixed(_))
             && self.parts.iter().all(|part| part.staged == 0)
     }
 
-    /// Asks the leaders of these parts in parallel for those keys that are free. `None` for a set where a write intent
-    /// lasted too long; any of its keys may be locked.
+    /// Requests the free keys from the leaders of these parts in parallel. A set's response is `None` if a write intent
+    /// lasted too long. Any of its keys may then be locked.
     pub(super) async fn try_locks(
         &mut self,
         requests: &[(usize, &[Bytes])],
@@ -248,7 +250,8 @@ impl Transaction {
         self.releases += 1;
         self.round_trips += u64::from(!surplus.is_empty());
         let (txn, number) = (self.id(), self.releases);
-        // Without a number, a late copy could take away a lock that is taken again, and leave its tenure intact.
+        // Without a number, a late duplicate could release a lock that was taken again, while the lock session stays
+        // intact.
         let release = |keys| match self.options.lock_sessions {
             true => Operation::ReleaseLocks(txn, Box::new(LockRelease { number, keys, ..LockRelease::default() })),
             false => Operation::UnlockKeys { txn, keys },
@@ -302,7 +305,7 @@ impl Transaction {
             self.unlock_surplus(releases).await?;
         }
 
-        // In this order no response lies behind the snapshot that an earlier one has set or moved.
+        // Sort by snapshot, so that recording one response never advances the transaction past the next.
         let mut responses: Vec<(LockResponse, usize)> = responses.into_iter().take(kept).flatten().zip(0..).collect();
         responses.sort_unstable_by_key(|(response, number)| (response.snapshot, *number));
         for (response, number) in responses {

@@ -54,7 +54,8 @@ impl Mark {
 }
 
 impl Transaction {
-    /// Marks the present state of the own writes to keys with these prefixes. Live marks have different numbers.
+    /// Marks the current state of the transaction's writes to keys with these prefixes. Live marks must have different
+    /// numbers.
     pub fn mark(&mut self, number: u64, prefixes: Vec<Bytes>) {
         let savepoint = self.savepoints.last().copied();
         self.marks.push(Mark { number, prefixes, savepoint, images: BTreeMap::new(), bytes: 0, is_lost: false });
@@ -65,7 +66,7 @@ impl Transaction {
         self.marks.retain(|mark| mark.number != number);
     }
 
-    /// Makes the following reads see the own writes as of a mark, or the newest. Not for locking reads.
+    /// Makes later reads see the transaction's writes as of a mark, or with `None` the newest. Not for locking reads.
     pub fn read_as_of(&mut self, number: Option<u64>) {
         self.read_mark = number;
     }
@@ -108,7 +109,7 @@ impl Transaction {
         }
     }
 
-    /// Lays the buffered writes that reads see over the stored rows of `[start, end)`.
+    /// Overlays the buffered writes that reads see on the stored rows of `[start, end)`.
     pub(super) fn overlay_own_writes(
         &self,
         at: usize,

@@ -1,9 +1,13 @@
-//! One transaction, as the session that runs it sees it.
+//! One transaction, as its session uses it. It keeps its reads, buffered writes and locks per replica set
+//! ([`TxnPart`]).
 //!
-//! State is kept per replica set ([`TxnPart`]): spans read, writes buffered, what a replica must have applied to be read at
-//! the snapshot, locks held. Reads are in `read`, `batch` and `fetch`, a beginning without messages in `local`, their validation in `validate`, those that are not validated at the commit in `view`, locks in `lock`, writes and staging in `write`, savepoints in `savepoint`, the end in `commit`. After
-//! [`TxnError::Duplicate`] over a write of its own, [`TxnError::Limit`], [`TxnError::Busy`], any error of a view, and an operation that was dropped half way, the
-//! transaction can go back to a savepoint. Any other error ends it: what is left is to roll back.
+//! `read`, `batch` and `fetch` read rows, and `validate` checks them. `read_view` has the reads that the commit does
+//! not validate, and `local` starts a transaction without messages. `lock`, `write`, `savepoint` and `commit` have the
+//! other main operations.
+//!
+//! The transaction can roll back to a savepoint after [`TxnError::Limit`], [`TxnError::Busy`], a
+//! [`TxnError::Duplicate`] of its own write, any error of a read view, or a cancelled operation. After any other error
+//! it can only be rolled back.
 
 mod backfill;
 mod batch;
@@ -59,26 +63,27 @@ use crate::protocol::{LockedRow, LogIndex, SetId, TxnId, WaitPolicy};
 /// Options of a new transaction.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// [`Transaction::age`] of the transaction that this one repeats: it keeps its place among those who wait for locks.
+    /// The [`Transaction::age`] of the attempt that this one retries, so that it keeps its priority in lock waits.
     pub inherited_age: Option<u64>,
-    /// Read under shared locks. For a transaction over several sets whose validation has failed repeatedly: it then ends, at the
-    /// cost of those who write what it reads.
+    /// Read under shared locks. This lets a multi-set transaction finish whose validation has failed repeatedly, at the
+    /// cost of the writers.
     pub shared_locks: bool,
-    /// Wait for locks whatever the holder's age, and look for deadlocks meanwhile. Needs feature level 2, as does any but the default [`LockParams`].
+    /// Wait for locks regardless of the holder's age, and check for deadlocks meanwhile. Needs feature level 2. All but
+    /// the default [`LockParams`] need this option.
     pub detects_deadlocks: bool,
     /// Send one message per instance to many sets, and lock in several sets in parallel. Needs feature level 3.
     pub batches: bool,
-    /// Leaders name [tenures](crate::protocol::Tenure), which [`LockParams::is_explicit`] needs, and releases are
-    /// numbered. Needs feature level 4 and `detects_deadlocks`.
+    /// Leaders name [lock sessions](crate::protocol::LockSessionId), which [`LockParams::is_explicit`] needs, and
+    /// releases are numbered. Needs feature level 4 and `detects_deadlocks`.
     pub lock_sessions: bool,
-    /// Where the transaction says its id as soon as it has one, for those who watch it.
+    /// The transaction stores its id here as soon as it has one, for monitoring.
     pub id: Option<Arc<AtomicU64>>,
 }
 
 /// Counts the reads of a transaction or a view.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadCounters {
-    /// Rows found in storage, including those that a program dropped. System rows do not count.
+    /// Rows found in storage, including those that a pushdown plan dropped. System rows do not count.
     pub rows: u64,
     /// Waits for a leader, also for one on this instance. Requests that are sent together count once.
     pub round_trips: u64,
@@ -86,7 +91,8 @@ pub struct ReadCounters {
     pub sets: Vec<SetId>,
 }
 
-/// Gives the key that is validated in place of another, if it has one. See [`Transaction::validate_markers`].
+/// Returns the *marker* of a key, if it has one: the key that is validated in its place. See
+/// [`Transaction::validate_markers`].
 pub type MarkerOf = fn(&[u8]) -> Option<Bytes>;
 
 /// The keys that are validated in place of others.
@@ -103,35 +109,37 @@ impl Markers {
     }
 }
 
-/// One transaction. Dropping it without [`Transaction::commit`] rolls it back; its locks are dropped in the background.
+/// One transaction. Dropping it without [`Transaction::commit`] rolls it back, and releases its locks in the
+/// background.
 pub struct Transaction {
     shared: Arc<CoordinatorState>,
     options: Options,
     age: Option<u64>,
-    /// Given when it first locks, stages or commits, and not to mere readers.
+    /// Assigned at the first lock, staged batch or commit. A transaction that only reads has none.
     id: Option<Arc<TxnIdGuard>>,
     snapshot: Option<Timestamp>,
-    /// What its gateway had acknowledged when it began is at or below this.
+    /// All commits that the gateway had acknowledged when the transaction began are at or below this.
     last_acknowledged: Timestamp,
-    /// The set whose leader gave the snapshot out.
+    /// The set that has issued the snapshot.
     snapshot_origin: Option<SetId>,
-    /// The snapshot is this cut through all sets: what is read at it was so at one instant.
+    /// Set if the snapshot is a global one, whose reads need no validation.
     global_snapshot: Option<Arc<GlobalSnapshot>>,
     /// The snapshot comes from this instance's own element, and may be old.
     is_local: bool,
-    /// The snapshot is an epoch: a cut too, of whose sets nothing is known yet.
+    /// The snapshot is an epoch. It is global too, but its log indexes are requested on demand.
     is_historical: bool,
-    /// Something was read without proof, or elsewhere than where the snapshot comes from, or the snapshot was moved.
+    /// The reads need validation: one had no quorum check or was outside the snapshot's origin, or the snapshot has
+    /// advanced.
     has_unconfirmed_reads: bool,
-    /// Everything read so far has been validated with proof.
+    /// All reads so far have been validated with a quorum check.
     validated: bool,
-    /// The task that delivers what has left the buffer.
+    /// The task that delivers the batches being staged.
     staging: Option<JoinSet<Result<(), TxnError>>>,
-    /// A batch may have been lost on its way to be staged.
+    /// The transaction can only be rolled back, for example because a staged batch may be lost.
     doomed: bool,
     /// Savepoints by their numbers, the oldest first.
     savepoints: Vec<u64>,
-    /// The newest savepoint there was when writes were staged that it takes back: up to this one there is no way back.
+    /// Writes after this savepoint were staged, so neither it nor an earlier one can be rolled back to.
     irreversible_savepoint: Option<u64>,
     /// See [`Transaction::scope_reads_to_savepoints`].
     logs_reads: bool,
@@ -141,16 +149,16 @@ pub struct Transaction {
     /// See [`Transaction::take_move_after`].
     newest_move: Option<LockedRow>,
     marks: Vec<marks::Mark>,
-    /// The mark as of which reads see the own writes.
+    /// The mark as of which reads see the transaction's writes.
     read_mark: Option<u64>,
-    /// Messages that commit are out, and what became of them is not known.
+    /// Commit or prepare requests were sent, so only the outcome may release the locks.
     committing: bool,
     /// Set by [`Transaction::allow_new_id`]. Each closes when a participant has learned that the commit has aborted.
     aborts_sent: Option<Vec<oneshot::Receiver<()>>>,
     /// Whether an existing row was locked in a mode other than key share. The client may use that row as a mutex.
     has_locked_rows: bool,
     lock_wait_limit: LockWaitLimit,
-    /// Keys that it has asked to share.
+    /// The number of keys that were requested in shared mode.
     keys_shared: usize,
     /// [`Transaction::lock_ahead`] has met a held row, and is not tried again.
     has_missed_ahead: bool,
@@ -161,26 +169,26 @@ pub struct Transaction {
     parts: Vec<TxnPart>,
 }
 
-/// What a transaction did in one replica set.
+/// A transaction's state in one replica set.
 struct TxnPart {
     link: Arc<SetLink>,
     read_set: ReadSet,
-    /// Keys that were read, and validated when they were staged (rule 26).
+    /// Keys that were read, and validated when they were staged (rule 26, validation of staged keys).
     staged_reads: SpanSet,
     writes: WriteBuffer,
-    /// A replica that has applied this can be read at the transaction's snapshot.
+    /// The log index that a replica must have applied to serve reads at the snapshot.
     index: Option<LogIndex>,
-    /// Up to this snapshot, one that has applied so much has the system's rows.
+    /// A snapshot, and the log index that is enough to read system rows up to it.
     system_index: Option<(Timestamp, LogIndex)>,
-    /// It holds locks or staged writes there, or may.
+    /// Set if the transaction may hold locks or staged writes in the set.
     lock_registration: Option<LockRegistration>,
     held_rows: lock_sets::HeldRows,
-    /// Batches staged.
+    /// The number of staged batches.
     staged: u32,
     staged_keys: Option<staged_ranges::StagedRanges>,
     /// See [`ReadCounters::sets`].
     was_read: bool,
-    /// A page that was read ahead, on its way to the next read.
+    /// A page that was read ahead, for the next read to use.
     prefetched: Option<Box<read_ahead::PrefetchedPage>>,
 }
 
@@ -273,19 +281,19 @@ impl Transaction {
         self.parts.iter().filter(|part| part.is_participant()).nth(1).is_some()
     }
 
-    /// The timestamp of the cut that it has taken.
+    /// The timestamp of its global snapshot, if it has one.
     pub(super) fn global_snapshot_at(&self) -> Option<Timestamp> {
         self.global_snapshot.as_ref().map(|global_snapshot| global_snapshot.at)
     }
 
-    /// Its id, for `txid_current()`: given now if it has none yet.
+    /// Its id, for `txid_current()`. Assigns one if it has none yet.
     pub fn id(&mut self) -> TxnId {
         self.id_guard().txn()
     }
 
-    /// The age to hand to [`Options::inherited_age`] when this transaction is repeated.
+    /// The age to pass as [`Options::inherited_age`] when this transaction is retried.
     pub fn age(&mut self) -> u64 {
-        // Ages are only compared: a wrong clock costs fairness, no more. The low bits part those of one millisecond.
+        // Ages are only compared, so a wrong clock costs only fairness. The low bits break ties within a millisecond.
         let (shared, ids) = (&self.shared, &self.shared.ids);
         *self.age.get_or_insert_with(|| {
             (shared.clock.time().physical_ms().min(1 << 47)) << 16 | (ids.watermark().0 & 0xffff)
@@ -322,7 +330,7 @@ impl Transaction {
         self.id.as_ref().map(|id| id.txn())
     }
 
-    /// Where the transaction keeps what concerns a set.
+    /// The position of a set's part in `parts`. Creates the part if necessary.
     fn part(&mut self, set: SetId) -> usize {
         if let Some(at) = self.parts.iter().position(|part| part.link.set == set) {
             return at;
@@ -364,7 +372,7 @@ impl Transaction {
         self.check_usable()
     }
 
-    /// It has written or locked, so that its commit validates what it reads.
+    /// Whether it has written or locked anything, so that its commit validates its reads.
     fn has_writes_or_locks(&self) -> bool {
         self.parts.iter().any(|part| part.lock_registration.is_some() || part.has_writes())
     }
@@ -386,7 +394,7 @@ impl Transaction {
         }
     }
 
-    /// From now on locks may be held in the set.
+    /// Records that the transaction may hold locks in the set from now on.
     fn register_locks(&mut self, at: usize) {
         let part = &mut self.parts[at];
         if part.lock_registration.is_none() {
@@ -394,7 +402,8 @@ impl Transaction {
         }
     }
 
-    /// Ends it where nothing is committed or prepared: locks and staged writes of the sets chosen go.
+    /// Releases the locks and staged writes in the selected sets. The transaction must not be committed or prepared
+    /// there.
     fn unlock(&mut self, which: impl Fn(&TxnPart) -> bool) {
         let Some(id) = &self.id else { return };
         for part in &mut self.parts {

@@ -1,9 +1,10 @@
-//! Reads at the transaction's snapshot, or at that of one of its views.
+//! Reads at the transaction's snapshot, or at that of one of its read views.
 //!
-//! All results of one call are read at the same snapshot, even if they come from several replica sets: whenever the
-//! snapshot moves, the call starts over in every set. `fetch` decides where each set is read.
+//! All results of one call are read at the same snapshot, even if they come from several replica sets. Whenever the
+//! snapshot advances, the call starts over in every set. `fetch` decides where each set is read.
 //!
-//! Futures are as large as their largest branch and are copied at every level, so what a plain read does not come to is boxed.
+//! A future is as large as its largest branch and is copied at every level, so branches that a plain read does not take
+//! are boxed.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::global_snapshot::GlobalSnapshot;
 use crate::protocol::{LogIndex, ReadOp, ReadResponse, ReadResult, SetId, WaitPolicy, is_system_key};
 
-/// How often one read moves the snapshot past uncertain versions before it gives up (40001).
+/// How often one read advances the snapshot past uncertain versions before it gives up (40001).
 const ADVANCES_MAX: usize = 100;
 
 /// What to scan: the rows of `[start, end)`.
@@ -29,35 +30,36 @@ pub struct ScanRange {
     pub end: Bytes,
     /// Descending order.
     pub reverse: bool,
-    /// The most stored rows of the page, at least 1; own writes come on top.
+    /// The most stored rows in the page, at least 1. Buffered writes may add more.
     pub rows_max: u32,
-    /// Ends the page once so many bytes are in it.
+    /// The page ends once it has this many bytes.
     pub bytes_max: u32,
-    /// Run over the rows where they are, unless the transaction has written into the range.
+    /// A plan to run at the element, unless the transaction has written into the range.
     pub pushdown: Option<ScanPushdown>,
-    /// Only rows that meet it matter to the reader: see `PredicateRead`. Heeded from feature level 2 on, and not in views.
+    /// Only matching rows matter to the reader (see [`crate::protocol::PredicateRead`]). Ignored below feature level 2
+    /// and in read views.
     pub predicate: Option<Bytes>,
 }
 
-/// A program for a scan ([`PushdownEngine`](crate::traits::Programs)), and the bounds of a page for which it is run.
+/// A [pushdown plan](crate::traits::PushdownEngine) for a scan, and the limits of its input for one page.
 #[derive(Clone, Debug)]
 pub struct ScanPushdown {
-    /// The program.
+    /// The encoded plan.
     pub plan: Bytes,
-    /// The most rows that it is run over, at least 1.
+    /// The most input rows, at least 1.
     pub rows_max: u32,
-    /// Ends the page once it has met so many bytes.
+    /// The page ends after this many bytes of input.
     pub bytes_max: u32,
 }
 
-/// A piece of a scan, own writes included.
+/// One page of a scan, including the transaction's own writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// Keys and values, in the order asked for.
+    /// Keys and values in scan order.
     pub rows: Vec<(Bytes, Bytes)>,
-    /// What the program gave, if it was run, or what it says is wrong with the first row; then there are no rows.
+    /// The pushdown plan's output, or its error for the first row. If this is set, `rows` is empty.
     pub output: Option<Result<Bytes, Bytes>>,
-    /// Where the next page goes on: its `start`, or descending its `end`. `None`: the range is complete.
+    /// The next page's `start`, or its `end` in a descending scan. `None` if the range is complete.
     pub resume: Option<Bytes>,
 }
 
@@ -66,12 +68,12 @@ pub(super) struct SetRequest<'a> {
     /// The set's position in [`Transaction::parts`].
     at: usize,
     reads: &'a [ReadOp],
-    /// So many of the reads must be answered. The others are left out if the response is full.
+    /// This many of the reads must be executed. The others are left out if the response is full.
     required: usize,
     pub(super) results: Vec<ReadResult>,
-    /// Of the last attempt, until the transaction has taken it over.
+    /// The state of the last attempt, until the transaction has taken it over.
     state: Option<FetchState>,
-    /// The snapshot must move up to this timestamp (rule 3, uncertainty interval).
+    /// The snapshot must advance to this timestamp (rule 3, uncertainty interval).
     uncertain: Option<Timestamp>,
     /// If set, a write intent that lasts longer fails the read with [`RetryCause::Lock`], which names its key.
     pub(super) intent_wait_ms: Option<u32>,
@@ -86,14 +88,14 @@ impl<'a> SetRequest<'a> {
         self.results.len() < self.required
     }
 
-    /// `index` covers the snapshot, if it was asked for together with those of other sets.
+    /// Makes one attempt. `index` is the snapshot's log index, if it was requested in a batch with other sets.
     async fn attempt(
         &mut self,
         reader: &Transaction,
         wait_policy: WaitPolicy,
         index: Option<LogIndex>,
     ) -> Result<(), TxnError> {
-        // Only a reader that holds locks is told the key of an intent that it has waited for in vain.
+        // Only a reader with `holds_locks` learns the key of an intent that it has timed out on.
         let wait_policy = self.intent_wait_ms.map_or(wait_policy, |limit_ms| WaitPolicy {
             holds_locks: true,
             limit_ms,
@@ -132,7 +134,7 @@ pub(super) fn value_of(result: ReadResult) -> Result<Option<Bytes>, TxnError> {
 }
 
 impl Transaction {
-    /// Reads keys of one set at the snapshot, own writes included; one answer a key.
+    /// Reads keys of one set at the snapshot, including own writes. Returns one value for each key.
     pub fn get<'a>(
         &'a mut self,
         set: SetId,
@@ -141,7 +143,7 @@ impl Transaction {
         self.get_with_view(None, set, keys, false)
     }
 
-    /// Whether the value of a key is one that this transaction has written and still holds.
+    /// Whether the write buffer holds a write to the key.
     pub fn has_buffered_write(&self, set: SetId, key: &[u8]) -> bool {
         let at = self.parts.iter().position(|part| part.link.set == set);
         at.is_some_and(|at| self.own_write(at, key).is_some())
@@ -153,8 +155,8 @@ impl Transaction {
         at.is_some_and(|at| self.own_write(at, key) == Some(&None))
     }
 
-    /// [`Transaction::get`], even after a failure within a large change: to find out whether the error itself stands. Only for keys that the
-    /// transaction does not write.
+    /// Like [`Transaction::get`], but allowed after staging has failed, to check whether that error is still valid.
+    /// Only for keys that the transaction does not write.
     pub fn get_even_if_doomed<'a>(
         &'a mut self,
         set: SetId,
@@ -209,7 +211,8 @@ impl Transaction {
         self.parts[at].read_set.add_key(self.markers.of(&key).unwrap_or(key));
     }
 
-    /// Reads a piece of a range of one set at the snapshot, own writes included. What it covered is validated with the rest.
+    /// Reads one page of a range in one set at the snapshot, including own writes. The span that it covers joins the
+    /// read set.
     pub async fn scan(&mut self, set: SetId, range: &ScanRange) -> Result<Page, TxnError> {
         self.scan_with_view(None, set, range).await
     }
@@ -225,20 +228,23 @@ impl Transaction {
         page.ok_or_else(|| TxnError::Fatal("a scan was answered without a page".into()))
     }
 
-    /// Takes a cut through these sets, which are all that take part in commits, read or not, as the snapshot: what is read at it needs no validation,
-    /// however much is written meanwhile (rule 17). For transactions that only read; to be called before anything is read. `false` if
-    /// no cut can be had now, for instance because a set has no leader: then the transaction reads as any other does.
+    /// Takes a global snapshot, at which reads need no validation however much is written meanwhile (rule 17, global
+    /// read snapshots). `sets` must be all sets that take part in commits, even those that are not read. For read-only
+    /// transactions, before their first read.
+    ///
+    /// Returns `false` if no snapshot can be taken now, for example because a set has no leader. The transaction then
+    /// validates its reads as usual.
     pub async fn take_global_snapshot(&mut self, sets: &[SetId]) -> Result<bool, TxnError> {
         self.take_snapshot_of_sets(sets, false).await
     }
 
-    /// [`Transaction::take_global_snapshot`] through only the sets that will be read, which needs feature level 4. A read in
+    /// [`Transaction::take_global_snapshot`] of only the sets that will be read, which needs feature level 4. A read in
     /// another set is still correct, but makes the transaction validate all its reads.
     pub async fn take_partial_snapshot(&mut self, sets: &[SetId]) -> Result<bool, TxnError> {
         self.take_snapshot_of_sets(sets, true).await
     }
 
-    /// Whether a cut could become its snapshot.
+    /// Whether the transaction could still take a global snapshot.
     pub fn may_take_global_snapshot(&self) -> bool {
         self.snapshot.is_none() && !self.has_writes_or_locks() && !self.options.shared_locks
     }
@@ -270,7 +276,7 @@ impl Transaction {
         Ok(request.results)
     }
 
-    /// Answers the requests, which name different sets, in parallel and at one snapshot. Records no spans.
+    /// Executes the requests, which name different sets, in parallel and at one snapshot. Records no spans.
     pub(super) async fn read_sets(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
         if self.options.shared_locks {
             Box::pin(self.lock_requests(requests)).await?;
@@ -319,7 +325,7 @@ impl Transaction {
                 (Ok(()), Some(to)) => Box::pin(self.advance_past_uncertain(to)).await?,
             }
             advances += 1;
-            // The move has validated only the reads of earlier calls.
+            // The advance has validated only the reads of earlier calls, so this call starts over.
             if !self.shared.config.faults.keep_stale_batch {
                 requests.iter_mut().for_each(|request| request.results.clear());
             }
@@ -357,7 +363,8 @@ impl Transaction {
         attempt
     }
 
-    /// If many sets must name an index before their local elements can be read, each instance is asked once for all.
+    /// If many sets must return a log index before their local elements can be read, sends one message per instance for
+    /// all of them.
     async fn attempt_in_parallel(
         &self,
         requests: &mut [SetRequest<'_>],
@@ -389,8 +396,9 @@ impl Transaction {
         try_join(after_batch, try_join_all(attempts)).await.map(drop)
     }
 
-    /// A snapshot stays below what is in flight where it comes from, and so perhaps below what another set has committed since. Validation would
-    /// find that out, but a client must not lose against its own last transaction. The system's rows change too seldom to be worth a message.
+    /// Whether the snapshot may miss a commit that this gateway has acknowledged. A snapshot stays below the proposals
+    /// in flight in its own set, while another set may have committed above it. Validation would detect that, but a
+    /// client must not conflict with its own previous transaction. System rows change too rarely to be worth a message.
     fn would_miss_acknowledged(&self, at: usize, reads: &[ReadOp]) -> bool {
         self.snapshot.is_some_and(|snapshot| snapshot < self.last_acknowledged)
             && self.snapshot_origin.is_some_and(|origin| origin != self.parts[at].link.set)
@@ -403,11 +411,12 @@ impl Transaction {
         self.snapshot.filter(below).ok_or_else(|| TxnError::Fatal(format!("{:?} was to move to {to}", self.snapshot)))
     }
 
-    /// Moves the snapshot past an uncertain version (rule 3).
+    /// Advances the snapshot past an uncertain version (rule 3, uncertainty interval).
     async fn advance_past_uncertain(&mut self, to: Timestamp) -> Result<(), TxnError> {
         self.snapshot_below(to)?;
         if self.staging.is_none() && self.parts.iter().all(|part| part.read_set.is_empty()) {
-            // Nothing depends on the old one. It still shows all that was acknowledged when the transaction began.
+            // Nothing was read, so no validation is needed. The new snapshot still includes everything acknowledged
+            // before the transaction began.
             self.set_snapshot(to);
             for part in &mut self.parts {
                 part.index = None;
@@ -417,12 +426,13 @@ impl Transaction {
         self.advance_snapshot(to).await
     }
 
-    /// Moves the snapshot up to what a set has now, if everything read so far is unchanged.
+    /// Advances the snapshot to a set's current state, if all earlier reads are unchanged.
     pub async fn advance_to_latest(&mut self, set: SetId) -> Result<(), TxnError> {
         self.advance_to_latest_in(&[set]).await
     }
 
-    /// [`Transaction::advance_to_latest`] with several sets, which are asked in parallel. The snapshot moves at most once.
+    /// [`Transaction::advance_to_latest`] with several sets, which are asked in parallel. The snapshot moves at most
+    /// once.
     pub async fn advance_to_latest_in(&mut self, sets: &[SetId]) -> Result<(), TxnError> {
         let parts: Vec<usize> = sets.iter().map(|set| self.part(*set)).collect();
         self.has_unconfirmed_reads |= !sets.is_empty();

@@ -23,7 +23,7 @@ use super::{Options, ReadView, SetReads, Transaction};
 use crate::clock::Timestamp;
 use crate::protocol::{LogIndex, ReadOp, ReadResponse, ReadResult, SetId};
 
-/// The shares of the memory limit that the prefetched pages of the process, and of one scan, may take.
+/// The prefetched pages of the process, and of one scan, may take the memory limit divided by these numbers.
 const PROCESS_SHARE: usize = 16;
 const SCAN_SHARE: usize = 64;
 const SCAN_BYTES_MAX: usize = 64 << 20;
@@ -32,10 +32,10 @@ const PAGE_ESTIMATE: usize = 1 << 20;
 /// Memory accounted for a page and for a row, beside keys and values.
 const PAGE_OVERHEAD: usize = 512;
 const ROW_OVERHEAD: usize = 96;
-/// A task may be so many pages ahead at first, and as many more for each page that the scan has used. The work that is
-/// wasted on an abandoned scan is therefore proportional to the work that was useful.
+/// A task may be this many pages ahead at first, and as many more for each page that the scan has used. The work that
+/// is wasted on an abandoned scan is therefore proportional to the useful work.
 const PAGES_AHEAD: usize = 2;
-/// Read-ahead pauses after so many more misses than hits, for example if the snapshot moves with every page.
+/// Read-ahead pauses after this many more misses than hits, for example if the snapshot advances with every page.
 const MISSES_MAX: usize = 4;
 /// After this long the scan reads this page and all further ones itself, with its own timeouts and errors.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -63,14 +63,14 @@ pub struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// Whether the process and the session have memory for pages that nobody has asked for yet.
+    /// Whether the process and the session have memory for speculative pages.
     pub fn has_memory() -> bool {
         PROCESS_BYTES.load(Relaxed) < quorate_budget::limit() / PROCESS_SHARE
             && quorate_budget::admit(PAGE_ESTIMATE).is_ok()
     }
 }
 
-/// Everything beside the request that a page, and the need to validate it, depend on.
+/// The snapshot of a page. Together with the request, it determines the page and whether that needs validation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct SnapshotKey {
     at: Timestamp,
@@ -83,7 +83,7 @@ struct SnapshotKey {
 struct Stream {
     set: SetId,
     snapshot: SnapshotKey,
-    /// The request that the next page answers.
+    /// The request for the next page.
     next: ReadOp,
     extent: ReadAheadExtent,
     pages: mpsc::UnboundedReceiver<(Box<PrefetchedPage>, Reservation)>,
@@ -339,7 +339,7 @@ impl Transaction {
                 if sender.send((page, reservation)).is_err() {
                     return;
                 }
-                // A local element answers without a wait.
+                // A local element responds without ever yielding.
                 tokio::task::yield_now().await;
             }
         };

@@ -1,8 +1,8 @@
-//! Views: what the client of a transaction reads at an isolation level below serializable (rule 22).
+//! Read views: the client's plain reads at isolation levels below SERIALIZABLE (rule 22).
 //!
-//! A view is a reader of its own, with the transaction's writes laid over what it reads. It shows one moment of the database as a transaction that
-//! only reads does: by a leader's proof, at a cut, or once it is validated. The commit knows nothing of it, so it holds nobody up, and its failure
-//! leaves the transaction whole.
+//! A read view is a separate reader, with the transaction's writes overlaid on its results. Like a read-only
+//! transaction, it shows one consistent state: through a quorum check, a global snapshot, or validation. The commit
+//! does not validate it, so it blocks no other transaction, and its failure leaves the transaction intact.
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -12,7 +12,7 @@ use crate::clock::Timestamp;
 use crate::coordinator::error::TxnError;
 use crate::protocol::{LockedRow, LogIndex, Operation, SetId};
 
-/// One moment of the database, which lies between its first read and the end of [`ReadView::validate`].
+/// A consistent state of the database, as of some instant between its first read and the end of [`ReadView::validate`].
 #[derive(Debug)]
 pub struct ReadView(Box<Transaction>);
 
@@ -27,7 +27,7 @@ impl ReadView {
         self.0.take_partial_snapshot(sets).await
     }
 
-    /// As [`Transaction::validate`]: to be called before what was read is given out.
+    /// As [`Transaction::validate`]. Must be called before the results are returned to the client.
     pub async fn validate(&mut self) -> Result<(), TxnError> {
         if self.0.shared.config.faults.skip_view_validation { Ok(()) } else { self.0.validate().await }
     }
@@ -37,7 +37,7 @@ impl ReadView {
         self.0.take_read_counters()
     }
 
-    /// Whether it has read, or taken a cut.
+    /// Whether it has a snapshot yet.
     pub fn has_begun(&self) -> bool {
         self.0.snapshot.is_some()
     }
@@ -47,19 +47,19 @@ impl ReadView {
         self.0.snapshot
     }
 
-    /// Whether it sees another version of the row than this one, or may.
+    /// Whether the view sees, or may see, an older version of the row than this one.
     pub(super) fn is_older_than(&self, row: &LockedRow) -> bool {
         let visible_from = if self.0.global_snapshot.is_some() { row.committed_at } else { row.changed_at };
         self.0.snapshot.is_some_and(|snapshot| snapshot < visible_from) && !self.0.shared.config.faults.lock_newer_rows
     }
 
-    /// To be called when rows of a set were locked that are not [after](Self::is_before) the view. Unless it is a cut
-    /// through the set or has read there, the set knows nothing of its snapshot, and may have committed below that
-    /// since. Then the rows belong to its moment only if all that it has read still holds.
+    /// Must be called after rows were locked in `set` that pass [`Self::is_older_than`]. Unless the view has read there
+    /// or its global snapshot covers the set, the set has not promised the view's snapshot, and may have committed
+    /// below it since. The rows then belong to the view only if all its reads are still valid.
     pub(super) async fn validate_for_locks_in(&self, set: SetId) -> Result<(), TxnError> {
         let reader = &*self.0;
         let read = || reader.parts.iter().filter(|part| !part.read_set.is_empty());
-        // Without an index, commits below the snapshot may have been in flight there (rule 5).
+        // Without an index, commits below the snapshot may have been in flight there (rule 5, foreign snapshots).
         let knows =
             reader.global_snapshot.as_ref().is_some_and(|global_snapshot| global_snapshot.indexes.contains_key(&set))
                 || read().any(|part| part.link.set == set && part.index.is_some());
@@ -80,7 +80,7 @@ impl ReadView {
 }
 
 impl Transaction {
-    /// A new view. Costs nothing until it is read.
+    /// A new read view. Costs nothing until it is read.
     pub fn read_view(&mut self) -> ReadView {
         let options = Options { inherited_age: Some(self.age()), batches: self.options.batches, ..Options::default() };
         ReadView(Box::new(Transaction::new(self.shared.clone(), options)))
@@ -92,7 +92,7 @@ impl Transaction {
         reader.snapshot.filter(|_| reader.global_snapshot.is_some())
     }
 
-    /// Gives a view, or else the transaction, the cut of another view, unless it has begun to read.
+    /// Gives a view, or else the transaction, the global snapshot of another view, unless it has begun to read.
     pub fn share_global_snapshot(&mut self, view: Option<&mut ReadView>, ReadView(from): &ReadView) {
         let reader = view.map_or(self, |view| &mut view.0);
         if let Some(global_snapshot) = from.global_snapshot.clone().filter(|_| reader.may_take_global_snapshot()) {
@@ -100,7 +100,8 @@ impl Transaction {
         }
     }
 
-    /// `set`, unless a view, or else the transaction, has a cut that leaves it out. Then a set of that cut.
+    /// Returns `set`, unless the global snapshot of the view (or else of the transaction) leaves it out. In that case,
+    /// returns a set that the snapshot covers.
     pub fn set_in_global_snapshot(&self, view: Option<&ReadView>, set: SetId) -> SetId {
         let global_snapshot = view
             .map_or(self, |view| &view.0)
@@ -121,7 +122,7 @@ impl Transaction {
         (self.snapshot? <= up_to && !self.options.shared_locks).then_some(index)
     }
 
-    /// Has the commit validate system rows without reading them. The caller must know their values as of
+    /// Makes the commit validate system rows without reading them. The caller must know their values as of
     /// [`Transaction::system_index_at_snapshot`] or later. A change since the snapshot is a conflict as usual.
     pub fn rely_on_system_rows(&mut self, set: SetId, keys: Vec<Bytes>) {
         let at = self.part(set);
@@ -159,7 +160,7 @@ impl Transaction {
         self.scan_with_view(Some(view), set, range).await
     }
 
-    /// Who reads for the part at `at`, and where that one keeps the same set.
+    /// The reader to use (the view's, or else the transaction itself), and its part for the set of `parts[at]`.
     pub(super) fn reader<'a>(&'a mut self, view: Option<&'a mut ReadView>, at: usize) -> (&'a mut Transaction, usize) {
         let Some(ReadView(reader)) = view else { return (self, at) };
         let part = &self.parts[at];

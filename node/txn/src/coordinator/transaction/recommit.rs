@@ -1,10 +1,10 @@
 //! Commits a transaction again under a new id, after a leader change has aborted its commit (rule 31, guards).
 //!
-//! The first id has certainly aborted, so at most one commits. The new id holds no locks. That is like a failover in
-//! every set: the same reads are validated from the same snapshot.
+//! The first id has certainly aborted, so at most one commits. The new id holds no locks, as if every set had failed
+//! over. The same reads are validated from the same snapshot.
 //!
-//! A transaction that has locked rows, other than for foreign key checks, does not commit again. The abort lets the
-//! next holder of such a lock in, and validation does not cover what the two clients have read under it.
+//! A transaction that has locked rows, other than for foreign key checks, does not commit again. The abort admits the
+//! next holder of such a lock, and validation does not cover what the two clients have read under it.
 
 use std::time::Duration;
 
@@ -15,18 +15,18 @@ use crate::clock::Timestamp;
 use crate::coordinator::error::{RetryCause, TxnError};
 use crate::coordinator::link::Notification;
 
-/// The commits that follow the first.
+/// The most commits after the first.
 const RECOMMITS_MAX: usize = 2;
 /// How long the sets may take to drop the locks and intents of the old id, which would refuse the new one.
 const CLEANUP_MAX: Duration = Duration::from_secs(2);
 
 impl Transaction {
-    /// Declares that nobody will ask for the outcome by the transaction's id, so that the commit may take another.
+    /// Declares that the outcome will not be requested by the transaction's id, so that the commit may use a new one.
     pub fn allow_new_id(&mut self) {
         self.aborts_sent = Some(Vec::new());
     }
 
-    /// `ended` is the result of the first commit.
+    /// Retries the commit as long as that is safe. `ended` is the result of the first attempt.
     pub(super) async fn commit_again(
         &mut self,
         mut ended: Result<Option<Timestamp>, TxnError>,

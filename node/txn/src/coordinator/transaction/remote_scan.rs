@@ -1,13 +1,13 @@
 //! Reads the pages of a large scan at another instance's replica, although this instance has one too.
 //!
-//! Every gateway sends the large scans of a replica set to the same instance ([`SetRouter::scan_instance`]), so the block
-//! caches and the cores of the instances add up. Only read-ahead at a global read snapshot does so: the snapshot's log
-//! index tells any replica whether it has all the rows.
+//! Every gateway sends the large scans of a replica set to the same instance ([`SetRouter::scan_instance`]), so the
+//! block caches and the cores of the instances add up. Only read-ahead at a global read snapshot does so: the
+//! snapshot's log index tells any replica whether it has all the rows.
 //!
 //! The remote replica is never needed. A page that it does not deliver is read as usual. So are all further pages once
 //! the scan has lost too much time to the replica, or has moved too many bytes for the rows that it examined.
 //!
-//! [`SetRouter::scan_instance`]: crate::traits::Sets::scan_instance
+//! [`SetRouter::scan_instance`]: crate::traits::SetRouter::scan_instance
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use super::Transaction;
 use crate::protocol::{ReadOp, ReadResult};
 use crate::traits::{RemotePage, RemotePageRequest};
 
-/// The network and the replica's queue may add this fraction to the time that the replica works.
+/// The network and the replica's queue may add the replica's working time divided by this.
 const OVERHEAD_SHARE: u32 = 2;
 /// The time that a scan may lose beyond that.
 const ALLOWANCE: Duration = Duration::from_millis(150);

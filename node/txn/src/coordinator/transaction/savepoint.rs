@@ -1,9 +1,10 @@
-//! Savepoints: what was written since one of them is taken back, from the buffers.
+//! Savepoints, which roll back buffered writes.
 //!
-//! At SERIALIZABLE, locks stay held and reads stay to be validated: the client has seen answers that rest on them.
-//! Below, a transaction can roll back both too. Staged writes cannot be rolled back, so writes that a savepoint
-//! rolls back are staged last, when they alone are above `transaction_memory`; then the savepoint is *crossed*, and
-//! going back to it is refused.
+//! At SERIALIZABLE, locks stay held and reads are still validated, because the client has seen results that depend on
+//! them. At weaker levels, both can be rolled back too.
+//!
+//! Staged writes cannot be rolled back. Writes after a savepoint are therefore staged last, when they alone exceed
+//! `transaction_memory`. That makes the savepoint *irreversible*, and a rollback to it is refused.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +15,8 @@ use crate::coordinator::error::TxnError;
 use crate::protocol::{LockRelease, Operation, SetId, Span};
 
 impl Transaction {
-    /// From now on, going back to a savepoint also forgets the reads without a lock that were made since, except those
-    /// of system keys. For transactions whose client reads in views.
+    /// From now on, a rollback to a savepoint also forgets the unlocked reads since then, except those of system keys.
+    /// For transactions whose client reads through read views.
     pub fn scope_reads_to_savepoints(&mut self) {
         self.logs_reads = true;
         self.sync_read_set_savepoints();
@@ -27,14 +28,14 @@ impl Transaction {
         self.parts.iter_mut().for_each(|part| part.read_set.set_savepoint(savepoint));
     }
 
-    /// Makes a savepoint. Costs nothing until something is written. Numbers rise within a transaction, and are used once.
+    /// Creates a savepoint, which costs nothing until something is written. Numbers must increase within a transaction.
     pub fn savepoint(&mut self, number: u64) {
         debug_assert!(self.savepoints.last().is_none_or(|last| *last < number), "numbers rise");
         self.savepoints.push(number);
         self.sync_read_set_savepoints();
     }
 
-    /// Forgets a savepoint and those after it; what was written since is then taken back together with what was written before.
+    /// Releases a savepoint and all later ones. Their writes then belong to the previous savepoint.
     pub fn release(&mut self, savepoint: u64) {
         self.savepoints.truncate(self.savepoints.partition_point(|known| *known < savepoint));
         let into = self.active_savepoint();
@@ -44,11 +45,11 @@ impl Transaction {
         self.sync_read_set_savepoints();
     }
 
-    /// Takes back what was written since a savepoint, which stays; those after it are forgotten.
+    /// Rolls back the writes since a savepoint. It stays, and later savepoints are forgotten.
     ///
     /// # Errors
-    /// [`TxnError::Limit`] if some of it has been staged: nothing has happened then, and nothing but going back further in time or the end
-    /// of the transaction makes sense. [`TxnError::Retry`] if the transaction can only be rolled back.
+    /// [`TxnError::Limit`] if some of these writes were staged. Nothing has changed then, and the caller should end the
+    /// transaction. [`TxnError::Retry`] if the transaction can only be rolled back.
     pub fn roll_back_to(&mut self, savepoint: u64) -> Result<(), TxnError> {
         self.check_usable()?;
         if self.irreversible_savepoint.is_some_and(|irreversible| savepoint <= irreversible) {
@@ -103,14 +104,14 @@ impl Transaction {
         let calls = Vec::from_iter(releases.into_iter().map(call));
         let round_trips = u64::from(!calls.is_empty());
         let released = self.shared.request_all(Some(txn), &calls, false).await;
-        // The fate of a release is unknown, so no later lock could be relied on.
+        // If a release may or may not have been executed, no later lock can be relied on.
         self.doomed |= released.is_err();
         self.round_trips += round_trips;
         self.parts.iter_mut().for_each(|part| part.read_set.record_response());
         released.map(drop)
     }
 
-    /// The newest savepoint that there is a way back to.
+    /// The newest savepoint that can be rolled back to.
     pub(super) fn active_savepoint(&self) -> Option<u64> {
         self.savepoints
             .last()
@@ -118,7 +119,7 @@ impl Transaction {
             .filter(|newest| self.irreversible_savepoint.is_none_or(|irreversible| irreversible < *newest))
     }
 
-    /// Gives up the ways back to all savepoints that there are.
+    /// Makes all current savepoints irreversible, so that their writes can be staged.
     pub(super) fn make_savepoints_irreversible(&mut self) {
         self.irreversible_savepoint = self.savepoints.last().copied().or(self.irreversible_savepoint);
         for part in &mut self.parts {

@@ -1,4 +1,5 @@
-//! Having the sets say whether what was read still holds: before an answer is given out, to move the snapshot, and to bring searches up to a commit (rule 25).
+//! Validates a transaction's reads at the leaders: before a result is returned, when the snapshot advances, and to
+//! prepare predicate reads for the commit (rule 25).
 
 use futures::future::{try_join, try_join_all};
 
@@ -11,33 +12,34 @@ use crate::protocol::{
     LogIndex, NO_INDEX, Operation, PredicateRead, Reply, SetId, Span, TxnId, ValidatePredicate, WaitPolicy,
 };
 
-/// So many spans go with one message.
+/// The most spans in one request.
 const SPANS_PER_REQUEST: usize = 4096;
 
-/// How often searches are gone through before others are kept out of them. Each pass has only what came during the one before.
+/// The most passes over the predicate reads before fences are set. Each pass covers only the changes during the
+/// previous one.
 const PASSES_MAX: usize = 4;
 
-/// What a validation has met in searches.
+/// The changes that a validation has found in the ranges of predicate reads.
 #[derive(Clone, Copy, Debug, Default)]
 struct PredicateChanges {
-    /// Rows that have changed, and do not matter.
+    /// Rows have changed that do not match the predicate.
     has_changes: bool,
-    /// More than one answer holds.
+    /// The changes did not fit into one response.
     is_multi_page: bool,
 }
 
-/// What all messages of one validation ask.
+/// The parameters that all requests of one validation share.
 #[derive(Clone, Copy)]
 pub(super) struct Validation<'a> {
     pub(super) shared: &'a CoordinatorState,
     pub(super) txn: Option<TxnId>,
     pub(super) snapshot: Timestamp,
-    /// Without it, leadership is proved.
+    /// The timestamp to advance the snapshot to. Without one, the leaders do a quorum check instead.
     pub(super) advance_to: Option<Timestamp>,
 }
 
 impl Validation<'_> {
-    /// Gives the index that the set answers with.
+    /// Returns the log index from the set's response, if it has one.
     pub(super) async fn validate_spans(self, link: &SetLink, spans: &[Span]) -> Result<Option<LogIndex>, TxnError> {
         let (Validation { shared, txn, snapshot, advance_to }, mut covering) = (self, None);
         for spans in spans.chunks(SPANS_PER_REQUEST).map(<[Span]>::to_vec) {
@@ -85,7 +87,7 @@ impl Validation<'_> {
         spans
     }
 
-    /// Validates parts that have few spans and no searches, with one message per instance.
+    /// Validates parts that have few spans and no predicate reads, with one message per instance.
     async fn validate_small_parts(self, mut parts: Vec<&mut TxnPart>) -> Result<(), TxnError> {
         let Validation { shared, txn, snapshot, advance_to } = self;
         let spans: Vec<Vec<Span>> = parts.iter_mut().map(|part| self.spans_of(part)).collect();
@@ -115,7 +117,8 @@ impl Validation<'_> {
             .map(|predicate_read| self.validate_predicate(&part.link, predicate_read, wait_policy));
         let (index, predicate_reads) =
             try_join(self.validate_spans(&part.link, &spans), try_join_all(predicate_reads)).await?;
-        // Other answers name what is applied, while entries below the snapshot may be in flight (rule 5).
+        // Only an advance gives a usable index. Otherwise, entries below the snapshot may still be in flight (rule 5,
+        // foreign snapshots).
         if self.advance_to.is_some() {
             part.index = index.max(predicate_reads.iter().map(|(index, _)| *index).max());
         }
@@ -124,9 +127,9 @@ impl Validation<'_> {
 }
 
 impl Transaction {
-    /// Validates, with proof of leadership in every set, that everything read so far was current at one instant, so that an answer
-    /// which depends on it (an error, the result of a transaction that wrote nothing) may be given. Does nothing if a single
-    /// leader has proved it already.
+    /// Validates, with a quorum check in every set, that all reads so far were current at one instant. This must
+    /// precede any response that depends on them, such as an error or a read-only result. Does nothing if one leader's
+    /// quorum check already covers all reads.
     pub async fn validate(&mut self) -> Result<(), TxnError> {
         let (true, false, Some(snapshot)) = (self.has_unconfirmed_reads, self.validated, self.snapshot) else {
             return Ok(());
@@ -139,7 +142,7 @@ impl Transaction {
         Ok(())
     }
 
-    /// Validates, with proof, what was read in these sets alone.
+    /// Validates the reads in only these sets, with a quorum check.
     pub(super) async fn validate_in(&mut self, sets: &[SetId]) -> Result<(), TxnError> {
         let Some(snapshot) = self.snapshot.filter(|_| !self.shared.config.faults.skip_validation) else {
             return Ok(());
@@ -150,7 +153,7 @@ impl Transaction {
         try_join_all(parts.map(|part| validation.validate_part(part, wait_policy))).await.map(drop)
     }
 
-    /// Moves the snapshot up if everything read so far is unchanged.
+    /// Advances the snapshot, if all earlier reads are unchanged.
     pub(super) async fn advance_snapshot(&mut self, to: Timestamp) -> Result<(), TxnError> {
         self.advance_snapshot_with_changes(to).await.map(drop)
     }
@@ -169,7 +172,7 @@ impl Transaction {
         Ok(changes)
     }
 
-    /// Has all sets read from validate, at the same time, and keeps the indexes of a snapshot that moves.
+    /// Validates the reads in all sets in parallel. With `advance_to`, also stores the new snapshot's log indexes.
     async fn validate_parts(
         &mut self,
         snapshot: Timestamp,
@@ -198,9 +201,10 @@ impl Transaction {
         })
     }
 
-    /// To be called last before a commit, to which searches are plain spans: moves the snapshot past all that has changed in them and does not matter.
+    /// Advances the snapshot past all non-matching changes in the ranges of predicate reads. Must be the last step
+    /// before the commit, which validates these ranges as plain spans.
     pub(super) async fn finalize_predicate_reads(&mut self) -> Result<(), TxnError> {
-        // A large transaction has too much to lose.
+        // A large transaction always sets fences, because its retry would be expensive.
         let mut wants_fences = self.parts.iter().any(|part| part.staged > 0);
         for _ in 0..PASSES_MAX {
             let changes = self.advance_snapshot_with_changes(self.above_snapshot(self.shared.clock.now())).await?;
@@ -231,7 +235,7 @@ impl Transaction {
         self.advance_snapshot(self.above_snapshot(quiet_from)).await
     }
 
-    /// The timestamp, unless the snapshot is there already.
+    /// The later of `at` and the first timestamp above the snapshot.
     pub(super) fn above_snapshot(&self, at: Timestamp) -> Timestamp {
         self.snapshot.map_or(at, |snapshot| at.max(snapshot.next()))
     }

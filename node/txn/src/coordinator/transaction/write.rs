@@ -1,7 +1,7 @@
-//! Writes: buffered, and streamed ahead when they grow too large to keep.
+//! Buffers writes, and stages them at their sets when the buffer grows too large.
 //!
-//! What is streamed travels while the session makes more. It is in neither buffer nor set meanwhile, so whoever may need it first waits for it
-//! ([`Transaction::await_staging`]), and hears then if it has failed.
+//! Staging runs in the background while the session continues. Meanwhile the writes are in neither the buffer nor the
+//! set. An operation that may need them first calls [`Transaction::await_staging`], which also reports a failure.
 
 use std::sync::Arc;
 
@@ -20,13 +20,13 @@ use crate::failpoint;
 use crate::protocol::stamped::is_unstamped;
 use crate::protocol::{Operation, SetId, Span, TxnId, WRITE_BYTES_MAX, Write};
 
-/// For each set, of writes that no savepoint takes back.
+/// Staging starts when the stageable writes fill this many batches for each set.
 const BATCHES_BUFFERED: usize = 4;
 
 impl Transaction {
-    /// Buffers a write to one set; `None` deletes. `insert` asks that the key be absent, which is found out at once if this
-    /// transaction wrote it, else when it commits ([`TxnError::Duplicate`]; all that was read then held too). What is buffered is staged when it is much; if that
-    /// fails, a later call of any kind says so.
+    /// Buffers a write to one set. `None` deletes. With `insert`, the key must be absent. A violation gives
+    /// [`TxnError::Duplicate`]: at once if this transaction has written the key, and otherwise at the commit. A large
+    /// buffer is staged, and a later call reports if that has failed.
     pub async fn put(&mut self, set: SetId, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), TxnError> {
         self.check_writable()?;
         let size = key.len() + value.as_ref().map_or(0, Bytes::len);
@@ -43,7 +43,8 @@ impl Transaction {
         self.stage_if_needed().await
     }
 
-    /// "Exists" is an answer, and it is newer than the snapshot: what was read must hold up to now (rule 11).
+    /// A duplicate key is a result that is newer than the snapshot, so the reads must be valid up to now (rule 11,
+    /// validation before results).
     async fn validate_before_error(&mut self, error: TxnError) -> TxnError {
         if !matches!(error, TxnError::Duplicate { .. }) {
             return error;
@@ -53,8 +54,8 @@ impl Transaction {
         self.validate().await.err().unwrap_or(error)
     }
 
-    /// Streams what is buffered to its sets when it has become too much: first what no savepoint takes back. If that does not
-    /// help, the rest too, and there is no way back to the savepoints that there are.
+    /// Stages writes if the buffer is too large, first those that no savepoint can roll back. If that is not enough,
+    /// stages the rest too, which makes the current savepoints irreversible.
     async fn stage_if_needed(&mut self) -> Result<(), TxnError> {
         let limit = self.shared.config.transaction_memory;
         if self.image_bytes() > 0 {
@@ -68,7 +69,7 @@ impl Transaction {
             }
             self.lose_marks();
         }
-        // So much would be staged at the commit anyway, and travels better while more is made.
+        // This much would be staged at the commit anyway, so start now, in parallel with the session's work.
         let stageable_limit = limit.min(BATCHES_BUFFERED * self.shared.config.staged_batch * self.parts.len());
         let stageable: usize = self.parts.iter().map(|part| part.writes.stageable_bytes()).sum();
         if stageable > stageable_limit || (stageable > 0 && self.buffered_bytes() > limit) {
@@ -85,7 +86,8 @@ impl Transaction {
         self.parts.iter().map(|part| part.writes.bytes()).sum()
     }
 
-    /// Begins to stage what is buffered, and no savepoint takes back, in every set that has more than `above` bytes of it, once all before it is staged.
+    /// Starts to stage the stageable writes of every set that has more than `above` bytes of them. Waits for earlier
+    /// batches first.
     pub(super) async fn stage(&mut self, above: usize) -> Result<(), TxnError> {
         self.await_staging().await?;
         let (txn, shared, snapshot) = (self.id_guard().txn(), Arc::clone(&self.shared), self.snapshot);
@@ -101,12 +103,12 @@ impl Transaction {
             let validation = snapshot.map(|snapshot| Validation { shared, txn: Some(txn), snapshot, advance_to: None });
             try_join_all(tasks.into_iter().map(|task| task.deliver(shared, txn, validation))).await.map(drop)
         };
-        // Memory is given back to the account that frees it.
+        // Run under the session's memory charge, because freed memory is credited to the current one.
         self.staging.insert(JoinSet::new()).spawn(Charge::current().drive(delivery));
         Ok(())
     }
 
-    /// Waits until the sets have all that has left the buffer. After an error the transaction can only be rolled back.
+    /// Waits until the sets have all batches being staged. After an error, the transaction can only be rolled back.
     pub async fn await_staging(&mut self) -> Result<(), TxnError> {
         let Some(staging) = &mut self.staging else { return Ok(()) };
         let staged = staging.join_next().await;
@@ -121,18 +123,19 @@ impl Transaction {
     }
 }
 
-/// What is on its way to one set.
+/// The batches to stage in one set.
 struct StagingTask {
     link: Arc<SetLink>,
     /// The number of the first batch.
     first: u32,
     batches: Vec<Vec<Write>>,
-    /// Those of their keys that were read. They are validated once they are staged, and for good: nobody else writes them any more (rule 26).
+    /// The staged keys that were read. They are validated once, right after staging, since no other transaction can
+    /// write them afterwards (rule 26, validation of staged keys).
     reads: Vec<Span>,
 }
 
 impl TxnPart {
-    /// Takes the settled writes out of the buffer. From now on they count as staged, for reads and for the end.
+    /// Takes the stageable writes out of the buffer. From now on, reads and the commit treat them as staged.
     fn take_for_staging(&mut self, batch_bytes: usize, stays: impl Fn(&[u8]) -> bool) -> StagingTask {
         if self.lock_registration.is_none() {
             self.lock_registration = Some(LockRegistration::new(&self.link));
@@ -148,7 +151,7 @@ impl TxnPart {
 }
 
 impl StagingTask {
-    /// One batch after the other.
+    /// Sends the batches in order, and then validates their reads.
     async fn deliver(
         self,
         shared: &CoordinatorState,

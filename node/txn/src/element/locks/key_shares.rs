@@ -1,7 +1,7 @@
-//! The locks that a read set cannot stand for: key shares and guards. Also the release of locks at a savepoint.
+//! The locks that validation cannot replace: key shares and guards. Also the release of locks at a savepoint.
 //!
-//! A commit that relies on such a lock names the tenure under which it was granted, and is refused if the leader has
-//! dropped the transaction's locks since. Within a tenure, only a numbered release takes one away.
+//! A commit that relies on such a lock names the lock session in which it was granted. It is refused if the leader has
+//! dropped the transaction's locks since. Within a lock session, only a numbered release removes such a lock.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(super) struct MovedKeys {
 
 impl MovedKeys {
     pub(super) fn record(&mut self, key: &[u8], txn: TxnId) {
-        // A copy, since it outlives the request whose buffer the key is a slice of.
+        // Copy the key, because it is a slice of the request's buffer and outlives the request.
         let key = Bytes::copy_from_slice(key);
         if self.by_key.insert(key.clone(), txn).is_none() {
             self.in_order.push_back(key);
@@ -37,12 +37,12 @@ impl MovedKeys {
 }
 
 impl LockTable {
-    /// Whether a transaction is known to have given the row of this key another key.
+    /// Whether `txn` is known to have changed this row's key.
     pub(crate) fn has_moved(&self, key: &Bytes, txn: TxnId) -> bool {
         self.moves.by_key.get(key) == Some(&txn)
     }
 
-    /// The present tenure of a transaction that holds locks. It is assigned when it is first asked for, in `term`.
+    /// The current lock session of a transaction that holds locks. Its id is assigned at the first call, with `term`.
     pub(crate) fn lock_session(&mut self, txn: TxnId, term: Term) -> Option<LockSessionId> {
         let owner = self.owners.get_mut(&txn)?;
         self.arrivals += 1;
@@ -87,7 +87,7 @@ impl LockTable {
         within.into_iter().find(|(_, holder)| *holder != txn).cloned()
     }
 
-    /// Removes them from the keys. The caller sees to the owner's lists, and grants what has become free.
+    /// Removes these locks from their keys. The caller must update the owner's lists, and grant what has become free.
     pub(super) fn drop_key_shares_and_guards<'k>(
         &mut self,
         txn: TxnId,
@@ -106,7 +106,7 @@ impl LockTable {
 
     /// Executes a release, unless it or a later one was executed before.
     pub(crate) fn release_once(&mut self, now: Duration, txn: TxnId, release: &LockRelease) {
-        // Even without locks, so that the number is there when the transaction takes some.
+        // Create the owner even without locks, so that the number is remembered when it takes some.
         let owner = self.owners.entry(txn).or_default();
         if release.number > owner.last_release {
             owner.last_release = release.number;

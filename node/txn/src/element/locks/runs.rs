@@ -217,7 +217,7 @@ mod tests {
             .collect()
     }
 
-    /// One table gets runs where it can, and the other the same locks one by one. Nobody must see a difference.
+    /// One table uses runs where it can, and the other takes the same locks one by one. Both must behave the same.
     #[test]
     fn a_run_behaves_like_locks_on_its_keys() {
         let mut runs_made = 0;

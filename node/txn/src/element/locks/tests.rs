@@ -104,7 +104,7 @@ fn deadlock_through_a_span_lock_aborts_the_youngest() {
     assert_eq!((poll_grant(&mut older), poll_grant(&mut younger)), (None, None));
     locks.expire(ms(100), TIMEOUT, &|_| false);
     assert_eq!((poll_grant(&mut older), poll_grant(&mut younger)), (None, Some(Err(Some(TxnId(1))))));
-    // A span that waits behind an earlier request for a key in it is part of such circles, too.
+    // A span that waits behind an earlier request for one of its keys can be part of a cycle too.
     locks.release(ms(100), TxnId(2));
     let mut first = locks.lock(ms(100), TxnId(3), &wait_policy(3, false), &k());
     let mut shared = locks.lock_shared(ms(100), TxnId(4), &wait_policy(4, true), &span());

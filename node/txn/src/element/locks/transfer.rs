@@ -1,7 +1,6 @@
-//! Copies granted locks from one leader's table to the next one's. Waiters are left out: they send their requests
-//! again.
+//! Copies granted locks from one leader's table to the next one's. Waiters are left out, and resend their requests.
 //!
-//! A transaction's locks are copied completely or not at all, because its tenure stands for all of them.
+//! A transaction's locks are copied completely or not at all, because its lock session stands for all of them.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -13,7 +12,7 @@ use crate::protocol::{LockMode, LockSessionId, Span, TxnId};
 /// The bytes of keys that one export holds. Transactions that do not fit lose their locks.
 const EXPORT_BYTES_MAX: usize = 8 << 20;
 
-/// The locks of one transaction. The numbers beside keys and spans are its age.
+/// The locks of one transaction. The `u64` in each tuple is the transaction's age.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ExportedLocks {
     txn: TxnId,

@@ -1,4 +1,4 @@
-//! Apply: the same on every replica and at every replay.
+//! Tests that apply has the same result on every replica and at every replay.
 
 use super::*;
 use crate::apply::Applier;
@@ -23,7 +23,7 @@ fn record(at: u64, key: &str, value: &str, staged: u32) -> PrepareRecord {
     PrepareRecord { at: Timestamp(at), participants: vec![1, 2], reads: Vec::new(), writes, staged }
 }
 
-/// A log in which everything happens, several commands an entry.
+/// A log with all basic commands, and several commands in each entry.
 fn history() -> Vec<AppliedEntry> {
     let committed = |at| Outcome::Committed(Timestamp(at));
     let large = |batch| Command::Stage {
@@ -99,7 +99,8 @@ fn replicas_agree_however_entries_are_batched() {
     assert_eq!(hash.index, 5);
 }
 
-/// While old and new programs share a grid, they apply the same log: everything that is written has to be the same, and not only the rows.
+/// Old and new binaries in one grid apply the same log, so everything that they store must be identical, not only the
+/// rows.
 #[test]
 fn apply_at_level_1_matches_released_binaries() {
     let element = open(1, &MemoryDisk::new(), &time(), &options());
@@ -137,7 +138,8 @@ fn a_replay_from_any_flush_ends_in_the_same_state() {
     }
 }
 
-/// A store may be flushed in the middle of a large transaction's outcome: the log is then replayed over the half of it.
+/// A store may be flushed in the middle of a large transaction's outcome. The log is then replayed over the partial
+/// result.
 #[test]
 fn a_replay_completes_an_outcome_that_was_half_installed() {
     let history = history();
@@ -147,7 +149,7 @@ fn a_replay_completes_an_outcome_that_was_half_installed() {
     let first = open(1, &disk, &time(), &options());
     first.apply(&history[..4], state(4)).unwrap();
     first.flush().unwrap();
-    // What the installation has written when it is half done: the commands before it, and some of its rows.
+    // Construct the halfway state: the commands before the outcome, and some of its rows.
     let half = AppliedEntry { commands: history[4].commands[..3].to_vec(), ..history[4].clone() };
     first.apply(&[half], state(5)).unwrap();
     {
@@ -171,7 +173,7 @@ fn a_replay_completes_an_outcome_that_was_half_installed() {
     assert_eq!(second.verify_hash(7), whole.verify_hash(7));
 }
 
-/// Others may be sent to a replica that has applied this position: it must not lack what was made known here.
+/// Readers may be sent to any replica that has applied the covering index, so it must cover everything published.
 #[test]
 fn covering_index_includes_a_partly_applied_entry() {
     let history = history();
@@ -262,7 +264,7 @@ fn the_journal_names_just_the_keys_that_changed_also_after_a_restart() {
     assert_eq!(changed(35, 55), Some(Vec::from_iter(100..900)));
     assert_eq!(changed(5, 35), None);
 
-    // An older program writes the position without the journal's state, and adds no entries.
+    // An older binary writes the position without the journal's state, and adds no entries.
     let OpenedStore { store, replicated, .. } = Store::open(&StoreLocation::Memory(disk.clone())).unwrap();
     let mut batch = Batch::default();
     batch.put_position(&ReplicatedState { journal: None, ..replicated.clone() });

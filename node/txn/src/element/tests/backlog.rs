@@ -1,4 +1,4 @@
-//! Rule 24: however far the backlog is worked off, rows are read as if all of it were.
+//! Tests that reads do not depend on how much of the backlog is installed (rule 24, staged write visibility).
 
 use quorate_levels::Feature;
 
@@ -73,7 +73,8 @@ async fn the_outcome_of_a_large_transaction_installs_nothing_and_others_commit_b
     assert_eq!(set.hash(1).await.rows, 1000);
 }
 
-/// Large transactions overlap, commit and roll back among small ones and crashes; every snapshot so far is compared with a plain map.
+/// Large transactions overlap, commit and roll back among small ones and crashes. Snapshots are compared with a plain
+/// map.
 #[tokio::test]
 async fn snapshots_are_independent_of_install_progress() {
     for seed in 0..12 {
@@ -173,7 +174,7 @@ async fn low_disk_space_defers_installs_that_need_history() {
     set.tick().await;
     assert_eq!(set.element.status().backlog, 2);
     assert!(set.call(Operation::Checkpoint { nonce: 1 }).await.is_err(), "it would install all");
-    // The threshold rises, and then each has its tick.
+    // The GC threshold rises, and then each transaction is installed by one tick.
     set.advance(60_000);
     set.run_until_idle().await;
     set.tick().await;

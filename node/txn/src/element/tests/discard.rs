@@ -1,4 +1,4 @@
-//! Rule 23: rows are discarded only when nothing can be read that needs them.
+//! Tests that rows are discarded only when no readable timestamp needs them (rule 23, reclaiming dropped tables).
 
 use quorate_levels::Feature;
 

@@ -1,4 +1,4 @@
-//! Transactions in doubt: what participants make of each case without their gateway, and across leader changes and crashes.
+//! Tests how participants resolve transactions in doubt without their gateway, and across leader changes and crashes.
 
 use super::*;
 use crate::protocol::Outcome;
@@ -143,7 +143,7 @@ async fn a_second_outcome_changes_nothing() {
     assert_eq!(pair.a.call(Operation::Resolve { txn: id(1), outcome: Outcome::Aborted }).await, told);
 }
 
-/// The gateway has given the transaction up; only then does a late copy of its prepare arrive here.
+/// The gateway has aborted the transaction before a late copy of its prepare arrives.
 #[tokio::test]
 async fn a_prepare_that_comes_after_the_end_of_its_transaction_is_aborted() {
     let pair = Pair::new();

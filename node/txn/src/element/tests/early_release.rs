@@ -1,4 +1,4 @@
-//! Locks that are handed on while their holder's outcome is in flight, and what becomes of the next holder if it never arrives (rule 28).
+//! Tests early lock release (rule 28), including the next holder's fate if the outcome is lost.
 
 use tokio::task::JoinHandle;
 
@@ -27,8 +27,8 @@ fn update(term: Term, snapshot: Timestamp) -> Operation {
     commit(term, 2, snapshot, &["a"], &[("a", Some("2"))])
 }
 
-/// Transaction 1 has locked `a`, `b` and `c`, and is prepared to write the first two; with the message that tells its commit. The log is held.
-/// Before the prepare, transaction 2 has asked for `wanted`.
+/// Transaction 1 has locked `a`, `b` and `c`, and is prepared to write the first two. Transaction 2 requested `wanted`
+/// before that prepare. Proposals are held. Returns the set, the request that commits 1, and the pending request of 2.
 async fn prepared(wanted: &[&'static str]) -> (TestSet, Operation, JoinHandle<Response>) {
     let set = TestSet::new();
     log(&set, Command::RaiseLevel { level: Feature::UnsettledReads.level() }).await;
@@ -42,7 +42,7 @@ async fn prepared(wanted: &[&'static str]) -> (TestSet, Operation, JoinHandle<Re
     (set, Operation::Resolve { txn: id(1), outcome: Outcome::Committed(at) }, waiting)
 }
 
-/// Then transaction 2 has got `a` and its new value, at the snapshot given back.
+/// Continues [`prepared`] until transaction 2 has `a` and its new value, at the returned snapshot.
 async fn released_early() -> (TestSet, Operation, Timestamp) {
     let (set, resolve, waiting) = prepared(&["a"]).await;
     assert!(!waiting.is_finished());

@@ -1,4 +1,4 @@
-//! Locks through the leader: newest values, silent gateways, ends of transactions.
+//! Tests locks through the leader: the values that they return, silent gateways, and the ends of transactions.
 
 use super::*;
 use crate::protocol::{LockMode, LockRequest, Outcome};
@@ -185,7 +185,8 @@ async fn system_key_lock_waits_for_readers_and_refuses_new_ones() {
     set.call(commit(1, 2, snapshot, &[SYSTEM], &[(SYSTEM, Some("new"))])).await.expect("nobody is in its way");
 }
 
-/// Transaction 1 has locked the system key and read "row"; the prepare of 2, which writes "row", is in flight.
+/// Transaction 1 has locked the system key and read "row". The prepare of transaction 2, which writes "row", is in
+/// flight.
 async fn holder_and_conflicting_prepare() -> (TestSet, Timestamp) {
     let set = TestSet::new();
     set.call(lock(1, &[SYSTEM])).await.unwrap();
@@ -209,7 +210,7 @@ async fn system_key_holder_conflicts_only_with_prepares_that_commit() {
             quorum_check: false,
         };
         if validates {
-            // What is only in flight is not in the way of a validation.
+            // Apply the prepare, since a plain validation ignores proposals in flight.
             set.run_until_idle().await;
         }
         let holder = set.send(if validates { validate } else { prepare(1, 1, snapshot, &["row"], &[(SYSTEM, None)]) });

@@ -1,4 +1,5 @@
-//! Elements over a log that the test drives: entries stay in flight until they are applied, leaders change, elements crash.
+//! The fixture for element tests. The test drives the log: it decides when proposals are applied, leaders change and
+//! elements crash.
 
 mod apply;
 mod backlog;
@@ -35,7 +36,7 @@ use crate::traits::{CallError, Proposal, ProposalSender, ReplicaLog, SetRouter};
 
 const START_MS: u64 = 1_800_000_000_000;
 
-/// Time that only the test moves.
+/// A clock that only the test advances.
 pub(super) struct TestTime {
     physical: AtomicU64,
     monotonic: AtomicU64,
@@ -101,7 +102,7 @@ impl TestLog {
         (inner.element.clone().expect("the log has an element"), entry)
     }
 
-    /// Applies one entry in flight; false if there is none.
+    /// Applies one proposal. Returns false if none is in flight.
     fn apply_one(&self) -> bool {
         let mut inner = self.inner.lock();
         let Some((term, command, sender)) = inner.in_flight.pop_front() else { return false };
@@ -125,7 +126,7 @@ pub(super) struct TestSet {
     options: Options,
 }
 
-/// The way between sets of one test.
+/// Routes requests between the sets of one test.
 #[derive(Default)]
 pub(super) struct TestSets {
     elements: Mutex<BTreeMap<SetId, Arc<ReplicaSet>>>,
@@ -190,7 +191,7 @@ impl TestSet {
         self.element.attach(self.log.clone(), self.sets.clone());
     }
 
-    /// A new term begins, with its first entry applied; of what is in flight nothing is kept.
+    /// Starts a new term and applies its first entry. Proposals in flight are lost.
     pub(super) fn start_term(&self, term: Term) {
         let mut inner = self.log.inner.lock();
         inner.in_flight.clear();
@@ -201,7 +202,7 @@ impl TestSet {
         self.log.inner.lock().term = Some(term);
     }
 
-    /// The process ends and starts again with what was flushed; the log is replayed and a new term begins.
+    /// Restarts the element from its flushed state, replays the log, and starts a new term.
     pub(super) fn crash(&mut self, term: Term) {
         self.log.inner.lock().term = None;
         self.log.inner.lock().element = None;
@@ -236,7 +237,7 @@ impl TestSet {
         self.element.tick();
     }
 
-    /// Lets everything run that can run; applies what is in flight unless it is held.
+    /// Runs all ready tasks, and applies proposals unless they are held.
     pub(super) async fn run_until_idle(&self) {
         for _ in 0..20 {
             tokio::task::yield_now().await;
@@ -246,12 +247,12 @@ impl TestSet {
         }
     }
 
-    /// What is in flight is lost, and the term goes on.
+    /// Loses the proposals in flight, without ending the term.
     pub(super) fn lose_held(&self) {
         self.log.inner.lock().in_flight.clear();
     }
 
-    /// Raft refuses what is in flight: it has heard from no majority for too long.
+    /// Rejects the proposals in flight, as Raft does when it has not heard from a majority for too long.
     pub(super) fn reject_held(&self) {
         self.log.inner.lock().in_flight.drain(..).for_each(|(_, _, sender)| sender.rejected());
     }
@@ -261,7 +262,7 @@ impl TestSet {
         self.run_until_idle().await;
     }
 
-    /// Sends a message that is answered when it is answered.
+    /// Sends a request without waiting for its response.
     pub(super) fn send(&self, operation: Operation) -> tokio::task::JoinHandle<Response> {
         self.send_from(gateway(1, 1, 0), operation)
     }
@@ -272,7 +273,7 @@ impl TestSet {
         tokio::spawn(async move { element.serve(request).await })
     }
 
-    /// Sends a message whose answer comes without anything else having to happen.
+    /// Sends a request that must complete without waiting for anything else.
     pub(super) async fn call(&self, operation: Operation) -> Result<Reply, Failure> {
         let response = self.send(operation);
         self.run_until_idle().await;

@@ -1,11 +1,11 @@
-//! Which writers wait for the outcome of a prepared transaction, and how long.
+//! Tests which writers wait for the outcome of a prepared transaction, and for how long.
 
 use tokio::task::JoinHandle;
 
 use super::*;
 use crate::protocol::Outcome;
 
-/// Transaction 1 is prepared at the timestamp given back, with a key of each kind.
+/// Prepares transaction 1 with a staged, a read and a written key, and returns its timestamp.
 async fn prepared() -> (TestSet, Timestamp) {
     let set = TestSet::new();
     set.call(stage(1, "staged")).await.unwrap();

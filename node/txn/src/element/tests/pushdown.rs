@@ -1,9 +1,9 @@
-//! Scans with programs: what comes out, where pages end, and what an error means for the page.
+//! Tests scans with pushdown plans: their output, where pages end, and how an error affects the page.
 
 use super::*;
 use crate::traits::{PushdownEngine, PushdownRunner};
 
-/// A program that keeps the keys of rows whose value does not begin with `-`, fails on `!`, and ends its page with `.`. Bytes say how many rows it met.
+/// A plan that outputs the rows' keys. It skips a row with the value `-`, fails on `!`, and ends the page after `.`.
 struct KeyFilterEngine;
 
 struct KeyFilter {

@@ -1,4 +1,4 @@
-//! The rules of `docs/internals/transactions.md`, one test each, as far as they live in a replica set.
+//! Tests the rules of `docs/internals/transactions.md` that a replica set implements.
 
 use super::*;
 use crate::protocol::{LockMode, LockRequest, NO_INDEX, Outcome};
@@ -60,7 +60,7 @@ async fn rule_2_a_prepare_is_answered_when_applied_and_holds_its_keys_until_the_
     let preparing = set.send(prepare(1, 1, Timestamp::ZERO, &["r"], &[("k", Some("v"))]));
     set.run_until_idle().await;
     assert!(!preparing.is_finished());
-    // In flight already, its keys and spans are taken.
+    // The prepare holds its keys and spans even while it is in flight.
     assert!(is_conflict(&set.call(commit(1, 2, Timestamp::ZERO, &[], &[("k", Some("x"))])).await));
     set.hold_proposals(false);
     set.run_until_idle().await;
@@ -73,8 +73,8 @@ async fn rule_2_a_prepare_is_answered_when_applied_and_holds_its_keys_until_the_
     assert!(next > outcome, "what follows an outcome lies above it");
 }
 
-/// T1 blind-writes A1 and B1 and prepares at A only; R takes S at A and reads A2; T2 writes A2; T3 writes B1; then T1
-/// prepares at B and commits; R reads A1.
+/// T1 blind-writes A1 and B1, and prepares only at A. R takes its snapshot at A and reads A2. T2 writes A2, and T3
+/// writes B1. Then T1 prepares at B and commits, and R reads A1.
 #[tokio::test]
 async fn rule_3_a_version_prepared_before_a_snapshot_and_known_after_it_is_uncertain() {
     let (a, b1) = (TestSet::new(), TestSet::with(2, &Arc::default(), options()));
@@ -97,11 +97,11 @@ async fn rule_3_a_version_prepared_before_a_snapshot_and_known_after_it_is_uncer
         other => panic!("R must not see T1 at its snapshot: {other:?}"),
     };
     assert!(moved > snapshot && moved >= outcome);
-    // A2, read before, has changed: R cannot be moved.
+    // R's earlier read of A2 is outdated, so its snapshot cannot advance.
     let raise =
         Operation::Validate { txn: None, snapshot, spans: spans(&["A2"]), advance_to: Some(moved), quorum_check: true };
     assert!(is_conflict(&a.call(raise).await));
-    // A reader that has read nothing yet is moved by the leader itself.
+    // The leader itself advances a reader that has read nothing yet.
     assert_eq!(a.get("A1").await, Some(b("T1")));
 }
 
@@ -124,7 +124,7 @@ async fn rule_4_a_new_leader_starts_above_all_promised_timestamps() {
     let mut set = TestSet::new();
     set.advance(1500);
     let (promised, _) = set.snapshot().await;
-    // The successor's clock is far behind, and nothing was logged near the promise.
+    // The new leader's clock is far behind, and no entry has a timestamp near the promised one.
     set.time.physical.store(START_MS - 3_600_000, Ordering::Relaxed);
     set.crash(2);
     let at = committed(set.call(commit(2, 1, Timestamp::ZERO, &[], &[("k", Some("v"))])).await);
@@ -267,7 +267,7 @@ async fn rule_6_a_resent_commit_returns_the_recorded_result() {
     let (snapshot, _) = set.snapshot().await;
     let first = committed(set.call(commit(1, 1, snapshot, &["k"], &[("k", Some("v"))])).await);
     set.start_term(2);
-    // Its own write would be a conflict with what it read.
+    // Validating it again would find a conflict with its own write.
     assert_eq!(committed(set.call(commit(2, 1, snapshot, &["k"], &[("k", Some("v"))])).await), first);
     assert_eq!(committed(set.call(commit(1, 1, snapshot, &["k"], &[("k", Some("v"))])).await), first);
 }
@@ -290,7 +290,7 @@ async fn rule_7_requests_fail_if_their_quorum_check_fails() {
     assert!(set.call(validate(false)).await.is_ok());
     assert_eq!(set.call(Operation::Snapshot { at: None, quorum_check: true }).await, not_leader);
     assert_eq!(set.call(read(None, "k")).await, not_leader);
-    // "It exists already" is an answer too.
+    // A duplicate key depends on data, so it needs the check too.
     let write = vec![insert("there", "v")];
     let duplicate =
         Operation::Commit { term: 1, txn: id(1), snapshot: Timestamp::ZERO, reads: Vec::new(), writes: write };
@@ -340,7 +340,7 @@ async fn rule_8_a_commit_message_is_executed_once_and_only_in_its_term() {
     assert!(is_conflict(&refused));
     set.call(Operation::Resolve { txn: id(2), outcome: Outcome::Aborted }).await.unwrap();
     assert_eq!(set.call(commit(1, 3, Timestamp::ZERO, &[], &[("p", Some("v"))])).await, refused);
-    // Another term refuses it; an older one knows that it is behind.
+    // A request for another term is refused. A leader of an older term learns from it that it is deposed.
     let other = set.call(commit(2, 4, Timestamp::ZERO, &[], &[("k", Some("v"))])).await;
     assert_eq!(other, Err(Failure::NotLeader { hint: None }));
     let other = set.call(commit(2, 3, Timestamp::ZERO, &[], &[("p", Some("v"))])).await;
@@ -399,7 +399,7 @@ async fn rule_10_outcomes_are_forgotten_below_the_watermark_and_never_called_abs
     assert_eq!(set.status(5, true).await, TxnStatus::Forgotten);
     let late = set.call(commit(1, 4, Timestamp::ZERO, &[], &[("k", Some("late"))])).await;
     assert_eq!(late, Err(Failure::Refused(Refusal::Forgotten)), "also an id that was never heard of here");
-    // The record goes only when the watermark is on disk.
+    // The record is dropped only once the watermark is on disk.
     set.element.compact().unwrap();
     assert!(set.element.store.outcome(id(5)).unwrap().is_some());
     set.element.flush().unwrap();
@@ -435,7 +435,7 @@ async fn rule_12_the_first_snapshot_after_idling_stays_readable() {
     };
     set.put(1, "k", "1").await;
     rest(30).await;
-    // So that the last entry is a horizon.
+    // Make a horizon the last log entry.
     set.snapshot().await;
     rest(60).await;
     let (first, _) = set.snapshot().await;
@@ -497,7 +497,7 @@ async fn rule_13_locks_refuse_commits_and_lock_holders_time_out_on_intents() {
         set.send(Operation::Read { at: None, quorum_check: false, wait_policy: waiting, reads: reads.clone() });
     let patient = set.send(Operation::Read { at: None, quorum_check: false, wait_policy: wait_policy(None), reads });
     set.run_until_idle().await;
-    // What is prepared is not part of a deadlock: its outcome is waited for a little.
+    // A prepared transaction cannot be in a deadlock, so the wait for it is longer.
     set.advance(900);
     set.run_until_idle().await;
     assert!(!reading.is_finished());

@@ -1,4 +1,5 @@
-//! Large transactions: staged writes are invisible until prepared, exclusive from the start, and gone when the transaction ends.
+//! Tests large transactions. Staged writes are exclusive from the start, invisible until prepared, and removed when the
+//! transaction ends.
 
 use super::*;
 use crate::protocol::Outcome;
@@ -178,7 +179,7 @@ async fn staged_keys_are_exclusive_and_late_readers_are_found_at_the_prepare() {
     set.call(stage(1, 3, 0, writes(&[("k", Some("new")), ("x", Some("new"))]))).await.unwrap();
     assert!(is_conflict(&set.call(commit(1, 4, Timestamp::ZERO, &[], &[("k", Some("other"))])).await));
     assert!(is_conflict(&set.call(stage(1, 5, 0, writes(&[("k", Some("other"))]))).await));
-    // Somebody reads the key and prepares: it comes before the staged transaction, which must not be stamped below it.
+    // Another transaction reads the key and prepares. It precedes the staged one, which must not get a lower timestamp.
     set.call(prepare(1, 6, snapshot, &["k"], &[("y", Some("v"))])).await.unwrap();
     let closing = set.send(prepare_staged(1, 3, 1));
     set.run_until_idle().await;
@@ -285,7 +286,7 @@ async fn unlock_drops_staged_writes() {
     assert!(set.call(commit(1, 4, Timestamp::ZERO, &[], &[("k", Some("2"))])).await.is_ok());
 }
 
-/// More than one chunk, beside another transaction's staged writes in the same range.
+/// The writes fill several chunks, and interleave with another transaction's staged writes.
 #[tokio::test]
 async fn many_staged_writes_are_installed_in_chunks_and_others_stay() {
     let set = TestSet::new();
@@ -305,7 +306,7 @@ async fn many_staged_writes_are_installed_in_chunks_and_others_stay() {
     assert_eq!(set.hash(2).await.rows, 25_000);
 }
 
-/// The rows of a large transaction leave the staged ones chunk by chunk, and memory hears of them at the end.
+/// A large transaction's rows leave `staged` chunk by chunk, but reach the in-memory state only at the end.
 #[tokio::test]
 async fn validation_detects_rows_that_are_being_installed() {
     let set = TestSet::new();
@@ -316,7 +317,7 @@ async fn validation_detects_rows_that_are_being_installed() {
     set.hold_proposals(true);
     let resolving = set.send(commit_at(3, at));
     set.run_until_idle().await;
-    // As the first chunk leaves it.
+    // Construct the state after the first chunk.
     let mut batch = crate::store::kv::Batch::default();
     let outcome = at.plus(Duration::from_millis(1));
     let head = crate::store::record::VersionHead { prepare: at, commit: at, outcome, txn: id(3), deleted: false };

@@ -1,4 +1,4 @@
-//! The store on disk: versions, what compaction drops, recovery, copies, and what is said about a damaged or foreign one.
+//! Tests the store: versions, garbage collection, recovery, checkpoints, and the errors for a damaged or foreign store.
 
 use std::fs;
 use std::path::Path;
@@ -57,7 +57,7 @@ fn value(text: &'static str) -> RowAt {
     RowAt::Value(b(text))
 }
 
-/// Both kinds of store behave alike.
+/// Runs a test on RocksDB and on the in-memory store.
 fn each_kind(test: impl Fn(Arc<ReplicaSet>)) {
     let dir = tempfile::tempdir().unwrap();
     test(element(&location(&dir.path().join("1"), true)).unwrap());
@@ -186,12 +186,13 @@ fn global_snapshot_reads_by_commit_timestamp_and_survives_gc() {
     });
 }
 
-/// The names and sizes of files. Files only grow, so what is the same before and after a copy was the same all the while.
+/// The names and sizes of the files. Files only grow, so equal results before and after a copy mean that nothing
+/// changed during it.
 fn files(of: &Path) -> std::io::Result<BTreeMap<std::ffi::OsString, u64>> {
     fs::read_dir(of)?.map(|file| file.and_then(|file| Ok((file.file_name(), file.metadata()?.len())))).collect()
 }
 
-/// What a crash at one moment would leave; false if the store changed its files in the middle, as it does in the background.
+/// Copies the files as a crash would leave them. Returns false if background work has changed them during the copy.
 fn crash_image(from: &Path, to: &Path) -> std::io::Result<bool> {
     let before = files(from)?;
     fs::create_dir(to)?;
@@ -211,7 +212,7 @@ fn store_recovers_its_last_flush_and_replays_the_log() {
     let state = element_1.flush().unwrap();
     apply(&element_1, &entries[20..]);
     apply(&element_1, &[entry(41, 1000, Command::Checkpoint { nonce: 1 })]);
-    // What is in the files now is what a crash leaves: without a write-ahead log the rest is in memory only.
+    // A crash leaves only the files. Without a write-ahead log, the rest is in memory.
     loop {
         match crash_image(&path, &crashed) {
             Ok(true) => break,

@@ -27,14 +27,14 @@ const UNRELATED: Bytes = Bytes::from_static(&[0, 0, 0, 2, 0]);
 const ROW: u8 = 0;
 const ENTRY: u8 = 1;
 
-/// A part of the protocol that is left out, to show that the verdict notices.
+/// A part of the protocol that is disabled, to show that the check detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BackfillFault {
     /// Writers delete only entries that exist.
     Tombstones,
     /// The guard does not change when slots move.
     Guard,
-    /// The builder ignores the entries that were left out.
+    /// The builder ignores the entries that were skipped.
     Rereading,
 }
 
@@ -104,7 +104,7 @@ impl Session {
 }
 
 impl Table {
-    /// The entry's value is its row.
+    /// The key of a row's index entry. The entry's value is the row's number.
     fn entry_key(&self, row: u8, value: u8) -> Bytes {
         key(value, &[ENTRY, value, if self.is_unique { 0 } else { row }])
     }
@@ -188,7 +188,7 @@ impl Table {
         ended
     }
 
-    /// Whether the index is complete. `false` if two rows have one unique key.
+    /// Builds the index. Returns `false` if two rows have the same unique key.
     async fn build(self: Arc<Self>, gateway: usize) -> bool {
         sleep(self.grid.world.rng.ms(0, 100)).await;
         loop {
@@ -381,7 +381,7 @@ fn an_index_built_in_bulk_equals_its_rows() {
     assert!(is_covered || only.is_some(), "a path was hardly taken: {counts:?}");
 }
 
-/// Each is noticed at the seed that once showed it, or within so many others.
+/// Each fault tries its known seed first, and then up to 2,000 others.
 #[test]
 fn every_injected_backfill_fault_is_detected() {
     for (fault, known) in [(BackfillFault::Tombstones, 1), (BackfillFault::Guard, 146), (BackfillFault::Rereading, 6)] {

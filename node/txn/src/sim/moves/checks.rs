@@ -1,7 +1,8 @@
-//! What must hold of all that was not declared lost.
+//! Checks the history of a run, leaving out the data that was declared lost.
 //!
-//! Declared lost are: what a slot of a lost set had until it was mended; whatever a lost set has said; and transactions that a lost set took part in,
-//! if they ended after it failed or had to be settled without it. Even those end alike in all sets that are left.
+//! Declared lost are a lost set's slots until their repair, and all its responses. So are the transactions in which it
+//! took part, if they ended after its failure or were resolved without it. Even these must have the same outcome in all
+//! surviving sets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,13 +14,13 @@ use crate::protocol::{Outcome, TxnId};
 use crate::sim::history::{ClientResult, Key, Record, strictly_serializable};
 use crate::sim::world::{new_record, writer_of};
 
-/// How many sets had ended when a version of the catalog was last recovered.
+/// How many sets had ended at the last recovery before this catalog version.
 fn generation(version: u64) -> u64 {
     version >> 32
 }
 
 impl Grid {
-    /// Notes what closed slots begin anew with.
+    /// Records the values with which closed slots are reopened.
     pub(super) async fn record_lost_slots(
         &self,
         coordinator: &Coordinator,
@@ -52,7 +53,8 @@ impl Grid {
         Ok(())
     }
 
-    /// Fails unless all sets that are left agree on every outcome. Gives the transactions that any set has settled after a loss.
+    /// Fails unless all surviving sets agree on every outcome. Returns the transactions that were resolved after a
+    /// loss.
     fn resolved_orphans(&self) -> Result<BTreeSet<TxnId>, String> {
         let (model, mut outcomes, mut settled) = (self.model.lock(), BTreeMap::new(), BTreeSet::new());
         for set in self.world.sets.iter().chain(&self.world.spares[..model.spares_used]) {
@@ -65,7 +67,7 @@ impl Grid {
                 let command = LoggedCommand::decode(command).expect("the log holds commands").command;
                 let (Command::Resolve { txn, .. } | Command::ResolveOrphan { txn, .. }) = command else { continue };
                 let Ok(ApplyResult::Ended(outcome)) = ApplyResult::decode(applied) else { continue };
-                // A successor may begin with a refusal that its predecessor never committed.
+                // A replacement set may inherit a refusal that its predecessor never committed.
                 let counts = is_left && (number >= inherited || outcome != Outcome::Aborted);
                 if counts
                     && (model.live_sets.contains(&set.set) || model.lost.is_empty())

@@ -1,4 +1,4 @@
-//! Sessions that go by a cached map, as those of SQL do: they compare the row of their table in one set that takes part.
+//! Clients that route by a cached map, like SQL sessions. They validate their table's catalog row in one participant.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,10 +21,10 @@ pub(super) struct CatalogSnapshot {
     pub(super) map: Map,
 }
 
-/// Where a transaction has been.
+/// The sets that a transaction has used.
 #[derive(Default)]
 pub(super) struct AccessTrace {
-    /// Of the catalog that it went by.
+    /// The version of the catalog that routed it.
     pub(super) version: u64,
     pub(super) sets: BTreeSet<SetId>,
     pub(super) read_at: BTreeMap<Key, SetId>,
@@ -36,7 +36,7 @@ pub(super) struct Session {
     number: u32,
     catalog: Arc<CatalogSnapshot>,
     txn: Transaction,
-    /// It saw what no single state explains; so it must not commit.
+    /// Set if no single state explains its reads. It must then not commit.
     inconsistency: Option<String>,
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn work(grid: Arc<Grid>, gateway: usize) {
         tokio::time::sleep(rng.ms(0, pause)).await;
         let mut session = Session::begin(&grid, gateway).await;
         let done = session.run_random_transaction().await;
-        // A commit is most easily missed before its sets have heard of the outcome.
+        // A snapshot is most likely to miss a commit before the sets have learned its outcome.
         if session.end(done).await && grid.world.has(Feature::GlobalSnapshots) && rng.chance(40) {
             let mut session = Session::begin(&grid, gateway).await;
             let done = session.only_scan().await;
@@ -73,7 +73,7 @@ impl Grid {
         Ok(CatalogSnapshot { version: number_in(rows[0].as_ref()), table: rows[1].clone(), map })
     }
 
-    /// Whether the set has answered.
+    /// Reloads a gateway's catalog from a set. Returns whether the set has responded.
     pub(super) async fn refresh(&self, gateway: usize, set: SetId) -> bool {
         let Ok(read) = self.read_catalog(&self.world.coordinator_of(gateway), set).await else { return false };
         let mut catalog = self.catalogs[gateway].lock();
@@ -105,7 +105,7 @@ impl Session {
         Session { grid: grid.clone(), gateway, number, catalog, txn, inconsistency: None }
     }
 
-    /// Whether all could be read. It is where the map says, and nowhere else.
+    /// Reads all rows, and checks that they are only where the map says. Returns whether the read succeeded.
     pub(super) async fn read_everything(grid: &Arc<Grid>) -> bool {
         let slots = grid.model.lock().slots.clone();
         if !grid.refresh(0, slots[0]).await {
@@ -281,7 +281,7 @@ impl Session {
         Err(TxnError::conflict())
     }
 
-    /// Commits or rolls back, and notes what the client was told. True if it committed.
+    /// Commits or rolls back, and records the client's result. Returns whether it committed.
     async fn end(mut self, mut ended: Result<(), TxnError>) -> bool {
         let world = self.grid.world.clone();
         if ended.is_ok() {

@@ -55,8 +55,8 @@ impl Grid {
         }
     }
 
-    /// Reads the records behind the last one. Returns false if it must be tried again. The last step, after all
-    /// writers, takes no cut: in some worlds a freeze ends before a message can arrive.
+    /// Reads the records after the last one received. Returns false if it must be retried. The final call takes no
+    /// global snapshot, because in some worlds a freeze expires before a message can arrive.
     pub(super) async fn advance_feed(self: &Arc<Self>, gateway: usize, takes_global_snapshot: bool) -> bool {
         if !self.has_feed() {
             return true;

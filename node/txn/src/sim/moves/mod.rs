@@ -1,8 +1,9 @@
-//! A world whose replica sets come and go: an operator adds and removes sets, takes that back, evicts sets and founds them anew, at any moment, while
-//! real movers are killed and clients work. Sets that are declared dead may go on running, and everybody hears of it at another time.
+//! Simulates changing replica sets. An operator adds, removes, evicts and revives sets, and cancels changes, at any
+//! moment. Meanwhile clients run, and real movers are killed. A set that is declared lost may keep running, and each
+//! router learns of the loss at a different time.
 //!
-//! `client` is what sessions do with the map, `check_history` what must hold of all that was not declared lost. `QUORATE_MOVES_SEED` runs one seed;
-//! `QUORATE_RUNS` and `QUORATE_FIRST` count here too. `backfill` builds an index in such a world.
+//! `client` has the sessions, `checks` the checker, `feed` a change feed, and `backfill` an index build.
+//! `QUORATE_MOVES_SEED` runs one seed. `QUORATE_RUNS` and `QUORATE_FIRST` apply here too.
 
 mod backfill;
 mod checks;
@@ -29,7 +30,7 @@ use crate::distribution::{CatalogRows, Extent, Goal, Map, MoveObserver, Mover, P
 use crate::protocol::{SetId, SetReplacement};
 use client::{AccessTrace, CatalogSnapshot, Session};
 
-/// Key 0 to 3 have a slot each; every set has the next one.
+/// Keys 0 to 3 have one slot each. Key 4 is duplicated in every set.
 const SLOTS: usize = 4;
 const DUPLICATED_KEY: usize = SLOTS;
 
@@ -55,7 +56,7 @@ enum OperatorAction {
     Revive,
 }
 
-/// What management knows, and what the verdict needs.
+/// The state of management, and the facts that the checker needs.
 #[derive(Default)]
 struct Model {
     slots: Vec<SetId>,
@@ -63,15 +64,15 @@ struct Model {
     goal: Option<Goal>,
     live_sets: Vec<SetId>,
     spares_used: usize,
-    /// Sets that were given up, with the event at which.
+    /// The lost sets, each with the event number of its failure.
     lost: BTreeMap<SetId, u64>,
-    /// Successors, with the number of commands that they began with.
+    /// The replacement sets, each with the number of commands that it inherited.
     inherited: BTreeMap<SetId, usize>,
-    /// Every set that a slot was ever meant for.
+    /// Every set that any goal has assigned a slot to.
     assigned: BTreeSet<(Slot, SetId)>,
-    /// First sets that no goal has left out, and that are not lost.
+    /// The initial sets that are in every goal and not lost.
     stable_sets: BTreeSet<SetId>,
-    /// Slots that were mended: in which era of the catalog last, and what they had then.
+    /// The repaired slots, each with the catalog generation and the value of its last repair.
     repaired: BTreeMap<Slot, (u64, Value)>,
     event_log: Vec<String>,
 }
@@ -82,13 +83,13 @@ struct Grid {
     model: Mutex<Model>,
     catalogs: [Mutex<Arc<CatalogSnapshot>>; 2],
     traces: Mutex<BTreeMap<u32, AccessTrace>>,
-    /// Copies may lag this far.
+    /// How far a replica may lag and still revive its set.
     retention: Duration,
     drivers: Mutex<JoinSet<()>>,
     feed: Mutex<feed::Feed>,
 }
 
-/// The process that runs a mover; it dies with this.
+/// The process that runs a mover. Dropping it kills the process.
 struct Manager(Arc<Grid>, Arc<Coordinator>);
 
 impl Drop for Manager {
@@ -208,7 +209,7 @@ impl Grid {
     fn resize(&self) {
         let (rng, model) = (&self.world.rng, &mut *self.model.lock());
         if model.goal.is_some() {
-            // A recovery cannot be taken back.
+            // A recovery cannot be cancelled.
             if model.lost.is_empty() && rng.chance(50) {
                 self.set_goal(model, model.slots.clone(), "cancel".into());
             }
@@ -248,11 +249,12 @@ impl Grid {
             *owner = new_owner.unwrap_or_else(|| *rng.pick(&others));
         }
         self.set_goal(model, model.slots.clone(), format!("lose {set} to {new_owner:?}, revived: {revives}"));
-        // The dead come back. What they tell a manager that has not heard of the loss is harmless only for as long as outcomes are retained.
+        // The lost set may come back. Its responses to a manager that has not learned of the loss are harmless only
+        // while outcomes are retained.
         self.set(set).stall(rng.chance(50) || self.retention.is_zero());
     }
 
-    /// One process after the other works on the newest goal, until it is killed.
+    /// Runs one manager process after the other. Each works on the newest goal until it is killed.
     async fn manage(self: Arc<Self>, replica: usize) {
         let world = &self.world;
         loop {
@@ -292,7 +294,7 @@ impl Grid {
         }
     }
 
-    /// Has outcomes released, and compacted away.
+    /// Keeps releasing outcomes and compacting them away.
     async fn release_outcomes(self: Arc<Self>) {
         loop {
             sleep(self.world.rng.ms(10, 100)).await;
@@ -306,7 +308,7 @@ impl Grid {
         let (world, rng) = (&self.world, &self.world.rng);
         for set in &world.sets {
             self.drive(set.set);
-            // Sets end only in grids whose upgrade is finalised.
+            // Sets can end only after the upgrade is finalized.
             while world.coordinator_of(0).oldest_prepared(set.set).await.is_err() {}
         }
         let mut others = JoinSet::new();
@@ -355,7 +357,7 @@ impl Grid {
     }
 }
 
-/// How many transactions were committed and judged, or what is wrong.
+/// Runs one seed. Returns the number of committed transactions, or the failure.
 fn run(
     seed: u64,
     faults: &SimFaults,
@@ -395,7 +397,7 @@ fn nothing_that_was_not_declared_lost_shows_an_anomaly_while_sets_come_and_go() 
 fn a_set_that_outlives_all_owners_and_gets_no_slot_leaves_the_map() {
     use OperatorAction::*;
     runtime().block_on(async {
-        // The seed leads there only without these waits, which matter to explicit locks alone.
+        // The seed reaches this case only without these waits, which matter only to explicit locks.
         let mut faults = SimFaults::default();
         faults.element.ignore_lost_locks = true;
         let grid = Grid::new(7369, &faults, None);
@@ -410,7 +412,7 @@ fn a_set_that_outlives_all_owners_and_gets_no_slot_leaves_the_map() {
     });
 }
 
-/// Each is noticed at the seed that once showed it, or within so many others.
+/// Each canary tries its known seed first, and then up to 3,000 others.
 #[test]
 fn every_disabled_resharding_and_loss_rule_is_detected() {
     use {Feature::*, OperatorAction::*};

@@ -1,4 +1,4 @@
-//! Marks against a model that copies all rows, with savepoints and with staging.
+//! Tests marks against a model that copies all rows, with savepoints and with staging.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ async fn scan(txn: &mut Transaction, reverse: bool) -> Result<Vec<(Bytes, Bytes)
     Ok(rows)
 }
 
-/// Whether the mark was usable.
+/// Compares reads as of a mark with the model. Returns false if the mark is lost.
 async fn compare(txn: &mut Transaction, (number, then): &(u64, State), now: &State, rng: &Rng) -> bool {
     txn.read_as_of(Some(*number));
     let rows = match scan(txn, rng.chance(50)).await {

@@ -1,4 +1,4 @@
-//! Scans through gaps find what plain scans find, and meet few entries.
+//! Tests that scans through gaps find the same rows as plain scans, and visit few entries.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl Table {
         self.gaps.wrap_write(batch, |batch| self.kv.write(batch)).unwrap();
     }
 
-    /// The first keys that matter at the snapshot, and how many entries were met.
+    /// Returns the first keys that matter at the snapshot, and the number of entries visited.
     fn scan(
         &self,
         gaps: &Gaps,

@@ -12,11 +12,11 @@ use crate::store::StoreError;
 use crate::store::kv::{Cursor, Family, KeyRange, Kv, Visitor};
 use crate::store::page::resume_after;
 
-/// The most tombstones and overwritten entries that one seek or step passes.
+/// The most tombstones and overwritten entries that one seek or step skips.
 const SKIPPED_MAX: u64 = 128;
 /// The most steps that are tried in place of a seek.
 const STEPS_MAX: usize = 8;
-/// After steps in vain, so many ranges go without them.
+/// After stepping has failed, this many ranges seek without trying it.
 const STEPS_PAUSE: usize = 16;
 
 pub(super) struct RocksCursor<'a> {
@@ -27,7 +27,7 @@ pub(super) struct RocksCursor<'a> {
     last: Vec<u8>,
     /// The end of the previous range, if the iterator is at the first entry from there on. Otherwise empty.
     previous_end: Vec<u8>,
-    /// The ranges that are left of [`STEPS_PAUSE`].
+    /// The number of further ranges that seek without stepping.
     pause: usize,
 }
 
@@ -96,7 +96,7 @@ impl Cursor for RocksCursor<'_> {
         if iterator.status().is_ok() {
             return Ok(());
         }
-        // The bounded scan reports the error, unless it was only that of too many tombstones.
+        // Fall back to a bounded scan. It reports the error, unless that only meant too many tombstones.
         let resume = has_visited.then(|| resume_after(&self.last, range.reverse));
         let rest = resume.as_deref().map_or(range, |resume| range.split(resume).1);
         if rest.is_empty() { Ok(()) } else { self.kv.scan(self.family, rest, visit) }

@@ -1,7 +1,7 @@
-//! Compaction on request, for room on the disk: RocksDB by itself compacts only what is written to.
+//! Compactions on request, to free disk space. RocksDB itself compacts only ranges that are written to.
 //!
-//! A compaction removes its inputs when its outputs are whole, so it needs room before it gives any. It therefore goes through a range about one file at a
-//! time, and asks before each step.
+//! A compaction removes its inputs only when its outputs are complete, so it needs disk space before it frees any. It
+//! therefore proceeds about one file at a time, and checks for space before each step.
 
 use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, Range};
 
@@ -10,7 +10,7 @@ use crate::protocol::next_key;
 use crate::store::StoreError;
 use crate::store::kv::{Family, ReclaimRequest};
 
-/// For fewer dead bytes no file is written anew: they go with the next compaction that comes by.
+/// Less garbage is not worth rewriting a file. The next regular compaction removes it.
 pub(super) const DEAD_BYTES_MIN: u64 = 256 << 10;
 
 pub(super) struct File {
@@ -26,13 +26,14 @@ impl File {
     }
 }
 
-/// The most that a compaction of `first..=last` writes at once: the files that it draws in from level to level, but for those that are all `dead`.
+/// The most bytes that a compaction of `first..=last` writes: the size of its input files on all levels, except those
+/// that lie wholly in `dead`.
 pub(super) fn disk_space_needed<'a>(
     files: &'a [File],
     (first, last): (&'a [u8], &'a [u8]),
     dead: Option<(&[u8], &[u8])>,
 ) -> u64 {
-    // Files of level 0 take along all that they overlap in the next level that has any.
+    // Files of level 0 pull in all files that they overlap in the next non-empty level.
     let base = files.iter().map(|file| file.level).filter(|level| *level > 0).min().unwrap_or(0);
     let newest = files.iter().filter(|file| file.level == 0 && file.overlaps(first, last));
     let wide = newest.fold((first, last), |(first, last), file| (first.min(&file.first), last.max(&file.last)));

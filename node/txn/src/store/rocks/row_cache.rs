@@ -1,7 +1,9 @@
-//! Short rows that were looked up lately, and prepare records until their outcome: RocksDB takes some 15,000 instructions to find one even in its own cache.
+//! An LRU cache of short rows, and of prepare records until their outcome. RocksDB takes about 15,000 instructions for
+//! a lookup, even on a hit in its own cache.
 //!
-//! What is here is what the store has. A key is taken out before it is written and put back after, and what was read from a store during any of its writes is
-//! not kept. Deleted rows are not either, since compaction drops them unseen. Nobody holds a lock while the store is asked.
+//! The cache always agrees with the store. A key is removed before it is written, and put back afterwards. A value that
+//! was read during any write to its store is not cached. Neither are deleted rows, since compaction drops them without
+//! notice. No lock is held while the store is read.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher;
@@ -18,29 +20,29 @@ use crate::store::record::VersionHead;
 /// The most that a bucket holds: bytes of keys and values, and entries.
 const BUCKET_BYTES: usize = 1024;
 const WAYS: usize = 8;
-/// A large write prefetches the buckets of so many keys at once.
+/// A large write prefetches the buckets of this many keys at once.
 const PREFETCH_DISTANCE: usize = 16;
 
-/// Of all stores of a process. A key has one bucket, in which the entry gives way that was not used for longest.
+/// The cache for all stores of a process. Each key maps to one bucket, which evicts its least recently used entry.
 pub(super) struct RowCache {
     buckets: Box<[Mutex<Bucket>]>,
     hasher: RandomState,
     generations: AtomicU64,
 }
 
-/// The newest first, and without gaps.
+/// Entries from the most to the least recently used, followed by the empty places.
 type Bucket = [Option<Entry>; WAYS];
 
 struct Entry {
     generation: u64,
-    /// A part of the hash, which spares a look at other keys.
+    /// Part of the hash, which avoids most key comparisons.
     tag: u32,
     family: Family,
     key_length: u16,
     bytes: Box<[u8]>,
 }
 
-/// What an entry is found by.
+/// The lookup key of an entry.
 struct CacheKey<'a> {
     generation: u64,
     family: Family,
@@ -61,7 +63,7 @@ impl CacheKey<'_> {
         bucket.iter().map_while(Option::as_ref).position(is_named)
     }
 
-    /// Whether it was there.
+    /// Returns whether the bucket had the entry.
     fn remove_from(&self, bucket: &mut Bucket) -> bool {
         let Some(at) = self.position_in(bucket) else { return false };
         bucket[at] = None;
@@ -69,7 +71,7 @@ impl CacheKey<'_> {
         true
     }
 
-    /// Afterwards it has this value there, or none.
+    /// Replaces the key's entry. Only removes it if the value is a deletion or too large.
     fn put_into(&self, bucket: &mut Bucket, value: &[u8]) {
         self.remove_from(bucket);
         let &CacheKey { generation, family, key, .. } = self;
@@ -89,7 +91,7 @@ impl CacheKey<'_> {
 }
 
 impl RowCache {
-    /// For so many bytes of keys and values; it takes a quarter as much beside them.
+    /// A cache for this many bytes of keys and values. Its own structures take another quarter of that.
     pub(super) fn new(bytes: usize) -> Self {
         RowCache {
             buckets: (0..=bytes / BUCKET_BYTES).map(|_| Mutex::default()).collect(),
@@ -102,7 +104,7 @@ impl RowCache {
         self.generations.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Loads a bucket into the CPU's cache. Unlike those of locking, the misses of several plain loads overlap.
+    /// Loads a bucket into the CPU's cache. The cache misses of several plain loads overlap, unlike those of locking.
     fn prefetch(&self, name: &CacheKey<'_>) {
         std::hint::black_box(self.bucket(name).is_locked());
     }
@@ -112,12 +114,12 @@ impl RowCache {
     }
 }
 
-/// The part of one store, all of whose writes go through it, one at a time.
+/// One store's part of the cache. All writes to the store must pass through `wrap_write`, one at a time.
 pub(super) struct CachedRows {
     cache: Arc<RowCache>,
-    /// No other store has it. With a new one all entries are forgotten, and give way in time.
+    /// Unique among all stores. A new generation invalidates all of the store's entries, which are evicted over time.
     generation: AtomicU64,
-    /// Counts beginnings and ends of writes, so it is odd during one.
+    /// Incremented before and after each write, so it is odd during one.
     write_seq: AtomicU64,
 }
 
@@ -135,7 +137,8 @@ impl CachedRows {
         CacheKey { generation, family, key, hash: self.cache.hasher.hash_one((generation, key)) }
     }
 
-    /// Hands the value of a key to `found`, which must not use any store, and says whether there is one. `read` asks the store.
+    /// Passes a key's value to `found`, and returns whether there is one. On a miss, `read` reads the store. `found`
+    /// must not use any store.
     pub(super) fn get<V: AsRef<[u8]>>(
         &self,
         family: Family,
@@ -156,7 +159,7 @@ impl CachedRows {
         let Some(value) = read()? else { return Ok(false) };
         if let Some(name) = &name {
             let mut bucket = self.cache.bucket(name).lock();
-            // Under the lock: a write that begins after this look finds the entry.
+            // Check under the bucket's lock, so that a write that begins afterwards finds and removes the entry.
             if write_seq.is_multiple_of(2) && write_seq == self.write_seq.load(Ordering::SeqCst) {
                 quorate_budget::uncharged(|| name.put_into(&mut bucket, value.as_ref()));
             }
@@ -165,7 +168,7 @@ impl CachedRows {
         Ok(true)
     }
 
-    /// Has `write` write the batch. If that fails, none of its keys is kept.
+    /// Calls `write`, and updates the batch's keys in the cache. If the write fails, they are only removed.
     pub(super) fn wrap_write(
         &self,
         batch: &Batch,
@@ -190,7 +193,7 @@ impl CachedRows {
         }
         let written = write();
         if written.is_ok() && !wanted.is_empty() {
-            // Only the last change of a key: nobody may see an earlier one.
+            // Cache only the last change of each key, since no reader may see an earlier one.
             let kept: Vec<_> = named().filter(|(_, name, _)| wanted.contains(&name.hash)).collect();
             for (change, name, value) in kept.into_iter().rev() {
                 if wanted.remove(&name.hash) && matches!(change, Change::Put) {

@@ -10,7 +10,7 @@ use crate::store::StoreError;
 use crate::store::kv::{Family, KeyRange, Visitor};
 use crate::store::page::resume_after;
 
-/// So many entries of any scan are cached. A table that is scanned often therefore enters a full cache bit by bit.
+/// Any scan caches its first this many entries. A table that is scanned often therefore enters a full cache gradually.
 const CACHED_ENTRIES: usize = 1024;
 /// The cache counts as full from this percentage on.
 const FULL_PERCENT: usize = 90;

@@ -1,9 +1,9 @@
-//! Compactions that RocksDB does not start by itself, although a store ages without them.
+//! Compactions that RocksDB does not start by itself, although the store degrades without them.
 //!
-//! RocksDB moves a file that overlaps no other down as it is, so ascending keys leave one file for every flush. And it
-//! cannot know that a deleted row or an old version has expired. A sweep therefore merges neighbouring small files,
-//! and compacts the ranges in which samples find mostly garbage. It keeps nothing on disk, and needs nothing from
-//! writers.
+//! RocksDB moves a file that overlaps no other to the next level unchanged, so ascending keys leave one file per flush.
+//! It also cannot know that a deleted row or an old version has expired. A sweep therefore merges neighboring small
+//! files, and compacts the ranges in which sampling finds mostly garbage. It keeps no state on disk, and needs no help
+//! from writers.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,11 +19,11 @@ use crate::store::kv::Family;
 
 /// The others use universal compaction, which merges all files in turn.
 const FAMILIES: [Family; 4] = [Family::Rows, Family::History, Family::Staged, Family::Meta];
-/// So many neighbours are merged, if none of them is larger than the others together.
+/// At least this many neighbors are merged, if none of them is larger than the others together.
 const MERGED_FILES_MIN: usize = 4;
 /// Smaller files count as this large.
 const FILE_BYTES_MIN: u64 = 64 << 10;
-/// A range is compacted when one of this many bytes is garbage.
+/// A range is compacted when at least one in this many bytes is garbage.
 const DEAD_SHARE: u64 = 3;
 /// One call examines this many ranges of a family, each about as wide as a file of the lowest level.
 const RANGES_PER_CALL: usize = 8;
@@ -33,7 +33,7 @@ const ENTRIES_SAMPLED: u64 = 32;
 /// Bounds the search for the pieces.
 const SPLITS_MAX: usize = 4096;
 
-/// How far the current round has come.
+/// The progress of the current round.
 #[derive(Default)]
 pub(super) struct Sweep {
     /// For each of [`FAMILIES`]: its next key, unless it is done.
@@ -59,7 +59,7 @@ fn midpoint(low: &[u8], high: &[u8]) -> Vec<u8> {
     middle
 }
 
-/// The first neighbours in one level that are worth merging. Each merge at least doubles the size of its files, so a
+/// The first neighbors in one level that are worth merging. Each merge at least doubles the size of its files, so a
 /// byte is rewritten only a few times.
 fn small_neighbours(files: &[File], bytes_max: u64) -> Option<&[File]> {
     let weight = |file: &File| file.bytes.max(FILE_BYTES_MIN);
@@ -110,7 +110,8 @@ impl RocksKv {
         for _ in 0..RANGES_PER_CALL {
             let mut files = self.files(family)?;
             files.sort_unstable_by(|a, b| (a.level, &a.first).cmp(&(b.level, &b.first)));
-            // Those of higher levels would draw in all that lies below them, and RocksDB merges them in time.
+            // Consider only the lowest level. Files of higher levels would pull in everything below them, and RocksDB
+            // merges them eventually.
             let lowest = files.partition_point(|file| Some(file.level) < files.last().map(|last| last.level));
             let Some([first, .., last]) = small_neighbours(&files[lowest..], self.memory.file_bytes) else { break };
             if !may_write(disk_space_needed(&files, (&first.first, &last.last), None)) {
@@ -148,7 +149,8 @@ impl RocksKv {
         self.db.get_approximate_sizes_cf(self.family(family), &[rocksdb::Range::new(&keys.start, &keys.end)])[0]
     }
 
-    /// Samples are spread by bytes on disk. So a small deletion counts with the size of the row that it hides.
+    /// Estimates the garbage in a range. Samples are spread evenly over the bytes on disk, so a small deletion counts
+    /// with the size of the row that it hides.
     fn estimate_dead(&self, family: Family, keys: Range<Vec<u8>>, bytes: u64) -> Result<u64, StoreError> {
         let mut options = ReadOptions::default();
         options.set_total_order_seek(true);
@@ -177,7 +179,7 @@ impl RocksKv {
             }
             entries.status().map_err(|error| self.damaged(&error))?;
             if visited == 0 {
-                // The size of a block counts at its end, which can lie behind its only row.
+                // A block's size is attributed to its end, which can lie after its only row.
                 entries.seek_for_prev(&piece.start);
                 if let Some((key, value)) = entries.item().filter(|(_, value)| 2 * value.len() as u64 >= size) {
                     (visited, garbage) = (1, thresholds.is_garbage(family, key, value).into());
