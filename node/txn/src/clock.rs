@@ -197,7 +197,7 @@ mod tests {
             let clock = Clock::new(Arc::new(Fixed(reading)));
             assert_eq!(clock.now(), Timestamp(1), "reading {reading}");
             clock.merge(Timestamp(u64::MAX));
-            assert_eq!(clock.now(), Timestamp(2), "a clock out of all reason was merged");
+            assert_eq!(clock.now(), Timestamp(2), "an invalid timestamp was merged");
         }
     }
 

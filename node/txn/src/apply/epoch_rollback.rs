@@ -40,8 +40,8 @@ impl Applier<'_> {
             };
             this.install(key, value.as_deref(), VersionHead::single(at, TxnId(0), value.is_none()))
         })?;
-        let is_newer = |decision: &[u8]| {
-            let (outcome, _) = record::decode_stored_outcome(decision).ok()?;
+        let is_newer = |stored_outcome: &[u8]| {
+            let (outcome, _) = record::decode_stored_outcome(stored_outcome).ok()?;
             Some(matches!(outcome, Outcome::Committed(commit) if commit > epoch))
         };
         self.rewrite(Family::Outcomes, is_newer, publish, |this, key| {

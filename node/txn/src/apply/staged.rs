@@ -246,7 +246,7 @@ impl Applier<'_> {
     fn process_chunk(&mut self, txn: TxnId, backlog_entry: &mut BacklogEntry, limit: usize) -> Result<(), FatalError> {
         let (mut next, mut visited, mut bytes) = (backlog_entry.end.clone(), 0, 0);
         // The transaction's keys and values in one buffer, and their ranges in it.
-        let (mut buffer, mut places) = (Vec::new(), Vec::new());
+        let (mut buffer, mut ranges) = (Vec::new(), Vec::new());
         let range = KeyRange { start: Some(&backlog_entry.start), end: Some(&backlog_entry.end), reverse: false };
         self.store.kv().scan(Family::Staged, range, &mut |key, entry| {
             if bytes >= CHUNK_BYTES || visited >= limit {
@@ -260,19 +260,19 @@ impl Applier<'_> {
                     buffer.extend_from_slice(bytes);
                     buffer.len() - bytes.len()..buffer.len()
                 };
-                places.push((put(key), value.map(put)));
+                ranges.push((put(key), value.map(put)));
             }
             Ok(ControlFlow::Continue(()))
         })?;
         let buffer = Bytes::from(buffer);
         // Prefer a range deletion. The next transaction whose keys surround single tombstones would walk them all in
         // one apply.
-        if places.len() < visited {
-            places.iter().for_each(|(key, _)| self.batch.delete(Family::Staged, &buffer[key.clone()]));
+        if ranges.len() < visited {
+            ranges.iter().for_each(|(key, _)| self.batch.delete(Family::Staged, &buffer[key.clone()]));
         } else {
             self.batch.delete_range(Family::Staged, &backlog_entry.start, &next);
         }
-        let versions = places.into_iter().filter_map(|(key, value)| {
+        let versions = ranges.into_iter().filter_map(|(key, value)| {
             let head = backlog_entry.head(txn, value.is_none())?;
             Some(Version { key: buffer.slice(key), value: value.map(|value| &buffer[value]), head })
         });

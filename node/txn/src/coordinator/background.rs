@@ -54,20 +54,23 @@ async fn deliver(shared: &CoordinatorState, link: &SetLink, job: DeliveryJob) {
     let mut backoff = Backoff::new();
     let mut probe_guard = None;
     loop {
-        let known = link.term();
+        let known_term = link.term();
         let result =
             shared.call(link, operation.clone()).await.map(|response| match (response.result, job.notification) {
                 // A deposed leader does not know the locks and staged writes at the new one.
-                (Ok(_), Notification::Unlock) if response.term < known => Err(Failure::NotLeader { hint: None }),
+                (Ok(_), Notification::Unlock) if response.term < known_term => Err(Failure::NotLeader { hint: None }),
                 (result, _) => result,
             });
         if !matches!(&result, Ok(Err(Failure::NotLeader { .. })) | Err(_)) {
             probe_guard = None;
         }
         match (result, job.notification) {
-            (Ok(Ok(Reply::Resolved(recorded))), Notification::Outcome(told)) => {
-                if recorded != told {
-                    shared.report_violation(&format!("{txn:?} is {told:?}, replica set {} has {recorded:?}", link.set));
+            (Ok(Ok(Reply::Resolved(recorded))), Notification::Outcome(delivered)) => {
+                if recorded != delivered {
+                    shared.report_violation(&format!(
+                        "{txn:?} is {delivered:?}, replica set {} has {recorded:?}",
+                        link.set
+                    ));
                 }
                 return;
             }
@@ -83,7 +86,7 @@ async fn deliver(shared: &CoordinatorState, link: &SetLink, job: DeliveryJob) {
             // for it.
             (Ok(Err(Failure::NotLeader { .. })) | Err(_), _) if probe_guard.is_none() => {
                 match link.leader_probe.try_lock() {
-                    Ok(alone) => probe_guard = Some(alone),
+                    Ok(guard) => probe_guard = Some(guard),
                     Err(_) => drop(link.leader_probe.lock().await),
                 }
             }
@@ -140,8 +143,8 @@ async fn send_heartbeat(shared: Arc<CoordinatorState>, link: Arc<SetLink>) {
 async fn resolve(shared: Arc<CoordinatorState>, found: InDoubt) {
     let links: Vec<_> = found.participants.iter().map(|set| shared.link(*set)).collect();
     let txn = found.txn.txn();
-    let settled = query_outcome(&shared, txn, &links, vec![None; links.len()], None).await;
-    match settled {
+    let resolved = query_outcome(&shared, txn, &links, vec![None; links.len()], None).await;
+    match resolved {
         Ok(Some(outcome)) => {
             tracing::info!(?txn, ?outcome, "resolved a transaction in doubt");
             for link in &links {
@@ -173,7 +176,7 @@ pub(crate) async fn query_outcome(
     until: Option<Instant>,
 ) -> Result<Option<Outcome>, TxnError> {
     assert_eq!(links.len(), prepared.len());
-    let ask = async {
+    let query = async {
         let mut highest = prepared.iter().flatten().max().copied();
         let missing = links.iter().zip(&prepared).filter(|(_, at)| at.is_none()).map(|(link, _)| link);
         let mut responses: FuturesUnordered<_> = missing.map(|link| inquire(shared, link, txn, true)).collect();
@@ -192,8 +195,8 @@ pub(crate) async fn query_outcome(
         Ok(Some(Outcome::Committed(at)))
     };
     match until {
-        None => ask.await,
-        Some(until) => tokio::time::timeout_at(until, ask).await.unwrap_or(Ok(None)),
+        None => query.await,
+        Some(until) => tokio::time::timeout_at(until, query).await.unwrap_or(Ok(None)),
     }
 }
 

@@ -95,13 +95,10 @@ impl Coordinator {
         sets: &[SetId],
         name: u64,
         epochs: Vec<Timestamp>,
-        (time, followed): (Duration, bool),
+        (time, tracks_changes): (Duration, bool),
     ) -> Result<bool, TxnError> {
         let until = epochs.iter().copied().fold(self.shared.clock.now(), Timestamp::max).plus(time);
-        Ok(self
-            .epoch_request_all(sets, &EpochOperation::Hold(name, Hold { epochs, until, tracks_changes: followed }))
-            .await?
-            .0)
+        Ok(self.epoch_request_all(sets, &EpochOperation::Hold(name, Hold { epochs, until, tracks_changes })).await?.0)
     }
 
     /// The first page of the rows in a range that differ between the epochs `since` and `at`. Without `since`, of all

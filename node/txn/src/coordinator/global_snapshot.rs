@@ -88,21 +88,21 @@ impl CoordinatorState {
             }
             let mut links: Vec<Arc<SetLink>> = sets.iter().map(|set| self.link(*set)).collect();
             let (first, others) = links.split_first()?;
-            let Some(turn) = self.freeze(first, true, is_partial).await else { continue };
-            let mut frozen = vec![Some(turn)];
+            let Some(first_frozen) = self.freeze(first, true, is_partial).await else { continue };
+            let mut frozen = vec![Some(first_frozen)];
             frozen.extend(join_all(others.iter().map(|link| self.freeze(link, false, is_partial))).await);
             let named = frozen.iter().flatten().flat_map(|frozen| frozen.participants.iter().copied());
             let further: BTreeSet<SetId> =
                 named.filter(|set| !sets.contains(set) && !self.config.faults.skip_participant_freeze).collect();
-            let is_hopeless = further.iter().any(|set| self.has_set_ended(*set)) || self.is_any_suspect(&further);
-            if !is_hopeless && frozen.iter().all(Option::is_some) {
+            let is_unreachable = further.iter().any(|set| self.has_set_ended(*set)) || self.is_any_suspect(&further);
+            if !is_unreachable && frozen.iter().all(Option::is_some) {
                 links.extend(further.iter().map(|set| self.link(*set)));
                 frozen.extend(join_all(links[sets.len()..].iter().map(|link| self.freeze(link, false, false))).await);
             }
-            if is_hopeless || frozen.iter().any(Option::is_none) {
+            if is_unreachable || frozen.iter().any(Option::is_none) {
                 let to_unfreeze = links.iter().zip(&frozen).filter_map(|(link, frozen)| Some((link, frozen.as_ref()?)));
                 join_all(to_unfreeze.map(|(link, frozen)| self.end_freeze(link, frozen, None))).await;
-                if is_hopeless {
+                if is_unreachable {
                     return None;
                 }
                 continue;
@@ -119,22 +119,22 @@ impl CoordinatorState {
     }
 
     async fn freeze(&self, link: &SetLink, first: bool, is_partial: bool) -> Option<FrozenSet> {
-        let naive = self.config.faults.skip_freeze;
+        let skips_freeze = self.config.faults.skip_freeze;
         let freeze = match is_partial {
-            _ if naive => Operation::Snapshot { at: None, quorum_check: true },
+            _ if skips_freeze => Operation::Snapshot { at: None, quorum_check: true },
             true => Operation::FreezePartial { first },
             false => Operation::Freeze { first },
         };
         let reply = self.call(link, freeze);
         match tokio::time::timeout(self.config.freeze_timeout, reply).await {
             Ok(Ok(response)) => match response.result {
-                Ok(Reply::Frozen { term, freeze_id: freeze, at }) => {
-                    Some(FrozenSet { term, freeze_id: freeze, at, participants: Vec::new() })
+                Ok(Reply::Frozen { term, freeze_id, at }) => {
+                    Some(FrozenSet { term, freeze_id, at, participants: Vec::new() })
                 }
-                Ok(Reply::FrozenPartial { term, freeze_id: freeze, at, participants }) => {
-                    Some(FrozenSet { term, freeze_id: freeze, at, participants })
+                Ok(Reply::FrozenPartial { term, freeze_id, at, participants }) => {
+                    Some(FrozenSet { term, freeze_id, at, participants })
                 }
-                Ok(Reply::Snapshot { snapshot, .. }) if naive => {
+                Ok(Reply::Snapshot { snapshot, .. }) if skips_freeze => {
                     Some(FrozenSet { term: 0, freeze_id: 0, at: snapshot, participants: Vec::new() })
                 }
                 // Refused, or the leader is changing.

@@ -113,9 +113,9 @@ impl SetLink {
 
     /// Like [`SetLink::notify`]. The returned channel closes once the set has received the notification.
     pub(crate) fn notify_watched(&self, notification: Notification, txn: &Arc<TxnIdGuard>) -> oneshot::Receiver<()> {
-        let (done, heard) = oneshot::channel();
+        let (done, delivered) = oneshot::channel();
         let _ = self.jobs.send(DeliveryJob { notification, txn: Arc::clone(txn), _done: Some(done) });
-        heard
+        delivered
     }
 }
 

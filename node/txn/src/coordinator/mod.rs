@@ -120,7 +120,7 @@ impl Coordinator {
             .request_with_retry(&self.shared.link(set), None, Operation::OldestPrepared { replacement_count })
             .await?
         {
-            Reply::OldestPrepared { oldest, max_timestamp: logged } => Ok((oldest, logged)),
+            Reply::OldestPrepared { oldest, max_timestamp } => Ok((oldest, max_timestamp)),
             other => Err(unexpected("OldestPrepared", &other)),
         }
     }
@@ -134,7 +134,7 @@ impl Coordinator {
             // A set may have responded and then ended, and its replacement may know less.
             return Ok(());
         }
-        let known = all.into_iter().map(|(oldest, logged)| oldest.map_or(logged, Timestamp::prev)).min();
+        let known = all.into_iter().map(|(oldest, max_timestamp)| oldest.map_or(max_timestamp, Timestamp::prev)).min();
         let up_to = known.unwrap_or(Timestamp::ZERO).minus(retention);
         for set in sets {
             self.shared.request_with_retry(&self.shared.link(*set), None, Operation::ReleaseOutcomes { up_to }).await?;

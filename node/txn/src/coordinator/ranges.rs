@@ -79,8 +79,8 @@ impl RangeMerge {
     /// The batch to read next; `None` when the scan is done.
     pub fn next_batch(&mut self) -> Option<Vec<SetReads>> {
         let is_wanted = |(number, range): &(usize, &RangeState)| {
-            let has_room = self.bytes < RESULT_BYTES || (*number == 0 && range.result.rows.is_empty());
-            has_room && !range.result.complete && range.result.rows.len() < self.rows_wanted as usize
+            let has_memory = self.bytes < RESULT_BYTES || (*number == 0 && range.result.rows.is_empty());
+            has_memory && !range.result.complete && range.result.rows.len() < self.rows_wanted as usize
         };
         let mut batch: Vec<SetReads> = Vec::new();
         self.requested.clear();

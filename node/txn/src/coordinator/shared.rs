@@ -77,7 +77,7 @@ pub(crate) enum DeliveryResult {
 
 impl CoordinatorState {
     pub(crate) fn new(
-        sets: Arc<dyn SetRouter>,
+        router: Arc<dyn SetRouter>,
         clock: Arc<Clock>,
         config: Config,
         ids: Arc<TxnIdAllocator>,
@@ -85,7 +85,7 @@ impl CoordinatorState {
         snapshot_requests: mpsc::UnboundedSender<global_snapshot::GlobalSnapshotRequest>,
     ) -> Self {
         CoordinatorState {
-            router: sets,
+            router,
             clock,
             config,
             ids,
@@ -176,7 +176,7 @@ impl CoordinatorState {
                 wait_policy.limit_ms
             }
             Operation::Lock { wait_policy, .. } | Operation::LockShared { wait_policy, .. } => wait_policy.limit_ms,
-            Operation::ValidatePredicate(asked) => asked.wait_policy.limit_ms,
+            Operation::ValidatePredicate(request) => request.wait_policy.limit_ms,
             Operation::LockRows(request) => request.wait_policy.limit_ms,
             Operation::LockKeys(request) => request.0.wait_policy.limit_ms,
             _ => 0,
@@ -232,7 +232,7 @@ impl CoordinatorState {
     ) -> Result<Reply, TxnError> {
         let unavailable = TxnError::Unavailable { set: link.set };
         let mut backoff = Backoff::new();
-        let mut failing: Option<Instant> = None;
+        let mut failing_since: Option<Instant> = None;
         let takes_locks = matches!(
             operation,
             Operation::Lock { .. }
@@ -242,7 +242,7 @@ impl CoordinatorState {
                 | Operation::ValidatePredicate(_)
         );
         loop {
-            let asked = Instant::now();
+            let sent_at = Instant::now();
             let response = match self.call(link, operation.clone()).await {
                 // A lock from a deposed leader is unknown to the new one, where the transaction's lock session may have
                 // begun.
@@ -251,7 +251,7 @@ impl CoordinatorState {
                 Err(CallError::Unavailable(_)) => return Err(unavailable),
                 Err(CallError::NotSent(_)) => {
                     // The router has searched for a leader during the whole call.
-                    failing.get_or_insert(asked);
+                    failing_since.get_or_insert(sent_at);
                     None
                 }
                 Err(CallError::Lost(_)) => None,
@@ -266,7 +266,7 @@ impl CoordinatorState {
                 }
                 Some(Err(Failure::NotLeader { .. } | Failure::Unknown)) | None => {}
             }
-            let since = *failing.get_or_insert_with(Instant::now);
+            let since = *failing_since.get_or_insert_with(Instant::now);
             if since.elapsed() >= self.config.replica_set_timeout {
                 return Err(unavailable);
             }
@@ -326,16 +326,17 @@ impl CoordinatorState {
         make: impl Fn(Term) -> Operation,
     ) -> Result<DeliveryResult, TxnError> {
         let mut backoff = Backoff::new();
-        let mut failing: Option<Instant> = None;
-        let mut maybe = false;
-        let never_or = |maybe| if maybe { DeliveryResult::Unknown } else { DeliveryResult::NotExecuted };
+        let mut failing_since: Option<Instant> = None;
+        let mut may_have_run = false;
+        let undelivered =
+            |may_have_run| if may_have_run { DeliveryResult::Unknown } else { DeliveryResult::NotExecuted };
         loop {
             let term = match self.term(link).await {
                 Ok(term) => term,
-                Err(TxnError::Unavailable { .. }) => return Ok(never_or(maybe)),
+                Err(TxnError::Unavailable { .. }) => return Ok(undelivered(may_have_run)),
                 Err(error) => return Err(error),
             };
-            let asked = Instant::now();
+            let sent_at = Instant::now();
             match self.call_at(link, sent, make(term)).await {
                 Ok(response) => match response.result {
                     Ok(Reply::Committed(at) | Reply::Prepared(at)) => return Ok(DeliveryResult::At(at)),
@@ -357,15 +358,15 @@ impl CoordinatorState {
                     }
                     Err(Failure::NotLeader { .. }) => {}
                 },
-                Err(CallError::Unavailable(_)) => return Ok(never_or(maybe)),
+                Err(CallError::Unavailable(_)) => return Ok(undelivered(may_have_run)),
                 Err(CallError::NotSent(_)) => {
-                    failing.get_or_insert(asked);
+                    failing_since.get_or_insert(sent_at);
                 }
-                Err(CallError::Lost(_)) => maybe = true,
+                Err(CallError::Lost(_)) => may_have_run = true,
             }
-            let since = *failing.get_or_insert_with(Instant::now);
+            let since = *failing_since.get_or_insert_with(Instant::now);
             if since.elapsed() >= self.config.replica_set_timeout {
-                return Ok(never_or(maybe));
+                return Ok(undelivered(may_have_run));
             }
             backoff.pause().await;
         }

@@ -86,7 +86,7 @@ impl SnapshotBatcher {
                 reply.await.unwrap_or(Err(TxnError::Cancelled))
             }
             None => {
-                let _turn = SendPermit(self);
+                let _permit = SendPermit(self);
                 // Boxed, or every calling future would contain and copy it.
                 Box::pin(shared.snapshot(link, request)).await
             }

@@ -226,9 +226,9 @@ impl Mover<'_> {
                 continue;
             }
             // Prefer a set that has lost nothing, and otherwise the one that has lost least.
-            let place = |set: &SetId| goal.from.iter().position(|other| other == set);
-            let merit = |set: &SetId| (map.members.contains_key(set), read[set].0, place(set));
-            let source = replacements().max_by_key(merit).unwrap_or(*newest);
+            let position = |set: &SetId| goal.from.iter().position(|other| other == set);
+            let rank = |set: &SetId| (map.members.contains_key(set), read[set].0, position(set));
+            let source = replacements().max_by_key(rank).unwrap_or(*newest);
             return Ok(StoredCatalog { catalog: catalog.clone(), source, map });
         }
     }
@@ -307,12 +307,12 @@ impl Mover<'_> {
         }
         let version = self.schema.version(catalog)?;
         for &set in sets {
-            let there = self.read_catalog(&mut txn, set).await?;
-            if self.schema.version(&there)? > version {
+            let found = self.read_catalog(&mut txn, set).await?;
+            if self.schema.version(&found)? > version {
                 return Err(TxnError::conflict());
             }
-            for key in there.keys().chain(next.keys()) {
-                if there.get(key) != next.get(key) {
+            for key in found.keys().chain(next.keys()) {
+                if found.get(key) != next.get(key) {
                     txn.put(set, key.clone(), next.get(key).cloned(), false).await?;
                 }
             }

@@ -115,15 +115,15 @@ impl Mover<'_> {
         let filling: Vec<SetId> = filling.map(|(set, _)| *set).collect();
         for (to, extent) in set_extent_pairs(&filling, &extents) {
             self.observer.enter_phase(Phase::Copying);
-            for listed_at in [to, from] {
-                let mut scanner = self.scan_extent(listed_at, extent);
+            for scanned_set in [to, from] {
+                let mut scanner = self.scan_extent(scanned_set, extent);
                 while let Some(page) = scanner.next().await? {
                     let keys: Vec<Bytes> = page.into_iter().map(|(key, _)| key).collect();
                     let rows = self.read_keys(from, &keys).await?;
                     let rows_to_copy = keys
                         .into_iter()
                         .zip(rows)
-                        .map(|(key, listed)| RowToCopy { key, scanned_value: listed, to })
+                        .map(|(key, scanned)| RowToCopy { key, scanned_value: scanned, to })
                         .collect();
                     let rows_to_copy = self.filter_outdated(rows_to_copy).await?;
                     self.copy_rows(stored, from, &rows_to_copy).await?;
@@ -217,7 +217,7 @@ impl Mover<'_> {
             let pairs = rows_to_copy.into_iter().zip(self.read_keys(set, &keys).await?);
             lacking.extend(
                 pairs
-                    .filter(|(row_to_copy, there)| row_to_copy.scanned_value != *there)
+                    .filter(|(row_to_copy, found)| row_to_copy.scanned_value != *found)
                     .map(|(row_to_copy, _)| row_to_copy),
             );
         }

@@ -47,7 +47,7 @@ impl ReplicaSet {
     /// Whether `txn` may wait for `other`. Its rank must be strictly higher, or the two could wait for each other.
     fn outranks(&self, txn: TxnId, other: TxnId) -> Result<bool, Failure> {
         let state = self.lock_leader_state()?;
-        let leader = state.leader.as_ref().expect("checked by leading_state");
+        let leader = state.leader.as_ref().expect("checked by lock_leader_state");
         Ok(match (leader.locks.holds_system_key(txn), leader.locks.holds_system_key(other)) {
             (false, false) => leader.validating_staged.contains(&txn) && !state.staged.contains_key(&other),
             (holds, other_holds) => holds && !other_holds,

@@ -63,7 +63,7 @@ impl ReplicaSet {
         }
         let reads = [Span::key(guard.clone())];
         for _ in 0..ROUNDS_MAX {
-            let (logged, staged_changes) =
+            let (max_timestamp, staged_changes) =
                 self.lock_leader_state().map(|state| (state.max_timestamp, state.staged_changes))?;
             if self.store.newest(guard).map_err(|error| self.fatal(error))?.value.as_ref() != Some(expected) {
                 return Err(Failure::Refused(Refusal::Conflict { key: Some(guard.clone()), with: None }));
@@ -71,7 +71,7 @@ impl ReplicaSet {
             let mut keys = self.stored_states(&request.writes)?;
             let validation = ValidationRequest {
                 txn: Some(txn),
-                snapshot: logged,
+                snapshot: max_timestamp,
                 reads: &reads,
                 writes: &[],
                 purpose: ValidationPurpose::Committing,
@@ -139,15 +139,15 @@ impl ReplicaSet {
         else {
             return Ok(RoundResult::Stale);
         };
-        let mut claimed: Vec<Span> = changed.into_iter().map(Span::key).collect();
+        let mut used_spans: Vec<Span> = changed.into_iter().map(Span::key).collect();
         let State { leader: Some(leader), intents, .. } = state else { unreachable!("only a leader validates") };
-        for claims in [&*intents, &leader.in_flight_intents] {
-            claimed.extend(claims.writers_in(&span).map(|key_intent| Span::key(key_intent.key)));
-            claimed.extend(claims.reads_within(first, last, *txn).into_iter().map(|(read, _)| read));
+        for table in [&*intents, &leader.in_flight_intents] {
+            used_spans.extend(table.writers_in(&span).map(|key_intent| Span::key(key_intent.key)));
+            used_spans.extend(table.reads_within(first, last, *txn).into_iter().map(|(read, _)| read));
         }
         let staging = leader.in_flight_batches.values().flat_map(|batch| batch.iter());
-        claimed.extend(staging.filter(|write| span.contains(&write.key)).map(|write| Span::key(write.key.clone())));
-        for span in claimed {
+        used_spans.extend(staging.filter(|write| span.contains(&write.key)).map(|write| Span::key(write.key.clone())));
+        for span in used_spans {
             let from = writes.partition_point(|write| write.key < span.start);
             let count = writes[from..].partition_point(|write| span.contains(&write.key));
             keys[from..from + count].fill(KeyState::Used);
@@ -168,10 +168,10 @@ impl ReplicaSet {
         if logged.is_empty() {
             return Ok(RoundResult::NothingToWrite);
         }
-        let (log, claims): (_, Vec<Bytes>) = (self.log()?, logged.iter().map(|write| write.key.clone()).collect());
+        let (log, intent_keys): (_, Vec<Bytes>) = (self.log()?, logged.iter().map(|write| write.key.clone()).collect());
         let at = leader.assign_timestamp(&self.clock, validation.snapshot.max(*snapshot));
         leader.last_used = self.now();
-        leader.in_flight_intents.add(*txn, at, claims, validation.reads);
+        leader.in_flight_intents.add(*txn, at, intent_keys, validation.reads);
         leader.backfills.add(*txn, at);
         Ok(RoundResult::Proposed(
             at,

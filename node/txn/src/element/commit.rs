@@ -82,8 +82,8 @@ impl ReplicaSet {
         match self.deduplicate(term, txn)? {
             Dedup::New => {}
             Dedup::InProgress(receiver) => return receiver.await.unwrap_or(Err(Failure::Unknown)),
-            Dedup::Finished { fallback: otherwise } => {
-                return self.recorded_result(txn)?.map_or(Err(otherwise), reply_for);
+            Dedup::Finished { fallback } => {
+                return self.recorded_result(txn)?.map_or(Err(fallback), reply_for);
             }
         }
         let guard = ExecutionGuard { set: self, term, txn, ends, done: false };
@@ -94,8 +94,8 @@ impl ReplicaSet {
 
     fn deduplicate(&self, term: Term, txn: TxnId) -> Result<Dedup, Failure> {
         let mut state = self.lock_leader_state()?;
-        let late = state.refusal_if_stale(txn);
-        let known = state.prepared.contains_key(&txn);
+        let stale = state.refusal_if_stale(txn);
+        let is_prepared = state.prepared.contains_key(&txn);
         let leader = leader(&mut state);
         // Check this first. A newer leader may execute a request although this one has refused an earlier copy.
         if leader.term < term && !self.options.faults.skip_term_fencing {
@@ -106,12 +106,12 @@ impl ReplicaSet {
             others.push(sender);
             return Ok(Dedup::InProgress(receiver));
         }
-        if let Some(refusal) = late {
+        if let Some(refusal) = stale {
             return Ok(Dedup::Finished { fallback: Failure::Refused(refusal) });
         }
         let lost_or_refused = || leader.refused.get(&txn).map_or(Failure::Unknown, |r| Failure::Refused(r.clone()));
         let again = self.options.faults.execute_duplicates || self.options.faults.replace_first_prepare;
-        if (known || leader.seen.contains(txn)) && !again {
+        if (is_prepared || leader.seen.contains(txn)) && !again {
             return Ok(Dedup::Finished { fallback: lost_or_refused() });
         }
         if leader.term != term && !self.options.faults.skip_term_fencing {
@@ -165,7 +165,7 @@ impl ReplicaSet {
         {
             leader.validating_staged.insert(txn);
         }
-        let stamp = |state: &mut State| {
+        let propose = |state: &mut State| {
             if let Some(refusal) = state.refusal_if_stale(txn) {
                 return Err(Failure::Refused(refusal));
             }
@@ -209,7 +209,7 @@ impl ReplicaSet {
         };
         // A frozen set assigns no timestamps. After the freeze, the request is validated again.
         let proposal = loop {
-            match self.validate_past_aborting_prepares(Some(term), &validation, stamp).await {
+            match self.validate_past_aborting_prepares(Some(term), &validation, propose).await {
                 Ok(None) => self.wait_until_unfrozen().await?,
                 Ok(Some(proposal)) => break Ok(proposal),
                 Err(failure) => break Err(failure),

@@ -93,16 +93,16 @@ impl ReplicaSet {
 
     /// Whether all staged writes are installed or dropped, and their files worth a compaction.
     fn has_dead_staged(&self) -> bool {
-        let is_over = |state: &mut State| {
+        let has_drained = |state: &mut State| {
             state.staged.is_empty() && self.store.backlog().is_none() && std::mem::take(&mut state.has_staged)
         };
-        let is_due = is_over(&mut self.state.lock());
+        let is_due = has_drained(&mut self.state.lock());
         // Outside the mutex, because RocksDB may block on its own.
-        let is_spent = is_due && self.store.kv().bytes_on_disk(Family::Staged) > DEAD_STAGED_BYTES_MAX;
-        if is_spent {
+        let is_worth_compacting = is_due && self.store.kv().bytes_on_disk(Family::Staged) > DEAD_STAGED_BYTES_MAX;
+        if is_worth_compacting {
             self.state.lock().has_staged = true;
         }
-        is_spent
+        is_worth_compacting
     }
 
     /// Compacts the store in steps, and returns whether all of them ran. Before each step, `has_disk_space` decides
@@ -113,8 +113,8 @@ impl ReplicaSet {
     pub fn reclaim(&self, what: ReclaimScope, has_disk_space: &dyn Fn(u64) -> bool) -> bool {
         let _reclaiming = self.reclaiming.lock();
         let discarded = std::mem::take(&mut self.state.lock().discarded);
-        let is_whole = Cell::new(true);
-        let may_write = &self.compaction_gate(has_disk_space, &is_whole);
+        let is_complete = Cell::new(true);
+        let may_write = &self.compaction_gate(has_disk_space, &is_complete);
         let compact = |family, dead| self.store.kv().reclaim(ReclaimRequest { family, dead, may_write });
         let older = |key: &[u8]| record::history_key(key, Timestamp(u64::MAX));
         let replicated = self.replicated.lock().clone();
@@ -130,7 +130,7 @@ impl ReplicaSet {
             done = done
                 .and_then(|()| self.store.kv().reclaim(ReclaimRequest { family: Family::History, dead, may_write }));
         }
-        if !is_whole.get() {
+        if !is_complete.get() {
             self.state.lock().discarded.extend_from_slice(&discarded);
         }
         if what == ReclaimScope::Everything {
@@ -141,15 +141,15 @@ impl ReplicaSet {
         if let Err(error) = done {
             self.fatal(error);
         }
-        is_whole.get()
+        is_complete.get()
     }
 
     /// Merges small files and removes expired rows and versions, in a bounded number of compactions. `has_disk_space`
     /// is as for [`ReplicaSet::reclaim`]. Returns whether it has reached the end of the store without skipping a step.
     pub fn sweep(&self, has_disk_space: &dyn Fn(u64) -> bool) -> bool {
-        let (_reclaiming, is_whole) = (self.reclaiming.lock(), Cell::new(true));
-        let swept = self.store.kv().sweep(&self.compaction_gate(has_disk_space, &is_whole));
-        swept.map_err(|error| self.fatal(error)).unwrap_or(true) && is_whole.get()
+        let (_reclaiming, is_complete) = (self.reclaiming.lock(), Cell::new(true));
+        let swept = self.store.kv().sweep(&self.compaction_gate(has_disk_space, &is_complete));
+        swept.map_err(|error| self.fatal(error)).unwrap_or(true) && is_complete.get()
     }
 
     /// About how many bytes of expired rows and versions the last sweep has left on disk.
@@ -157,11 +157,11 @@ impl ReplicaSet {
         self.store.kv().dead_bytes()
     }
 
-    /// Allows a compaction unless the element is closed or disk space is short. A refusal clears `is_whole`.
-    fn compaction_gate(&self, has_disk_space: &dyn Fn(u64) -> bool, is_whole: &Cell<bool>) -> impl Fn(u64) -> bool {
+    /// Allows a compaction unless the element is closed or disk space is short. A refusal clears `is_complete`.
+    fn compaction_gate(&self, has_disk_space: &dyn Fn(u64) -> bool, is_complete: &Cell<bool>) -> impl Fn(u64) -> bool {
         move |bytes| {
             let may = !self.closed.load(Ordering::Acquire) && has_disk_space(bytes);
-            is_whole.set(is_whole.get() && may);
+            is_complete.set(is_complete.get() && may);
             may
         }
     }

@@ -178,8 +178,8 @@ impl ReplicaSet {
     }
 
     pub(super) async fn query_status(&self, set: SetId, operation: Operation) -> Option<TxnStatus> {
-        let answer = self.router.get()?.call(set, self.request(operation));
-        let response = tokio::time::timeout(RESPONSE_TIMEOUT, answer).await.ok()?.ok()?;
+        let call = self.router.get()?.call(set, self.request(operation));
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.ok()?.ok()?;
         self.clock.merge(response.clock);
         match response.result {
             Ok(Reply::Status(status)) => Some(status),
@@ -190,8 +190,8 @@ impl ReplicaSet {
     async fn send_outcome(&self, set: SetId, txn: TxnId, outcome: Outcome) {
         if let Some(sets) = self.router.get() {
             // If this fails, that participant resolves the transaction itself.
-            let told = sets.call(set, self.request(Operation::Resolve { txn, outcome }));
-            let _ = tokio::time::timeout(RESPONSE_TIMEOUT, told).await;
+            let delivery = sets.call(set, self.request(Operation::Resolve { txn, outcome }));
+            let _ = tokio::time::timeout(RESPONSE_TIMEOUT, delivery).await;
         }
     }
 

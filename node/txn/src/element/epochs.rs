@@ -123,10 +123,10 @@ impl ReplicaSet {
             return Ok(ChangePage::default());
         }
         self.safe_snapshot(Some(at)).await?;
-        let comparison = || EpochDiff::new(&self.store, since, at);
-        let pick = |keys: &[Bytes], resume| comparison().compare_keys(keys, resume);
-        let journaled = |since| self.store.journaled_changes([since, at], start.clone()..end.clone(), pick);
-        let page = since.map_or(Ok(None), journaled).transpose().unwrap_or_else(|| comparison().scan(&start, &end));
+        let diff = || EpochDiff::new(&self.store, since, at);
+        let compare_keys = |keys: &[Bytes], resume| diff().compare_keys(keys, resume);
+        let journaled = |since| self.store.journaled_changes([since, at], start.clone()..end.clone(), compare_keys);
+        let page = since.map_or(Ok(None), journaled).transpose().unwrap_or_else(|| diff().scan(&start, &end));
         let page = page.map_err(|error| self.fatal(error))?;
         // Check after the read. An epoch that is readable now was readable throughout.
         let state = self.state.lock();

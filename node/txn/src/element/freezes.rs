@@ -110,7 +110,7 @@ mod tests {
         assert!(!freezes.is_frozen(ms(2150)), "it has lasted too long");
         assert!(!freezes.end(second, ms(2151)));
         let third = frozen(freezes.begin(ms(3000), MAX, true));
-        assert!(freezes.end(third, ms(9000)), "nobody has passed it");
+        assert!(freezes.end(third, ms(9000)), "no writer has passed it");
     }
 
     #[test]

@@ -36,13 +36,13 @@ impl ReplicaSet {
         let (term, freeze_id, at) = loop {
             let begin = {
                 let mut state = self.lock_leader_state()?;
-                let (now, logged, horizon) = (self.now(), state.max_timestamp, state.horizon);
+                let (now, max_timestamp, horizon) = (self.now(), state.max_timestamp, state.horizon);
                 let leader = leader(&mut state);
                 leader.last_used = now;
                 match leader.freezes.begin(now, self.options.freeze_max, first) {
                     // Stay within the horizon if possible. Otherwise the snapshot would have to wait for a higher one.
                     FreezeAttempt::Frozen(freeze_id) => {
-                        let at = leader.last_timestamp.max(logged).max(self.clock.now().min(horizon));
+                        let at = leader.last_timestamp.max(max_timestamp).max(self.clock.now().min(horizon));
                         break (leader.term, freeze_id, at);
                     }
                     begin => begin,

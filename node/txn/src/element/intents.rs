@@ -42,11 +42,11 @@ impl IntentTable {
     /// buffer.
     pub(crate) fn add(&mut self, txn: TxnId, at: Timestamp, writes: Vec<Bytes>, reads: &[Span]) {
         self.remove(txn);
-        let claimed = writes.iter().map(|key| (key.clone(), txn));
+        let entries = writes.iter().map(|key| (key.clone(), txn));
         if self.is_bulk(&writes) {
-            self.writes.append(&mut claimed.collect());
+            self.writes.append(&mut entries.collect());
         } else {
-            self.writes.extend(claimed);
+            self.writes.extend(entries);
         }
         let mut points = Vec::new();
         for span in reads.iter().filter(|span| !span.is_key_share()) {
@@ -160,7 +160,7 @@ impl IntentTable {
     }
 
     fn key_intent(&self, key: &Bytes, txn: TxnId) -> KeyIntent {
-        let at = self.owners.get(&txn).map(|intent| intent.at).expect("every claimed key has an owner");
+        let at = self.owners.get(&txn).map(|intent| intent.at).expect("every intent has an owner");
         KeyIntent { key: key.clone(), txn, at }
     }
 
@@ -195,39 +195,39 @@ mod tests {
 
     #[test]
     fn intents_are_found_by_key_and_range_and_removed_together() {
-        let mut claims = IntentTable::default();
+        let mut table = IntentTable::default();
         let reads = [Span::key(b("p")), Span::range(b("x"), b("z"))];
-        claims.add(TxnId(1), Timestamp(5), vec![b("a"), b("c")], &reads);
+        table.add(TxnId(1), Timestamp(5), vec![b("a"), b("c")], &reads);
         let key_intent = |key| Some(KeyIntent { key, txn: TxnId(1), at: Timestamp(5) });
-        assert_eq!(claims.writer_in(&Span::key(b("a")), None), key_intent(b("a")));
-        assert_eq!(claims.writer_in(&Span::range(b("b"), b("d")), None), key_intent(b("c")));
-        assert_eq!(claims.writer_in(&Span::range(b("b"), b("c")), None), None);
-        assert_eq!(claims.writer_in(&Span::range(b("d"), b("b")), None), None);
-        assert_eq!(claims.writer_in(&Span::key(b("a")), Some(TxnId(1))), None);
-        assert_eq!(claims.reader_of(&b("p"), Some(TxnId(2))), key_intent(b("p")));
-        assert_eq!(claims.reader_of(&b("y"), Some(TxnId(2))), key_intent(b("y")));
-        assert_eq!(claims.reader_of(&b("z"), Some(TxnId(2))), None);
-        assert_eq!(claims.reads_within(&b("a"), &b("q"), TxnId(2)), [(Span::key(b("p")), TxnId(1))]);
-        assert_eq!(claims.reads_within(&b("y"), &b("y"), TxnId(2)).len(), 1);
-        claims.remove(TxnId(1));
-        assert_eq!(claims.writer_in(&Span::range(b(""), b("~")), None), None);
-        assert_eq!(claims.reader_of(&b("p"), Some(TxnId(2))), None);
-        assert_eq!(claims.reader_of(&b("y"), Some(TxnId(2))), None);
+        assert_eq!(table.writer_in(&Span::key(b("a")), None), key_intent(b("a")));
+        assert_eq!(table.writer_in(&Span::range(b("b"), b("d")), None), key_intent(b("c")));
+        assert_eq!(table.writer_in(&Span::range(b("b"), b("c")), None), None);
+        assert_eq!(table.writer_in(&Span::range(b("d"), b("b")), None), None);
+        assert_eq!(table.writer_in(&Span::key(b("a")), Some(TxnId(1))), None);
+        assert_eq!(table.reader_of(&b("p"), Some(TxnId(2))), key_intent(b("p")));
+        assert_eq!(table.reader_of(&b("y"), Some(TxnId(2))), key_intent(b("y")));
+        assert_eq!(table.reader_of(&b("z"), Some(TxnId(2))), None);
+        assert_eq!(table.reads_within(&b("a"), &b("q"), TxnId(2)), [(Span::key(b("p")), TxnId(1))]);
+        assert_eq!(table.reads_within(&b("y"), &b("y"), TxnId(2)).len(), 1);
+        table.remove(TxnId(1));
+        assert_eq!(table.writer_in(&Span::range(b(""), b("~")), None), None);
+        assert_eq!(table.reader_of(&b("p"), Some(TxnId(2))), None);
+        assert_eq!(table.reader_of(&b("y"), Some(TxnId(2))), None);
     }
 
     #[test]
     fn bulk_add_and_remove_leave_other_intents_unchanged() {
         let key = |number: usize| Bytes::copy_from_slice(&number.to_be_bytes());
-        let writers = |claims: &IntentTable| {
-            Vec::from_iter((0..2 * BULK_KEYS).map(|number| claims.writer_of(&key(number), TxnId(0)).map(|it| it.txn.0)))
+        let writers = |table: &IntentTable| {
+            Vec::from_iter((0..2 * BULK_KEYS).map(|number| table.writer_of(&key(number), TxnId(0)).map(|it| it.txn.0)))
         };
-        let mut claims = IntentTable::default();
-        claims.add(TxnId(1), Timestamp(5), vec![key(3)], &[]);
-        let before = writers(&claims);
-        claims.add(TxnId(2), Timestamp(6), (0..BULK_KEYS).rev().map(|number| key(2 * number)).collect(), &[]);
+        let mut table = IntentTable::default();
+        table.add(TxnId(1), Timestamp(5), vec![key(3)], &[]);
+        let before = writers(&table);
+        table.add(TxnId(2), Timestamp(6), (0..BULK_KEYS).rev().map(|number| key(2 * number)).collect(), &[]);
         let expected = (0..2 * BULK_KEYS).map(|number| if number % 2 == 0 { Some(2) } else { before[number] });
-        assert_eq!(writers(&claims), Vec::from_iter(expected));
-        claims.remove(TxnId(2));
-        assert_eq!(writers(&claims), before);
+        assert_eq!(writers(&table), Vec::from_iter(expected));
+        table.remove(TxnId(2));
+        assert_eq!(writers(&table), before);
     }
 }

@@ -119,7 +119,7 @@ impl ReplicaSet {
     fn precheck_keys(&self, txn: TxnId, request: &LockRequest) -> Result<(Vec<bool>, AbsentRows), Failure> {
         let (held, candidates): (Vec<bool>, Vec<&Bytes>) = {
             let state = self.lock_leader_state()?;
-            let leader = state.leader.as_ref().expect("checked by leading_state");
+            let leader = state.leader.as_ref().expect("checked by lock_leader_state");
             let is_contended = |key: &Bytes| {
                 leader.locks.first_blocker(txn, key, request.mode).is_some()
                     || state.staged.iter().any(|(by, staged)| *by != txn && staged.first <= *key && *key <= staged.last)
@@ -288,7 +288,7 @@ impl ReplicaSet {
         self.wait_for_staged_writers(txn, &unlocked, wait_policy).await?;
         let mut waiting = WaitPolicy { holds_locks, ..*wait_policy };
         for key in keys {
-            let mut looked_at = staged;
+            let mut seen_releases = staged;
             let acquired = loop {
                 waiting.limit_ms = self.remaining_ms(wait_policy, since);
                 {
@@ -297,7 +297,7 @@ impl ReplicaSet {
                     let locks = &mut leader(&mut state).locks;
                     // If staging has released locks since the last check, the key may only seem free because its holder
                     // has staged it.
-                    if std::mem::replace(&mut looked_at, locks.released_by_staging) == locks.released_by_staging
+                    if std::mem::replace(&mut seen_releases, locks.released_by_staging) == locks.released_by_staging
                         || locks.holder(key).is_some()
                     {
                         break locks.lock_key(self.now(), txn, &waiting, key, request.mode);
@@ -323,7 +323,7 @@ impl ReplicaSet {
         let mut taken = Vec::with_capacity(keys.len());
         for key in keys {
             loop {
-                let looked_at = self.lock_leader()?.locks.released_by_staging;
+                let seen_releases = self.lock_leader()?.locks.released_by_staging;
                 let staged_writer = self.staged_by_others(txn, &[Span::key(key.clone())])?.map(|staged| staged.txn);
                 let prepared = {
                     let mut state = self.lock_leader_state()?;
@@ -338,7 +338,7 @@ impl ReplicaSet {
                     let locker = locks.first_blocker(txn, &key, request.mode);
                     let Some(holder) = staged_writer.or(locker).or(writer) else {
                         // The key may only seem free because its holder has staged it meanwhile.
-                        if locks.released_by_staging != looked_at {
+                        if locks.released_by_staging != seen_releases {
                             continue;
                         }
                         locks.lock_key(self.now(), txn, &request.wait_policy, &key, request.mode);

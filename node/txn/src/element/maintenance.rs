@@ -89,16 +89,15 @@ impl ReplicaSet {
         let has_listened = leader.resumed_at.is_none_or(|resumed| now >= resumed + self.options.gateway_silence_max);
         let silent_for = |gateway: GatewayId| {
             // A newer incarnation counts even before it is logged, since the leader may be deposed before that.
-            let is_successor = |heard: &GatewayId| {
-                heard.instance() == gateway.instance() && heard.incarnation() > gateway.incarnation()
-            };
+            let is_newer =
+                |info: &GatewayId| info.instance() == gateway.instance() && info.incarnation() > gateway.incarnation();
             if incarnations.get(&gateway.instance()).is_some_and(|running| gateway.incarnation() < *running)
-                || leader.gateways.keys().any(is_successor)
+                || leader.gateways.keys().any(is_newer)
             {
                 return Duration::MAX;
             }
             now.saturating_sub(
-                leader.gateways.get(&gateway).map_or(leader.since, |heard| heard.last_seen.max(leader.since)),
+                leader.gateways.get(&gateway).map_or(leader.since, |info| info.last_seen.max(leader.since)),
             )
         };
         let loses_locks = |gateway: GatewayId| {
@@ -147,13 +146,13 @@ impl ReplicaSet {
             let needed = leader.last_timestamp.max(self.clock.now()).plus(self.options.horizon_ahead / 2);
             leader.extend_horizon(log, &self.clock, &self.options, needed);
         }
-        leader.gateways.retain(|_, heard| now < heard.last_seen + GATEWAY_FORGOTTEN_AFTER);
+        leader.gateways.retain(|_, info| now < info.last_seen + GATEWAY_FORGOTTEN_AFTER);
         let mut maintenance = Maintenance::default();
         if now >= leader.watermarks_logged_at + self.options.watermark_interval {
-            for (gateway, heard) in &leader.gateways {
+            for (gateway, info) in &leader.gateways {
                 let known = watermarks.get(gateway).copied().unwrap_or(TxnId::new(*gateway, 0));
-                if heard.watermark > known {
-                    maintenance.watermarks.push((*gateway, heard.watermark));
+                if info.watermark > known {
+                    maintenance.watermarks.push((*gateway, info.watermark));
                 }
                 if incarnations.get(&gateway.instance()).is_none_or(|running| *running < gateway.incarnation()) {
                     maintenance.incarnations.push(*gateway);
@@ -162,7 +161,7 @@ impl ReplicaSet {
         }
         leader.record_timestamp(now, self.clock.last(), self.options.gc_age);
         if let Some(retained_from) = retained_from {
-            let open = leader.gateways.values().filter_map(|heard| heard.oldest_snapshot).min();
+            let open = leader.gateways.values().filter_map(|info| info.oldest_snapshot).min();
             let old = leader.last_timestamp.max(self.clock.last()).minus(self.options.gc_age);
             // After some clock was far ahead, timestamps barely advance. Their age is then known only from the recorded
             // samples.

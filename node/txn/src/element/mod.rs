@@ -254,8 +254,8 @@ impl ReplicaSet {
     }
 
     /// Connects the element to its log and to the other sets. Must be called exactly once.
-    pub fn attach(&self, log: Arc<dyn ReplicaLog>, sets: Arc<dyn SetRouter>) {
-        let first = self.log.set(log).is_ok() && self.router.set(sets).is_ok();
+    pub fn attach(&self, log: Arc<dyn ReplicaLog>, router: Arc<dyn SetRouter>) {
+        let first = self.log.set(log).is_ok() && self.router.set(router).is_ok();
         assert!(first, "an element is attached once");
     }
 
@@ -326,12 +326,12 @@ impl ReplicaSet {
             let replicated = self.replicated.lock();
             (replicated.clone(), self.raft_state.lock().written.clone())
         };
-        let forgetful = self
+        let without_pins = self
             .options
             .faults
             .ignore_pins
             .then(|| ReplicatedState { ledger: Default::default(), ..replicated.clone() });
-        self.store.flush(forgetful.as_ref().unwrap_or(&replicated))?;
+        self.store.flush(without_pins.as_ref().unwrap_or(&replicated))?;
         self.raft_state.lock().flushed.clone_from(&written);
         Ok(written)
     }
@@ -450,12 +450,12 @@ impl ReplicaSet {
         sent_at: Timestamp,
         voucher: Option<Voucher>,
     ) -> Result<Reply, Failure> {
-        let asked = |quorum_check| if quorum_check { QuorumCheck::Required(voucher) } else { QuorumCheck::Skip };
+        let required = |quorum_check| if quorum_check { QuorumCheck::Required(voucher) } else { QuorumCheck::Skip };
         match operation {
             Operation::Heartbeat => Ok(Reply::Done),
-            Operation::Snapshot { at, quorum_check } => self.snapshot(at, asked(quorum_check)).await,
+            Operation::Snapshot { at, quorum_check } => self.snapshot(at, required(quorum_check)).await,
             Operation::Read { at, quorum_check, wait_policy, reads } => {
-                Box::pin(self.read(at, asked(quorum_check), &wait_policy, &reads)).await
+                Box::pin(self.read(at, required(quorum_check), &wait_policy, &reads)).await
             }
             Operation::ReadAtGlobalSnapshot { at, index, wait_policy, reads } => {
                 Box::pin(self.read_at_global_snapshot(at, index, &wait_policy, &reads)).await
@@ -471,7 +471,9 @@ impl ReplicaSet {
             Operation::LockScannedForRemoval(request) => {
                 Box::pin(self.lock_scanned(&request, LockMode::Removal)).await.map(Reply::Unchanged)
             }
-            Operation::LockKeys(request) => Box::pin(self.lock_with_options(&request.0, &request.1, asked(true))).await,
+            Operation::LockKeys(request) => {
+                Box::pin(self.lock_with_options(&request.0, &request.1, required(true))).await
+            }
             Operation::ReleaseLocks(txn, release) => self.release_locks(txn, &release),
             Operation::WaitGraph => Ok(Reply::WaitGraph(self.wait_graph(&*self.lock_leader_state()?))),
             Operation::GatewaySilence { instance } => self.gateway_silence(instance).map(Reply::GatewaySilence),
@@ -492,18 +494,18 @@ impl ReplicaSet {
             Operation::Resolve { txn, outcome } => self.resolve(txn, outcome).await,
             Operation::Inquire { txn, refuse } => Box::pin(self.inquire(txn, refuse)).await,
             Operation::Validate { txn, snapshot, spans, advance_to, quorum_check } => {
-                Box::pin(self.validate(txn, snapshot, &spans, advance_to, asked(quorum_check))).await
+                Box::pin(self.validate(txn, snapshot, &spans, advance_to, required(quorum_check))).await
             }
             Operation::ValidatePredicate(predicate_read) => {
-                Box::pin(self.validate_predicate(&predicate_read, asked(predicate_read.quorum_check))).await
+                Box::pin(self.validate_predicate(&predicate_read, required(predicate_read.quorum_check))).await
             }
             Operation::Fence { wait_policy, spans } => Box::pin(self.fence(&wait_policy, spans)).await,
             Operation::Checkpoint { nonce } => Box::pin(self.mark_checkpoint(nonce)).await,
             Operation::InquireAfterLoss { txn, replacement_count } => self.inquire_after_loss(txn, replacement_count),
             Operation::OldestPrepared { replacement_count } => Box::pin(self.oldest_prepared(replacement_count)).await,
             Operation::ReleaseOutcomes { up_to } => Box::pin(self.release_outcomes(up_to)).await,
-            Operation::Epochs(asked) => {
-                Box::pin(self.serve_epoch_operation(*asked)).await.map(|reply| Reply::Epochs(reply.into()))
+            Operation::Epochs(request) => {
+                Box::pin(self.serve_epoch_operation(*request)).await.map(|reply| Reply::Epochs(reply.into()))
             }
         }
     }
@@ -514,7 +516,7 @@ impl ReplicaSet {
         let mut state = self.lock_leader_state()?;
         let Sender::Gateway(status) = sender else { return Ok(()) };
         let ended = state.is_gateway_dead(status.gateway);
-        let leader = state.leader.as_mut().expect("checked by leading_state");
+        let leader = state.leader.as_mut().expect("checked by lock_leader_state");
         let outdated = |known: &crate::protocol::GatewayId| {
             known.instance() == status.gateway.instance() && known.incarnation() < status.gateway.incarnation()
         };
@@ -648,7 +650,7 @@ impl ReplicaSet {
 
     fn lock_leader(&self) -> Result<MappedMutexGuard<'_, Leader>, Failure> {
         let state = self.lock_leader_state()?;
-        Ok(MutexGuard::map(state, |state| state.leader.as_mut().expect("checked by leading_state")))
+        Ok(MutexGuard::map(state, |state| state.leader.as_mut().expect("checked by lock_leader_state")))
     }
 
     /// Waits for a condition until `until`. Fails if leadership is lost meanwhile.

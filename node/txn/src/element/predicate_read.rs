@@ -76,8 +76,8 @@ impl ReplicaSet {
         if changed.keys.is_empty() {
             return Ok(());
         }
-        let mut program = self.options.pushdown.begin(&request.predicate_read.predicate).ok();
-        let mut matches_predicate = |value: &[u8]| program.as_mut().is_none_or(|program| program.matches(value));
+        let mut runner = self.options.pushdown.begin(&request.predicate_read.predicate).ok();
+        let mut matches_predicate = |value: &[u8]| runner.as_mut().is_none_or(|runner| runner.matches(value));
         let since = if self.options.faults.skip_predicate_history { Timestamp(u64::MAX) } else { request.snapshot };
         for key in &changed.keys {
             if let Some(writer) = self
@@ -103,8 +103,8 @@ impl ReplicaSet {
             let writer = {
                 let mut state = self.lock_leader_state()?;
                 let intent = spans.iter().find_map(|span| state.intents.writer_in(span, Some(txn)));
-                let flight = &leader(&mut state).in_flight_intents;
-                intent.or_else(|| spans.iter().find_map(|span| flight.writer_in(span, Some(txn))))
+                let in_flight = &leader(&mut state).in_flight_intents;
+                intent.or_else(|| spans.iter().find_map(|span| in_flight.writer_in(span, Some(txn))))
             };
             match writer {
                 Some(writer)

@@ -161,7 +161,7 @@ impl ReplicaSet {
     /// Whether no commit, prepare or outcome in flight can write into the spans or the system rows.
     pub(super) fn have_no_pending_writes(&self, state: &State, spans: &[Span]) -> bool {
         let Some(leader) = &state.leader else { return false };
-        let is_claimed = |span: &Span| {
+        let has_intent = |span: &Span| {
             [&leader.in_flight_intents, &state.intents].iter().any(|intent_table| {
                 // A read intent does not change the key, but it would conflict with the caller's write.
                 let is_read = !is_system_key(&span.start) && intent_table.reader_of(&span.start, None).is_some();
@@ -169,15 +169,16 @@ impl ReplicaSet {
             })
         };
         // Staged writes are not in the intent tables.
-        let may_tell = state.level >= Feature::UnsettledReads.level()
+        let intents_suffice = state.level >= Feature::UnsettledReads.level()
             && state.staged.is_empty()
             && leader.in_flight_batches.is_empty();
-        may_tell && (self.options.faults.ignore_in_flight_writes || !spans.iter().chain([&SYSTEM_ROWS]).any(is_claimed))
+        intents_suffice
+            && (self.options.faults.ignore_in_flight_writes || !spans.iter().chain([&SYSTEM_ROWS]).any(has_intent))
     }
 
     /// Issues a new snapshot that includes everything applied, or returns the condition to wait for.
     fn issue_snapshot(&self, state: &mut State) -> Result<Timestamp, Wait> {
-        let (logged, horizon) = (state.max_timestamp, state.horizon);
+        let (max_timestamp, horizon) = (state.max_timestamp, state.horizon);
         let leader = leader(state);
         leader.last_used = self.now();
         let candidate = match leader.in_flight.first_key_value() {
@@ -192,8 +193,8 @@ impl ReplicaSet {
         leader.extend_horizon(log, &self.clock, &self.options, candidate.plus(self.options.horizon_ahead / 2));
         // Any timestamp from the last applied entry on will do, but a promise must not exceed the horizon.
         let snapshot = candidate.min(horizon);
-        if snapshot < logged {
-            return Err(Wait::Horizon(logged));
+        if snapshot < max_timestamp {
+            return Err(Wait::Horizon(max_timestamp));
         }
         if snapshot < candidate.minus(SNAPSHOT_AGE_MAX) {
             return Err(Wait::Horizon(candidate));
@@ -221,8 +222,8 @@ impl ReplicaSet {
             return Ok(Err(Wait::Horizon(at)));
         }
         leader.promise_timestamp(at, horizon, &self.clock);
-        let settled = leader.in_flight.first_key_value().is_none_or(|(first, _)| *first > at);
-        Ok(if settled || self.options.faults.unsafe_snapshots { Ok(at) } else { Err(Wait::ProposalsDone(at)) })
+        let is_safe = leader.in_flight.first_key_value().is_none_or(|(first, _)| *first > at);
+        Ok(if is_safe || self.options.faults.unsafe_snapshots { Ok(at) } else { Err(Wait::ProposalsDone(at)) })
     }
 
     /// Reads at a snapshot that is safe here; waits for intents.
@@ -429,7 +430,7 @@ fn span_read(read: &ReadOp, result: Option<&ReadResult>) -> Span {
 
 /// The leader's state. `state` must come from `lock_leader_state`.
 pub(super) fn leader(state: &mut State) -> &mut Leader {
-    state.leader.as_mut().expect("leading_state was called under the same lock")
+    state.leader.as_mut().expect("lock_leader_state was called under the same lock")
 }
 
 /// Refuses a timestamp that no valid clock can have reached. Adopting it could exhaust the timestamps.

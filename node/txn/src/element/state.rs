@@ -360,9 +360,9 @@ impl State {
         if self.is_satisfied(wait) {
             return None;
         }
-        let (woken, receiver) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         if !self.closed {
-            self.waiters.push(Waiter { wait, by, until, sender: woken });
+            self.waiters.push(Waiter { wait, by, until, sender });
         }
         Some(receiver)
     }

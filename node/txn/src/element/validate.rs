@@ -296,9 +296,9 @@ impl ReplicaSet {
         let since = self.now();
         // Staged writes were awaited before the locks were taken, so any found here were staged in between. Their
         // transaction may need these locks, so the wait for it is short.
-        let holding = WaitPolicy { holds_locks: true, ..*wait_policy };
+        let brief_wait = WaitPolicy { holds_locks: true, ..*wait_policy };
         loop {
-            let (intent, flight) = {
+            let (intent, in_flight) = {
                 let mut state = self.lock_leader_state()?;
                 let locks = &leader(&mut state).locks;
                 let own: Vec<&Bytes> = spans
@@ -312,17 +312,20 @@ impl ReplicaSet {
                         .find_map(|span| intent_table.writer_in(span, Some(txn)))
                         .or_else(|| own.iter().find_map(|key| intent_table.reader_of(key, Some(txn))))
                 };
-                let (intent, flight) = (blocker(&state.intents), blocker(&leader(&mut state).in_flight_intents));
+                let (intent, in_flight) = (blocker(&state.intents), blocker(&leader(&mut state).in_flight_intents));
                 // An early-released commit is not in doubt, so a timeout on it is reported as a lock timeout.
                 let decided = intent.clone().and_then(|key_intent| {
                     Some(KeyIntent { at: state.early_release(key_intent.txn)?.outcome, ..key_intent })
                 });
-                (intent.map(|key_intent| KeyConflict { key: key_intent.key, txn: key_intent.txn }), flight.or(decided))
+                (
+                    intent.map(|key_intent| KeyConflict { key: key_intent.key, txn: key_intent.txn }),
+                    in_flight.or(decided),
+                )
             };
-            if let Some(flight) = flight {
+            if let Some(in_flight) = in_flight {
                 let until = since + self.wait_limit(wait_policy, true);
-                if self.wait(Wait::ProposalsDone(flight.at), until).await? == WaitResult::TimedOut {
-                    let refusal = Refusal::LockTimeout { key: flight.key, holder: Some(flight.txn) };
+                if self.wait(Wait::ProposalsDone(in_flight.at), until).await? == WaitResult::TimedOut {
+                    let refusal = Refusal::LockTimeout { key: in_flight.key, holder: Some(in_flight.txn) };
                     return Err(Failure::Refused(refusal));
                 }
                 continue;
@@ -333,7 +336,7 @@ impl ReplicaSet {
             }
             match self.staged_by_others(txn, spans)? {
                 None => return Ok(()),
-                Some(staged) => self.wait_for_conflict(&staged, since, &holding).await?,
+                Some(staged) => self.wait_for_conflict(&staged, since, &brief_wait).await?,
             }
         }
     }

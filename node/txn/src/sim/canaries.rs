@@ -35,7 +35,7 @@ fn canaries() -> Vec<Canary> {
         canary("3: a batch starts over in all sets", 133, &[Batches, Slow], coordinator(|b| b.keep_stale_batch = true)),
         canary("11: a batch is validated", 43, &[Batches, Follower], coordinator(|b| b.skip_validation = true)),
         canary(
-            "4: the horizon binds the successor",
+            "4: the horizon binds the next leader",
             182,
             &[Slow, Deposed, Locks],
             element(|b| b.ignore_horizon = true),
@@ -48,7 +48,7 @@ fn canaries() -> Vec<Canary> {
             element(|b| b.ignore_in_flight_writes = true),
         ),
         canary("6: unknown is not failed", 8, &[Lossy, Deposed, Stall], coordinator(|b| b.unknown_as_failed = true)),
-        canary("7: proof of leadership", 37, &[Deposed, Straddle], false_quorum_checks),
+        canary("7: leadership is confirmed", 37, &[Deposed, Straddle], false_quorum_checks),
         canary("7: a vote is read when its request leaves", 737, &[Follower, Deposed, Straddle], early_vouchers),
         canary("7: the leader's index", 23, &[Follower], ignore_index),
         canary(
@@ -66,7 +66,7 @@ fn canaries() -> Vec<Canary> {
             element(|b| b.skip_term_fencing = true),
         ),
         canary("10: forgetting", 93, &[Slow, Crash], coordinator(|b| b.early_watermark = true)),
-        canary("11: unproven reads are validated", 4, &[Slow], coordinator(|b| b.skip_validation = true)),
+        canary("11: unconfirmed reads are validated", 4, &[Slow], coordinator(|b| b.skip_validation = true)),
         canary("12: the garbage threshold", 160, &[Gc, Straddle], element(|b| b.ignore_gc_threshold = true)),
         canary(
             "17: nothing is stamped while frozen",
@@ -81,13 +81,13 @@ fn canaries() -> Vec<Canary> {
             element(|b| b.ignore_lost_freeze = true),
         ),
         canary(
-            "17: the highest timestamp is no cut",
+            "17: the highest timestamp is no global snapshot",
             160,
             &[GlobalSnapshots, Straddle],
             coordinator(|b| b.skip_freeze = true),
         ),
         canary(
-            "17: a partial cut follows prepares",
+            "17: a partial snapshot follows prepares",
             98,
             &[GlobalSnapshots, PartialSnapshots, Straddle, Slow],
             coordinator(|b| b.skip_participant_freeze = true),
@@ -145,7 +145,12 @@ fn canaries() -> Vec<Canary> {
             &[PredicateReads, Slow],
             element(|b| b.skip_predicate_intents = true),
         ),
-        canary("25: a search is rechecked", 3, &[PredicateReads], coordinator(|b| b.advance_unvalidated = true)),
+        canary(
+            "25: a predicate read is validated",
+            3,
+            &[PredicateReads],
+            coordinator(|b| b.advance_unvalidated = true),
+        ),
         canary(
             "26: a read is validated when its key is staged",
             21,
@@ -153,14 +158,14 @@ fn canaries() -> Vec<Canary> {
             coordinator(|b| b.skip_staged_validation = true),
         ),
         canary(
-            "27: a holder has all that is committed",
+            "27: a lease holder has all commits",
             35,
             &[Local],
             SimFaults { false_leases: true, ..SimFaults::default() },
         ),
         canary("27: without a lease it is validated", 6, &[Local], coordinator(|b| b.skip_validation = true)),
         canary(
-            "28: a lock is handed on with its row",
+            "28: an early release passes the new row on",
             59,
             &[IsolationLevels, Locks],
             element(|b| b.stale_early_release = true),
@@ -209,7 +214,7 @@ fn canaries() -> Vec<Canary> {
         canary("reads are locked while prepared", 1, &[Slow], element(|b| b.skip_read_locks = true)),
         canary("13: intents are waited for", 100, &[Slow], element(|b| b.skip_intent_wait = true)),
         canary("a refusal is replicated", 8, &[Lossy, Slow, Crash], element(|b| b.unlogged_refusal = true)),
-        canary("a repetition reads again", 5, &[], coordinator(|b| b.retry_without_reading = true)),
+        canary("a retry reads again", 5, &[], coordinator(|b| b.retry_without_reading = true)),
         canary("all must prepare", 1, &[Slow], coordinator(|b| b.early_ack = true)),
     ]
 }

@@ -46,15 +46,15 @@ pub(crate) async fn epoch_client(world: Arc<World>, gateway: usize) {
             let _ = scan_stamped(&world, &mut reader, at).await;
         }
         drop(reader);
-        let cutting = async {
+        let power_cut = async {
             tokio::time::sleep(rng.ms(0, 40)).await;
             cut_power(&world);
         };
-        let (Ok(Some(epoch)), ()) = tokio::join!(biased; make(&world, &coordinator), cutting) else { continue };
+        let (Ok(Some(epoch)), ()) = tokio::join!(biased; make(&world, &coordinator), power_cut) else { continue };
         cut_power(&world);
         if rng.chance(25) {
-            let terms = (Duration::from_secs(24 * 3600), rng.chance(70));
-            if coordinator.hold_epochs(&epoch.sets, epoch.number, vec![epoch.at], terms).await == Ok(true) {
+            let hold = (Duration::from_secs(24 * 3600), rng.chance(70));
+            if coordinator.hold_epochs(&epoch.sets, epoch.number, vec![epoch.at], hold).await == Ok(true) {
                 world.epoch_history.lock().held.push(epoch.clone());
             }
         }
@@ -84,7 +84,7 @@ fn cut_power(world: &World) {
 }
 
 async fn make(world: &World, coordinator: &Coordinator) -> Result<Option<Epoch>, TxnError> {
-    let (sets, asked) = (sets_of(world), world.event());
+    let (sets, requested) = (sets_of(world), world.event());
     let marked = coordinator.epoch_statuses(&sets).await?.iter().map(|status| status.last_marked).max().unwrap_or(0);
     let mut reader = coordinator.begin(Options::default());
     if !reader.take_global_snapshot(&sets).await? {
@@ -92,7 +92,7 @@ async fn make(world: &World, coordinator: &Coordinator) -> Result<Option<Epoch>,
     }
     let made = coordinator.make_epoch(&reader, &sets, marked).await?;
     super::trace(|| format!("made: {made:?}"));
-    world.epoch_history.lock().made.extend(made.clone().map(|epoch| (epoch, asked, world.event())));
+    world.epoch_history.lock().made.extend(made.clone().map(|epoch| (epoch, requested, world.event())));
     Ok(made)
 }
 
@@ -200,13 +200,13 @@ impl EpochHistory {
             let writes = history.iter().filter_map(|record| Some((stamp(record)?, *record.writes.get(&key)?)));
             writes.filter(|(stamp, _)| *stamp <= at.0).max().and_then(|(_, value)| value)
         };
-        for (epoch, asked, given) in &self.made {
+        for (epoch, requested, given) in &self.made {
             let mut others = self.made.iter().map(|(other, ..)| other);
             if let Some(other) = others.find(|other| other.number.cmp(&epoch.number) != other.at.cmp(&epoch.at)) {
                 return Err(format!("{epoch:?} and {other:?} disagree about their order"));
             }
             for (record, stamp) in history.iter().filter_map(|record| Some((record, stamp(record)?))) {
-                let is_before = record.result == ClientResult::Committed && record.respond < *asked;
+                let is_before = record.result == ClientResult::Committed && record.respond < *requested;
                 if (is_before && stamp > epoch.at.0) || (record.invoke > *given && stamp <= epoch.at.0) {
                     return Err(format!("transaction {} lies on the wrong side of {epoch:?}", record.txn));
                 }

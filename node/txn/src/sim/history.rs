@@ -138,12 +138,18 @@ pub(crate) fn timestamp_order_is_serial(
 mod tests {
     use super::*;
 
-    fn record(txn: u32, at: (u64, u64), told: ClientResult, reads: &[(Key, Value)], writes: &[(Key, Value)]) -> Record {
+    fn record(
+        txn: u32,
+        at: (u64, u64),
+        result: ClientResult,
+        reads: &[(Key, Value)],
+        writes: &[(Key, Value)],
+    ) -> Record {
         Record {
             txn,
             invoke: at.0,
             respond: at.1,
-            result: told,
+            result,
             reads: reads.iter().copied().collect(),
             exists: BTreeSet::new(),
             non_matching: BTreeSet::new(),

@@ -152,7 +152,7 @@ impl SimSet {
     }
 
     pub(crate) fn process(&self, replica: usize) -> Process {
-        self.state.lock().replicas[replica].running.clone().expect("elements are seated at the start")
+        self.state.lock().replicas[replica].running.clone().expect("elements are started at the start")
     }
 
     pub(crate) fn element(&self, replica: usize) -> Arc<ReplicaSet> {
@@ -242,7 +242,7 @@ impl SimSet {
                 let at = state.replicas[replica].applied;
                 let Some(entry) = state.log.get(at).cloned() else { break };
                 state.replicas[replica].applied += 1;
-                let running = state.replicas[replica].running.as_ref().expect("elements are seated");
+                let running = state.replicas[replica].running.as_ref().expect("elements are started");
                 (Arc::clone(&running.element), entry)
             };
             let index = entry.index as usize;
@@ -331,8 +331,8 @@ impl SimSet {
     fn leads(&self, log: &SimReplicaLog, term: Term) -> bool {
         let state = self.state.lock();
         let replica = &state.replicas[log.replica];
-        let lives = !state.stalled && replica.process == log.process;
-        lives && state.leader == log.replica && state.term == term && replica.leads == Some(term)
+        let is_running = !state.stalled && replica.process == log.process;
+        is_running && state.leader == log.replica && state.term == term && replica.leads == Some(term)
     }
 }
 

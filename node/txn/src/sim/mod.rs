@@ -79,7 +79,7 @@ fn random_grids_are_strictly_serializable() {
     for seed in first..first + number("QUORATE_RUNS").unwrap_or(500) {
         match run(seed, &SimFaults::default(), None) {
             Ok(tally) => sum.iter_mut().zip(tally).for_each(|(sum, n)| *sum += n),
-            Err((why, story)) => panic!("QUORATE_SEED={seed}: {why}\n{story}"),
+            Err((why, report)) => panic!("QUORATE_SEED={seed}: {why}\n{report}"),
         }
     }
     let [committed, refused, unknown] = sum;
@@ -106,7 +106,7 @@ fn a_wait_for_a_transaction_in_doubt_ends_once_a_leader_lasts() {
 
 #[test]
 fn a_seed_leads_to_the_same_history_every_time() {
-    let story = |seed| {
+    let report = |seed| {
         runtime().block_on(async {
             let world = World::new(seed, SimFaults::default(), None);
             let result = world.run().await;
@@ -114,6 +114,6 @@ fn a_seed_leads_to_the_same_history_every_time() {
         })
     };
     for seed in 1..20 {
-        assert_eq!(story(seed), story(seed), "seed {seed}");
+        assert_eq!(report(seed), report(seed), "seed {seed}");
     }
 }

@@ -27,10 +27,10 @@ pub(super) async fn transaction(world: &Arc<World>, gateway: usize) {
 
 /// Returns whether the mutex is held. It is not if it was skipped.
 async fn lock(session: &mut Session, mode: LockMode) -> Result<bool, TxnError> {
-    let ((set, key), skip) = (place(MUTEX), session.world.rng.chance(15));
+    let ((set, key), skip_locked) = (place(MUTEX), session.world.rng.chance(15));
     let locked = session
         .txn
-        .lock(set, &[key], LockParams { mode, skip_locked: skip, is_explicit: true, ..LockParams::default() })
+        .lock(set, &[key], LockParams { mode, skip_locked, is_explicit: true, ..LockParams::default() })
         .await?;
     Ok(locked != [LockResult::Skipped])
 }

@@ -183,8 +183,8 @@ impl Network {
     /// The replica that receives a message for the leader.
     fn receiver(&self, set: &SimSet) -> Process {
         let deposed = set.deposed();
-        let ordered = self.scripted.lock().to_deposed.contains(&set.set);
-        let replica = if ordered && !deposed.is_empty() {
+        let is_scripted = self.scripted.lock().to_deposed.contains(&set.set);
+        let replica = if is_scripted && !deposed.is_empty() {
             deposed[0]
         } else if !deposed.is_empty() && self.injects_fault(self.faults.to_deposed) {
             *self.rng.pick(&deposed)
@@ -255,14 +255,14 @@ impl SimRouter {
     /// A router for an instance without replicas.
     pub(crate) fn new(network: &Arc<Network>) -> SimRouter {
         let late = [0, 400, 30, 3000, 5][network.router_count.fetch_add(1, Ordering::Relaxed) % 5];
-        let informed = (network.set_replacements.lock().len(), Duration::from_millis(late));
+        let replacement_lag = (network.set_replacements.lock().len(), Duration::from_millis(late));
         SimRouter {
             network: Arc::clone(network),
             local_replica: None,
             ignore_index: false,
             false_leases: false,
             early_vouchers: None,
-            replacement_lag: informed,
+            replacement_lag,
             delays_outcomes: false,
         }
     }

@@ -203,18 +203,18 @@ impl Script {
         }
         if command.name == "begin" {
             let gateway: usize = args.lookup_parse("gateway")?.unwrap_or(1);
-            let manner = args.next_pos().map(|arg| arg.value.as_str());
+            let mode = args.next_pos().map(|arg| arg.value.as_str());
             args.reject_rest()?;
             let options = Options {
-                shared_locks: manner == Some("locks"),
-                detects_deadlocks: matches!(manner, Some("queues" | "weak")),
-                batches: matches!(manner, Some("queues" | "weak")),
-                lock_sessions: manner == Some("weak"),
+                shared_locks: mode == Some("locks"),
+                detects_deadlocks: matches!(mode, Some("queues" | "weak")),
+                batches: matches!(mode, Some("queues" | "weak")),
+                lock_sessions: mode == Some("weak"),
                 ..Options::default()
             };
             let _guard = self.runtime.enter();
             let mut txn = self.gateways[gateway - 1].1.begin(options);
-            if manner == Some("weak") {
+            if mode == Some("weak") {
                 txn.scope_reads_to_savepoints();
             }
             self.sessions.insert(name.to_owned(), Session { gateway, state: SessionState::Idle(Box::new(txn)) });

@@ -350,7 +350,10 @@ impl Session {
         if let (true, Err(TxnError::Retry { cause: RetryCause::Conflict | RetryCause::Lock, .. })) =
             (self.has_global_snapshot, &ended)
         {
-            world.report_failure(format!("transaction {} reads at a cut and loses to a writer", self.number));
+            world.report_failure(format!(
+                "transaction {} reads at a global snapshot and conflicts with a writer",
+                self.number
+            ));
         }
         let mut history = world.history.lock();
         let record = &mut history[self.at];

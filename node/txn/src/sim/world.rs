@@ -510,12 +510,12 @@ impl World {
             let kept = tokio::time::timeout(Duration::from_secs(60), epochs::read_retained_epochs(self)).await;
             kept.map_err(|_| "the last epochs cannot be read in the end")??;
         }
-        let told = async {
+        let delivered = async {
             while self.gateways.iter().any(|gateway| gateway.lock().unfinished() > 0) {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        if tokio::time::timeout(Duration::from_secs(60), told).await.is_err() {
+        if tokio::time::timeout(Duration::from_secs(60), delivered).await.is_err() {
             return Err("outcomes are not told in the end".into());
         }
         let same = tokio::time::timeout(Duration::from_secs(60), self.compare_replicas()).await;
@@ -668,7 +668,7 @@ impl World {
     pub(crate) fn tally(&self) -> [usize; 3] {
         let history = self.history.lock();
         [ClientResult::Committed, ClientResult::Refused, ClientResult::Unknown]
-            .map(|told| history.iter().filter(|r| r.result == told).count())
+            .map(|result| history.iter().filter(|r| r.result == result).count())
     }
 
     /// The history, for the report of a failure.

@@ -114,8 +114,8 @@ impl Store {
         keys: &[&[u8]],
     ) -> Result<Vec<(usize, Vec<u8>)>, StoreError> {
         let mut versions = Vec::new();
-        let may_have = |key: &&[u8]| backlog.values().any(|backlog_entry| backlog_entry.may_contain(key));
-        if let Some(first) = keys.iter().position(may_have) {
+        let may_contain = |key: &&[u8]| backlog.values().any(|backlog_entry| backlog_entry.may_contain(key));
+        if let Some(first) = keys.iter().position(may_contain) {
             self.kv.get_many(Family::Staged, &keys[first..], &mut |at, entry| {
                 versions.extend(self.version_of(backlog, entry).transpose().map(|version| Ok((first + at, version?))));
             })?;
@@ -144,8 +144,8 @@ impl Store {
         let (reverse, mut limit, mut from) = (range.reverse, PREFETCH_WRITES.0, None::<Bytes>);
         loop {
             let rest = from.as_deref().map_or(range, |from| range.split(from).1);
-            let PrefetchedVersions { bytes, offsets: places, resume } = self.read_ahead(backlog, rest, limit)?;
-            let versions = places.iter().map(|[key, version, end]| (&bytes[*key..*version], &bytes[*version..*end]));
+            let PrefetchedVersions { bytes, offsets, resume } = self.read_ahead(backlog, rest, limit)?;
+            let versions = offsets.iter().map(|[key, version, end]| (&bytes[*key..*version], &bytes[*version..*end]));
             let (mut ahead, mut flow) = (versions.peekable(), ControlFlow::Continue(()));
             let segment = resume.as_deref().map_or(rest, |resume| rest.split(resume).0);
             self.gaps.scan(&*self.kv, segment, snapshot, &mut |key, installed| {
@@ -206,9 +206,9 @@ impl Store {
 
 impl Batch {
     /// Stores a transaction's backlog entry, or deletes it if `None`.
-    pub(crate) fn put_backlog_entry(&mut self, txn: TxnId, leftover: Option<&BacklogEntry>) {
+    pub(crate) fn put_backlog_entry(&mut self, txn: TxnId, entry: Option<&BacklogEntry>) {
         let key = prefixed(PREFIX_BACKLOG, &record::txn_key(txn));
-        match leftover {
+        match entry {
             Some(backlog_entry) => {
                 self.put(Family::Meta, key, postcard::to_stdvec(backlog_entry).expect("it has no unserialisable parts"))
             }

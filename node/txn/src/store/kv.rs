@@ -197,8 +197,8 @@ pub(crate) trait Kv: Send + Sync {
     /// [`Kv::get`] for many keys. `found` gets the position and value of each existing key, in order. Faster if the
     /// keys ascend and lie close together.
     fn get_many(&self, family: Family, keys: &[&[u8]], found: FoundCallback<'_>) -> Result<(), StoreError> {
-        let mut places = keys.iter().enumerate();
-        places.try_for_each(|(at, key)| self.get(family, key, &mut |value| found(at, value)).map(drop))
+        let mut numbered = keys.iter().enumerate();
+        numbered.try_for_each(|(at, key)| self.get(family, key, &mut |value| found(at, value)).map(drop))
     }
 
     /// Visits entries in order until the visitor breaks. Entries written meanwhile may or may not be seen. In

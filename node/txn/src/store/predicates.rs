@@ -54,7 +54,7 @@ impl Store {
         matches_predicate: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<Option<TxnId>, StoreError> {
         let (mut writer, mut has_matched) = (None, false);
-        let mut look = |version: &[u8]| {
+        let mut visit_version = |version: &[u8]| {
             let (head, value) = VersionHead::split(version).ok_or_else(|| self.malformed(Family::Rows))?;
             writer.get_or_insert(head.txn);
             has_matched = !head.deleted && matches_predicate(value);
@@ -70,21 +70,21 @@ impl Store {
         if let Some(backlog) = self.backlog()
             && let Some(version) = self.backlog_version(&backlog, key)?
         {
-            flow = look(&version)?;
+            flow = visit_version(&version)?;
         }
         if flow.is_continue()
             && let Some(version) = self.get(Family::Rows, key)?
-            && look(&version)?.is_continue()
+            && visit_version(&version)?.is_continue()
         {
             let installed = VersionHead::decode(&version).ok_or_else(|| self.malformed(Family::Rows))?;
             let start = record::history_key(key, installed.prepare);
             let range = KeyRange { start: Some(&start), end: None, reverse: false };
             self.kv.scan(Family::History, range, &mut |entry, value| {
-                let is_over = record::superseded_at(value).is_some_and(|superseded| superseded <= snapshot);
-                if is_over || !entry.starts_with(record::prefix_of_history_key(&start)) {
+                let is_too_old = record::superseded_at(value).is_some_and(|superseded| superseded <= snapshot);
+                if is_too_old || !entry.starts_with(record::prefix_of_history_key(&start)) {
                     return Ok(ControlFlow::Break(()));
                 }
-                look(record::history_version(value).ok_or_else(|| self.malformed(Family::History))?)
+                visit_version(record::history_version(value).ok_or_else(|| self.malformed(Family::History))?)
             })?;
         }
         Ok(writer.filter(|_| has_matched))

@@ -327,7 +327,7 @@ mod tests {
         let (prepare, commit, outcome) = (Timestamp(3), Timestamp(5), Timestamp(8));
         let multi = VersionHead { prepare, commit, outcome, txn: TxnId(4), deleted: true };
         assert_eq!(VersionHead::split(&multi.encode(None)), Some((multi, b"".as_slice())));
-        assert_eq!(VersionHead::decode(&multi.encode(None)[..30]), None, "a cut version is damaged");
+        assert_eq!(VersionHead::decode(&multi.encode(None)[..30]), None, "a truncated version is damaged");
     }
 
     #[test]

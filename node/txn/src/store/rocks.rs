@@ -274,15 +274,15 @@ impl RocksKv {
             ColumnFamilyDescriptor::new(family.name(), options)
         }));
         let db = DB::open_cf_descriptors(&options, path, families).map_err(|e| damaged(path, &e))?;
-        let (cached, reading, mut writing) =
+        let (cached, read_options, mut write_options) =
             (CachedRows::new(&memory.rows), ReadOptions::default(), WriteOptions::default());
-        writing.disable_wal(true);
+        write_options.disable_wal(true);
         Ok(RocksKv {
             db,
             memory: memory.clone(),
             row_cache: cached,
-            read_options: reading,
-            write_options: writing,
+            read_options,
+            write_options,
             path: path.to_owned(),
             thresholds: thresholds.clone(),
             sweep: Sweep::default(),

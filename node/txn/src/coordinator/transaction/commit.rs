@@ -288,7 +288,7 @@ impl Transaction {
         };
         in_doubt_guard.disarm();
         failpoint::hit("gateway.before_outcomes");
-        let told = if faults_of(&shared).early_watermark { id.detached() } else { Arc::clone(id) };
+        let watermark_guard = if faults_of(&shared).early_watermark { id.detached() } else { Arc::clone(id) };
         for (part, vote) in self.parts.iter_mut().filter(|part| part.is_participant()).zip(&votes) {
             if let (Vote::Prepared(at), Some(TxnError::Duplicate { .. })) = (vote, &failed) {
                 // The error is a result too. The client's next snapshot must meet these intents, and wait until they
@@ -297,8 +297,8 @@ impl Transaction {
             }
             if !matches!(vote, Vote::No) {
                 match self.aborts_sent.as_mut().filter(|_| outcome == Outcome::Aborted) {
-                    Some(sent) => sent.push(part.link.notify_watched(Notification::Outcome(outcome), &told)),
-                    None => part.link.notify(Notification::Outcome(outcome), &told),
+                    Some(sent) => sent.push(part.link.notify_watched(Notification::Outcome(outcome), &watermark_guard)),
+                    None => part.link.notify(Notification::Outcome(outcome), &watermark_guard),
                 }
                 part.lock_registration = None;
             }

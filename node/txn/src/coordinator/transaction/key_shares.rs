@@ -31,9 +31,9 @@ impl Transaction {
     /// Makes the commit take these keys in [`LockMode::KeyShare`], if they fit into its request. Sends nothing.
     pub fn claim_key_shares(&mut self, set: SetId, keys: &[Bytes]) {
         let at = self.part(set);
-        let spans = &mut self.parts[at].read_set;
-        if spans.can_claim_key_shares(keys) {
-            keys.iter().for_each(|key| spans.add_key_share(key));
+        let read_set = &mut self.parts[at].read_set;
+        if read_set.can_claim_key_shares(keys) {
+            keys.iter().for_each(|key| read_set.add_key_share(key));
         }
     }
 

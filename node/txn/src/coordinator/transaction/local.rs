@@ -31,8 +31,8 @@ impl Transaction {
     /// Like [`Self::begin_by_lease`], without a lease. The transaction fails if the element lacks a change to its
     /// reads, so the caller should be able to retry it automatically.
     pub fn begin_optimistically(&mut self, set: SetId) -> bool {
-        let answered = self.shared.link(set).last_response_ms.load(Ordering::Relaxed);
-        self.shared.milliseconds() <= answered + RECENT_RESPONSE_MS && self.begin_locally(set, false)
+        let last_response = self.shared.link(set).last_response_ms.load(Ordering::Relaxed);
+        self.shared.milliseconds() <= last_response + RECENT_RESPONSE_MS && self.begin_locally(set, false)
     }
 
     fn begin_locally(&mut self, set: SetId, by_lease: bool) -> bool {
@@ -61,8 +61,9 @@ impl Transaction {
     pub(super) async fn read_beyond_local_snapshot(&mut self, requests: &mut [SetRequest<'_>]) -> Result<(), TxnError> {
         let to = self.above_snapshot(self.shared.clock.now());
         let mut read = (0..self.parts.len()).filter(|at| !self.parts[*at].read_set.is_empty());
-        let only = read.next().filter(|at| read.next().is_none() && self.parts[*at].read_set.is_small());
-        let Some(at) = only.filter(|_| self.staging.is_none() && !self.shared.config.faults.advance_unvalidated) else {
+        let only_part = read.next().filter(|at| read.next().is_none() && self.parts[*at].read_set.is_small());
+        let Some(at) = only_part.filter(|_| self.staging.is_none() && !self.shared.config.faults.advance_unvalidated)
+        else {
             self.advance_snapshot(to).await?;
             return self.read_at_snapshot(requests).await;
         };

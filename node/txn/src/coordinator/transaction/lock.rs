@@ -45,8 +45,8 @@ pub struct LockParams<'a> {
 impl LockParams<'_> {
     /// The request that locks keys in this way.
     pub(super) fn request(&self, wait_policy: WaitPolicy, keys: &[Bytes], at: Option<Timestamp>) -> Operation {
-        let LockParams { mode, skip_locked: skip, existing_only, is_explicit, .. } = *self;
-        let request = LockRequest { wait_policy, keys: keys.to_vec(), mode, skip_locked: skip, at };
+        let LockParams { mode, skip_locked, existing_only, is_explicit, .. } = *self;
+        let request = LockRequest { wait_policy, keys: keys.to_vec(), mode, skip_locked, at };
         if existing_only || is_explicit || matches!(mode, LockMode::KeyShare | LockMode::Probe | LockMode::Guard) {
             Operation::LockKeys(Box::new((request, LockOptions { existing_only, ..LockOptions::default() })))
         } else {
@@ -242,7 +242,7 @@ impl Transaction {
             |row: &LockedRow| params.is_relied_on(row) && !matches!(params.mode, LockMode::KeyShare | LockMode::Guard);
         let read = locked().filter(|(_, row)| is_read(row));
         let reads: Vec<ReadOp> = read.map(|(key, _)| ReadOp::Get { key: key.clone() }).collect();
-        let mut are_bound = Vec::from_iter(rows.iter().flatten().map(|row| params.is_relied_on(row))).into_iter();
+        let mut relied_on = Vec::from_iter(rows.iter().flatten().map(|row| params.is_relied_on(row))).into_iter();
         // The commit validates only from the snapshot on. A leader whose safe snapshot is lower (its clock is behind,
         // and it may be deposed) has not returned the rows as of the snapshot, so they are read again.
         let behind = self.snapshot.is_some_and(|snapshot| safe < snapshot);
@@ -264,7 +264,7 @@ impl Transaction {
                 continue;
             };
             match params.mode {
-                _ if are_bound.next() != Some(true) => {}
+                _ if relied_on.next() != Some(true) => {}
                 LockMode::KeyShare => part.read_set.add_key_share(key),
                 LockMode::Guard => part.read_set.add_guard(key),
                 _ if self.shared.config.faults.skip_locked_validation => {}
@@ -395,9 +395,9 @@ impl Transaction {
     pub(super) async fn release_all_locks(&mut self) {
         let Some(id) = self.id.as_ref().filter(|_| self.options.detects_deadlocks && !self.committing) else { return };
         let held = self.parts.iter_mut().filter_map(|part| part.lock_registration.take().map(|_| &part.link));
-        let told = held.map(|link| (link.notify_watched(Notification::Unlock, id), link.down.load(Ordering::Relaxed)));
-        let heard: Vec<_> = told.filter_map(|(heard, is_down)| (!is_down).then_some(heard)).collect();
+        let sent = held.map(|link| (link.notify_watched(Notification::Unlock, id), link.down.load(Ordering::Relaxed)));
+        let delivered: Vec<_> = sent.filter_map(|(delivered, is_down)| (!is_down).then_some(delivered)).collect();
         // A set that does not respond is unlocked in the background.
-        let _ = Box::pin(tokio::time::timeout(UNLOCK_TIMEOUT, join_all(heard))).await;
+        let _ = Box::pin(tokio::time::timeout(UNLOCK_TIMEOUT, join_all(delivered))).await;
     }
 }

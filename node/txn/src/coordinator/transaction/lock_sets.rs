@@ -293,8 +293,8 @@ impl Transaction {
             return Err(TxnError::retry(RetryCause::Lock));
         }
         if skip && !self.shared.config.faults.ignore_lock_order {
-            let took_nothing = |response: &LockResponse, asked: usize| {
-                response.rows.iter().filter(|row| row.is_none()).count() == asked
+            let took_nothing = |response: &LockResponse, requested: usize| {
+                response.rows.iter().filter(|row| row.is_none()).count() == requested
             };
             let mut releases = Vec::new();
             for (number, keys) in new_keys.into_iter().enumerate().skip(kept) {

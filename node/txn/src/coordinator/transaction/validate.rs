@@ -231,8 +231,8 @@ impl Transaction {
                 other => Err(unexpected("Snapshot", &other)),
             }
         });
-        let quiet_from = try_join_all(fences).await?.into_iter().max().unwrap_or_default();
-        self.advance_snapshot(self.above_snapshot(quiet_from)).await
+        let fenced_at = try_join_all(fences).await?.into_iter().max().unwrap_or_default();
+        self.advance_snapshot(self.above_snapshot(fenced_at)).await
     }
 
     /// The later of `at` and the first timestamp above the snapshot.

@@ -64,9 +64,9 @@ impl LockTable {
     /// Grants exported locks. The table must hold nothing but other locks of the same export.
     pub(crate) fn import(
         &mut self,
-        ExportedLocks { txn, lock_session, last_release: released, keys, runs, spans, guards }: ExportedLocks,
+        ExportedLocks { txn, lock_session, last_release, keys, runs, spans, guards }: ExportedLocks,
     ) {
-        self.owners.insert(txn, Owner { lock_session, last_release: released, ..Owner::default() });
+        self.owners.insert(txn, Owner { lock_session, last_release, ..Owner::default() });
         for (age, key, mode) in keys {
             self.grant(&key, (txn, age), mode);
         }

@@ -31,8 +31,8 @@ fn history() -> Vec<AppliedEntry> {
         batch,
         writes: (0..200).map(|n| write(&format!("s{}", n * 2 + batch), Some("staged"))).collect(),
     };
-    let mut closing = record(160, "s7", "not staged", 2);
-    closing.writes.push(write("a", None));
+    let mut last_record = record(160, "s7", "not staged", 2);
+    last_record.writes.push(write("a", None));
     let commands = vec![
         vec![
             logged(10, Command::Commit { txn: id(1), writes: vec![write("a", Some("1")), write("b", Some("1"))] }),
@@ -57,7 +57,7 @@ fn history() -> Vec<AppliedEntry> {
         )],
         vec![
             logged(150, large(1)),
-            logged(160, Command::Prepare { txn: id(50), record: closing }),
+            logged(160, Command::Prepare { txn: id(50), record: last_record }),
             logged(161, Command::Commit { txn: id(6), writes: vec![write("b", None)] }),
             logged(170, Command::Resolve { txn: id(50), outcome: committed(165) }),
             logged(180, Command::Commit { txn: id(7), writes: vec![write("s8", Some("after"))] }),
@@ -115,7 +115,7 @@ fn apply_at_level_1_matches_released_binaries() {
         };
         element.store.kv().scan(family, KeyRange::default(), &mut visit).unwrap();
     }
-    assert_eq!(digest.digest(), 1_519_926_500_029_017_229, "what the programs of commit 496a7fb write");
+    assert_eq!(digest.digest(), 1_519_926_500_029_017_229, "what the binaries of commit 496a7fb write");
 }
 
 #[test]

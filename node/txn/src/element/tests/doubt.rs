@@ -44,7 +44,7 @@ async fn all_prepared_commits_at_the_highest_prepare() {
     pair.b.advance(300);
     let highest = at.max(prepare_at(&pair.b, "b").await);
     pair.wait(400).await;
-    assert!(matches!(pair.a.status(1, false).await, TxnStatus::Prepared(_)), "patience lasts 500 ms");
+    assert!(matches!(pair.a.status(1, false).await, TxnStatus::Prepared(_)), "the timeout is 500 ms");
     pair.wait(600).await;
     for (set, key) in [(&pair.a, "a"), (&pair.b, "b")] {
         assert_eq!(set.status(1, false).await, TxnStatus::Ended(Outcome::Committed(highest)));

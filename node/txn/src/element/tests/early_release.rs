@@ -37,7 +37,7 @@ async fn prepared(wanted: &[&'static str]) -> (TestSet, Operation, JoinHandle<Re
     set.run_until_idle().await;
     set.advance(1);
     let prepare = prepare(1, 1, set.snapshot().await.0, &["a"], &[("a", Some("1")), ("b", None)]);
-    let Ok(Reply::Prepared(at)) = set.call(prepare).await else { panic!("nothing is in its way") };
+    let Ok(Reply::Prepared(at)) = set.call(prepare).await else { panic!("it has no conflict") };
     set.hold_proposals(true);
     (set, Operation::Resolve { txn: id(1), outcome: Outcome::Committed(at) }, waiting)
 }
@@ -158,9 +158,9 @@ async fn client_does_not_conflict_with_its_last_commit_after_a_leader_change() {
 
 #[tokio::test]
 async fn skip_locked_waits_briefly_for_a_prepared_writer_without_its_lock() {
-    for (handed_on, ends) in [(true, true), (true, false), (false, true), (false, false)] {
+    for (is_released, ends) in [(true, true), (true, false), (false, true), (false, false)] {
         let (set, resolve, _) = prepared(&["d"]).await;
-        if handed_on {
+        if is_released {
             set.send(resolve.clone());
         } else {
             set.start_term(2);
@@ -178,11 +178,11 @@ async fn skip_locked_waits_briefly_for_a_prepared_writer_without_its_lock() {
             set.advance(1001);
         }
         set.run_until_idle().await;
-        assert!(skipping.is_finished(), "{handed_on}, {ends}");
+        assert!(skipping.is_finished(), "{is_released}, {ends}");
         let response = skipping.await.unwrap().result;
         let Ok(Reply::LockedRows { rows, .. }) = response else { panic!("{response:?}") };
         let values: Vec<_> = rows.into_iter().map(|row| row.map(|row| row.value)).collect();
-        assert_eq!(values, [ends.then(|| Some(b("1"))), Some(None)], "{handed_on}");
+        assert_eq!(values, [ends.then(|| Some(b("1"))), Some(None)], "{is_released}");
     }
 }
 

@@ -43,7 +43,7 @@ async fn next_leader_reports_waiters_for_a_prepared_transaction() {
     assert_eq!(held_locks[&id(3)].waits_for, [id(1)]);
     waiting.abort();
     drop(waiting.await);
-    assert!(awaited_txns(&set).is_empty(), "nobody waits any more");
+    assert!(awaited_txns(&set).is_empty(), "the waiter is gone");
 }
 
 fn awaited_txns(set: &TestSet) -> Vec<TxnId> {
@@ -68,7 +68,7 @@ async fn locks_of_a_silent_gateway_are_dropped_but_not_those_of_prepared_transac
     set.run_until_idle().await;
     (0..5).for_each(|_| set.advance(590));
     set.run_until_idle().await;
-    assert!(!a.is_finished(), "a sign of life keeps the locks");
+    assert!(!a.is_finished(), "a heartbeat keeps the locks");
     set.advance(100);
     set.run_until_idle().await;
     assert!(a.is_finished());
@@ -182,7 +182,7 @@ async fn system_key_lock_waits_for_readers_and_refuses_new_ones() {
     set.apply_held().await;
     assert!(reader.await.unwrap().result.is_ok() && waiting.await.unwrap().result.is_ok());
     set.call(commit(1, 4, snapshot, &["row"], &[("c", Some("1"))])).await.expect("other locks keep no reader back");
-    set.call(commit(1, 2, snapshot, &[SYSTEM], &[(SYSTEM, Some("new"))])).await.expect("nobody is in its way");
+    set.call(commit(1, 2, snapshot, &[SYSTEM], &[(SYSTEM, Some("new"))])).await.expect("it has no conflict");
 }
 
 /// Transaction 1 has locked the system key and read "row". The prepare of transaction 2, which writes "row", is in
@@ -337,5 +337,5 @@ async fn lock_drain_lets_holders_finish_and_redirects_new_requests() {
     assert!(set.element.drain_locks(time));
     assert!(is_redirected(1).await);
     set.advance(100);
-    set.call(lock(4, &["free"])).await.expect("nobody has taken over");
+    set.call(lock(4, &["free"])).await.expect("the drain has timed out");
 }

@@ -13,7 +13,7 @@ async fn prepared() -> (TestSet, Timestamp) {
     let snapshot = set.snapshot().await.0;
     let prepare =
         Operation::Prepare { term: 1, txn: id(1), snapshot, reads, writes, staged: 1, participants: vec![1, 2] };
-    let Ok(Reply::Prepared(at)) = set.call(prepare).await else { panic!("nothing is in its way") };
+    let Ok(Reply::Prepared(at)) = set.call(prepare).await else { panic!("it has no conflict") };
     (set, at)
 }
 

@@ -602,22 +602,22 @@ async fn rule_17_writers_wait_during_a_freeze_and_commit_above_the_snapshot() {
     assert!(!writing.is_finished() && !preparing.is_finished());
     assert_eq!(set.get("k").await, Some(b("old")), "readers go on");
     // Another set's clock is ahead.
-    let cut = at.plus(Duration::from_secs(60));
-    let index = match set.call(Operation::Cut { term, freeze_id: freeze, at: Some(cut) }).await {
-        Ok(Reply::Snapshot { snapshot, index }) if snapshot == cut => index,
+    let global_snapshot = at.plus(Duration::from_secs(60));
+    let index = match set.call(Operation::Cut { term, freeze_id: freeze, at: Some(global_snapshot) }).await {
+        Ok(Reply::Snapshot { snapshot, index }) if snapshot == global_snapshot => index,
         other => panic!("{other:?}"),
     };
     set.run_until_idle().await;
-    assert!(committed(writing.await.unwrap().result) > cut);
-    assert!(prepared(preparing.await.unwrap().result) > cut);
+    assert!(committed(writing.await.unwrap().result) > global_snapshot);
+    assert!(prepared(preparing.await.unwrap().result) > global_snapshot);
     let read = Operation::ReadAtGlobalSnapshot {
-        at: cut,
+        at: global_snapshot,
         index,
         wait_policy: wait_policy(None),
         reads: vec![ReadOp::Get { key: b("k") }],
     };
     let rows = vec![ReadResult::Value(Some(b("old")))];
-    assert_eq!(set.call(read).await, Ok(Reply::Read { snapshot: cut, index, results: rows }));
+    assert_eq!(set.call(read).await, Ok(Reply::Read { snapshot: global_snapshot, index, results: rows }));
 }
 
 #[tokio::test]
@@ -640,13 +640,14 @@ async fn rule_17_nothing_is_in_flight_when_a_set_is_frozen() {
 async fn rule_17_a_global_snapshot_needs_an_unbroken_freeze_under_one_leader() {
     let set = TestSet::new();
     let refused = Err(Failure::Refused(Refusal::NotFrozen));
-    let cut = |(term, freeze, at): (Term, u64, Timestamp)| Operation::Cut { term, freeze_id: freeze, at: Some(at) };
+    let global_snapshot =
+        |(term, freeze, at): (Term, u64, Timestamp)| Operation::Cut { term, freeze_id: freeze, at: Some(at) };
     let first = freeze(&set).await;
     set.start_term(2);
-    assert_eq!(set.call(cut(first)).await, refused, "its successor knows of no freeze");
+    assert_eq!(set.call(global_snapshot(first)).await, refused, "the new leader knows of no freeze");
     let second = freeze(&set).await;
     set.confirms_leadership(false);
-    assert_eq!(set.call(cut(second)).await, Err(Failure::NotLeader { hint: None }), "it may be deposed");
+    assert_eq!(set.call(global_snapshot(second)).await, Err(Failure::NotLeader { hint: None }), "it may be deposed");
     set.confirms_leadership(true);
     let third = freeze(&set).await;
     let writing = set.send(commit(2, 1, Timestamp::ZERO, &[], &[("k", Some("v"))]));
@@ -655,5 +656,5 @@ async fn rule_17_a_global_snapshot_needs_an_unbroken_freeze_under_one_leader() {
     set.advance(200);
     set.run_until_idle().await;
     committed(writing.await.unwrap().result);
-    assert_eq!(set.call(cut(third)).await, refused, "a writer has passed");
+    assert_eq!(set.call(global_snapshot(third)).await, refused, "a writer has passed");
 }

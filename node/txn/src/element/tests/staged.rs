@@ -181,11 +181,11 @@ async fn staged_keys_are_exclusive_and_late_readers_are_found_at_the_prepare() {
     assert!(is_conflict(&set.call(stage(1, 5, 0, writes(&[("k", Some("other"))]))).await));
     // Another transaction reads the key and prepares. It precedes the staged one, which must not get a lower timestamp.
     set.call(prepare(1, 6, snapshot, &["k"], &[("y", Some("v"))])).await.unwrap();
-    let closing = set.send(prepare_staged(1, 3, 1));
+    let preparing = set.send(prepare_staged(1, 3, 1));
     set.run_until_idle().await;
     set.advance(1000);
     set.run_until_idle().await;
-    assert!(is_conflict(&closing.await.unwrap().result), "it waits for the reader's outcome, but not for ever");
+    assert!(is_conflict(&preparing.await.unwrap().result), "it waits for the reader's outcome, but not for ever");
     set.run_until_idle().await;
     assert_eq!(set.element.status().staged, 0, "a refused transaction leaves nothing");
     assert!(set.call(commit(1, 7, Timestamp::ZERO, &[], &[("x", Some("other"))])).await.is_ok());
@@ -198,13 +198,13 @@ async fn large_prepare_waits_for_prepared_readers_and_refuses_new_ones() {
     let (snapshot, _) = set.snapshot().await;
     set.call(stage(1, 3, 0, writes(&[("k", Some("new")), ("m", Some("new"))]))).await.unwrap();
     let reader = prepared(set.call(prepare(1, 4, snapshot, &["k"], &[("y", Some("v"))])).await);
-    let closing = set.send(prepare_staged(1, 3, 1));
+    let preparing = set.send(prepare_staged(1, 3, 1));
     set.run_until_idle().await;
-    assert!(!closing.is_finished());
+    assert!(!preparing.is_finished());
     assert!(is_conflict(&set.call(prepare(1, 5, snapshot, &["k"], &[("z", Some("v"))])).await));
     assert!(set.call(commit(1, 6, snapshot, &["l"], &[("z", Some("v"))])).await.is_ok(), "it has read another row");
     set.call(commit_at(4, reader)).await.unwrap();
-    assert!(prepared(closing.await.unwrap().result) > reader);
+    assert!(prepared(preparing.await.unwrap().result) > reader);
 }
 
 #[tokio::test]

@@ -171,11 +171,11 @@ fn global_snapshot_reads_by_commit_timestamp_and_survives_gc() {
         element.flush().unwrap();
         let store = &element.store;
         store.compact().unwrap();
-        let cut = |snapshot| {
+        let global_read = |snapshot| {
             store.row_at(ReadAt { snapshot: Timestamp(snapshot), own_txn: None, is_global: true }, b"k").unwrap()
         };
         assert_eq!(
-            [25, 29, 30, 39, 40].map(cut),
+            [25, 29, 30, 39, 40].map(global_read),
             [value("old"), value("old"), value("new"), value("new"), value("new")]
         );
         assert_eq!(
@@ -253,7 +253,7 @@ fn the_log_raises_the_level_and_the_store_keeps_it() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("1");
     let raised = element(&location(&path, true)).unwrap();
-    assert_eq!(raised.status().level, 1, "what released programs write");
+    assert_eq!(raised.status().level, 1, "the level that released binaries write");
     apply(&raised, &[put(1, 10, "k", Some("1")), entry(2, 20, Command::RaiseLevel { level: 2 })]);
     apply(&raised, &[entry(3, 30, Command::RaiseLevel { level: 1 })]);
     assert_eq!(raised.status().level, 2, "it never falls");

@@ -222,11 +222,11 @@ impl Table {
         let pause = *rng.pick(&[0, 50, 500]);
         for chunk in entries.chunks(rng.within(2, ROWS.into())) {
             sleep(rng.ms(0, pause)).await;
-            let (mut by_set, mut doubtful) = (BTreeMap::<SetId, Vec<Write>>::new(), Vec::new());
+            let (mut by_set, mut to_reread) = (BTreeMap::<SetId, Vec<Write>>::new(), Vec::new());
             for (key, row) in chunk {
                 let writes = by_set.entry(known.map.owner(slot_of(key))).or_default();
                 if writes.last().is_some_and(|last| last.key == key) {
-                    doubtful.push(*row);
+                    to_reread.push(*row);
                 } else {
                     writes.push(Write { key: key.clone(), value: Some(byte(*row)), insert: true });
                 }
@@ -239,8 +239,8 @@ impl Table {
             trace(|| format!("builder: of {chunk:?}, {skipped:?} are left out"));
             self.counts.loaded.fetch_add(chunk.len() - skipped.len(), Relaxed);
             self.counts.skipped.fetch_add(skipped.len(), Relaxed);
-            doubtful.extend(skipped.iter().flat_map(|write| &write.value).map(|row| row[0]));
-            for row in doubtful.into_iter().filter(|_| self.fault != Some(BackfillFault::Rereading)) {
+            to_reread.extend(skipped.iter().flat_map(|write| &write.value).map(|row| row[0]));
+            for row in to_reread.into_iter().filter(|_| self.fault != Some(BackfillFault::Rereading)) {
                 loop {
                     match self.add_locked(gateway, row).await {
                         Ok(true) => break,

@@ -27,8 +27,8 @@ impl Grid {
         lost: &BTreeSet<Slot>,
     ) -> Result<(), TxnError> {
         let mut newest = None;
-        let living = self.model.lock().live_sets.clone();
-        for set in living {
+        let live_sets = self.model.lock().live_sets.clone();
+        for set in live_sets {
             let catalog = self.read_catalog(coordinator, set).await?;
             newest = newest.into_iter().chain([catalog]).max_by_key(|catalog| catalog.version);
         }
@@ -56,7 +56,7 @@ impl Grid {
     /// Fails unless all surviving sets agree on every outcome. Returns the transactions that were resolved after a
     /// loss.
     fn resolved_orphans(&self) -> Result<BTreeSet<TxnId>, String> {
-        let (model, mut outcomes, mut settled) = (self.model.lock(), BTreeMap::new(), BTreeSet::new());
+        let (model, mut outcomes, mut orphans) = (self.model.lock(), BTreeMap::new(), BTreeSet::new());
         for set in self.world.sets.iter().chain(&self.world.spares[..model.spares_used]) {
             let (is_left, inherited) =
                 (!model.lost.contains_key(&set.set), model.inherited.get(&set.set).copied().unwrap_or(0));
@@ -75,21 +75,21 @@ impl Grid {
                 {
                     return Err(format!("{txn:?} has two outcomes"));
                 }
-                settled.extend(matches!(command, Command::ResolveOrphan { .. }).then_some(txn));
+                orphans.extend(matches!(command, Command::ResolveOrphan { .. }).then_some(txn));
             }
         }
-        Ok(settled)
+        Ok(orphans)
     }
 
     pub(super) fn check_history(&self) -> Result<(), String> {
-        let settled: BTreeSet<u32> =
+        let orphans: BTreeSet<u32> =
             self.resolved_orphans()?.iter().filter_map(|txn| self.world.ids.lock().get(txn).copied()).collect();
         if let Some(failure) = self.world.failures.lock().first() {
             return Err(failure.clone());
         }
         let (model, traces) = (self.model.lock(), self.traces.lock());
-        let mut judged: Vec<Record> = self.world.history.lock().clone();
-        for record in &mut judged {
+        let mut checked: Vec<Record> = self.world.history.lock().clone();
+        for record in &mut checked {
             let access_trace = &traces[&record.txn];
             let counts = |key: &Key| match *key {
                 DUPLICATED_KEY => model.lost.is_empty() || !model.stable_sets.is_empty(),
@@ -101,22 +101,22 @@ impl Grid {
             record.reads.retain(|key, _| counts(key) && !model.lost.contains_key(&access_trace.read_at[key]));
             record.writes.retain(|key, _| counts(key));
             let failed_at = access_trace.sets.iter().filter_map(|set| model.lost.get(set)).min();
-            if failed_at.is_some_and(|at| record.respond > *at || settled.contains(&record.txn)) {
+            if failed_at.is_some_and(|at| record.respond > *at || orphans.contains(&record.txn)) {
                 record.result = ClientResult::Unknown;
             }
         }
         let writes = model.repaired.iter().map(|(slot, (_, value))| (usize::from(*slot), *value)).collect();
-        judged.iter_mut().for_each(|record| record.invoke += 1);
-        judged.iter_mut().for_each(|record| record.respond = record.respond.saturating_add(1));
-        judged.push(Record { respond: 0, result: ClientResult::Committed, writes, ..new_record(0, 0) });
-        if strictly_serializable(&judged, DUPLICATED_KEY + 1) {
+        checked.iter_mut().for_each(|record| record.invoke += 1);
+        checked.iter_mut().for_each(|record| record.respond = record.respond.saturating_add(1));
+        checked.push(Record { respond: 0, result: ClientResult::Committed, writes, ..new_record(0, 0) });
+        if strictly_serializable(&checked, DUPLICATED_KEY + 1) {
             return Ok(());
         }
-        let lines: Vec<String> = judged
+        let lines: Vec<String> = checked
             .iter()
             .filter(|record| record.result != ClientResult::Refused)
             .map(|record| format!("{record:?}"))
             .collect();
-        Err(format!("the history is not strictly serializable; judged were\n{}", lines.join("\n")))
+        Err(format!("the history is not strictly serializable; the checked records were\n{}", lines.join("\n")))
     }
 }

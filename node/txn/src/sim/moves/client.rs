@@ -229,12 +229,12 @@ impl Session {
         for set in catalog.map.complete_sets() {
             self.record_visit(set);
             let range = range(Bytes::from_static(b"k"), Bytes::from_static(b"l"));
-            let sifts = catalog.map.has_moved_rows(set) && !self.grid.world.faults.return_moved_rows;
+            let filters = catalog.map.has_moved_rows(set) && !self.grid.world.faults.return_moved_rows;
             for (key, value) in self.txn.scan(set, &range).await?.rows {
                 let key = usize::from(key[1]);
-                if (owners[key] == set || !sifts) && (found.insert(key, value).is_some() || owners[key] != set) {
+                if (owners[key] == set || !filters) && (found.insert(key, value).is_some() || owners[key] != set) {
                     self.inconsistency =
-                        Some(format!("transaction {} is given a stray of {key} by set {set}", self.number));
+                        Some(format!("transaction {} is given a moved row of {key} by set {set}", self.number));
                 }
             }
         }

@@ -149,21 +149,14 @@ impl MoveObserver for Manager {
 impl Grid {
     fn new(seed: u64, faults: &SimFaults, features: Option<&[Feature]>) -> Arc<Grid> {
         let world = World::with_spares(seed, faults.clone(), features, 6);
-        let living: Vec<SetId> = world.sets.iter().map(|set| set.set).collect();
-        let slots: Vec<SetId> = living.iter().copied().cycle().take(SLOTS).collect();
+        let live_sets: Vec<SetId> = world.sets.iter().map(|set| set.set).collect();
+        let slots: Vec<SetId> = live_sets.iter().copied().cycle().take(SLOTS).collect();
         let first = Map::initial(slots.clone());
-        let (assigned, steady) = (first.slots().collect(), living.iter().copied().collect());
+        let (assigned, stable_sets) = (first.slots().collect(), live_sets.iter().copied().collect());
         let catalog = Arc::new(CatalogSnapshot { version: 0, table: None, map: first.clone() });
         Arc::new(Grid {
             retention: Duration::from_secs(*world.rng.pick(&[0, 3600, 3600])),
-            model: Mutex::new(Model {
-                slots,
-                version: 1,
-                live_sets: living,
-                assigned,
-                stable_sets: steady,
-                ..Model::default()
-            }),
+            model: Mutex::new(Model { slots, version: 1, live_sets, assigned, stable_sets, ..Model::default() }),
             catalogs: [Mutex::new(catalog.clone()), Mutex::new(catalog)],
             traces: Mutex::default(),
             drivers: Mutex::default(),
@@ -174,7 +167,7 @@ impl Grid {
     }
 
     fn set(&self, set: SetId) -> &Arc<SimSet> {
-        self.world.sets.iter().chain(&self.world.spares).nth(set as usize - 1).expect("it was founded")
+        self.world.sets.iter().chain(&self.world.spares).nth(set as usize - 1).expect("it was bootstrapped")
     }
 
     fn drive(&self, set: SetId) {
@@ -383,11 +376,11 @@ fn nothing_that_was_not_declared_lost_shows_an_anomaly_while_sets_come_and_go() 
     let (first, runs) =
         (number("QUORATE_FIRST").unwrap_or(1), number("QUORATE_RUNS").map_or(150, |runs| runs.div_ceil(4)));
     let (first, runs) = only.map_or((first, runs), |seed| (seed, 1));
-    let judge = |seed| {
+    let run_seed = |seed| {
         run(seed, &SimFaults::default(), None, actions(seed))
             .unwrap_or_else(|why| panic!("QUORATE_MOVES_SEED={seed}: {why}"))
     };
-    let committed: usize = (first..first + runs).map(judge).sum();
+    let committed: usize = (first..first + runs).map(run_seed).sum();
     println!("committed {committed} in {runs} runs");
     assert!(committed as u64 > 5 * runs, "a simulation in which little happens proves little");
 }
@@ -403,10 +396,10 @@ fn a_set_that_outlives_all_owners_and_gets_no_slot_leaves_the_map() {
         let grid = Grid::new(7369, &faults, None);
         let result = grid.run(&[Resize, Resize, Evict, Revive]).await;
         grid.drivers.lock().abort_all();
-        let story = grid.model.lock().event_log.clone();
-        assert_eq!(result, Ok(()), "{story:#?}\n{}", grid.world.failure_report());
+        let event_log = grid.model.lock().event_log.clone();
+        assert_eq!(result, Ok(()), "{event_log:#?}\n{}", grid.world.failure_report());
 
-        let steps: Vec<_> = story.iter().filter_map(|line| line.split(": ").nth(1)).collect();
+        let steps: Vec<_> = event_log.iter().filter_map(|line| line.split(": ").nth(1)).collect();
         let expected = ["resize", "lose 1 to Some(4), revived", "lose 2 to Some(5), revived", "reached"];
         assert_eq!(steps, expected, "this seed no longer shows the case: find another");
     });
@@ -419,19 +412,19 @@ fn every_disabled_resharding_and_loss_rule_is_detected() {
     type Canary = (&'static str, u64, &'static [Feature], &'static [OperatorAction], fn(&mut SimFaults));
     let canaries: [Canary; 12] = [
         ("16: what moves is written twice", 5, &[], &[Resize], |b| b.single_writes = true),
-        ("16: scans pass over strays", 1, &[], &[Resize], |b| b.return_moved_rows = true),
+        ("16: scans skip moved rows", 1, &[], &[Resize], |b| b.return_moved_rows = true),
         ("16: every transaction notices a change", 1, &[], &[Resize], |b| b.mover.skip_version_bump = true),
         ("16: what is copied is read again", 20, &[], &[Resize], |b| b.mover.copy_without_rereading = true),
-        ("16: strays go before slots come", 4, &[], &[Resize, Evict], |b| b.mover.skip_purge = true),
+        ("16: old rows are purged before slots arrive", 4, &[], &[Resize, Evict], |b| b.mover.skip_purge = true),
         ("16: a mover reads the map too", 91, &[Slow], &[Resize], |b| b.mover.skip_map_check = true),
         ("16: a set stays until its outcomes are known", 432, &[Lossy], &[Resize], |b| {
             b.mover.skip_outcome_wait = true
         }),
-        ("17: a cut goes through sets that are being filled", 337, &[GlobalSnapshots, Slow], &[Resize], |b| {
+        ("17: a snapshot covers the filling sets", 337, &[GlobalSnapshots, Slow], &[Resize], |b| {
             b.snapshots_skip_filling_sets = true
         }),
-        ("18: an orphan is sealed", 342, &[Lossy], &[Evict, Revive], |b| b.element.ignore_orphans = true),
-        ("18: all who are left are heard", 366, &[Lossy], &[Evict], |b| b.element.resolve_orphans_early = true),
+        ("18: an orphan's state is fixed", 342, &[Lossy], &[Evict, Revive], |b| b.element.ignore_orphans = true),
+        ("18: all survivors respond", 366, &[Lossy], &[Evict], |b| b.element.resolve_orphans_early = true),
         ("19: commits are kept for copies that lag", 35, &[], &[Revive], |b| b.element.forget_outcomes_early = true),
         ("32: a consumer waits for prepared records", 1, &[Epochs, Slow], &[Resize], |b| {
             b.element.skip_stamped_wait = true
@@ -441,11 +434,11 @@ fn every_disabled_resharding_and_loss_rule_is_detected() {
     for (rule, seed, features, actions, leave_out) in canaries {
         let mut faults = SimFaults::default();
         leave_out(&mut faults);
-        let notices = |seed| {
+        let detects = |seed| {
             std::panic::catch_unwind(|| run(seed, &faults, Some(features), actions).err())
                 .unwrap_or(Some("a panic".into()))
         };
-        match std::iter::once(seed).chain(1..=3000).find_map(|seed| Some((seed, notices(seed)?))) {
+        match std::iter::once(seed).chain(1..=3000).find_map(|seed| Some((seed, detects(seed)?))) {
             Some((seed, why)) => println!("{rule}: seed {seed}: {}", why.lines().next().unwrap_or_default()),
             None => missed.push(rule),
         }

@@ -141,5 +141,5 @@ fn row_written_during_gap_verification_is_found() {
     let keys = Bytes::copy_from_slice(&8usize.to_be_bytes())..Bytes::copy_from_slice(&500usize.to_be_bytes());
     table.gaps.index.lock().reserve(&keys).unwrap();
     table.write(100..101, false);
-    assert!(table.gaps.index.lock().gaps.is_empty(), "the claim is void");
+    assert!(table.gaps.index.lock().gaps.is_empty(), "the reservation is void");
 }
