@@ -216,7 +216,7 @@ impl Applier<'_> {
             head: VersionHead { deleted: value.is_none(), ..head },
         });
         let versions: Vec<_> = versions.collect();
-        // A system row, such as the progress of a restore, lies too far from the others for one iterator.
+        // System rows, such as the progress of a restore, are too far from the other keys to share their iterator.
         let (system, rows) = versions.split_at(versions.partition_point(|version| is_system_key(&version.key)));
         self.install_many(system)?;
         self.install_many(rows).map(|()| true)

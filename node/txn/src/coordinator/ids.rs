@@ -44,7 +44,7 @@ impl TxnIdGuard {
         self.txn
     }
 
-    /// The same id, without holding the watermark back.
+    /// A guard for the same id that does not hold the watermark back.
     pub(crate) fn detached(&self) -> Arc<TxnIdGuard> {
         let ids = TxnIdAllocator::new(self.txn.gateway(), 0);
         ids.freeze();

@@ -32,7 +32,7 @@ pub(crate) struct SetLink {
     pub(crate) down: AtomicBool,
     /// When a leader last responded, in milliseconds of the monotonic clock.
     pub(crate) last_response_ms: AtomicU64,
-    /// Until when this instance's own element counts as behind.
+    /// Until this time, reads do not wait for the local element.
     lags_until: Mutex<Option<Instant>>,
     /// Large scans use no other replica until then, because it was too slow.
     pub(super) remote_scans_paused_until: Mutex<Option<Instant>>,

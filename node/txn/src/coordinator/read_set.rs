@@ -197,7 +197,7 @@ impl ReadSet {
 
     pub(crate) fn required_locks(&self) -> RequiredLocks {
         let lock_sessions = [self.lock_session.filter(|_| self.has_key_shares_or_guards()), self.explicit_lock_session];
-        // If they differ, the older one has ended and the commit must fail.
+        // Use the older session. If the two differ, it has ended, and the commit must fail.
         let lock_session =
             lock_sessions.into_iter().flatten().min_by_key(|lock_session| (lock_session.term, lock_session.number));
         RequiredLocks { lock_session, key_shares: self.key_shares.iter().cloned().collect() }

@@ -344,7 +344,7 @@ impl CoordinatorState {
                     Ok(other) => return Err(unexpected("Committed or Prepared", &other)),
                     Err(Failure::Refused(Refusal::WrongTerm)) => match response.term {
                         Some(now) if now > term => continue,
-                        // The leader knows a first copy that was refused or lost.
+                        // The leader has seen an earlier copy, which was refused or lost.
                         Some(now) if now == term => return Ok(DeliveryResult::Unknown),
                         // A deposed leader.
                         _ => {}

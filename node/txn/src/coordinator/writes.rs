@@ -51,7 +51,7 @@ impl From<Bytes> for Key {
     }
 }
 
-/// For lookups. Padding with zeros keeps the order, so both forms compare alike.
+/// Allows lookups by bytes. Padding the head with zeros keeps the order, so both forms compare alike.
 impl Borrow<[u8]> for Key {
     fn borrow(&self) -> &[u8] {
         &self.bytes

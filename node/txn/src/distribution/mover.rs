@@ -160,7 +160,8 @@ impl Mover<'_> {
                 .map(|set| (*set, Member { filling: false, has_moved_rows: sources.contains(set) }))
                 .collect();
         } else if members.iter().any(|set| !goal.slots.contains(set)) {
-            // A set that was being filled has kept the catalog while all owners were lost. Management ends it next.
+            // Remove a set without slots. It was being filled, and kept the catalog when all owners were lost.
+            // Management ends it next.
             next.members.retain(|set, _| goal.slots.contains(set));
         } else if map.goal_version < goal.version {
             // Store the goal's version, so that movers with older goals stop.

@@ -100,7 +100,8 @@ impl ReplicaSet {
         // The record is gone if the outcome was applied meanwhile.
         let record = self.store.prepared(by).map_err(|error| self.fatal(error))?;
         let write = record.and_then(|record| record.writes.into_iter().find(|write| write.key == key));
-        // An absent row may stay out of the read set, so nothing would notice if this outcome were revoked.
+        // Return only existing rows. An absent row may stay out of the read set, so validation would not notice if this
+        // commit became an abort.
         Ok(write.filter(|write| write.value.is_some()).map(|write| {
             let value = write.value.map(|value| Bytes::copy_from_slice(&value));
             (

@@ -72,7 +72,8 @@ impl ReplicaSet {
         if !is_partial {
             return Ok(Reply::Frozen { term, freeze_id, at });
         }
-        // Outcomes are applied during a freeze too. Under one lock, a transaction is either listed or below `at`.
+        // Outcomes are still applied during a freeze. Reading both under one lock ensures that each transaction is
+        // either listed as prepared, or covered by `at`.
         let state = self.lock_leader_state()?;
         let participants = BTreeSet::from_iter(state.prepared.values().flat_map(|it| &it.participants).copied());
         let at = if self.options.faults.ignore_late_outcomes { at } else { at.max(state.max_timestamp) };

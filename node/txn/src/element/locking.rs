@@ -126,7 +126,8 @@ impl ReplicaSet {
             };
             // While it waits for one key, a request must not hold another that has no row.
             let waits = !request.skip_locked && request.keys.iter().any(is_contended);
-            // A prepared insert may have been acknowledged. It leaves the intents only after its row is stored.
+            // Never report a pending insert as absent, since it may have been acknowledged. Its intent stays until its
+            // row is stored.
             let may_come = |key: &Bytes| {
                 state.intents.writer_of(key, txn).or_else(|| leader.in_flight_intents.writer_of(key, txn)).is_some()
                     || state.prepared.values().any(|it| it.staged.as_ref().is_some_and(|span| span.contains(key)))

@@ -173,7 +173,7 @@ pub struct ElementStatus {
     pub leader_term: Option<Term>,
     /// Transactions prepared and not resolved.
     pub prepared: usize,
-    /// For how long the oldest of them has been known here.
+    /// How long the oldest of them has been prepared, as far as this element knows.
     pub prepared_for: Duration,
     /// Sets that did not respond when a transaction in doubt was to be resolved.
     pub unreachable: Vec<SetId>,
@@ -355,7 +355,7 @@ impl ReplicaSet {
     pub fn checkpoint(&self, target: &Path) -> Result<Option<Bytes>, StoreError> {
         // Flush most data before taking the lock, so that apply waits only for the rest.
         self.flush()?;
-        // Under apply's lock, so that the raft state returned is exactly that of the copy.
+        // Hold apply's lock, so that the returned Raft state is exactly that of the copy.
         let _replicated = self.replicated.lock();
         self.store.checkpoint(target)?;
         Ok(self.raft_state.lock().written.clone())

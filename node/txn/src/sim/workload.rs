@@ -135,7 +135,7 @@ async fn transaction(world: &Arc<World>, gateway: usize) {
     if is_partial {
         sets = rng.sample(&sets, rng.within(1, sets.len().max(2) - 1));
     }
-    // Batches choose their own keys.
+    // Reads may leave a partial snapshot's sets. Batches always may, since they choose their own keys.
     let leaves_snapshot = is_partial && (world.has(Feature::Batches) || rng.chance(10));
     reads.retain(|key| leaves_snapshot || sets.contains(&place(*key).0));
     let locks = world.has(Feature::Locks);

@@ -482,7 +482,7 @@ impl World {
             set.stall(false);
         }
         for (_, mut client) in clients {
-            // Far more than all their timeouts together.
+            // This is far longer than all of a client's timeouts together.
             let timeout = Duration::from_secs(600);
             let mut ended = tokio::time::timeout(timeout, &mut client).await;
             // A transaction in doubt keeps its locks until a leader lasts for `in_doubt_timeout`. Any other wait must

@@ -74,7 +74,7 @@ struct ScanSegment {
 enum Access {
     /// Outside gaps, or in one that does not serve the snapshot.
     Walk { is_between_gaps: bool },
-    /// Only these keys matter.
+    /// Inside a gap, only these exceptions need to be read.
     LookUp(Vec<Bytes>),
 }
 

@@ -77,7 +77,8 @@ impl Store {
     ) -> Result<ReadResponse, StoreError> {
         let mut results = Vec::with_capacity(reads.len());
         let mut bytes = 0;
-        // A cursor may not see later writes, so it would miss rows that move from the backlog to `rows` meanwhile.
+        // Share a cursor only without a backlog. It may not see later writes, so it would miss rows that are installed
+        // meanwhile.
         let scans = reads.iter().filter(|read| matches!(read, ReadOp::Scan { .. })).count();
         let mut cursor =
             (scans >= SHARED_CURSOR_SCANS && self.backlog().is_none()).then(|| self.kv.cursor(Family::Rows));

@@ -94,7 +94,7 @@ impl Transaction {
         self.check_usable()?;
         if !self.has_written() {
             if self.has_explicit_locks() {
-                // The locked rows may have moved to another set since an earlier validation.
+                // Validate again, because the locked rows may have moved to another set since the last validation.
                 self.validated = false;
                 Box::pin(try_join(self.confirm_explicit_locks(), self.validate())).await?;
             } else {

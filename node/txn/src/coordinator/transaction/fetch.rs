@@ -218,7 +218,7 @@ impl Fetch<'_> {
     }
 
     async fn read_at_leader(&mut self, reads: &[ReadOp], writing: bool) -> Result<ReadResponse, TxnError> {
-        // As in `request_index`, the check that came with the index covers all reads at this snapshot.
+        // If the index is known, the quorum check that came with it covers all reads at this snapshot.
         let is_checked = self.state.snapshot.is_some() && self.state.index.is_some();
         // A deposed leader may lack this transaction's staged writes, and the commit does not validate own writes.
         let quorum_check = (self.needs_quorum_check(writing) && !is_checked) || self.part.has_staged(reads);

@@ -22,7 +22,7 @@ pub(super) struct Mark {
     prefixes: Vec<Bytes>,
     /// The newest savepoint when the mark was made.
     savepoint: Option<u64>,
-    /// By the set's position in [`Transaction::parts`].
+    /// The images of each set, by its position in [`Transaction::parts`].
     images: BTreeMap<usize, BTreeMap<Bytes, Image>>,
     bytes: usize,
     is_lost: bool,

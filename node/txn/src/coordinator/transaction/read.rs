@@ -312,7 +312,8 @@ impl Transaction {
             let attempt = self.attempt_all(requests).await;
             let uncertain = requests.iter_mut().filter_map(|request| request.uncertain.take()).max();
             match (attempt, uncertain) {
-                // A set's clock may be far ahead of the one that issued the snapshot. A retry would end the same way.
+                // This set's GC threshold may be above the snapshot because its clock is far ahead. A retry would fail
+                // in the same way, so advance the snapshot instead.
                 (Err(TxnError::Retry { cause: RetryCause::SnapshotTooOld, .. }), _)
                     if advances == 0 && self.global_snapshot.is_none() =>
                 {

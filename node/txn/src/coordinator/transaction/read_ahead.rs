@@ -217,7 +217,7 @@ impl Transaction {
                     pages_max: AtomicUsize::new(PAGES_AHEAD),
                     changed: Notify::new(),
                 };
-                // A scan of one set gains no parallelism elsewhere.
+                // Only a scan of several sets gains parallelism from another instance's replica.
                 let choose = || {
                     batch
                         .iter()

@@ -21,7 +21,7 @@ impl StagedRanges {
         for group in writes.chunk_by(|a, b| table_prefix(&a.key) == table_prefix(&b.key)) {
             let (first, last) = (&group[0].key, &group[group.len() - 1].key);
             let known = self.0.iter().position(|(low, _)| table_prefix(low) == table_prefix(first));
-            // Copies, since a key may be a slice of a large buffer.
+            // Copy the keys, since they may be slices of a large buffer.
             let (first, last) = (Bytes::copy_from_slice(first), Bytes::copy_from_slice(last));
             match self.0.get_mut(known.unwrap_or(RANGES_MAX - 1)) {
                 Some((low, high)) => (*low, *high) = (first.min(low.clone()), last.max(high.clone())),

@@ -63,7 +63,7 @@ impl Transaction {
                 return Ok(());
             }
             Box::pin(self.stage(0)).await?;
-            // Without some headroom, every further write would be staged on its own.
+            // Keep the marks only if some headroom is left. Otherwise every further write would be staged on its own.
             if self.buffered_bytes() + self.image_bytes() <= limit / 4 * 3 {
                 return Ok(());
             }

@@ -55,7 +55,7 @@ async fn staged_writes_become_visible_together_and_only_with_their_outcome() {
     set.call(stage(1, 3, 1, writes(&[("d", None), ("c", Some("newer"))]))).await.unwrap();
     assert_eq!(set.get("b").await, Some(b("old")));
     assert_eq!(keys(&set, scan(None, None, 10, false)).await.0, [b("b"), b("d")]);
-    // Their own transaction sees them, page by page and in both directions.
+    // The staging transaction sees its own writes, page by page and in both directions.
     assert_eq!(keys(&set, scan(None, Some(3), 10, false)).await, (vec![b("b"), b("c")], None));
     let (first, resume) = keys(&set, scan(None, Some(3), 1, false)).await;
     assert_eq!((first, resume), (vec![b("b")], Some(b("b\0"))));
