@@ -316,8 +316,7 @@ impl ReplicaSet {
     fn propose_noop(&self) {
         let Ok(log) = self.log() else { return };
         if let Ok(mut leader) = self.lock_leader() {
-            let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
-            drop(leader.propose(log, at, Command::Maintenance(Maintenance::default()), None));
+            drop(leader.propose_now(log, &self.clock, Command::Maintenance(Maintenance::default())));
         }
     }
 }
@@ -392,8 +391,7 @@ impl ReplicaSet {
         log: &std::sync::Arc<dyn crate::traits::ReplicaLog>,
         txn: TxnId,
     ) {
-        let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
-        drop(leader.propose(log, at, Command::Refuse { txn }, None));
+        drop(leader.propose_now(log, &self.clock, Command::Refuse { txn }));
     }
 }
 

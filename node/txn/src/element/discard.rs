@@ -72,8 +72,7 @@ impl ReplicaSet {
             let mut state = self.lock_leader_state()?;
             let is_ready = state.level >= Feature::Epochs.level();
             let leader = state.leader.as_mut().filter(|_| is_ready).ok_or(Failure::Unknown)?;
-            let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
-            leader.propose(self.log()?, at, Command::Discard { since, ranges }, None)
+            leader.propose_now(self.log()?, &self.clock, Command::Discard { since, ranges })
         };
         Ok(self.await_proposal(proposal).await? == ApplyResult::Done)
     }

@@ -100,8 +100,7 @@ impl ReplicaSet {
             self.check_quorum(term).await?;
             let proposal = {
                 let mut leader = self.lock_leader()?;
-                let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
-                leader.propose(self.log()?, at, Command::Refuse { txn }, None)
+                leader.propose_now(self.log()?, &self.clock, Command::Refuse { txn })
             };
             recorded = Some(self.await_proposal(proposal).await?);
         }

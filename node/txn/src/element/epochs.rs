@@ -73,8 +73,7 @@ impl ReplicaSet {
             let mut state = self.lock_leader_state()?;
             let is_ready = state.level >= Feature::Epochs.level();
             let leader = state.leader.as_mut().filter(|_| is_ready).ok_or(Failure::Unknown)?;
-            let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
-            leader.propose(self.log()?, at, command, None)
+            leader.propose_now(self.log()?, &self.clock, command)
         };
         // The command is idempotent, so the sender may retry after any failure.
         let accepted = self.await_proposal(proposal).await.map_err(|_| Failure::Unknown)? == ApplyResult::Done;

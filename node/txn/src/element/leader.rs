@@ -257,6 +257,12 @@ impl Leader {
         log.propose(LoggedCommand { term: self.term, at, command }.encode())
     }
 
+    /// Assigns the next timestamp to a command without intents, and proposes it.
+    pub(crate) fn propose_now(&mut self, log: &Arc<dyn ReplicaLog>, clock: &Clock, command: Command) -> Proposal {
+        let at = self.assign_timestamp(clock, Timestamp::ZERO);
+        self.propose(log, at, command, None)
+    }
+
     /// Removes a proposal that the log has rejected. Also removes the transaction's intents, unless it has other
     /// proposals in flight.
     pub(crate) fn withdraw(&mut self, txn: TxnId, at: Timestamp) {

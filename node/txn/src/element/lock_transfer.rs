@@ -20,7 +20,6 @@ use super::locks::LockTable;
 use super::read::leader;
 use super::state::{LockExport, State, Wait};
 use super::{InjectedFaults, ReplicaSet};
-use crate::clock::Timestamp;
 use crate::command::{Command, Maintenance};
 use crate::protocol::Term;
 
@@ -91,8 +90,7 @@ impl ReplicaSet {
         let (Some(leader), Ok(log)) = (&mut state.leader, self.log()) else { return };
         if let Some(pause) = leader.pause.as_mut().filter(|pause| is_paused && now >= pause.until) {
             pause.until = now + PAUSE_MAX;
-            let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
-            drop(leader.propose(log, at, Command::Maintenance(Maintenance::default()), None));
+            drop(leader.propose_now(log, &self.clock, Command::Maintenance(Maintenance::default())));
         }
     }
 }

@@ -198,9 +198,8 @@ impl ReplicaSet {
             return;
         }
         leader.level_proposed_at = Some(now);
-        let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
         // If the proposal is lost, a later tick repeats it.
-        drop(leader.propose(log, at, Command::RaiseLevel { level }, None));
+        drop(leader.propose_now(log, &self.clock, Command::RaiseLevel { level }));
     }
 
     /// Proposes one chunk of the backlog at a time, so that no commit queues behind more. Chunks are larger if the

@@ -561,8 +561,7 @@ impl ReplicaSet {
         }
         let proposal = {
             let mut leader = self.lock_leader()?;
-            let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
-            leader.propose(self.log()?, at, crate::command::Command::Checkpoint { nonce }, None)
+            leader.propose_now(self.log()?, &self.clock, crate::command::Command::Checkpoint { nonce })
         };
         self.await_proposal(proposal).await.map(|_| Reply::Checkpoint)
     }

@@ -113,9 +113,8 @@ impl ReplicaSet {
             && leader.replacements_proposed_at.is_none_or(|at| now >= at + self.options.in_doubt_timeout)
         {
             leader.replacements_proposed_at = Some(now);
-            let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
             // If the proposal is lost, a later tick repeats it.
-            drop(leader.propose(log, at, Command::ReplaceSets(known), None));
+            drop(leader.propose_now(log, &self.clock, Command::ReplaceSets(known)));
         }
         true
     }
@@ -191,8 +190,7 @@ impl ReplicaSet {
             let frees_any =
                 state.level >= Feature::ReplicaSetLoss.level() && state.outcomes_released < up_to.min(state.last_write);
             let Some(leader) = state.leader.as_mut().filter(|_| frees_any) else { return Ok(Reply::Done) };
-            let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
-            leader.propose(self.log()?, at, Command::ReleaseOutcomes { up_to }, None)
+            leader.propose_now(self.log()?, &self.clock, Command::ReleaseOutcomes { up_to })
         };
         self.await_proposal(proposal).await.map(|_| Reply::Done)
     }
