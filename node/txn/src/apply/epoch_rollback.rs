@@ -1,22 +1,23 @@
-//! Takes a store back to an epoch (rule 21). It is no command: it is done once, to the copy from which a set is founded anew, which nobody else has yet.
+//! Rolls a store back to an epoch (rule 21, recovery at durability 0). This is not a log command. It runs once, on the
+//! private copy from which a set is bootstrapped.
 //!
-//! What was committed later is not removed but overwritten, so the store is left as a transaction would leave it. A store in which this was cut off is
-//! not to be used.
+//! Later commits are overwritten instead of removed, so the store looks as if one transaction had restored the rows. A
+//! store whose rollback was interrupted must not be used.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
 use super::staged::CHUNK_WRITES;
-use super::{Applier, FatalError, Publish, next_key};
+use super::{Applier, FatalError, Publish};
 use crate::clock::Timestamp;
-use crate::protocol::{Outcome, TxnId};
+use crate::protocol::{Outcome, TxnId, next_key};
 use crate::store::kv::{Family, KeyRange};
 use crate::store::record::{self, OutcomeKind, VersionHead};
 use crate::store::versions::{ReadAt, RowAt};
 
 impl Applier<'_> {
-    /// The epoch has to be marked here.
+    /// The epoch must be marked in this store.
     pub(crate) fn roll_back_to_epoch(mut self, epoch: Timestamp, publish: Publish<'_>) -> Result<(), FatalError> {
         if !self.replicated.ledger.pinned().contains(&epoch) {
             return Err(self.invariant_violation(format!("the epoch at {epoch} is not marked")));
@@ -39,8 +40,8 @@ impl Applier<'_> {
             };
             this.install(key, value.as_deref(), VersionHead::single(at, TxnId(0), value.is_none()))
         })?;
-        let is_newer = |decision: &[u8]| {
-            let (outcome, _) = record::decode_stored_outcome(decision).ok()?;
+        let is_newer = |stored_outcome: &[u8]| {
+            let (outcome, _) = record::decode_stored_outcome(stored_outcome).ok()?;
             Some(matches!(outcome, Outcome::Committed(commit) if commit > epoch))
         };
         self.rewrite(Family::Outcomes, is_newer, publish, |this, key| {
@@ -49,7 +50,8 @@ impl Applier<'_> {
         })
     }
 
-    /// Goes through a family, and has the entries changed whose values are `wanted`; for a damaged one that gives `None`.
+    /// Scans a family, and calls `change` for each entry whose value is `wanted`. `wanted` returns `None` for a damaged
+    /// value.
     fn rewrite(
         &mut self,
         family: Family,

@@ -20,7 +20,7 @@ const PAGE_ROWS: u32 = 4096;
 const PAGE_BYTES: u32 = 1 << 20;
 /// Pages grow by this factor with each further attempt, to get past runs of hidden rows quickly.
 const PAGE_GROWTH: u32 = 8;
-/// No further batch is read once the rows take so much memory.
+/// No further batch is read once the rows take this much memory.
 const RESULT_BYTES: usize = 4 << 20;
 /// Memory accounted for a row beside its key and value.
 const ROW_OVERHEAD: usize = 64;
@@ -79,8 +79,8 @@ impl RangeMerge {
     /// The batch to read next; `None` when the scan is done.
     pub fn next_batch(&mut self) -> Option<Vec<SetReads>> {
         let is_wanted = |(number, range): &(usize, &RangeState)| {
-            let has_room = self.bytes < RESULT_BYTES || (*number == 0 && range.result.rows.is_empty());
-            has_room && !range.result.complete && range.result.rows.len() < self.rows_wanted as usize
+            let has_memory = self.bytes < RESULT_BYTES || (*number == 0 && range.result.rows.is_empty());
+            has_memory && !range.result.complete && range.result.rows.len() < self.rows_wanted as usize
         };
         let mut batch: Vec<SetReads> = Vec::new();
         self.requested.clear();
@@ -157,14 +157,14 @@ impl RangeState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::apply::next_key;
-    use crate::sim::rng::Rng;
+    use crate::protocol::next_key;
+    use crate::rng::Rng;
 
     struct Row {
         set: SetId,
         key: Bytes,
         value: Bytes,
-        /// It counts towards its page, and is then dropped.
+        /// The row counts towards its page's limit, but the caller drops it.
         hidden: bool,
     }
 

@@ -1,10 +1,8 @@
 //! Bulk backfill at the leader (rule 29): commits index entries whose keys have no version, and reports the others.
 //!
-//! A writer that changes a row during the build leaves a version, if only a deletion, under the row's old entry key. An
-//! entry whose key has no version therefore still belongs to its row. A backfill gives way to every other transaction,
-//! and a transaction that meets one in flight waits for it instead of failing.
-
-use std::collections::VecDeque;
+//! A writer that changes a row during the build leaves a version, at least a deletion, under the row's old entry key.
+//! An entry whose key has no version therefore still belongs to its row. A backfill skips every key that another
+//! transaction uses. A transaction that conflicts with a backfill in flight waits for it instead of failing.
 
 use bytes::Bytes;
 
@@ -14,38 +12,19 @@ use super::locks::OUTCOME_TIMEOUT;
 use super::read::{check_timestamp, leader};
 use super::state::{State, Wait, WaitResult};
 use super::validate::{ValidationPurpose, ValidationRequest};
-use crate::apply::next_key;
 use crate::clock::Timestamp;
 use crate::command::{ApplyResult, Command};
-use crate::protocol::{Backfill, COMMIT_BYTES_MAX, Failure, Outcome, Refusal, Reply, Span, Term, TxnId, Write};
+use crate::protocol::{Backfill, COMMIT_BYTES_MAX, Failure, Outcome, Refusal, Reply, Span, Term, Write, next_key};
 use crate::store::kv::Family;
 use crate::store::record::{LoggedWrite, VersionHead};
 use crate::traits::Proposal;
 
-/// The store is read again this often if the leader's memory no longer reaches back to the previous reading.
+/// How often the store is read again if the recent commits no longer reach back to the previous read.
 const ROUNDS_MAX: usize = 8;
-/// Far more than are ever in flight.
-const RECENT_BACKFILLS_MAX: usize = 256;
-
-/// The latest backfills that a leader has proposed, with their timestamps.
-#[derive(Debug, Default)]
-pub(crate) struct Backfills(VecDeque<(TxnId, Timestamp)>);
-
-impl Backfills {
-    fn add(&mut self, txn: TxnId, at: Timestamp) {
-        self.0.truncate(RECENT_BACKFILLS_MAX - 1);
-        self.0.push_front((txn, at));
-    }
-
-    fn proposed_at(&self, txn: TxnId) -> Option<Timestamp> {
-        self.0.iter().find(|(known, _)| *known == txn).map(|(_, at)| *at)
-    }
-}
-
 /// The state of the key of one write.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum KeyState {
-    /// It has no version, and nobody claims it.
+    /// It has no version, and no transaction has an intent or a lock on it.
     Unused,
     /// It has the value of the write already.
     Equal,
@@ -71,7 +50,7 @@ impl ReplicaSet {
         }
         let term = self.lock_leader()?.term;
         match self.execute_once(term, *txn, EndsTxn::Always, self.filter_and_commit(term, request)).await {
-            // Nobody needs the outcome. The gateway tries again with another transaction.
+            // The outcome does not matter, because the gateway retries with another transaction.
             Err(Failure::Unknown) => Err(Failure::Refused(Refusal::Aborted)),
             result => result,
         }
@@ -84,7 +63,7 @@ impl ReplicaSet {
         }
         let reads = [Span::key(guard.clone())];
         for _ in 0..ROUNDS_MAX {
-            let (logged, staged_changes) =
+            let (max_timestamp, staged_changes) =
                 self.lock_leader_state().map(|state| (state.max_timestamp, state.staged_changes))?;
             if self.store.newest(guard).map_err(|error| self.fatal(error))?.value.as_ref() != Some(expected) {
                 return Err(Failure::Refused(Refusal::Conflict { key: Some(guard.clone()), with: None }));
@@ -92,7 +71,7 @@ impl ReplicaSet {
             let mut keys = self.stored_states(&request.writes)?;
             let validation = ValidationRequest {
                 txn: Some(txn),
-                snapshot: logged,
+                snapshot: max_timestamp,
                 reads: &reads,
                 writes: &[],
                 purpose: ValidationPurpose::Committing,
@@ -132,7 +111,8 @@ impl ReplicaSet {
         Ok(states)
     }
 
-    /// Adds the leader's memory to `keys`, which the store has shown as of the claim's snapshot, and proposes the rest.
+    /// Marks the keys as used that have changed, or got an intent or a lock, since the store was read. Proposes the
+    /// rest.
     fn propose_unused(
         &self,
         state: &mut State,
@@ -144,7 +124,7 @@ impl ReplicaSet {
         if let Some(refusal) = state.refusal_if_stale(*txn) {
             return Err(Failure::Refused(refusal));
         }
-        // Only now: compaction may have dropped deletions while the store was read.
+        // Check after the read, because compaction may have dropped deletions during it.
         if *snapshot < state.gc_threshold.max(state.last_orphan_abort) {
             return Err(Failure::Refused(Refusal::SnapshotTooOld));
         }
@@ -159,15 +139,15 @@ impl ReplicaSet {
         else {
             return Ok(RoundResult::Stale);
         };
-        let mut claimed: Vec<Span> = changed.into_iter().map(Span::key).collect();
+        let mut used_spans: Vec<Span> = changed.into_iter().map(Span::key).collect();
         let State { leader: Some(leader), intents, .. } = state else { unreachable!("only a leader validates") };
-        for claims in [&*intents, &leader.in_flight_intents] {
-            claimed.extend(claims.writers_in(&span).map(|key_intent| Span::key(key_intent.key)));
-            claimed.extend(claims.reads_within(first, last, *txn).into_iter().map(|(read, _)| read));
+        for table in [&*intents, &leader.in_flight_intents] {
+            used_spans.extend(table.writers_in(&span).map(|key_intent| Span::key(key_intent.key)));
+            used_spans.extend(table.reads_within(first, last, *txn).into_iter().map(|(read, _)| read));
         }
         let staging = leader.in_flight_batches.values().flat_map(|batch| batch.iter());
-        claimed.extend(staging.filter(|write| span.contains(&write.key)).map(|write| Span::key(write.key.clone())));
-        for span in claimed {
+        used_spans.extend(staging.filter(|write| span.contains(&write.key)).map(|write| Span::key(write.key.clone())));
+        for span in used_spans {
             let from = writes.partition_point(|write| write.key < span.start);
             let count = writes[from..].partition_point(|write| span.contains(&write.key));
             keys[from..from + count].fill(KeyState::Used);
@@ -188,10 +168,10 @@ impl ReplicaSet {
         if logged.is_empty() {
             return Ok(RoundResult::NothingToWrite);
         }
-        let (log, claims): (_, Vec<Bytes>) = (self.log()?, logged.iter().map(|write| write.key.clone()).collect());
+        let (log, intent_keys): (_, Vec<Bytes>) = (self.log()?, logged.iter().map(|write| write.key.clone()).collect());
         let at = leader.assign_timestamp(&self.clock, validation.snapshot.max(*snapshot));
         leader.last_used = self.now();
-        leader.in_flight_intents.add(*txn, at, claims, validation.reads);
+        leader.in_flight_intents.add(*txn, at, intent_keys, validation.reads);
         leader.backfills.add(*txn, at);
         Ok(RoundResult::Proposed(
             at,
@@ -199,7 +179,7 @@ impl ReplicaSet {
         ))
     }
 
-    /// [`ReplicaSet::validate_then`], after the backfills in the way are applied. They wait for nobody, so this cannot
+    /// [`ReplicaSet::validate_then`], which first waits for conflicting backfills. These never wait, so there is no
     /// deadlock.
     pub(super) async fn validate_past_backfills<T>(
         &self,

@@ -1,6 +1,7 @@
-//! Who is about to write which keys and holds which spans as read: prepared transactions, and proposals in flight.
+//! An index of intents: the keys that transactions are about to write, and the spans that they hold as read. An element
+//! has one for its prepared transactions, and a leader another for its proposals in flight.
 //!
-//! Claims of a transaction are dropped together, when its outcome is known here.
+//! All intents of a transaction are removed together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -27,7 +28,7 @@ struct Intent {
     point_reads: Vec<Bytes>,
 }
 
-/// A claimed key and its owner.
+/// A key with an intent, and the intent's owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KeyIntent {
     pub(crate) key: Bytes,
@@ -37,14 +38,15 @@ pub(crate) struct KeyIntent {
 }
 
 impl IntentTable {
-    /// Claims keys to write and spans read. The keys are kept, so they should not be slices of something large.
+    /// Adds a transaction's writes and reads. The written keys are kept, so they should not be slices of a large
+    /// buffer.
     pub(crate) fn add(&mut self, txn: TxnId, at: Timestamp, writes: Vec<Bytes>, reads: &[Span]) {
         self.remove(txn);
-        let claimed = writes.iter().map(|key| (key.clone(), txn));
+        let entries = writes.iter().map(|key| (key.clone(), txn));
         if self.is_bulk(&writes) {
-            self.writes.append(&mut claimed.collect());
+            self.writes.append(&mut entries.collect());
         } else {
-            self.writes.extend(claimed);
+            self.writes.extend(entries);
         }
         let mut points = Vec::new();
         for span in reads.iter().filter(|span| !span.is_key_share()) {
@@ -60,7 +62,7 @@ impl IntentTable {
         self.owners.insert(txn, Intent { at, writes, point_reads: points });
     }
 
-    /// Drops what a transaction claims, if anything.
+    /// Removes the transaction's intents, if it has any.
     pub(crate) fn remove(&mut self, txn: TxnId) {
         let Some(intent) = self.owners.remove(&txn) else { return };
         if self.is_bulk(&intent.writes) {
@@ -78,17 +80,17 @@ impl IntentTable {
         self.range_reads.retain(|(_, owner)| *owner != txn);
     }
 
-    /// Whether one pass over all claimed writes is cheaper than a search for each of these keys.
+    /// Whether one pass over all write intents is cheaper than a search for each of these keys.
     fn is_bulk(&self, keys: &[Bytes]) -> bool {
         keys.len() >= BULK_KEYS.max(self.writes.len() / 2)
     }
 
-    /// Whether a transaction claims anything.
+    /// Whether the transaction is in the table.
     pub(crate) fn contains(&self, txn: TxnId) -> bool {
         self.owners.contains_key(&txn)
     }
 
-    /// The timestamp under which a transaction claims, if it does.
+    /// The timestamp of the transaction's prepare or proposal.
     pub(crate) fn timestamp_of(&self, txn: TxnId) -> Option<Timestamp> {
         self.owners.get(&txn).map(|intent| intent.at)
     }
@@ -105,7 +107,7 @@ impl IntentTable {
 
     /// A key of the span that another transaction is about to write.
     pub(crate) fn writer_in(&self, span: &Span, except: Option<TxnId>) -> Option<KeyIntent> {
-        // A large transaction asks about each of its keys, and most of the time nothing is claimed.
+        // A large transaction checks each of its keys, and the table is usually empty.
         if self.writes.is_empty() {
             return None;
         }
@@ -116,7 +118,7 @@ impl IntentTable {
     pub(crate) fn writers_in<'a>(&'a self, span: &'a Span) -> impl Iterator<Item = KeyIntent> + 'a {
         let end = match &span.end {
             None => Bound::Included(&span.start[..]),
-            // A reversed range would panic; it holds nothing.
+            // `BTreeMap::range` would panic on a reversed range.
             Some(end) => Bound::Excluded(if end < &span.start { &span.start[..] } else { &end[..] }),
         };
         let bounds = (Bound::Included(&span.start[..]), end);
@@ -158,8 +160,28 @@ impl IntentTable {
     }
 
     fn key_intent(&self, key: &Bytes, txn: TxnId) -> KeyIntent {
-        let at = self.owners.get(&txn).map(|intent| intent.at).expect("every claimed key has an owner");
+        let at = self.owners.get(&txn).map(|intent| intent.at).expect("every intent has an owner");
         KeyIntent { key: key.clone(), txn, at }
+    }
+
+    /// Panics if one transaction writes a key that another writes or has read, or if the indexes disagree.
+    pub(crate) fn check(&self) {
+        for (txn, intent) in &self.owners {
+            for key in &intent.writes {
+                assert_eq!(self.writes.get(key), Some(txn), "the writer of {key:?}");
+                assert_eq!(self.reader_of(key, Some(*txn)), None, "{txn:?} writes a key that is held as read");
+            }
+            assert!(intent.point_reads.iter().all(|key| self.point_reads.contains(&(key.clone(), *txn))));
+        }
+        assert_eq!(self.writes.len(), self.owners.values().map(|intent| intent.writes.len()).sum::<usize>());
+        let mut readers =
+            self.point_reads.iter().map(|(_, txn)| txn).chain(self.range_reads.iter().map(|(_, txn)| txn));
+        assert!(readers.all(|txn| self.contains(*txn)), "a read has outlived its transaction");
+    }
+
+    /// The transactions in the table with their timestamps, in the order of their ids.
+    pub(crate) fn owners(&self) -> impl Iterator<Item = (TxnId, Timestamp)> + '_ {
+        self.owners.iter().map(|(txn, intent)| (*txn, intent.at))
     }
 }
 
@@ -173,39 +195,39 @@ mod tests {
 
     #[test]
     fn intents_are_found_by_key_and_range_and_removed_together() {
-        let mut claims = IntentTable::default();
+        let mut table = IntentTable::default();
         let reads = [Span::key(b("p")), Span::range(b("x"), b("z"))];
-        claims.add(TxnId(1), Timestamp(5), vec![b("a"), b("c")], &reads);
+        table.add(TxnId(1), Timestamp(5), vec![b("a"), b("c")], &reads);
         let key_intent = |key| Some(KeyIntent { key, txn: TxnId(1), at: Timestamp(5) });
-        assert_eq!(claims.writer_in(&Span::key(b("a")), None), key_intent(b("a")));
-        assert_eq!(claims.writer_in(&Span::range(b("b"), b("d")), None), key_intent(b("c")));
-        assert_eq!(claims.writer_in(&Span::range(b("b"), b("c")), None), None);
-        assert_eq!(claims.writer_in(&Span::range(b("d"), b("b")), None), None);
-        assert_eq!(claims.writer_in(&Span::key(b("a")), Some(TxnId(1))), None);
-        assert_eq!(claims.reader_of(&b("p"), Some(TxnId(2))), key_intent(b("p")));
-        assert_eq!(claims.reader_of(&b("y"), Some(TxnId(2))), key_intent(b("y")));
-        assert_eq!(claims.reader_of(&b("z"), Some(TxnId(2))), None);
-        assert_eq!(claims.reads_within(&b("a"), &b("q"), TxnId(2)), [(Span::key(b("p")), TxnId(1))]);
-        assert_eq!(claims.reads_within(&b("y"), &b("y"), TxnId(2)).len(), 1);
-        claims.remove(TxnId(1));
-        assert_eq!(claims.writer_in(&Span::range(b(""), b("~")), None), None);
-        assert_eq!(claims.reader_of(&b("p"), Some(TxnId(2))), None);
-        assert_eq!(claims.reader_of(&b("y"), Some(TxnId(2))), None);
+        assert_eq!(table.writer_in(&Span::key(b("a")), None), key_intent(b("a")));
+        assert_eq!(table.writer_in(&Span::range(b("b"), b("d")), None), key_intent(b("c")));
+        assert_eq!(table.writer_in(&Span::range(b("b"), b("c")), None), None);
+        assert_eq!(table.writer_in(&Span::range(b("d"), b("b")), None), None);
+        assert_eq!(table.writer_in(&Span::key(b("a")), Some(TxnId(1))), None);
+        assert_eq!(table.reader_of(&b("p"), Some(TxnId(2))), key_intent(b("p")));
+        assert_eq!(table.reader_of(&b("y"), Some(TxnId(2))), key_intent(b("y")));
+        assert_eq!(table.reader_of(&b("z"), Some(TxnId(2))), None);
+        assert_eq!(table.reads_within(&b("a"), &b("q"), TxnId(2)), [(Span::key(b("p")), TxnId(1))]);
+        assert_eq!(table.reads_within(&b("y"), &b("y"), TxnId(2)).len(), 1);
+        table.remove(TxnId(1));
+        assert_eq!(table.writer_in(&Span::range(b(""), b("~")), None), None);
+        assert_eq!(table.reader_of(&b("p"), Some(TxnId(2))), None);
+        assert_eq!(table.reader_of(&b("y"), Some(TxnId(2))), None);
     }
 
     #[test]
     fn bulk_add_and_remove_leave_other_intents_unchanged() {
         let key = |number: usize| Bytes::copy_from_slice(&number.to_be_bytes());
-        let writers = |claims: &IntentTable| {
-            Vec::from_iter((0..2 * BULK_KEYS).map(|number| claims.writer_of(&key(number), TxnId(0)).map(|it| it.txn.0)))
+        let writers = |table: &IntentTable| {
+            Vec::from_iter((0..2 * BULK_KEYS).map(|number| table.writer_of(&key(number), TxnId(0)).map(|it| it.txn.0)))
         };
-        let mut claims = IntentTable::default();
-        claims.add(TxnId(1), Timestamp(5), vec![key(3)], &[]);
-        let before = writers(&claims);
-        claims.add(TxnId(2), Timestamp(6), (0..BULK_KEYS).rev().map(|number| key(2 * number)).collect(), &[]);
+        let mut table = IntentTable::default();
+        table.add(TxnId(1), Timestamp(5), vec![key(3)], &[]);
+        let before = writers(&table);
+        table.add(TxnId(2), Timestamp(6), (0..BULK_KEYS).rev().map(|number| key(2 * number)).collect(), &[]);
         let expected = (0..2 * BULK_KEYS).map(|number| if number % 2 == 0 { Some(2) } else { before[number] });
-        assert_eq!(writers(&claims), Vec::from_iter(expected));
-        claims.remove(TxnId(2));
-        assert_eq!(writers(&claims), before);
+        assert_eq!(writers(&table), Vec::from_iter(expected));
+        table.remove(TxnId(2));
+        assert_eq!(writers(&table), before);
     }
 }

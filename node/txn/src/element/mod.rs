@@ -1,12 +1,11 @@
-//! One element of a replica set: its store, what is kept in memory beside it, and, while it leads, the leader's part of the
-//! transaction protocol (`docs/internals/transactions.md`; the rules named in comments are those of that text).
+//! One element of a replica set: its store, its in-memory state, and the leader's side of the transaction protocol.
 //!
-//! [`ReplicaSet::apply`] is called by the consensus layer, [`ReplicaSet::serve`] by the network for messages to the leader,
-//! [`LocalReads::read`](crate::traits::LocalReads::read) by the gateway of the same instance, [`ReplicaSet::tick`] by a timer. Timestamps are assigned and
-//! commands proposed under one mutex, so the order of timestamps is the order of the log.
+//! The consensus layer calls [`ReplicaSet::apply`], the network [`ReplicaSet::serve`], the gateway of the same instance
+//! [`LocalReads::read`](crate::traits::LocalReads::read), and a timer [`ReplicaSet::tick`]. Timestamps are assigned and
+//! commands proposed under one mutex, so timestamps increase in log order.
 //!
-//! What may fail and how: a refused or lost request is an answer ([`Failure`]); an error of the store is reported to
-//! [`Options::on_fatal`], for it means that the process must end.
+//! A refused or lost request is a normal result ([`Failure`]). A store error is reported to [`Options::on_fatal`],
+//! because the process must end.
 
 mod aborting_prepares;
 mod backfill;
@@ -17,10 +16,13 @@ mod doubt;
 mod early_release;
 mod epoch_rollback;
 mod epochs;
+mod fences;
+mod freezes;
 mod global_snapshot;
 pub mod held_locks;
 mod install_pacing;
 mod intents;
+mod leader;
 mod leadership_transfer;
 mod lock_transfer;
 mod locking;
@@ -54,6 +56,7 @@ pub use crate::apply::{AppliedEntry, FatalError};
 use crate::apply::{Applier, Effect};
 use crate::clock::{Clock, Timestamp};
 use crate::failpoint::is_rule_disabled;
+pub use crate::faults::InjectedFaults;
 use crate::protocol::{
     Failure, LockMode, LogIndex, Operation, Refusal, Reply, Request, RequiredLocks, Response, Sender, SetId, Term,
     TxnId, Voucher,
@@ -65,9 +68,10 @@ use crate::traits::{NoPushdown, PushdownEngine, ReplicaLog, SetRouter};
 pub use discard::ReclaimScope;
 pub use epoch_rollback::RollbackTargets;
 pub use epochs::Retention;
+use leader::{GatewayInfo, Leader};
 use read_index::QuorumCheck;
 pub use set_loss::SurvivorState;
-use state::{GatewayInfo, Leader, State, Wait, WaitResult};
+use state::{State, Wait, WaitResult};
 
 /// Checkpoints whose hashes are kept.
 const HASHES_MAX: usize = 16;
@@ -75,10 +79,10 @@ const HASHES_MAX: usize = 16;
 /// The default of [`Options::lock_silence_max`]. It outlasts a stall of two seconds.
 pub const LOCK_SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// Bounds and times of an element. All times are measured by the local monotonic clock.
+/// The limits and timeouts of an element. All times are measured by the local monotonic clock.
 #[derive(Clone)]
 pub struct Options {
-    /// How far ahead the horizon is moved; renewed at half of it.
+    /// How far the horizon is moved ahead. It is renewed when half of this is left.
     pub horizon_ahead: Duration,
     /// How long a prepared transaction may wait for its outcome before the other participants are asked.
     pub in_doubt_timeout: Duration,
@@ -88,28 +92,32 @@ pub struct Options {
     pub lock_silence_max: Duration,
     /// How long a gateway may be silent before its staged writes are dropped.
     pub staged_silence_max: Duration,
-    /// After how long without progress the younger waiter gives up.
+    /// How long the younger waiter in a possible deadlock waits without progress.
     pub deadlock_timeout: Duration,
-    /// When a freeze for a cut ends by itself.
+    /// How long a freeze for a global snapshot lasts at most.
     pub freeze_max: Duration,
     /// Versions younger than this are never collected.
     pub gc_age: Duration,
-    /// Nor those that epochs within this need.
+    /// Versions that the epochs within this retention need are kept too.
     pub retention: Retention,
     /// How often the garbage-collection threshold is raised.
     pub gc_interval: Duration,
     /// How often gateways' watermarks are written to the log.
     pub watermark_interval: Duration,
-    /// Commits that are kept in memory for validation, by key.
+    /// The number of committed keys that are kept in memory for validation.
     pub recent_commits_max: usize,
-    /// The most staged writes that are installed with one tick; with 0 only those that are in somebody's way.
+    /// The most staged writes that one tick installs. With 0, a write is installed only when its key is written again.
     pub install_writes: u32,
-    /// How long after its commit a transaction that is alone in the backlog is left there: what it has written is still being flushed, and is often read next.
+    /// How long the only transaction in the backlog stays there after its commit. Its writes are still being flushed,
+    /// and are often read next.
     pub install_delay: Duration,
-    /// Understands the programs of scans.
+    /// Runs the pushdown plans of scans.
     pub pushdown: Arc<dyn PushdownEngine>,
     /// Called when this element can no longer be trusted: the process must end.
     pub on_fatal: Arc<dyn Fn(&FatalError) + Send + Sync>,
+    /// For simulations: every [`ReplicaSet::tick`] checks the in-memory state, and panics if an invariant is broken.
+    /// Ignored while a rule is disabled on purpose.
+    pub checks_invariants: bool,
     #[doc(hidden)]
     pub faults: InjectedFaults,
 }
@@ -133,6 +141,7 @@ impl Default for Options {
             install_delay: Duration::from_secs(2),
             pushdown: Arc::new(NoPushdown),
             on_fatal: Arc::new(|fatal| tracing::error!(%fatal, "an element can no longer be trusted")),
+            checks_invariants: false,
             faults: InjectedFaults {
                 skip_read_validation: is_rule_disabled("rule.read_validation"),
                 skip_read_locks: is_rule_disabled("rule.read_locks"),
@@ -141,87 +150,6 @@ impl Default for Options {
                 ..InjectedFaults::default()
             },
         }
-    }
-}
-
-/// Rules left out, to prove that tests notice. All false in every real element.
-#[doc(hidden)]
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
-pub struct InjectedFaults {
-    /// Give out the clock as S although entries at or below it are in flight (rule 1).
-    pub unsafe_snapshots: bool,
-    /// Pass over versions whose prepare is at or below S and whose outcome is above it (rule 3).
-    pub ignore_uncertainty: bool,
-    /// A new leader starts its clock from its log alone (rule 4).
-    pub ignore_horizon: bool,
-    /// Do not move the clock past an S issued elsewhere (rule 5).
-    pub ignore_foreign_snapshots: bool,
-    /// Wait for no entry in flight below such an S, whichever keys it writes (rule 5).
-    pub ignore_in_flight_writes: bool,
-    /// Give who gets a lock early the row as it was before its last holder (rule 28).
-    pub stale_early_release: bool,
-    /// Scan stamped rows without waiting for those that are only prepared (rule 32).
-    pub skip_stamped_wait: bool,
-    /// Commit without checking the spans read.
-    pub skip_read_validation: bool,
-    /// Forget the spans read once a prepare is validated.
-    pub skip_read_locks: bool,
-    /// Read below pending intents without waiting.
-    pub skip_intent_wait: bool,
-    /// A duplicate prepare replaces the first.
-    pub replace_first_prepare: bool,
-    /// Execute a duplicate of a commit message that was refused or lost (rule 8).
-    pub execute_duplicates: bool,
-    /// Apply what was validated in an earlier term (rule 9).
-    pub skip_term_fencing: bool,
-    /// Do not move the clock past an outcome (rule 2).
-    pub skip_outcome_clock: bool,
-    /// Answer "aborted" for an unknown transaction without replicating the refusal.
-    pub unlogged_refusal: bool,
-    /// Validate and read without proof of leadership (rule 7).
-    pub skip_quorum_check: bool,
-    /// Read and validate below the garbage-collection threshold (rule 12).
-    pub ignore_gc_threshold: bool,
-    /// Give timestamps to commits and prepares while frozen (rule 17).
-    pub ignore_freeze: bool,
-    /// Answer that all is frozen while commits are in flight (rule 17).
-    pub skip_freeze_drain: bool,
-    /// In a partial cut, ignore transactions that were resolved while the freeze drained (rule 17).
-    pub ignore_late_outcomes: bool,
-    /// Take part in a cut although the freeze is over, or was another leader's (rule 17).
-    pub ignore_lost_freeze: bool,
-    /// Go on preparing, and taking outcomes of, transactions that have lost a participant (rule 18).
-    pub ignore_orphans: bool,
-    /// Settle those without waiting for all who are left (rule 18).
-    pub resolve_orphans_early: bool,
-    /// Forget commits in several sets as soon as their gateway has finished them (rule 19).
-    pub forget_outcomes_early: bool,
-    /// Drop the versions that pinned epochs need (rule 20).
-    pub ignore_pins: bool,
-    /// Mark an epoch without waiting for the transactions that may lie in it (rule 20).
-    pub mark_before_outcomes: bool,
-    /// Discard rows that an earlier moment, which can still be read, has (rule 23).
-    pub discard_early: bool,
-    /// Write to a key without installing the version that it has in the backlog (rule 24).
-    pub ignore_backlog: bool,
-    /// Ask only the newest version of a row whether it meets the condition of a search (rule 25).
-    pub skip_predicate_history: bool,
-    /// Let a search hold without waiting for intents in it (rule 25).
-    pub skip_predicate_intents: bool,
-    /// Say that any replica has the system's rows as they are at a lock's snapshot (rule 7).
-    pub zero_system_index: bool,
-    /// Commit although a tenure has ended (rules 31 and 33).
-    pub ignore_lock_session: bool,
-    /// Import locks although their old leader, or another, has served since it exported them (rule 31).
-    pub import_stale_locks: bool,
-    /// Grant locks that a transaction may have held which was prepared under an earlier leader (rule 33).
-    pub ignore_lost_locks: bool,
-}
-
-impl InjectedFaults {
-    pub(crate) fn any(&self) -> bool {
-        *self != InjectedFaults::default()
     }
 }
 
@@ -236,7 +164,7 @@ pub struct RowsHash {
     pub hash: u64,
 }
 
-/// What an element is doing.
+/// The status of an element, for monitoring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ElementStatus {
     /// The last position applied.
@@ -245,9 +173,9 @@ pub struct ElementStatus {
     pub leader_term: Option<Term>,
     /// Transactions prepared and not resolved.
     pub prepared: usize,
-    /// For how long the oldest of them has been known here.
+    /// How long the oldest of them has been prepared, as far as this element knows.
     pub prepared_for: Duration,
-    /// Sets that did not answer when a transaction in doubt was to be resolved.
+    /// Sets that did not respond when a transaction in doubt was to be resolved.
     pub unreachable: Vec<SetId>,
     /// Transactions with staged writes.
     pub staged: usize,
@@ -255,19 +183,19 @@ pub struct ElementStatus {
     pub backlog: usize,
     /// Transactions with locks.
     pub locking: usize,
-    /// Reads below are refused.
+    /// Reads below this timestamp are refused.
     pub gc_threshold: Timestamp,
     /// The feature level at which the log is applied.
     pub level: u32,
 }
 
-/// One element of a replica set. See the module's text.
+/// One element of a replica set.
 pub struct ReplicaSet {
     set: SetId,
     clock: Arc<Clock>,
     options: Options,
     store: Store,
-    /// What the log has said; locked by apply for the whole of a call.
+    /// The state that results from the log. Apply holds the lock for a whole call.
     replicated: Mutex<ReplicatedState>,
     state: Mutex<State>,
     log: OnceLock<Arc<dyn ReplicaLog>>,
@@ -278,13 +206,13 @@ pub struct ReplicaSet {
     violations: AtomicU64,
     /// The feature level at which the log should be applied.
     target_level: AtomicU32,
-    /// How many staged writes apply has lately installed in the time that it is given for that.
+    /// How many staged writes apply can install within the time for one chunk, as last measured.
     install_pace: AtomicU32,
     /// See [`ReplicaSet::set_low_on_disk`].
     is_low_on_disk: AtomicBool,
-    /// Held during [`ReplicaSet::reclaim`], whose step under way is waited for at the close.
+    /// Held during [`ReplicaSet::reclaim`], so that closing can wait for the step in progress.
     reclaiming: Mutex<()>,
-    /// Its files may go away: what is still read from them says nothing.
+    /// The element is closed. Its files may be deleted, so read errors no longer indicate damage.
     closed: Arc<AtomicBool>,
 }
 
@@ -325,9 +253,9 @@ impl ReplicaSet {
         }))
     }
 
-    /// Joins the element with its log and with the other sets. To be called once.
-    pub fn attach(&self, log: Arc<dyn ReplicaLog>, sets: Arc<dyn SetRouter>) {
-        let first = self.log.set(log).is_ok() && self.router.set(sets).is_ok();
+    /// Connects the element to its log and to the other sets. Must be called exactly once.
+    pub fn attach(&self, log: Arc<dyn ReplicaLog>, router: Arc<dyn SetRouter>) {
+        let first = self.log.set(log).is_ok() && self.router.set(router).is_ok();
         assert!(first, "an element is attached once");
     }
 
@@ -336,12 +264,12 @@ impl ReplicaSet {
         self.set
     }
 
-    /// How often this element was told what the protocol excludes. Anything but zero is an error of the product.
+    /// How many protocol violations this element has observed. Anything but zero is a bug.
     pub fn violations(&self) -> u64 {
         self.violations.load(Ordering::Acquire)
     }
 
-    /// Has the log applied at this feature level soon, if this element leads: everybody who holds a copy must understand it.
+    /// Requests this feature level for the log. A leader proposes it soon, so all replicas must support it.
     pub fn raise_level(&self, level: u32) {
         self.target_level.store(level, Ordering::Release);
     }
@@ -351,9 +279,9 @@ impl ReplicaSet {
         &self.clock
     }
 
-    /// Applies entries of the log in one batch (a large transaction's outcome in several) and stores the raft state with
-    /// the last. Returns a reply for each command, the same on every replica. Calls come one after the other, from one
-    /// thread. Entries at or below the store's own position are skipped. An error is fatal: the process must end.
+    /// Applies log entries, and stores the Raft state with the last batch. Returns a reply for each command, the same
+    /// on every replica. Entries that the store already has are skipped. Calls must not overlap. After an error, the
+    /// process must end.
     pub fn apply(&self, entries: &[AppliedEntry], raft_state: Bytes) -> Result<Vec<Vec<Bytes>>, FatalError> {
         let mut replicated = self.replicated.lock();
         let now = self.now();
@@ -380,30 +308,30 @@ impl ReplicaSet {
         Ok(replies)
     }
 
-    /// Position of the last entry applied; at the start it may be ahead of the raft state.
+    /// The index of the last applied entry. After a restart, it may be ahead of the Raft state.
     pub fn applied(&self) -> LogIndex {
         self.state.lock().applied
     }
 
-    /// How many transactions have ended here since it was opened; one over several sets counts by its share.
+    /// How many transactions have ended here since the element was opened. One that spans n sets counts as 1/n.
     pub fn transactions_ended(&self) -> f64 {
         self.state.lock().ended_count
     }
 
-    /// Makes all that was applied before the call durable, and returns the raft state that is then on disk: the log up to
-    /// it may be purged.
+    /// Makes all applied entries durable, and returns the Raft state that is now on disk. The log may be purged up to
+    /// there.
     pub fn flush(&self) -> Result<Option<Bytes>, StoreError> {
         let (replicated, written) = {
-            // Apply holds the first lock from its first write to its last, so both belong together.
+            // Apply holds the first lock during all its writes, so the two values are consistent.
             let replicated = self.replicated.lock();
             (replicated.clone(), self.raft_state.lock().written.clone())
         };
-        let forgetful = self
+        let without_pins = self
             .options
             .faults
             .ignore_pins
             .then(|| ReplicatedState { ledger: Default::default(), ..replicated.clone() });
-        self.store.flush(forgetful.as_ref().unwrap_or(&replicated))?;
+        self.store.flush(without_pins.as_ref().unwrap_or(&replicated))?;
         self.raft_state.lock().flushed.clone_from(&written);
         Ok(written)
     }
@@ -425,9 +353,9 @@ impl ReplicaSet {
 
     /// Copies the store into a directory that does not exist yet. Returns the raft state of the copy.
     pub fn checkpoint(&self, target: &Path) -> Result<Option<Bytes>, StoreError> {
-        // Most of the work first, so that apply waits for the rest only.
+        // Flush most data before taking the lock, so that apply waits only for the rest.
         self.flush()?;
-        // Under apply's lock, so that the raft state returned is exactly that of the copy.
+        // Hold apply's lock, so that the returned Raft state is exactly that of the copy.
         let _replicated = self.replicated.lock();
         self.store.checkpoint(target)?;
         Ok(self.raft_state.lock().written.clone())
@@ -438,13 +366,13 @@ impl ReplicaSet {
         self.replicated.is_locked()
     }
 
-    /// Drops what garbage collection allows now; the store does so by itself, bit by bit. Takes long.
+    /// Drops all garbage now, which takes long. The store otherwise does so gradually.
     pub fn compact(&self) -> Result<(), StoreError> {
         self.store.compact()
     }
 
-    /// Flushes, ends the element's leading and everybody's waiting for it; the store is closed when the last reference is
-    /// dropped, and nothing is [`ReplicaSet::in_use`].
+    /// Flushes, stops leading, and ends all waits. The files are closed after the last reference is dropped. See
+    /// [`ReplicaSet::in_use`].
     pub fn close(&self) -> Result<(), StoreError> {
         self.closed.store(true, Ordering::Release);
         self.state.lock().close();
@@ -452,20 +380,22 @@ impl ReplicaSet {
         self.flush().map(drop)
     }
 
-    /// Tells whether the store is open still, also when this is gone: rows may be hashed.
+    /// Returns a probe for whether the store is still open. It can outlive the element, for example while rows are
+    /// being hashed.
     pub fn in_use(&self) -> impl Fn() -> bool + Send + use<> {
         let (kv, files) = (Arc::downgrade(self.store.kv()), self.store.kv().open_files());
         move || kv.strong_count() > 0 || files.strong_count() > 0
     }
 
-    /// This element leads now; it notices by itself too. `term` is the one that [`ReplicaLog::term`] says.
+    /// Reports that this element leads in `term`, as returned by [`ReplicaLog::term`]. Without the call, it notices at
+    /// its next request or tick.
     pub fn became_leader(&self, term: Term) {
         if self.log.get().is_some_and(|log| log.term() == Some(term)) {
             let _ = self.lock_leader();
         }
     }
 
-    /// This element leads no longer: locks are gone, and who waits for the leader is told.
+    /// Reports that this element no longer leads. Its locks are dropped, and waiting requests fail.
     pub fn lost_leadership(&self) {
         self.state.lock().become_follower();
     }
@@ -476,7 +406,7 @@ impl ReplicaSet {
         self.hashes.lock().get(&nonce).copied().flatten()
     }
 
-    /// What the element is doing.
+    /// The element's current status.
     pub fn status(&self) -> ElementStatus {
         let now = self.now();
         let state = self.state.lock();
@@ -499,8 +429,8 @@ impl ReplicaSet {
         }
     }
 
-    /// Answers a message to the leader. It may wait for long (locks, intents), so calls run beside each other; a call that
-    /// was begun should be driven to its end, since the messages of its transaction are executed only once.
+    /// Serves a request to the leader. It may wait long for locks or intents, so calls run concurrently. A call should
+    /// be driven to its end, because a commit message is executed only once.
     pub async fn serve(self: &Arc<Self>, request: Request) -> Response {
         self.clock.merge(request.clock);
         let result = match self.record_sender(&request.sender) {
@@ -512,19 +442,20 @@ impl ReplicaSet {
         Response { clock: self.clock.last(), term, result }
     }
 
-    /// A future is as large as its largest branch, and is copied on its way to a task: so all but the smallest are boxed.
+    /// A future is as large as its largest branch, and is copied when it is spawned. All but the smallest branches are
+    /// therefore boxed.
     async fn dispatch(
         self: &Arc<Self>,
         operation: Operation,
         sent_at: Timestamp,
         voucher: Option<Voucher>,
     ) -> Result<Reply, Failure> {
-        let asked = |quorum_check| if quorum_check { QuorumCheck::Required(voucher) } else { QuorumCheck::Skip };
+        let required = |quorum_check| if quorum_check { QuorumCheck::Required(voucher) } else { QuorumCheck::Skip };
         match operation {
             Operation::Heartbeat => Ok(Reply::Done),
-            Operation::Snapshot { at, quorum_check } => self.snapshot(at, asked(quorum_check)).await,
+            Operation::Snapshot { at, quorum_check } => self.snapshot(at, required(quorum_check)).await,
             Operation::Read { at, quorum_check, wait_policy, reads } => {
-                Box::pin(self.read(at, asked(quorum_check), &wait_policy, &reads)).await
+                Box::pin(self.read(at, required(quorum_check), &wait_policy, &reads)).await
             }
             Operation::ReadAtGlobalSnapshot { at, index, wait_policy, reads } => {
                 Box::pin(self.read_at_global_snapshot(at, index, &wait_policy, &reads)).await
@@ -540,7 +471,9 @@ impl ReplicaSet {
             Operation::LockScannedForRemoval(request) => {
                 Box::pin(self.lock_scanned(&request, LockMode::Removal)).await.map(Reply::Unchanged)
             }
-            Operation::LockKeys(request) => Box::pin(self.lock_with_options(&request.0, &request.1, asked(true))).await,
+            Operation::LockKeys(request) => {
+                Box::pin(self.lock_with_options(&request.0, &request.1, required(true))).await
+            }
             Operation::ReleaseLocks(txn, release) => self.release_locks(txn, &release),
             Operation::WaitGraph => Ok(Reply::WaitGraph(self.wait_graph(&*self.lock_leader_state()?))),
             Operation::GatewaySilence { instance } => self.gateway_silence(instance).map(Reply::GatewaySilence),
@@ -561,29 +494,29 @@ impl ReplicaSet {
             Operation::Resolve { txn, outcome } => self.resolve(txn, outcome).await,
             Operation::Inquire { txn, refuse } => Box::pin(self.inquire(txn, refuse)).await,
             Operation::Validate { txn, snapshot, spans, advance_to, quorum_check } => {
-                Box::pin(self.validate(txn, snapshot, &spans, advance_to, asked(quorum_check))).await
+                Box::pin(self.validate(txn, snapshot, &spans, advance_to, required(quorum_check))).await
             }
             Operation::ValidatePredicate(predicate_read) => {
-                Box::pin(self.validate_predicate(&predicate_read, asked(predicate_read.quorum_check))).await
+                Box::pin(self.validate_predicate(&predicate_read, required(predicate_read.quorum_check))).await
             }
             Operation::Fence { wait_policy, spans } => Box::pin(self.fence(&wait_policy, spans)).await,
             Operation::Checkpoint { nonce } => Box::pin(self.mark_checkpoint(nonce)).await,
             Operation::InquireAfterLoss { txn, replacement_count } => self.inquire_after_loss(txn, replacement_count),
             Operation::OldestPrepared { replacement_count } => Box::pin(self.oldest_prepared(replacement_count)).await,
             Operation::ReleaseOutcomes { up_to } => Box::pin(self.release_outcomes(up_to)).await,
-            Operation::Epochs(asked) => {
-                Box::pin(self.serve_epoch_operation(*asked)).await.map(|reply| Reply::Epochs(reply.into()))
+            Operation::Epochs(request) => {
+                Box::pin(self.serve_epoch_operation(*request)).await.map(|reply| Reply::Epochs(reply.into()))
             }
         }
     }
 
-    /// Notes what a gateway says about itself; it drops what belongs to transactions and processes that have ended.
+    /// Records a gateway's status, and drops the state of its finished transactions and earlier incarnations.
     fn record_sender(&self, sender: &Sender) -> Result<(), Failure> {
         let now = self.now();
         let mut state = self.lock_leader_state()?;
         let Sender::Gateway(status) = sender else { return Ok(()) };
         let ended = state.is_gateway_dead(status.gateway);
-        let leader = state.leader.as_mut().expect("checked by leading_state");
+        let leader = state.leader.as_mut().expect("checked by lock_leader_state");
         let outdated = |known: &crate::protocol::GatewayId| {
             known.instance() == status.gateway.instance() && known.incarnation() < status.gateway.incarnation()
         };
@@ -609,7 +542,7 @@ impl ReplicaSet {
         gateway_info.last_seen = now;
         gateway_info.oldest_snapshot = status.oldest_snapshot;
         let before = gateway_info.watermark;
-        // A watermark of somebody else's transactions says nothing.
+        // Ignore a watermark that belongs to another gateway.
         if status.watermark > before && status.watermark.gateway() == status.gateway {
             gateway_info.watermark = status.watermark;
             for txn in leader.locks.owners_below(status.gateway, status.watermark) {
@@ -628,13 +561,12 @@ impl ReplicaSet {
         }
         let proposal = {
             let mut leader = self.lock_leader()?;
-            let at = leader.assign_timestamp(&self.clock, Timestamp::ZERO);
-            leader.propose(self.log()?, at, crate::command::Command::Checkpoint { nonce }, None)
+            leader.propose_now(self.log()?, &self.clock, crate::command::Command::Checkpoint { nonce })
         };
         self.await_proposal(proposal).await.map(|_| Reply::Checkpoint)
     }
 
-    /// Hashes the rows as they are now, and goes on while that is computed.
+    /// Starts to hash the current rows in the background.
     fn hash_rows(&self, nonce: u64, index: LogIndex) {
         {
             let mut hashes = self.hashes.lock();
@@ -653,7 +585,7 @@ impl ReplicaSet {
             let (hash, rows, damaged) = &mut *into.lock();
             match VersionHead::split(version) {
                 None => *damaged = true,
-                // Compaction drops old deletions at its own time.
+                // Skip deletions, because each replica compacts them at a different time.
                 Some((head, _)) if head.deleted => {}
                 Some((head, value)) => {
                     hash.update(&(key.len() as u64).to_be_bytes());
@@ -695,11 +627,11 @@ impl ReplicaSet {
         self.log.get().ok_or(Failure::NotLeader { hint: None })
     }
 
-    /// The state, if this element leads. Begins to lead when the log says so for the first time in a term.
+    /// Locks the state, and fails unless this element leads. Creates the leader's state at the first call in a term.
     fn lock_leader_state(&self) -> Result<MutexGuard<'_, State>, Failure> {
         let log = self.log()?;
         let mut state = self.state.lock();
-        // Asked under the mutex: apply publishes the term's first entry before the log says that it leads.
+        // Read the term under the mutex. Apply publishes the term's first entry before the log reports leadership.
         let term = log.term();
         match (term, state.leader.as_ref().map(|leader| leader.term)) {
             (Some(term), Some(known)) if term == known && state.is_paused() => Err(Failure::NotLeader { hint: None }),
@@ -717,15 +649,15 @@ impl ReplicaSet {
 
     fn lock_leader(&self) -> Result<MappedMutexGuard<'_, Leader>, Failure> {
         let state = self.lock_leader_state()?;
-        Ok(MutexGuard::map(state, |state| state.leader.as_mut().expect("checked by leading_state")))
+        Ok(MutexGuard::map(state, |state| state.leader.as_mut().expect("checked by lock_leader_state")))
     }
 
-    /// Waits; an error when leadership is lost meanwhile, else how the wait ended.
+    /// Waits for a condition until `until`. Fails if leadership is lost meanwhile.
     async fn wait(&self, wait: Wait, until: Duration) -> Result<WaitResult, Failure> {
         self.wait_as(None, wait, until).await
     }
 
-    /// As [`Self::wait`], for a transaction, so that operators see whom it waits for.
+    /// Like [`Self::wait`], but names the waiting transaction for the wait-for graph.
     async fn wait_as(&self, by: Option<TxnId>, wait: Wait, until: Duration) -> Result<WaitResult, Failure> {
         let receiver = self.state.lock().wait(wait, by, until);
         match receiver {
@@ -734,7 +666,7 @@ impl ReplicaSet {
         }
     }
 
-    /// Reports an error of the store; there is no answer any more.
+    /// Reports a store error, and returns the failure for the current request.
     fn fatal(&self, error: StoreError) -> Failure {
         if !self.closed.load(Ordering::Acquire) {
             (self.options.on_fatal)(&FatalError::Store(error));

@@ -1,10 +1,10 @@
-//! Searches at the leader (rule 25): whether one still holds, a page at a time, and the fences that let its transaction commit in a range that others write all
-//! the time.
+//! Validates predicate reads at the leader (rule 25), one page at a time. Also sets the fences that let their
+//! transaction commit in a range that others write constantly.
 //!
-//! Commits and prepares know no conditions. The gateway moves its snapshot past the changes that do not matter, and then has its searches validated as plain spans.
-//! A fence only makes it likely that nothing comes in between: nothing that is promised rests on it.
+//! Commits and prepares do not handle predicates. The gateway first advances its snapshot past the changes that do not
+//! match, and then has the ranges validated as plain spans. A fence makes a change between these steps unlikely.
+//! Correctness does not depend on it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::ReplicaSet;
@@ -16,37 +16,8 @@ use crate::clock::Timestamp;
 use crate::protocol::{Failure, Refusal, Reply, Span, TxnId, ValidatePredicate, WaitPolicy};
 use crate::store::predicates::{CHANGED_MAX, ChangedKeys};
 
-/// When a fence ends by itself. Its transaction needs three rounds of messages.
+/// How long a fence lasts at most. Its transaction needs three rounds of messages.
 const FENCE_MAX: Duration = Duration::from_millis(500);
-
-/// The ranges in which others' commits are refused for a moment.
-#[derive(Debug, Default)]
-pub(crate) struct Fences(BTreeMap<TxnId, Fence>);
-
-#[derive(Debug)]
-struct Fence {
-    spans: Vec<Span>,
-    age: u64,
-    until: Duration,
-}
-
-impl Fences {
-    /// Whose fence keeps a transaction from writing a key. Of two that have fences the older passes, else neither would.
-    pub(super) fn write_blocker(&self, key: &[u8], txn: TxnId) -> Option<TxnId> {
-        let is_older =
-            |other: TxnId, fence: &Fence| self.0.get(&txn).is_none_or(|own| (fence.age, other) < (own.age, txn));
-        let mut fences = self.0.iter().filter(|(other, fence)| is_older(**other, fence));
-        fences.find(|(_, fence)| fence.spans.iter().any(|span| span.contains(key))).map(|(other, _)| *other)
-    }
-
-    pub(super) fn remove(&mut self, txn: TxnId) {
-        self.0.remove(&txn);
-    }
-
-    pub(super) fn expire(&mut self, now: Duration) {
-        self.0.retain(|_, fence| now < fence.until);
-    }
-}
 
 impl ReplicaSet {
     /// See [`crate::protocol::Operation::ValidatePredicate`].
@@ -75,7 +46,7 @@ impl ReplicaSet {
             }
         };
         self.check_changed_rows(request, &changed)?;
-        // Only now: compaction may have dropped versions while they were read.
+        // Check after the read, because compaction may have dropped versions during it.
         if request.snapshot < self.state.lock().gc_threshold && !self.options.faults.ignore_gc_threshold {
             return Err(Failure::Refused(Refusal::SnapshotTooOld));
         }
@@ -99,13 +70,14 @@ impl ReplicaSet {
             .map(|(key, txn)| KeyConflict { key, txn })
     }
 
-    /// Refuses if one of the rows meets the condition, or has met it. One that cannot be asked does.
+    /// Fails if a changed row matches the predicate, or has matched it. If the plan cannot run, every row counts as
+    /// matching.
     fn check_changed_rows(&self, request: &ValidatePredicate, changed: &ChangedKeys) -> Result<(), Failure> {
         if changed.keys.is_empty() {
             return Ok(());
         }
-        let mut program = self.options.pushdown.begin(&request.predicate_read.predicate).ok();
-        let mut matches_predicate = |value: &[u8]| program.as_mut().is_none_or(|program| program.matches(value));
+        let mut runner = self.options.pushdown.begin(&request.predicate_read.predicate).ok();
+        let mut matches_predicate = |value: &[u8]| runner.as_mut().is_none_or(|runner| runner.matches(value));
         let since = if self.options.faults.skip_predicate_history { Timestamp(u64::MAX) } else { request.snapshot };
         for key in &changed.keys {
             if let Some(writer) = self
@@ -125,14 +97,14 @@ impl ReplicaSet {
         {
             let mut state = self.lock_leader_state()?;
             super::locking::check_may_lock(&mut state, txn, self.now())?;
-            leader(&mut state).fences.0.insert(txn, Fence { spans: spans.clone(), age: wait_policy.age, until });
+            leader(&mut state).fences.insert(txn, spans.clone(), wait_policy.age, until);
         }
         loop {
             let writer = {
                 let mut state = self.lock_leader_state()?;
                 let intent = spans.iter().find_map(|span| state.intents.writer_in(span, Some(txn)));
-                let flight = &leader(&mut state).in_flight_intents;
-                intent.or_else(|| spans.iter().find_map(|span| flight.writer_in(span, Some(txn))))
+                let in_flight = &leader(&mut state).in_flight_intents;
+                intent.or_else(|| spans.iter().find_map(|span| in_flight.writer_in(span, Some(txn))))
             };
             match writer {
                 Some(writer)

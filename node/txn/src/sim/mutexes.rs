@@ -27,15 +27,15 @@ pub(super) async fn transaction(world: &Arc<World>, gateway: usize) {
 
 /// Returns whether the mutex is held. It is not if it was skipped.
 async fn lock(session: &mut Session, mode: LockMode) -> Result<bool, TxnError> {
-    let ((set, key), skip) = (place(MUTEX), session.world.rng.chance(15));
+    let ((set, key), skip_locked) = (place(MUTEX), session.world.rng.chance(15));
     let locked = session
         .txn
-        .lock(set, &[key], LockParams { mode, skip_locked: skip, is_explicit: true, ..LockParams::default() })
+        .lock(set, &[key], LockParams { mode, skip_locked, is_explicit: true, ..LockParams::default() })
         .await?;
     Ok(locked != [LockResult::Skipped])
 }
 
-/// Reads as a READ COMMITTED statement does, and takes its time.
+/// Reads like a READ COMMITTED statement, and then pauses.
 async fn read_in_view(session: &mut Session, key: Key) -> Result<(), TxnError> {
     let ((set, bytes), mut view) = (place(key), session.txn.read_view());
     let rows = session.txn.get_in(&mut view, set, &[bytes]).await?;
@@ -62,7 +62,7 @@ async fn read(session: &mut Session) -> Result<(), TxnError> {
         None => {
             let (set, key) = place(MUTEX);
             // As with a table, the range begins before its rows.
-            session.txn.lock_range_explicitly(set, key.slice(..2), crate::apply::next_key(&key)).await?;
+            session.txn.lock_range_explicitly(set, key.slice(..2), crate::protocol::next_key(&key)).await?;
             true
         }
     };

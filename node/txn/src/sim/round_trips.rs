@@ -13,15 +13,14 @@ use tokio::time::{Instant, sleep};
 
 use super::log::SimSet;
 use super::network::{Network, NetworkFaults, SimRouter};
-use super::rng::Rng;
 use super::script::{REPLICAS, drive};
-use super::world::{Disk, Offset, SimTime};
+use super::world::{Disk, Offset, SimFaults, SimTime};
 use crate::clock::Clock;
 use crate::coordinator::{
     Config, Coordinator, IfHeld, KeyCheck, Options, ReadView, ScanRange, SetReads, Transaction, TxnError,
 };
-use crate::element;
 use crate::protocol::{GatewayId, LockMode, Operation, Request, Response, SetId, Voucher};
+use crate::rng::Rng;
 use crate::traits::{CallError, LocalReads, SetRouter};
 
 const INSTANCES: u32 = 3;
@@ -92,7 +91,7 @@ impl Grid {
         network.directed();
         for set in &all {
             for replica in 0..REPLICAS {
-                Disk::new(Offset::new(&time, 0)).start(set, replica, &network, &element::Options::default());
+                Disk::new(Offset::new(&time, 0)).start(set, replica, &network, &SimFaults::default().element_options());
             }
             set.change_leader(0, 0);
             tokio::spawn(drive(Arc::clone(set), Arc::new(AtomicBool::new(true))));
@@ -108,7 +107,7 @@ impl Grid {
     /// The round trips and messages of a transaction, with its commit.
     async fn cost(&self, work: impl AsyncFnOnce(&mut Transaction) -> Result<(), TxnError>) -> (u128, usize) {
         let options = Options { detects_deadlocks: true, batches: self.batches, ..Options::default() };
-        // Outcomes arrive, and all leaders have responded recently.
+        // Let earlier outcomes arrive, and get a recent response from every leader.
         sleep(2 * ROUND_TRIP).await;
         self.coordinator.begin(options.clone()).advance_to_latest_in(&self.sets).await.unwrap();
         let (began, mut txn) = (Instant::now(), self.coordinator.begin(options));
@@ -260,7 +259,7 @@ fn free_rows_of_any_number_of_sets_are_locked_in_one_round_trip() {
     }
 }
 
-/// The keys of so many pipelined statements, which go round the sets.
+/// The keys of this many pipelined statements, spread round-robin over the sets.
 fn pipeline(statements: u32) -> Vec<(SetId, Bytes)> {
     (0..statements).map(|number| (number % 3 + 1, Bytes::from(format!("row {number}")))).collect()
 }
@@ -343,7 +342,7 @@ fn lock_ahead_releases_rows_after_a_miss_and_keeps_earlier_locks() {
     });
 }
 
-/// The work of a transaction at its home, or of one tenant, must not grow with the grid.
+/// The cost of a transaction that stays in one or two sets must not grow with the grid.
 #[test]
 fn requests_with_3_12_and_48_sets() {
     let costs = [3, 12, 48].map(|sets| {

@@ -1,5 +1,5 @@
-//! Whether rows have changed that meet a condition (rule 25). Every version counts, from the one that a snapshot sees to the newest: so it does not matter which
-//! of them a later snapshot sees, or finds uncertain.
+//! Finds changed rows that match a predicate (rule 25, predicate reads). Every version counts, from the one that the
+//! snapshot sees to the newest. It therefore does not matter which of them a later snapshot sees, or finds uncertain.
 
 use std::ops::ControlFlow;
 
@@ -11,7 +11,7 @@ use super::{Store, StoreError};
 use crate::clock::Timestamp;
 use crate::protocol::{PredicateRead, TxnId};
 
-/// One look goes through so many entries, and finds so many changed keys.
+/// The most entries that one call visits, and the most changed keys that it returns.
 const ENTRIES_MAX: usize = 16_384;
 pub(crate) const CHANGED_MAX: usize = 1024;
 
@@ -19,12 +19,12 @@ pub(crate) const CHANGED_MAX: usize = 1024;
 #[derive(Debug, Default)]
 pub(crate) struct ChangedKeys {
     pub(crate) keys: Vec<Bytes>,
-    /// From where on there may be more.
+    /// Where to continue, if the range is incomplete.
     pub(crate) resume: Option<Bytes>,
 }
 
 impl Store {
-    /// The first keys of a search's range that have versions newer than the snapshot.
+    /// The first keys in the predicate read's range that have versions newer than the snapshot.
     pub(crate) fn changed_keys(
         &self,
         predicate_read: &PredicateRead,
@@ -46,7 +46,7 @@ impl Store {
         Ok(changed)
     }
 
-    /// Who has last written a key that has changed, if the test applies to its value at the snapshot or to any since.
+    /// The last writer of a changed key, if the predicate matches its value at the snapshot or any later value.
     pub(crate) fn writer_if_any_version_matches(
         &self,
         key: &[u8],
@@ -54,7 +54,7 @@ impl Store {
         matches_predicate: &mut dyn FnMut(&[u8]) -> bool,
     ) -> Result<Option<TxnId>, StoreError> {
         let (mut writer, mut has_matched) = (None, false);
-        let mut look = |version: &[u8]| {
+        let mut visit_version = |version: &[u8]| {
             let (head, value) = VersionHead::split(version).ok_or_else(|| self.malformed(Family::Rows))?;
             writer.get_or_insert(head.txn);
             has_matched = !head.deleted && matches_predicate(value);
@@ -64,26 +64,27 @@ impl Store {
                 ControlFlow::Continue(())
             })
         };
-        // The way that versions go (rule 24). One that moves meanwhile is met twice.
+        // Read backlog, rows and history in this order, in which versions move (rule 24, staged write visibility). A
+        // version that moves meanwhile is seen twice.
         let mut flow = ControlFlow::Continue(());
         if let Some(backlog) = self.backlog()
             && let Some(version) = self.backlog_version(&backlog, key)?
         {
-            flow = look(&version)?;
+            flow = visit_version(&version)?;
         }
         if flow.is_continue()
             && let Some(version) = self.get(Family::Rows, key)?
-            && look(&version)?.is_continue()
+            && visit_version(&version)?.is_continue()
         {
             let installed = VersionHead::decode(&version).ok_or_else(|| self.malformed(Family::Rows))?;
             let start = record::history_key(key, installed.prepare);
             let range = KeyRange { start: Some(&start), end: None, reverse: false };
             self.kv.scan(Family::History, range, &mut |entry, value| {
-                let is_over = record::superseded_at(value).is_some_and(|superseded| superseded <= snapshot);
-                if is_over || !entry.starts_with(record::prefix_of_history_key(&start)) {
+                let is_too_old = record::superseded_at(value).is_some_and(|superseded| superseded <= snapshot);
+                if is_too_old || !entry.starts_with(record::prefix_of_history_key(&start)) {
                     return Ok(ControlFlow::Break(()));
                 }
-                look(record::history_version(value).ok_or_else(|| self.malformed(Family::History))?)
+                visit_version(record::history_version(value).ok_or_else(|| self.malformed(Family::History))?)
             })?;
         }
         Ok(writer.filter(|_| has_matched))

@@ -1,4 +1,6 @@
-//! Rule 23: rows are discarded only when nothing can be read that needs them.
+//! Tests that rows are discarded only when no readable timestamp needs them (rule 23, reclaiming dropped tables).
+
+use quorate_levels::Feature;
 
 use super::*;
 use crate::protocol::{Epoch, EpochOperation, Hold};
@@ -6,7 +8,7 @@ use crate::protocol::{Epoch, EpochOperation, Hold};
 impl TestSet {
     async fn with_epochs(options: Options) -> TestSet {
         let set = TestSet::with(1, &Arc::default(), options);
-        set.element.raise_level(2);
+        set.element.raise_level(Feature::Epochs.level());
         set.advance_seconds(0).await;
         set
     }

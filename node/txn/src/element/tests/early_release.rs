@@ -1,6 +1,8 @@
-//! Locks that are handed on while their holder's outcome is in flight, and what becomes of the next holder if it never arrives (rule 28).
+//! Tests early lock release (rule 28), including the next holder's fate if the outcome is lost.
 
 use tokio::task::JoinHandle;
+
+use quorate_levels::Feature;
 
 use super::*;
 use crate::command::Command;
@@ -25,22 +27,22 @@ fn update(term: Term, snapshot: Timestamp) -> Operation {
     commit(term, 2, snapshot, &["a"], &[("a", Some("2"))])
 }
 
-/// Transaction 1 has locked `a`, `b` and `c`, and is prepared to write the first two; with the message that tells its commit. The log is held.
-/// Before the prepare, transaction 2 has asked for `wanted`.
+/// Transaction 1 has locked `a`, `b` and `c`, and is prepared to write the first two. Transaction 2 requested `wanted`
+/// before that prepare. Proposals are held. Returns the set, the request that commits 1, and the pending request of 2.
 async fn prepared(wanted: &[&'static str]) -> (TestSet, Operation, JoinHandle<Response>) {
     let set = TestSet::new();
-    log(&set, Command::RaiseLevel { level: 2 }).await;
+    log(&set, Command::RaiseLevel { level: Feature::UnsettledReads.level() }).await;
     set.call(lock(1, &["a", "b", "c"])).await.unwrap();
     let waiting = set.send(lock(2, wanted));
     set.run_until_idle().await;
     set.advance(1);
     let prepare = prepare(1, 1, set.snapshot().await.0, &["a"], &[("a", Some("1")), ("b", None)]);
-    let Ok(Reply::Prepared(at)) = set.call(prepare).await else { panic!("nothing is in its way") };
+    let Ok(Reply::Prepared(at)) = set.call(prepare).await else { panic!("it has no conflict") };
     set.hold_proposals(true);
     (set, Operation::Resolve { txn: id(1), outcome: Outcome::Committed(at) }, waiting)
 }
 
-/// Then transaction 2 has got `a` and its new value, at the snapshot given back.
+/// Continues [`prepared`] until transaction 2 has `a` and its new value, at the returned snapshot.
 async fn released_early() -> (TestSet, Operation, Timestamp) {
     let (set, resolve, waiting) = prepared(&["a"]).await;
     assert!(!waiting.is_finished());
@@ -156,9 +158,9 @@ async fn client_does_not_conflict_with_its_last_commit_after_a_leader_change() {
 
 #[tokio::test]
 async fn skip_locked_waits_briefly_for_a_prepared_writer_without_its_lock() {
-    for (handed_on, ends) in [(true, true), (true, false), (false, true), (false, false)] {
+    for (is_released, ends) in [(true, true), (true, false), (false, true), (false, false)] {
         let (set, resolve, _) = prepared(&["d"]).await;
-        if handed_on {
+        if is_released {
             set.send(resolve.clone());
         } else {
             set.start_term(2);
@@ -176,11 +178,11 @@ async fn skip_locked_waits_briefly_for_a_prepared_writer_without_its_lock() {
             set.advance(1001);
         }
         set.run_until_idle().await;
-        assert!(skipping.is_finished(), "{handed_on}, {ends}");
+        assert!(skipping.is_finished(), "{is_released}, {ends}");
         let response = skipping.await.unwrap().result;
         let Ok(Reply::LockedRows { rows, .. }) = response else { panic!("{response:?}") };
         let values: Vec<_> = rows.into_iter().map(|row| row.map(|row| row.value)).collect();
-        assert_eq!(values, [ends.then(|| Some(b("1"))), Some(None)], "{handed_on}");
+        assert_eq!(values, [ends.then(|| Some(b("1"))), Some(None)], "{is_released}");
     }
 }
 

@@ -1,11 +1,11 @@
-//! Which writers wait for the outcome of a prepared transaction, and how long.
+//! Tests which writers wait for the outcome of a prepared transaction, and for how long.
 
 use tokio::task::JoinHandle;
 
 use super::*;
 use crate::protocol::Outcome;
 
-/// Transaction 1 is prepared at the timestamp given back, with a key of each kind.
+/// Prepares transaction 1 with a staged, a read and a written key, and returns its timestamp.
 async fn prepared() -> (TestSet, Timestamp) {
     let set = TestSet::new();
     set.call(stage(1, "staged")).await.unwrap();
@@ -13,7 +13,7 @@ async fn prepared() -> (TestSet, Timestamp) {
     let snapshot = set.snapshot().await.0;
     let prepare =
         Operation::Prepare { term: 1, txn: id(1), snapshot, reads, writes, staged: 1, participants: vec![1, 2] };
-    let Ok(Reply::Prepared(at)) = set.call(prepare).await else { panic!("nothing is in its way") };
+    let Ok(Reply::Prepared(at)) = set.call(prepare).await else { panic!("it has no conflict") };
     (set, at)
 }
 

@@ -1,4 +1,5 @@
-//! Large transactions: staged writes are invisible until prepared, exclusive from the start, and gone when the transaction ends.
+//! Tests large transactions. Staged writes are exclusive from the start, invisible until prepared, and removed when the
+//! transaction ends.
 
 use super::*;
 use crate::protocol::Outcome;
@@ -54,7 +55,7 @@ async fn staged_writes_become_visible_together_and_only_with_their_outcome() {
     set.call(stage(1, 3, 1, writes(&[("d", None), ("c", Some("newer"))]))).await.unwrap();
     assert_eq!(set.get("b").await, Some(b("old")));
     assert_eq!(keys(&set, scan(None, None, 10, false)).await.0, [b("b"), b("d")]);
-    // Their own transaction sees them, page by page and in both directions.
+    // The staging transaction sees its own writes, page by page and in both directions.
     assert_eq!(keys(&set, scan(None, Some(3), 10, false)).await, (vec![b("b"), b("c")], None));
     let (first, resume) = keys(&set, scan(None, Some(3), 1, false)).await;
     assert_eq!((first, resume), (vec![b("b")], Some(b("b\0"))));
@@ -178,13 +179,13 @@ async fn staged_keys_are_exclusive_and_late_readers_are_found_at_the_prepare() {
     set.call(stage(1, 3, 0, writes(&[("k", Some("new")), ("x", Some("new"))]))).await.unwrap();
     assert!(is_conflict(&set.call(commit(1, 4, Timestamp::ZERO, &[], &[("k", Some("other"))])).await));
     assert!(is_conflict(&set.call(stage(1, 5, 0, writes(&[("k", Some("other"))]))).await));
-    // Somebody reads the key and prepares: it comes before the staged transaction, which must not be stamped below it.
+    // Another transaction reads the key and prepares. It precedes the staged one, which must not get a lower timestamp.
     set.call(prepare(1, 6, snapshot, &["k"], &[("y", Some("v"))])).await.unwrap();
-    let closing = set.send(prepare_staged(1, 3, 1));
+    let preparing = set.send(prepare_staged(1, 3, 1));
     set.run_until_idle().await;
     set.advance(1000);
     set.run_until_idle().await;
-    assert!(is_conflict(&closing.await.unwrap().result), "it waits for the reader's outcome, but not for ever");
+    assert!(is_conflict(&preparing.await.unwrap().result), "it waits for the reader's outcome, but not for ever");
     set.run_until_idle().await;
     assert_eq!(set.element.status().staged, 0, "a refused transaction leaves nothing");
     assert!(set.call(commit(1, 7, Timestamp::ZERO, &[], &[("x", Some("other"))])).await.is_ok());
@@ -197,13 +198,13 @@ async fn large_prepare_waits_for_prepared_readers_and_refuses_new_ones() {
     let (snapshot, _) = set.snapshot().await;
     set.call(stage(1, 3, 0, writes(&[("k", Some("new")), ("m", Some("new"))]))).await.unwrap();
     let reader = prepared(set.call(prepare(1, 4, snapshot, &["k"], &[("y", Some("v"))])).await);
-    let closing = set.send(prepare_staged(1, 3, 1));
+    let preparing = set.send(prepare_staged(1, 3, 1));
     set.run_until_idle().await;
-    assert!(!closing.is_finished());
+    assert!(!preparing.is_finished());
     assert!(is_conflict(&set.call(prepare(1, 5, snapshot, &["k"], &[("z", Some("v"))])).await));
     assert!(set.call(commit(1, 6, snapshot, &["l"], &[("z", Some("v"))])).await.is_ok(), "it has read another row");
     set.call(commit_at(4, reader)).await.unwrap();
-    assert!(prepared(closing.await.unwrap().result) > reader);
+    assert!(prepared(preparing.await.unwrap().result) > reader);
 }
 
 #[tokio::test]
@@ -285,7 +286,7 @@ async fn unlock_drops_staged_writes() {
     assert!(set.call(commit(1, 4, Timestamp::ZERO, &[], &[("k", Some("2"))])).await.is_ok());
 }
 
-/// More than one chunk, beside another transaction's staged writes in the same range.
+/// The writes fill several chunks, and interleave with another transaction's staged writes.
 #[tokio::test]
 async fn many_staged_writes_are_installed_in_chunks_and_others_stay() {
     let set = TestSet::new();
@@ -305,7 +306,7 @@ async fn many_staged_writes_are_installed_in_chunks_and_others_stay() {
     assert_eq!(set.hash(2).await.rows, 25_000);
 }
 
-/// The rows of a large transaction leave the staged ones chunk by chunk, and memory hears of them at the end.
+/// A large transaction's rows leave `staged` chunk by chunk, but reach the in-memory state only at the end.
 #[tokio::test]
 async fn validation_detects_rows_that_are_being_installed() {
     let set = TestSet::new();
@@ -316,7 +317,7 @@ async fn validation_detects_rows_that_are_being_installed() {
     set.hold_proposals(true);
     let resolving = set.send(commit_at(3, at));
     set.run_until_idle().await;
-    // As the first chunk leaves it.
+    // Construct the state after the first chunk.
     let mut batch = crate::store::kv::Batch::default();
     let outcome = at.plus(Duration::from_millis(1));
     let head = crate::store::record::VersionHead { prepare: at, commit: at, outcome, txn: id(3), deleted: false };

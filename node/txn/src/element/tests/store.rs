@@ -1,4 +1,4 @@
-//! The store on disk: versions, what compaction drops, recovery, copies, and what is said about a damaged or foreign one.
+//! Tests the store: versions, garbage collection, recovery, checkpoints, and the errors for a damaged or foreign store.
 
 use std::fs;
 use std::path::Path;
@@ -57,7 +57,7 @@ fn value(text: &'static str) -> RowAt {
     RowAt::Value(b(text))
 }
 
-/// Both kinds of store behave alike.
+/// Runs a test on RocksDB and on the in-memory store.
 fn each_kind(test: impl Fn(Arc<ReplicaSet>)) {
     let dir = tempfile::tempdir().unwrap();
     test(element(&location(&dir.path().join("1"), true)).unwrap());
@@ -171,11 +171,11 @@ fn global_snapshot_reads_by_commit_timestamp_and_survives_gc() {
         element.flush().unwrap();
         let store = &element.store;
         store.compact().unwrap();
-        let cut = |snapshot| {
+        let global_read = |snapshot| {
             store.row_at(ReadAt { snapshot: Timestamp(snapshot), own_txn: None, is_global: true }, b"k").unwrap()
         };
         assert_eq!(
-            [25, 29, 30, 39, 40].map(cut),
+            [25, 29, 30, 39, 40].map(global_read),
             [value("old"), value("old"), value("new"), value("new"), value("new")]
         );
         assert_eq!(
@@ -186,12 +186,13 @@ fn global_snapshot_reads_by_commit_timestamp_and_survives_gc() {
     });
 }
 
-/// The names and sizes of files. Files only grow, so what is the same before and after a copy was the same all the while.
+/// The names and sizes of the files. Files only grow, so equal results before and after a copy mean that nothing
+/// changed during it.
 fn files(of: &Path) -> std::io::Result<BTreeMap<std::ffi::OsString, u64>> {
     fs::read_dir(of)?.map(|file| file.and_then(|file| Ok((file.file_name(), file.metadata()?.len())))).collect()
 }
 
-/// What a crash at one moment would leave; false if the store changed its files in the middle, as it does in the background.
+/// Copies the files as a crash would leave them. Returns false if background work has changed them during the copy.
 fn crash_image(from: &Path, to: &Path) -> std::io::Result<bool> {
     let before = files(from)?;
     fs::create_dir(to)?;
@@ -211,7 +212,7 @@ fn store_recovers_its_last_flush_and_replays_the_log() {
     let state = element_1.flush().unwrap();
     apply(&element_1, &entries[20..]);
     apply(&element_1, &[entry(41, 1000, Command::Checkpoint { nonce: 1 })]);
-    // What is in the files now is what a crash leaves: without a write-ahead log the rest is in memory only.
+    // A crash leaves only the files. Without a write-ahead log, the rest is in memory.
     loop {
         match crash_image(&path, &crashed) {
             Ok(true) => break,
@@ -252,7 +253,7 @@ fn the_log_raises_the_level_and_the_store_keeps_it() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("1");
     let raised = element(&location(&path, true)).unwrap();
-    assert_eq!(raised.status().level, 1, "what released programs write");
+    assert_eq!(raised.status().level, 1, "the level that released binaries write");
     apply(&raised, &[put(1, 10, "k", Some("1")), entry(2, 20, Command::RaiseLevel { level: 2 })]);
     apply(&raised, &[entry(3, 30, Command::RaiseLevel { level: 1 })]);
     assert_eq!(raised.status().level, 2, "it never falls");

@@ -27,14 +27,14 @@ const UNRELATED: Bytes = Bytes::from_static(&[0, 0, 0, 2, 0]);
 const ROW: u8 = 0;
 const ENTRY: u8 = 1;
 
-/// A part of the protocol that is left out, to show that the verdict notices.
+/// A part of the protocol that is disabled, to show that the check detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BackfillFault {
     /// Writers delete only entries that exist.
     Tombstones,
     /// The guard does not change when slots move.
     Guard,
-    /// The builder ignores the entries that were left out.
+    /// The builder ignores the entries that were skipped.
     Rereading,
 }
 
@@ -104,7 +104,7 @@ impl Session {
 }
 
 impl Table {
-    /// The entry's value is its row.
+    /// The key of a row's index entry. The entry's value is the row's number.
     fn entry_key(&self, row: u8, value: u8) -> Bytes {
         key(value, &[ENTRY, value, if self.is_unique { 0 } else { row }])
     }
@@ -188,7 +188,7 @@ impl Table {
         ended
     }
 
-    /// Whether the index is complete. `false` if two rows have one unique key.
+    /// Builds the index. Returns `false` if two rows have the same unique key.
     async fn build(self: Arc<Self>, gateway: usize) -> bool {
         sleep(self.grid.world.rng.ms(0, 100)).await;
         loop {
@@ -222,11 +222,11 @@ impl Table {
         let pause = *rng.pick(&[0, 50, 500]);
         for chunk in entries.chunks(rng.within(2, ROWS.into())) {
             sleep(rng.ms(0, pause)).await;
-            let (mut by_set, mut doubtful) = (BTreeMap::<SetId, Vec<Write>>::new(), Vec::new());
+            let (mut by_set, mut to_reread) = (BTreeMap::<SetId, Vec<Write>>::new(), Vec::new());
             for (key, row) in chunk {
                 let writes = by_set.entry(known.map.owner(slot_of(key))).or_default();
                 if writes.last().is_some_and(|last| last.key == key) {
-                    doubtful.push(*row);
+                    to_reread.push(*row);
                 } else {
                     writes.push(Write { key: key.clone(), value: Some(byte(*row)), insert: true });
                 }
@@ -239,8 +239,8 @@ impl Table {
             trace(|| format!("builder: of {chunk:?}, {skipped:?} are left out"));
             self.counts.loaded.fetch_add(chunk.len() - skipped.len(), Relaxed);
             self.counts.skipped.fetch_add(skipped.len(), Relaxed);
-            doubtful.extend(skipped.iter().flat_map(|write| &write.value).map(|row| row[0]));
-            for row in doubtful.into_iter().filter(|_| self.fault != Some(BackfillFault::Rereading)) {
+            to_reread.extend(skipped.iter().flat_map(|write| &write.value).map(|row| row[0]));
+            for row in to_reread.into_iter().filter(|_| self.fault != Some(BackfillFault::Rereading)) {
                 loop {
                     match self.add_locked(gateway, row).await {
                         Ok(true) => break,
@@ -381,7 +381,7 @@ fn an_index_built_in_bulk_equals_its_rows() {
     assert!(is_covered || only.is_some(), "a path was hardly taken: {counts:?}");
 }
 
-/// Each is noticed at the seed that once showed it, or within so many others.
+/// Each fault tries its known seed first, and then up to 2,000 others.
 #[test]
 fn every_injected_backfill_fault_is_detected() {
     for (fault, known) in [(BackfillFault::Tombstones, 1), (BackfillFault::Guard, 146), (BackfillFault::Rereading, 6)] {

@@ -1,11 +1,11 @@
-//! Scans through gaps find what plain scans find, and meet few entries.
+//! Tests that scans through gaps find the same rows as plain scans, and visit few entries.
 
 use std::cell::Cell;
 use std::sync::Arc;
 
 use super::*;
 use crate::protocol::TxnId;
-use crate::sim::rng::Rng;
+use crate::rng::Rng;
 use crate::store::kv::{MemoryDisk, MemoryKv};
 
 struct Table {
@@ -32,7 +32,7 @@ impl Table {
         self.gaps.wrap_write(batch, |batch| self.kv.write(batch)).unwrap();
     }
 
-    /// The first keys that matter at the snapshot, and how many entries were met.
+    /// Returns the first keys that matter at the snapshot, and the number of entries visited.
     fn scan(
         &self,
         gaps: &Gaps,
@@ -141,5 +141,5 @@ fn row_written_during_gap_verification_is_found() {
     let keys = Bytes::copy_from_slice(&8usize.to_be_bytes())..Bytes::copy_from_slice(&500usize.to_be_bytes());
     table.gaps.index.lock().reserve(&keys).unwrap();
     table.write(100..101, false);
-    assert!(table.gaps.index.lock().gaps.is_empty(), "the claim is void");
+    assert!(table.gaps.index.lock().gaps.is_empty(), "the reservation is void");
 }

@@ -1,0 +1,84 @@
+//! Point reads and scans, and their results. The same types serve reads at the leader and at a local element.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+#[cfg(doc)]
+use super::{Operation, Response};
+use crate::clock::Timestamp;
+
+/// A response ends once it has this many bytes. The caller must request the remaining reads again.
+pub const RESPONSE_BYTES_MAX: usize = 8 << 20;
+
+/// One read of an [`Operation::Read`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReadOp {
+    /// One key.
+    Get {
+        /// The key.
+        key: Bytes,
+    },
+    /// The rows of `[start, end)`, in key order, or descending.
+    Scan {
+        /// First key.
+        start: Bytes,
+        /// First key after the range.
+        end: Bytes,
+        /// Descending order.
+        reverse: bool,
+        /// The most rows of the page; at least 1.
+        rows_max: u32,
+        /// The page ends once it has this many bytes.
+        bytes_max: u32,
+        /// A [pushdown plan](crate::traits::PushdownEngine) to run over the rows, which returns [`ReadResult::Output`]
+        /// instead of them. The limits then apply to the plan's input.
+        pushdown: Option<Bytes>,
+    },
+}
+
+/// The result of one [`ReadOp`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReadResult {
+    /// The result of a `Get`: the value, if there is a row.
+    Value(Option<Bytes>),
+    /// The result of a `Scan`.
+    Page {
+        /// Keys and values in scan order.
+        rows: Vec<(Bytes, Bytes)>,
+        /// The next page's `start`, or its `end` in a descending scan. The page covers the range up to this key. `None`
+        /// if the range is complete.
+        resume: Option<Bytes>,
+    },
+    /// The result of a `Scan` with a pushdown plan.
+    Output {
+        /// The plan's output for the page, or its error for the page's first row.
+        result: Result<Bytes, Bytes>,
+        /// As in a page. After an error, the scan resumes behind the failing row.
+        resume: Option<Bytes>,
+        /// The number of input rows, or 0 from a binary that does not report it. It is sent after the encoded
+        /// [`Response`], where those binaries ignore it.
+        #[serde(skip)]
+        examined: u32,
+    },
+}
+
+impl ReadResult {
+    /// Bytes of its keys and values.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            ReadResult::Value(value) => value.as_ref().map_or(0, Bytes::len),
+            ReadResult::Page { rows, .. } => rows.iter().map(|(key, value)| key.len() + value.len()).sum(),
+            ReadResult::Output { result: Ok(bytes) | Err(bytes), .. } => bytes.len(),
+        }
+    }
+}
+
+/// Rows read at a snapshot by one replica.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReadResponse {
+    /// One result for each read, up to [`RESPONSE_BYTES_MAX`], and at least one.
+    Rows(Vec<ReadResult>),
+    /// A version is uncertain at the snapshot (rule 3, uncertainty interval). The reader must validate its earlier
+    /// reads, advance to this timestamp, have the leader make it safe ([`Operation::Snapshot`]), and read again.
+    Uncertain(Timestamp),
+}
