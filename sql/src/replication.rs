@@ -33,7 +33,7 @@ pub use streaming::{Batch, Consumer, Streaming};
 
 use crate::cancel::Timer;
 use crate::error::{Error, SqlState};
-use crate::storage::{AsOfTarget, Database, HistoricalSnapshot, Transaction, TransactionOptions};
+use crate::storage::{AsOfTarget, Database, Declarations, HistoricalSnapshot, Transaction, TransactionOptions};
 
 /// The attempts at a step that conflicts with other transactions, and the growth of the pause between them.
 const ATTEMPTS_MAX: u32 = 30;
@@ -71,13 +71,16 @@ impl Feed {
     /// A transaction that reads duplicated rows from any set that responds.
     fn begin_reading(&self) -> Result<Box<dyn Transaction>, Error> {
         let mut transaction = self.begin()?;
-        transaction.allow_partial(true);
+        transaction.statement().declare(Declarations { allows_partial: Some(true), ..Default::default() });
         Ok(transaction)
     }
 
     /// The database at an epoch that has all commits before the call.
     async fn snapshot(&self) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
-        self.database.historical_snapshot(AsOfTarget::Epoch(self.database.create_epoch().await?)).await
+        self.database
+            .history()
+            .historical_snapshot(AsOfTarget::Epoch(self.database.history().create_epoch().await?))
+            .await
     }
 
     fn is_available(&self) -> bool {

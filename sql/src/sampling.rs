@@ -19,7 +19,7 @@ pub use schedule::{Budget, SampleKind, Schedule};
 
 use crate::catalog::{Index, Statistics, Table};
 use crate::error::Error;
-use crate::storage::{Database, Placement, RangeRows, RangeScan, ReadOnlyScope, Transaction, TransactionOptions};
+use crate::storage::{Database, Declarations, Placement, RangeRows, RangeScan, Transaction, TransactionOptions};
 use crate::table_statistics::{Origin, Purpose, TableStatistics};
 use crate::value::timestamp_from_system;
 
@@ -101,9 +101,9 @@ pub(crate) async fn recent_statistics(database: &dyn Database, table: &Table) ->
     let started = Instant::now();
     let estimates = {
         let mut snapshot = database.begin(&TransactionOptions::default())?;
-        snapshot.declare_read_only(ReadOnlyScope::Block);
+        snapshot.statement().declare(Declarations::read_only_block());
         // The newest rows may hold enum labels that the caller's definition of the table lacks.
-        let catalog = snapshot.catalog().await?;
+        let catalog = snapshot.catalog().read().await?;
         let is_same =
             |newest: &&Arc<Table>| newest.storage_id == table.storage_id && newest.layout.len() == table.layout.len();
         let table = catalog.table_by_id(table.id).filter(is_same).map_or(table, |newest| &**newest);

@@ -121,12 +121,13 @@ impl SessionSequences {
         if sequence.is_temporary() || ordered::applies_to(database, sequence) {
             return;
         }
-        let range = *database.sequence_ranges().for_counter(sequence.counter).range();
+        let range = *database.sequences().sequence_ranges().for_counter(sequence.counter).range();
         // One that cycles may end the epoch by this very statement.
         if let Some(SequenceRange { epoch, .. }) =
             range.filter(|range| range.used < range.size && !sequence.params.cycle)
         {
             transaction
+                .catalog()
                 .expect_row(SystemRow::sequence_epoch(sequence.counter).key, (epoch > 0).then(|| encode(&epoch)));
             self.state().epochs.insert(sequence.counter, epoch);
         }
@@ -143,7 +144,7 @@ impl SessionSequences {
             None => Box::pin(counter::epoch(database, sequence)).await?,
         };
         self.state().epochs.insert(sequence.counter, epoch);
-        let cache = database.sequence_ranges().for_counter(sequence.counter);
+        let cache = database.sequences().sequence_ranges().for_counter(sequence.counter);
         let has_one = || cache.range().is_some_and(|range| can_draw_from(&range, sequence, epoch));
         if !has_one() {
             let _turn = cache.refill_lock.lock().await;
@@ -195,7 +196,7 @@ impl SessionSequences {
     fn draw(&self, database: &dyn Database, sequence: &Sequence) -> Option<i64> {
         let mut state = self.state();
         let epoch = *state.epochs.get(&sequence.counter)?;
-        let cache = database.sequence_ranges().for_counter(sequence.counter);
+        let cache = database.sequences().sequence_ranges().for_counter(sequence.counter);
         let mut range = cache.range();
         let range = range.as_mut().filter(|range| can_draw_from(range, sequence, epoch))?;
         let number = range.value(range.used);
@@ -222,7 +223,12 @@ impl SessionSequences {
         } else {
             self.state().batches.remove(&sequence.counter);
             let epoch = counter::set(database, sequence, value, called).await?;
-            database.sequence_ranges().for_counter(sequence.counter).range().take_if(|range| range.epoch < epoch);
+            database
+                .sequences()
+                .sequence_ranges()
+                .for_counter(sequence.counter)
+                .range()
+                .take_if(|range| range.epoch < epoch);
             self.state().epochs.insert(sequence.counter, epoch);
         }
         if called {

@@ -1,10 +1,13 @@
-//! A SQL session's transaction over the replica sets. `catalog_rows` validates catalog rows and `ddl` changes them;
-//! `table_locks` makes DDL and writers wait for each other, and `lock_log` releases such locks at a savepoint.
-//! `routing` and `keys` place reads and writes, `scan` reads pages, `foreign_keys` locks parents, and `isolation`
-//! implements the weaker isolation levels.
+//! A SQL session's transaction over the replica sets. This file has its reads, writes, savepoints and commit.
+//!
+//! `statement`, `catalog`, `row_locks`, `table_locks`, `marks` and `backfill` implement the other parts of
+//! [`Transaction`]. `catalog_rows` validates catalog rows and `ddl` changes them; `lock_log` releases table locks at a
+//! savepoint. `routing` and `keys` place reads and writes, `scan` reads pages, `foreign_keys` locks parents, and
+//! `isolation` implements the weaker isolation levels.
 
 mod backfill;
 mod bulk_writes;
+mod catalog;
 mod catalog_rows;
 mod changes;
 mod ddl;
@@ -14,45 +17,44 @@ mod isolation;
 mod keys;
 mod lock_log;
 mod lockers;
+mod marks;
 mod optimistic;
 mod routing;
+mod row_locks;
 mod scan;
 mod snapshot_scope;
+mod statement;
 mod table_locks;
 
 use std::any::Any;
-use std::collections::BTreeSet;
-use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
 use quorate_levels::Feature;
-use quorate_sql::catalog::{Catalog, Sequence, Table};
+use quorate_sql::catalog::Catalog;
 use quorate_sql::error::{Error, SqlState};
-use quorate_sql::parse::TableLock;
-use quorate_sql::storage::changes::{ChangeLog, append_ddl};
+use quorate_sql::storage::changes::ChangeLog;
 use quorate_sql::storage::system_rows::SystemRow;
 use quorate_sql::storage::{
-    DetachedReadView, Durability, ExcludedReaders, Extents, IfLocked, Isolation, LockStrength, Placement, RangeRows,
-    RangeScan, ReadCounters, ReadMode, ReadOnlyScope, Scan, ScanCursor, ScanPage, StatementOptions, StoredRow,
-    TableAccess, Transaction, WriteMark,
+    Backfill, CatalogAccess, Durability, Extents, IfLocked, Placement, RangeRows, RangeScan, ReadCounters, ReadMode,
+    RowLocks, Scan, ScanCursor, ScanPage, StatementControl as _, StatementControl, StatementOptions, TableLocks,
+    Transaction, WriteMark, WriteMarks,
 };
-use quorate_txn::coordinator::{self, LockWaitLimit, RetryCause, TxnError};
-use quorate_txn::protocol::{Epoch, SetId, Span};
+use quorate_txn::coordinator::{self, RetryCause, TxnError};
+use quorate_txn::protocol::{Epoch, SetId};
 
-use crate::database::errors::{map_changed_error, session_error};
+use crate::database::errors::session_error;
 use crate::database::state::{Access, DatabaseState};
-use crate::store::catalog::{CatalogSnapshot, VersionRow, transaction_key};
+use crate::store::catalog::{CatalogSnapshot, transaction_key};
 use bulk_writes::BulkWrites;
+use catalog::CatalogChecks;
 use ddl::DdlState;
-use id_set::IdSet;
 use isolation::{WeakIsolation, catalog_changed_error};
 use lock_log::LockMark;
-use optimistic::{FastPath, Optimistic};
-use routing::PartialResults;
+use row_locks::RowLockState;
 use snapshot_scope::StatementScope;
+use statement::StatementState;
 use table_locks::TableLockState;
 
 /// The transaction of a session.
@@ -61,11 +63,6 @@ pub struct SessionTransaction {
     access: Access,
     txn: coordinator::Transaction,
     catalog_snapshot: Arc<CatalogSnapshot>,
-    /// A row that changes with the map has been compared, or is pending.
-    compares_map: bool,
-    /// The running statement uses a table.
-    statement_has_table: bool,
-    partial: PartialResults,
     /// The key ranges that its own DDL created while some set held rows that scans must skip.
     own_extents: Extents,
     /// The catalog with this transaction's own DDL.
@@ -73,13 +70,9 @@ pub struct SessionTransaction {
     /// The oldest first.
     savepoints: Vec<Savepoint>,
     ddl: DdlState,
-    /// Tables whose catalog rows were compared.
-    compared: IdSet,
-    /// Tables whose catalog rows must be compared with the next read, or before the commit. They remain here until
-    /// then, since the transaction may continue after a cancelled statement.
-    pending: IdSet,
-    /// Other rows to compare along with the pending ones, and their expected values.
-    expected: Vec<(Bytes, Option<Bytes>)>,
+    checks: CatalogChecks,
+    statement: StatementState,
+    locks: RowLockState,
     tables: TableLockState,
     /// The set that the transaction read first.
     read_from: Option<SetId>,
@@ -90,25 +83,8 @@ pub struct SessionTransaction {
     has_outcome_record: bool,
     /// Which kind of first read takes a global read snapshot.
     global_snapshot_at: GlobalSnapshotAt,
-    scope: StatementScope,
     /// This transaction is the retry of one that had a conflict.
     is_retry: bool,
-    /// See [`coordinator::Options::detects_deadlocks`].
-    queues: bool,
-    /// All leaders know the four row lock modes.
-    has_lock_modes: bool,
-    /// See [`StatementOptions::strict_locks`].
-    strict_locks: bool,
-    /// The sets and storage ids of the parent tables that foreign key checks have locked as a whole.
-    locked_parents: Vec<(SetId, u32)>,
-    /// The running statement is the whole transaction, and is not a retry.
-    is_first_attempt: bool,
-    /// How its first read by key may bypass the leader.
-    fast_path: Option<FastPath>,
-    optimistic: Option<Optimistic>,
-    lock_timeout: Option<Duration>,
-    /// A statement has begun.
-    has_begun_statement: bool,
     /// `None` at SERIALIZABLE.
     weak: Option<Box<WeakIsolation>>,
     read_mark: Option<WriteMark>,
@@ -146,7 +122,7 @@ impl SessionTransaction {
         queues: bool,
     ) -> Self {
         let age = txn.age();
-        let known = database.catalog_snapshot();
+        let catalog_snapshot = database.catalog_snapshot();
         let has_lock_modes = txn.has_lock_sessions();
         let has_table_locks =
             queues && access == Access::Open && database.feature_level() >= Feature::TableLocks.level();
@@ -154,34 +130,21 @@ impl SessionTransaction {
             database,
             access,
             txn,
-            catalog_snapshot: known,
-            compares_map: false,
-            statement_has_table: false,
-            partial: PartialResults::default(),
+            catalog_snapshot,
             own_extents: Extents::default(),
             altered: None,
             savepoints: Vec::new(),
             ddl: DdlState::default(),
-            compared: IdSet::default(),
-            pending: IdSet::default(),
-            expected: Vec::new(),
+            checks: CatalogChecks::default(),
+            statement: StatementState::default(),
+            locks: RowLockState { queues, has_lock_modes, ..RowLockState::default() },
             tables: TableLockState::new(has_table_locks),
             read_from: None,
             found_down: None,
             wrote_to: Vec::new(),
             has_outcome_record: false,
             global_snapshot_at: GlobalSnapshotAt::None,
-            scope: StatementScope::default(),
             is_retry,
-            queues,
-            has_lock_modes,
-            strict_locks: false,
-            locked_parents: Vec::new(),
-            is_first_attempt: false,
-            fast_path: None,
-            optimistic: None,
-            lock_timeout: None,
-            has_begun_statement: false,
             weak: None,
             read_mark: None,
             scans: scan::OpenScans::default(),
@@ -192,15 +155,19 @@ impl SessionTransaction {
     }
 
     /// A transaction that reads at an epoch, whose catalog is `catalog_snapshot`.
-    pub(crate) fn at_epoch(database: Arc<DatabaseState>, epoch: &Epoch, known: Arc<CatalogSnapshot>) -> Self {
+    pub(crate) fn at_epoch(
+        database: Arc<DatabaseState>,
+        epoch: &Epoch,
+        catalog_snapshot: Arc<CatalogSnapshot>,
+    ) -> Self {
         let txn = database.coordinator.begin_at(epoch);
-        Self { catalog_snapshot: known, ..Self::new(database, Access::Open, txn, false, false) }
+        Self { catalog_snapshot, ..Self::new(database, Access::Open, txn, false, false) }
     }
 
     /// No table was used yet, and nothing read.
     fn is_untouched(&self) -> bool {
-        self.compared.is_empty()
-            && self.pending.is_empty()
+        self.checks.compared.is_empty()
+            && self.checks.pending.is_empty()
             && !self.ddl.has_begun
             && self.txn.snapshot().is_none()
             && self.weak.as_ref().is_none_or(|weak| !weak.read_view.view.has_begun())
@@ -258,254 +225,40 @@ impl Transaction for SessionTransaction {
     fn begin_statement(&mut self, options: StatementOptions) {
         self.begin_view(options);
         self.read_mark = None;
-        self.statement_has_table = false;
-        self.scope = StatementScope::new(options.single_statement || self.is_read_committed());
+        self.statement.has_table = false;
+        self.statement.scope = StatementScope::new(options.single_statement || self.is_read_committed());
         if options.single_statement && options.is_retry {
             self.database.optimistic_policy.note_conflict();
         }
-        (self.is_first_attempt, self.fast_path) = (options.single_statement && !options.is_retry, None);
-        self.strict_locks = options.strict_locks;
+        (self.statement.is_first_attempt, self.statement.fast_path) =
+            (options.single_statement && !options.is_retry, None);
+        self.locks.strict_locks = options.strict_locks;
         self.tables.begin_statement(options);
         self.set_lock_timeout(options.lock_timeout);
     }
 
-    fn set_lock_timeout(&mut self, timeout: Option<Duration>) {
-        self.lock_timeout = timeout;
-        let otherwise = if self.weak.is_some() { LockWaitLimit::Unbounded } else { LockWaitLimit::Configured };
-        self.txn.set_lock_wait_limit(timeout.map_or(otherwise, LockWaitLimit::Fixed));
+    fn statement(&mut self) -> &mut dyn StatementControl {
+        self
     }
 
-    fn renew_read_view(&mut self) -> Option<DetachedReadView> {
-        self.begin_nested_view()
+    fn catalog(&mut self) -> &mut dyn CatalogAccess {
+        self
     }
 
-    async fn end_statement(&mut self) -> Result<(), Error> {
-        self.validate_view().await
+    fn row_locks(&mut self) -> &mut dyn RowLocks {
+        self
     }
 
-    async fn restart_statement(&mut self) -> Result<(), Error> {
-        self.restart().await
+    fn table_locks(&mut self) -> &mut dyn TableLocks {
+        self
     }
 
-    async fn detach_read_view(&mut self) -> Result<Option<DetachedReadView>, Error> {
-        self.detach().await
+    fn marks(&mut self) -> &mut dyn WriteMarks {
+        self
     }
 
-    fn swap_read_view(&mut self, view: &mut dyn Any) {
-        let weak = self.weak.as_mut().expect("only such transactions detach views");
-        std::mem::swap(&mut weak.read_view, view.downcast_mut().expect("it was detached here"));
-    }
-
-    fn declare_read_only(&mut self, extent: ReadOnlyScope) {
-        if let Some(weak) = &mut self.weak {
-            if extent == ReadOnlyScope::Statement && !self.is_retry && weak.isolation == Isolation::RepeatableRead {
-                weak.read_view.global_snapshot_at = GlobalSnapshotAt::Scan;
-            }
-        } else if self.txn.snapshot().is_none() {
-            // A READ ONLY block must see one snapshot however long it runs, and a retried statement must not conflict
-            // again.
-            let any = extent == ReadOnlyScope::Block || self.is_retry;
-            self.global_snapshot_at = if any { GlobalSnapshotAt::Any } else { GlobalSnapshotAt::Scan };
-            self.fast_path = (self.is_first_attempt && !any).then_some(FastPath::Lease);
-        }
-    }
-
-    fn declare_planned_tables_only(&mut self) {
-        self.scope.is_complete = true;
-    }
-
-    fn declare_plain_change(&mut self) {
-        self.fast_path = self.may_be_optimistic().then_some(FastPath::Optimistic);
-        self.weak.iter_mut().for_each(|weak| weak.is_plain_change = true);
-    }
-
-    fn is_optimistic(&mut self) -> bool {
-        self.try_begin_optimistic()
-    }
-
-    fn may_skip_locks(&self) -> bool {
-        self.is_first_attempt && self.weak.is_none()
-    }
-
-    fn allow_partial(&mut self, allowed: bool) {
-        self.partial.allowed = allowed;
-        self.tables.end_planning();
-    }
-
-    fn take_skipped_sets(&mut self) -> Vec<u32> {
-        if self.partial.omitted_sets.is_empty() {
-            return Vec::new();
-        }
-        // The slots of an evicted set have no set number.
-        let numbers = self.partial.omitted_sets.drain(..).map(|set| self.database.router.number_of(set).unwrap_or(0));
-        numbers.collect::<BTreeSet<_>>().into_iter().filter(|number| self.partial.reported.insert(*number)).collect()
-    }
-
-    async fn catalog(&mut self) -> Result<Arc<Catalog>, Error> {
-        if let Some(altered) = &self.altered {
-            return Ok(altered.clone());
-        }
-        // A transaction that has touched nothing yet may use the newest catalog; later only that of its snapshot.
-        if self.is_untouched() {
-            self.catalog_snapshot = self.database.catalog_for_new_transaction().await;
-        }
-        if self.needs_first_snapshot() {
-            Box::pin(self.take_first_snapshot()).await?;
-        }
-        Ok(self.catalog_snapshot.catalog.clone())
-    }
-
-    async fn catalog_is_newest(&mut self) -> Result<bool, Error> {
-        if self.altered.is_none() && self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::ReadCommitted) {
-            let is_newest = self.renew_catalog().await?;
-            if is_newest && self.tables.is_planning() {
-                self.accept_compatible_ddl();
-            }
-            return Ok(is_newest);
-        }
-        if self.altered.is_some() || !self.is_untouched() {
-            return Ok(true);
-        }
-        let newest = self.database.refresh_catalog(self.reading_set()).await?;
-        Ok(newest.version == self.catalog_snapshot.version)
-    }
-
-    async fn catalog_is_current(&mut self) -> Result<bool, Error> {
-        if (self.altered.is_some() && !self.ddl.merges) || self.txn.is_historical() {
-            return Ok(true);
-        }
-        match &self.weak {
-            Some(weak) if weak.isolation == Isolation::RepeatableRead && weak.read_view.view.has_begun() => {
-                return Ok(true);
-            }
-            Some(_) => return self.renew_catalog().await,
-            None => {}
-        }
-        self.take_global_snapshot(false).await?;
-        let before = self.catalog_snapshot.version;
-        // Not after a global read snapshot, which is valid only for its map (rule 17, global read snapshots).
-        let (is_untouched, reading) = (self.is_untouched(), self.reading_set());
-        let (set, _) = self.get_from_any_set(reading, &[VersionRow::key()]).await?;
-        let known = self.database.read_catalog(&mut self.txn, set).await?;
-        if known.version == before {
-            return Ok(true);
-        }
-        // A set that has left still has the catalog from that time.
-        if known.map.routing_version != self.catalog_snapshot.map.routing_version
-            && !(is_untouched && known.map.complete_sets().any(|is| is == set))
-        {
-            return Err(map_changed_error());
-        }
-        if self
-            .compared
-            .iter()
-            .chain(self.pending.iter())
-            .any(|table| known.rows.get(table) != self.catalog_snapshot.rows.get(table))
-        {
-            return Err(catalog_changed_error());
-        }
-        if self.rebase_onto(known) { Ok(false) } else { Err(catalog_changed_error()) }
-    }
-
-    async fn lock_catalog(&mut self, objects: &[u32]) -> Result<(), Error> {
-        self.begin_ddl(objects).await
-    }
-
-    async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
-        let old = self.own_catalog();
-        self.alter(new.clone()).await?;
-        append_ddl(self, &old, &new).await
-    }
-
-    async fn new_storage_id(&mut self) -> Result<u32, Error> {
-        self.allocate_id().await
-    }
-
-    fn uses_table(&mut self, table: &Table) {
-        self.partial.reported.clear();
-        self.statement_has_table = true;
-        self.scope.add(table, &self.catalog_snapshot);
-        if let Some(weak) = &mut self.weak {
-            return weak.read_view.uses(table.id);
-        }
-        self.compares_map |= self.altered.is_none();
-        self.rely_on_catalog_row(table.id);
-    }
-
-    fn uses_sequence(&mut self, sequence: &Sequence) {
-        self.rely_on_catalog_row(sequence.id);
-        self.check_with_statement(sequence.id);
-    }
-
-    fn uses_parent(&mut self, id: u32) {
-        self.want(id);
-    }
-
-    fn uses_catalog_row(&mut self, id: u32) {
-        match &mut self.weak {
-            // A view's rows stand for the map as well, so one of them must be a table's.
-            Some(weak) if self.statement_has_table => weak.read_view.uses(id),
-            _ => {
-                self.rely_on_catalog_row(id);
-                self.check_with_statement(id);
-            }
-        }
-    }
-
-    fn expect_row(&mut self, key: Bytes, value: Option<Bytes>) {
-        assert!(!self.pending.is_empty(), "a row is compared along with those of the catalog");
-        self.expected.push((key, value));
-    }
-
-    async fn block_writers(&mut self, table: &Table) -> Result<(), Error> {
-        self.stop_writers(table.id).await
-    }
-
-    fn uses_unplanned_tables(&mut self) {
-        self.want_unplanned_tables();
-    }
-
-    fn release_unplanned_tables(&mut self) {
-        self.tables.holder.iter_mut().for_each(|holder| holder.release_unplanned());
-    }
-
-    fn involves_ddl(&self) -> bool {
-        self.altered.is_some() || self.database.blocked_tables.any() || self.database.table_locks.has_ddl_locks()
-    }
-
-    fn try_acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> bool {
-        self.try_use_tables(tables, how)
-    }
-
-    async fn lock_table(&mut self, table: &Table, mode: TableLock, wait: bool) -> Result<(), Error> {
-        self.lock_explicitly(table.id, mode, wait).await
-    }
-
-    fn yield_to_writers(&mut self) {
-        self.tables.yields = true;
-    }
-
-    async fn lock_as_reader(&mut self, table: &Table, wait: bool) -> Result<bool, Error> {
-        self.lock_for_reading(table.id, wait).await
-    }
-
-    fn exclude_readers(&mut self, readers: ExcludedReaders) {
-        self.tables.excluded_readers = readers;
-    }
-
-    async fn wait_for_lockers(&mut self, table: &Table) -> Result<(), Error> {
-        self.await_users(table.id).await
-    }
-
-    async fn acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> Result<bool, Error> {
-        self.use_tables(tables, how).await
-    }
-
-    async fn validate_tables(&mut self) -> Result<(), Error> {
-        // So that a duplicate among its rows is this statement's error.
-        self.txn.await_staging().await.map_err(self.fail())?;
-        // A writing transaction compares once, at the end, which saves a message per statement.
-        if self.wrote_to.is_empty() { self.compare_pending().await } else { self.check_uncompared_rows().await }
+    fn index_builds(&mut self) -> &mut dyn Backfill {
+        self
     }
 
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
@@ -520,54 +273,6 @@ impl Transaction for SessionTransaction {
             self.will_write(keys).await?;
         }
         self.get_keys(keys, mode).await
-    }
-
-    async fn lock_before(&mut self, keys: &[(Placement, Bytes)], next: &[(Placement, Bytes)]) -> Result<(), Error> {
-        self.txn.read_as_of(None);
-        self.will_write(keys).await?;
-        self.lock_two_steps(keys, next).await
-    }
-
-    async fn lock_ahead(&mut self, keys: &[(Placement, Bytes)], strength: LockStrength) -> Result<(), Error> {
-        self.txn.read_as_of(None);
-        self.lock_pipelined(keys, strength).await
-    }
-
-    async fn lock_scanned(&mut self, keys: &[(Placement, Bytes)], strength: LockStrength) -> Result<usize, Error> {
-        self.will_write(keys).await?;
-        self.lock_scanned_keys(keys, strength).await
-    }
-
-    async fn lock_parents(
-        &mut self,
-        rows: &[(Placement, Bytes)],
-        entries: &[(Placement, Bytes)],
-    ) -> Result<Vec<Option<Bytes>>, Error> {
-        self.txn.read_as_of(None);
-        self.check_parents(rows, entries).await
-    }
-
-    async fn guard_entries(&mut self, entries: &[(Placement, Bytes)]) -> Result<bool, Error> {
-        self.txn.read_as_of(None);
-        self.guard(entries).await
-    }
-
-    async fn wait_for_deletes(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
-        self.txn.read_as_of(None);
-        self.probe_keys(keys).await
-    }
-
-    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
-        self.relies_on_map().await?;
-        if !wait {
-            self.txn.set_lock_wait_limit(LockWaitLimit::Fixed(Duration::ZERO));
-        }
-        for set in self.sets(placement).await? {
-            self.tables.log.ranges.push((set, Span::range(range.start.clone(), range.end.clone())));
-            self.txn.lock_range_explicitly(set, range.start.clone(), range.end.clone()).await.map_err(self.fail())?;
-            self.note_write_in(set);
-        }
-        Ok(())
     }
 
     async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
@@ -623,18 +328,6 @@ impl Transaction for SessionTransaction {
         &mut self.changes
     }
 
-    fn needs_repair(&self) -> bool {
-        !self.catalog_snapshot.map.closed.is_empty()
-    }
-
-    fn can_backfill(&self, table: &Table) -> bool {
-        self.has_plain_routing(table)
-    }
-
-    async fn backfill(&mut self, table: &Table, entries: Vec<(Placement, StoredRow)>) -> Result<Vec<StoredRow>, Error> {
-        self.load_entries(table, entries).await
-    }
-
     fn new_row_id(&mut self) -> [u8; 16] {
         self.row_id()
     }
@@ -681,46 +374,6 @@ impl Transaction for SessionTransaction {
         if self.has_outcome_record { self.write_outcome_record().await } else { Ok(()) }
     }
 
-    async fn release_row_locks(&mut self) -> Result<bool, Error> {
-        if self.weak.is_none() || !self.has_lock_modes {
-            return Ok(false);
-        }
-        self.weak.iter_mut().for_each(|weak| weak.locked_ahead = 0);
-        self.txn.unlock_since_savepoint().await.map(|()| true).map_err(self.fail())
-    }
-
-    async fn release_table_locks(&mut self) -> Result<(), Error> {
-        self.release_since_savepoint().await
-    }
-
-    fn mark(&mut self, storage_ids: &[u32]) -> WriteMark {
-        let mark = WriteMark::unique();
-        let prefix = |id: &u32| match *id {
-            WriteMark::ALL_STORAGE => Bytes::new(),
-            id => Bytes::copy_from_slice(&quorate_sql::key::storage_prefix(id)),
-        };
-        self.txn.mark(mark.0, storage_ids.iter().map(prefix).collect());
-        mark
-    }
-
-    fn drop_mark(&mut self, mark: WriteMark) {
-        self.read_mark.take_if(|current| *current == mark);
-        self.txn.read_as_of(None);
-        self.txn.drop_mark(mark.0);
-    }
-
-    fn read_as_of(&mut self, mark: Option<WriteMark>) {
-        self.read_mark = mark;
-    }
-
-    fn read_mark(&self) -> Option<WriteMark> {
-        self.read_mark
-    }
-
-    fn written_since(&self, mark: WriteMark, key: &Bytes) -> Result<bool, Error> {
-        self.txn.written_since(mark.0, key).map_err(self.fail())
-    }
-
     async fn validate(&mut self) -> Result<(), Error> {
         if self.weak.is_some() {
             // An error must not come from a row whose lock the statement should have waited for.
@@ -745,7 +398,7 @@ impl Transaction for SessionTransaction {
             Box::pin(self.write_change_record()).await?;
         }
         self.compare_for_commit().await?;
-        if self.optimistic.is_some() && self.txn.has_written() && self.txn.involves_several_sets() {
+        if self.statement.optimistic.is_some() && self.txn.has_written() && self.txn.involves_several_sets() {
             Box::pin(self.end_optimistic()).await?;
         }
         let has_compatible_ddl = match self.altered.clone() {
@@ -779,7 +432,7 @@ impl Transaction for SessionTransaction {
             let version = self.catalog_snapshot.version.version + 1;
             if has_compatible_ddl {
                 Box::pin(self.database.announce_catalog_reliably(version)).await;
-            } else if self.queues {
+            } else if self.locks.queues {
                 Box::pin(self.database.announce_catalog(version)).await;
             }
         }

@@ -10,7 +10,7 @@ use crate::error::{Error, SqlState};
 use crate::session_registry::SessionDefault;
 use crate::settings::needs_superuser;
 use crate::storage::system_rows::{SystemRow, encode};
-use crate::storage::{ReadMode, Transaction, with_retries};
+use crate::storage::{Declarations, ReadMode, Transaction, with_retries};
 
 const CACHE_SECONDS: i64 = 5;
 /// How long a new session waits for them.
@@ -56,7 +56,7 @@ impl Coordination {
     async fn read_defaults(&self) -> Result<Vec<SessionDefault>, Error> {
         let mut transaction = self.begin()?;
         // Any set that answers has them.
-        transaction.allow_partial(true);
+        transaction.statement().declare(Declarations { allows_partial: Some(true), ..Default::default() });
         let all = SystemRow::defaults().read(ReadMode::Validated, &mut *transaction).await?;
         transaction.commit().await.map(|()| all.unwrap_or_default())
     }

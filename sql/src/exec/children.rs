@@ -44,7 +44,7 @@ pub(super) async fn children(
     transaction: &mut dyn Transaction,
 ) -> Result<Vec<Child>, Error> {
     let (table, columns) = (link.child, &link.key.columns);
-    transaction.uses_table(table);
+    transaction.catalog().uses_table(table);
     let of_rows = table.row_index();
     let complete =
         table.indexes.iter().filter(|index| !index.building && index.predicate.is_none() && index.role != Role::Anchor);
@@ -79,7 +79,7 @@ pub(super) async fn children(
     // A child that another transaction is deleting is waited for.
     if matches!(purpose, Purpose::Restrict { .. })
         && !found.is_empty()
-        && let Some(newest) = transaction.wait_for_deletes(&search.keys_of(&found[..1])?).await?
+        && let Some(newest) = transaction.row_locks().wait_for_deletes(&search.keys_of(&found[..1])?).await?
         && newest.contains(&None)
     {
         return Err(concurrent_delete());
@@ -111,27 +111,29 @@ impl ChildSearch<'_> {
         // Others cannot add children to parents that do not exist.
         let has_entries = !matches!(self.purpose, Purpose::Restrict { of_parent: false, .. });
         transaction
+            .row_locks()
             .guard_entries(&parent_entries(self.catalog, self.link, if has_entries { self.parents } else { &[] })?)
             .await
     }
 
     /// Searches in a new view, and then locks the children that are to change.
     async fn search_in_read_view(&self, transaction: &mut dyn Transaction) -> Result<Vec<Child>, Error> {
-        let mut outer = transaction.renew_read_view().ok_or_else(|| Error::internal("guards need READ COMMITTED"))?;
-        let mark = transaction.read_mark();
-        transaction.read_as_of(None);
-        transaction.uses_table(self.link.child);
+        let mut outer =
+            transaction.statement().renew_read_view().ok_or_else(|| Error::internal("guards need READ COMMITTED"))?;
+        let mark = transaction.marks().read_mark();
+        transaction.marks().read_as_of(None);
+        transaction.catalog().uses_table(self.link.child);
         let seen = match self.scan(ReadMode::Client, transaction).await {
-            Ok(seen) => transaction.end_statement().await.map(|()| seen),
+            Ok(seen) => transaction.statement().end().await.map(|()| seen),
             failed => failed,
         };
-        transaction.read_as_of(mark);
-        transaction.swap_read_view(&mut *outer);
+        transaction.marks().read_as_of(mark);
+        transaction.statement().swap_read_view(&mut *outer);
         let Purpose::Change { deletes } = self.purpose else { return seen };
         let mut found = Vec::new();
         for chunk in seen?.chunks(KEYS_AT_ONCE) {
             let mode = ReadMode::Lock(RowLock::for_change(deletes));
-            transaction.read_as_of(None);
+            transaction.marks().read_as_of(None);
             let rows = fetch(&self.access, &self.keys_of(chunk)?, mode, transaction).await?;
             if rows.len() < chunk.len() {
                 return Err(concurrent_delete());

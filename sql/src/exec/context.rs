@@ -739,7 +739,8 @@ impl StatementContext {
             builds: &builds,
             gateways: self,
             epochs: &|| {
-                self.awaited(Request::Epochs, async |it| it.database.epochs().await).map(Option::unwrap_or_default)
+                self.awaited(Request::Epochs, async |it| it.database.history().epochs().await)
+                    .map(Option::unwrap_or_default)
             },
             catalog: &self.catalog,
             selection,

@@ -33,7 +33,7 @@ pub(super) async fn run(
         Ddl { tag: TAG, concurrently: false, change: Change::CreateTable(definition(create, query, &run.context)?) };
     let earlier = notices.len();
     ddl::run(&statement, false, &run.context, transaction, notices).await?;
-    let context = StatementContext { catalog: transaction.catalog().await?, ..run.context.clone() };
+    let context = StatementContext { catalog: transaction.catalog().read().await?, ..run.context.clone() };
     require_same_tables(run, &context, None)?;
     let is_skipped = notices[earlier..].iter().any(|notice| notice.code == SqlState::DUPLICATE_TABLE.as_str());
     if is_skipped && run.plan.effects.writers > 0 {

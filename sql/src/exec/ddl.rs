@@ -1,6 +1,6 @@
 //! Statements that change the catalog. Each edits a copy, which replaces the transaction's catalog.
 //!
-//! What has to go through the rows of a table first holds its writers ([`Transaction::block_writers`]). A statement that is a transaction by itself
+//! What has to go through the rows of a table first holds its writers ([`crate::storage::TableLocks::block_writers`]). A statement that is a transaction by itself
 //! spares them that where it can: it builds indexes and converts columns afterwards ([`Build`]), and validates and analyzes at a snapshot of its own.
 //!
 //! After an error the transaction has to be rolled back, at least to a savepoint.
@@ -51,7 +51,7 @@ use crate::parse::Ddl;
 use crate::parse::ddl::Change;
 use crate::physical::access::Access;
 use crate::response::Notice;
-use crate::storage::{ReadOnlyScope, Transaction, TransactionOptions, current_catalog, locked_catalog};
+use crate::storage::{Declarations, Transaction, TransactionOptions, current_catalog, locked_catalog};
 
 /// Runs a statement, which is `single_statement` if it is all of its transaction. What it gives back is to be done after the commit.
 pub(crate) async fn run(
@@ -261,7 +261,8 @@ impl Editor<'_> {
         if std::mem::replace(&mut self.published, self.context.catalog.stamp()) == self.published {
             return Ok(());
         }
-        self.transaction.alter_catalog(self.catalog()).await
+        let catalog = self.catalog();
+        self.transaction.catalog().alter(catalog).await
     }
 
     /// All rows of a table, which nobody else changes any more.
@@ -274,14 +275,14 @@ impl Editor<'_> {
     async fn block_writers(&mut self, table: &Table) -> Result<(), Error> {
         // First, so that the transaction can name a duplicate among new keys, and refuse early what the grid cannot store.
         self.publish().await?;
-        self.transaction.block_writers(table).await
+        self.transaction.table_locks().block_writers(table).await
     }
 
     /// A transaction that sees what is committed and that no writer spoils, if that is as good as the own one.
     fn snapshot(&self) -> Result<Option<Box<dyn Transaction>>, Error> {
         let mut snapshot =
             self.single_statement.then(|| self.context.database.begin(&TransactionOptions::default())).transpose()?;
-        snapshot.iter_mut().for_each(|snapshot| snapshot.declare_read_only(ReadOnlyScope::Block));
+        snapshot.iter_mut().for_each(|snapshot| snapshot.statement().declare(Declarations::read_only_block()));
         Ok(snapshot)
     }
 
@@ -291,7 +292,7 @@ impl Editor<'_> {
             return self.snapshot();
         }
         let mut snapshot = self.context.database.begin(&TransactionOptions::default())?;
-        snapshot.declare_read_only(ReadOnlyScope::Block);
+        snapshot.statement().declare(Declarations::read_only_block());
         let committed = current_catalog(&mut *snapshot).await?;
         Ok((committed.table_by_id(table) == self.context.catalog.table_by_id(table)).then_some(snapshot))
     }

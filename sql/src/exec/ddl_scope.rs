@@ -13,7 +13,7 @@ use crate::parse::ddl::{
 use crate::parse::privileges::Privileges;
 use crate::parse::{Ddl, TableName, stored, type_references};
 use crate::response::{CommandTag, Notice};
-use crate::storage::Transaction;
+use crate::storage::{Declarations, Transaction};
 use crate::temporary::DdlScope;
 use crate::virtual_tables::resolve;
 
@@ -53,7 +53,7 @@ pub(crate) async fn run(
     };
     let is_concurrent = statement.concurrently || statement.change.detaches_concurrently().is_some();
     if single_statement && (is_concurrent || is_background_work(&statement.change)) {
-        transaction.yield_to_writers();
+        transaction.statement().declare(Declarations { yields_to_writers: true, ..Default::default() });
     }
     store.set_scope(scope);
     let result = match (&statement.change, &run.plan.table_query) {
@@ -106,9 +106,9 @@ async fn require_temporary_privilege(
     if rights.is_superuser {
         return Ok(());
     }
-    let mut catalog = transaction.catalog().await?;
-    while !transaction.catalog_is_newest().await? {
-        catalog = transaction.catalog().await?;
+    let mut catalog = transaction.catalog().read().await?;
+    while !transaction.catalog().is_newest().await? {
+        catalog = transaction.catalog().read().await?;
     }
     if rights.has(&catalog.acl().database, Privileges::TEMPORARY, |_| false) {
         return Ok(());

@@ -219,7 +219,7 @@ async fn fire_events(all: bool, context: &StatementContext, transaction: &mut dy
     while let Some((at, event)) = next {
         check_interrupt()?;
         // An earlier trigger may have run DDL.
-        run.context.catalog = transaction.catalog().await?;
+        run.context.catalog = transaction.catalog().read().await?;
         event.fire(&run, transaction).await?;
         if at.is_multiple_of(super::BATCH_ROWS) {
             yield_now().await;

@@ -122,13 +122,13 @@ impl<'a> Exclusion<'a> {
         transaction: &mut dyn Transaction,
     ) -> Result<Option<[Row; 2]>, Error> {
         // The rows of the running statement count too.
-        let mark = transaction.read_mark();
-        transaction.read_as_of(None);
+        let mark = transaction.marks().read_mark();
+        transaction.marks().read_as_of(None);
         let found = match self.has_adjacent_conflicts() {
             true => self.conflict_of_neighbours(values, is_written, transaction).await,
             false => self.conflict_in_group(values, is_written, transaction).await,
         };
-        transaction.read_as_of(mark);
+        transaction.marks().read_as_of(mark);
         found
     }
 

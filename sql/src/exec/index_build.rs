@@ -32,7 +32,7 @@ use crate::parse::ddl::SequenceOptions;
 use crate::physical::access::Access;
 use crate::storage::system_rows::{BUILDS_PLACEMENT, INDEX_BUILDS, SystemRow, decode, encode};
 use crate::storage::{
-    Database, Placement, ReadMode, ReadOnlyScope, Scan, ScanCursor, Transaction, TransactionOptions, locked_catalog,
+    Database, Declarations, Placement, ReadMode, Scan, ScanCursor, Transaction, TransactionOptions, locked_catalog,
 };
 
 /// Stored from feature level 4 on.
@@ -97,12 +97,12 @@ impl Build {
         if old.semantics >= semantics || old.building || is_replaced || table.shadow_table.is_some() {
             return Ok(None);
         }
-        let id = transaction.new_storage_id().await?;
+        let id = transaction.catalog().new_storage_id().await?;
         let new = replacement(old.into_owned(), id, semantics, table, &catalog);
         let mut table = Table { version: table.version + 1, ..table.clone() };
         table.indexes.push(new);
         let build = Build { table: table.id, index: id, process_id: 0, rows_done: 0, from: None };
-        transaction.alter_catalog(Arc::new(catalog.with(ObjectDescriptor::Table(table)))).await?;
+        transaction.catalog().alter(Arc::new(catalog.with(ObjectDescriptor::Table(table)))).await?;
         build.write(&mut *transaction).await?;
         transaction.commit().await.map(|()| Some(build))
     }
@@ -151,13 +151,13 @@ impl Build {
     /// The table, unless what is built is complete or gone.
     async fn unfinished(&self, transaction: &mut dyn Transaction) -> Result<Option<Arc<Table>>, Error> {
         loop {
-            if let Some(table) = transaction.catalog().await?.table_by_id(self.table)
+            if let Some(table) = transaction.catalog().read().await?.table_by_id(self.table)
                 && self.is_in_progress(table)
             {
-                transaction.uses_table(table);
+                transaction.catalog().uses_table(table);
                 return Ok(Some(table.clone()));
             }
-            if transaction.catalog_is_current().await? {
+            if transaction.catalog().is_current().await? {
                 return Ok(None);
             }
         }
@@ -166,7 +166,7 @@ impl Build {
     /// A snapshot to list rows at, which no writer spoils; `None` if nothing is left to build. It shows what is built, and so every row from before.
     pub(crate) async fn begin_row_scan(&self, database: &dyn Database) -> Result<Option<RowScan>, Error> {
         let mut transaction = begin(database)?;
-        transaction.declare_read_only(ReadOnlyScope::Block);
+        transaction.statement().declare(Declarations::read_only_block());
         Ok(self.unfinished(&mut *transaction).await?.map(|table| RowScan { table, transaction }))
     }
 
@@ -198,10 +198,10 @@ impl Build {
     pub(crate) async fn prepare_end(&self, complete: bool, transaction: &mut dyn Transaction) -> Result<bool, Error> {
         let mut catalog = locked_catalog(transaction, &[]).await?;
         // Part of what was built may have been in the lost set.
-        let complete = complete && !transaction.needs_repair();
+        let complete = complete && !transaction.index_builds().needs_repair();
         if let Some(table) = catalog.table_by_id(self.table).filter(|table| self.is_in_progress(table)) {
             catalog = Arc::new(self.catalog_after_end(&catalog, table, complete)?);
-            transaction.alter_catalog(catalog.clone()).await?;
+            transaction.catalog().alter(catalog.clone()).await?;
         }
         let is_there = catalog.table_by_id(self.table).is_some_and(|table| {
             table.storage_id == self.index
@@ -248,7 +248,7 @@ async fn add_entries(
     context: &StatementContext,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
-    let catalog = transaction.catalog().await?;
+    let catalog = transaction.catalog().read().await?;
     let context = &*context.for_table(table, &catalog)?;
     let (target, scope) = (context.binder().target(table.clone())?, Scope::of(context));
     let mut entries = Vec::with_capacity(rows.len());

@@ -180,7 +180,7 @@ impl PendingConstraintChecks {
         while !changed.is_empty() {
             cycles.next_round();
             // Locking reads must find the rows that the statement and its triggers have written.
-            transaction.read_as_of(None);
+            transaction.marks().read_as_of(None);
             let mut actions: BTreeMap<u32, Actions<'_>> = BTreeMap::new();
             for (table, mut pending_checks) in std::mem::take(&mut changed) {
                 pending_checks.skip_on_replica(table, context);
@@ -387,7 +387,7 @@ async fn find_parents(
     }
     // The bounds at every level decide where a parent is looked for.
     let levels = catalog.descendants_of(link.parent).into_iter().filter(|table| table.is_partitioned());
-    levels.map(|table| &**table).chain([link.parent]).for_each(|table| transaction.uses_table(table));
+    levels.map(|table| &**table).chain([link.parent]).for_each(|table| transaction.catalog().uses_table(table));
     let (leaves, mut missing) = by_leaf(catalog, link, all)?;
     for mut keys in leaves {
         let values = std::mem::take(&mut keys.values);
@@ -402,21 +402,24 @@ async fn find_stored_parents(
     holds: bool,
     transaction: &mut dyn Transaction,
 ) -> Result<Vec<Row>, Error> {
-    transaction.uses_table(link.parent);
+    transaction.catalog().uses_table(link.parent);
     let mut seen = HashSet::new();
     all.retain(|values| seen.insert(values.clone()));
     let (mut missing, of_rows) = (Vec::new(), link.parent.row_index().filter(|_| link.index.role == Role::Anchor));
     for chunk in all.chunks(KEYS_AT_ONCE) {
         let keys = keys_in(link, link.index, chunk)?;
         let found = match of_rows.as_ref().filter(|_| holds) {
-            Some(of_rows) => transaction.lock_parents(&keys_in(link, of_rows, chunk)?, &keys).await?,
+            Some(of_rows) => transaction.row_locks().lock_parents(&keys_in(link, of_rows, chunk)?, &keys).await?,
             None => transaction.get(&keys, ReadMode::Validated).await?,
         };
         // Only the entries say where these rows are.
         if holds && of_rows.is_none() {
             let entries = keys.into_iter().zip(&found);
             let entries = entries.filter_map(|((_, key), value)| Some(StoredRow { key, value: value.clone()? }));
-            transaction.lock_parents(&row_keys_of(link.parent, link.index, &Vec::from_iter(entries))?, &[]).await?;
+            transaction
+                .row_locks()
+                .lock_parents(&row_keys_of(link.parent, link.index, &Vec::from_iter(entries))?, &[])
+                .await?;
         }
         missing.extend(chunk.iter().zip(found).filter(|(_, entry)| entry.is_none()).map(|(values, _)| values.clone()));
     }

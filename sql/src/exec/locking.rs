@@ -162,7 +162,7 @@ async fn lock_table(
     only_reads: bool,
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
-    if only_reads && transaction.lock_as_reader(table, waits).await? {
+    if only_reads && transaction.table_locks().lock_as_reader(table, waits).await? {
         return Ok(());
     }
     let (gates, shared) = match mode {
@@ -177,7 +177,7 @@ async fn lock_table(
     let (rows, mut keys) = (key::storage_prefix(table.storage_id), Vec::new());
     keys.extend(gates.map(|gate| SystemRow::gate(table.id, gate)).map(|row| (row.placement, row.key)));
     if mode == TableLock::RowExclusive {
-        transaction.lock_table(table, mode, waits).await?;
+        transaction.table_locks().lock_table(table, mode, waits).await?;
         keys.push((
             Placement::Slot(table.home.unwrap_or(0)),
             [&rows[..], &rand::random::<u128>().to_be_bytes()].concat().into(),
@@ -190,11 +190,11 @@ async fn lock_table(
     transaction.get(&keys, ReadMode::Lock(lock)).await?;
     // Where queries take no table locks, a dump does not hold up DDL either. It reads one snapshot.
     if !only_reads && mode != TableLock::RowExclusive {
-        transaction.lock_table(table, mode, waits).await?;
+        transaction.table_locks().lock_table(table, mode, waits).await?;
     }
     if mode >= TableLock::Share {
         let placement = table.home.map_or(Placement::AllSlots, Placement::Slot);
-        transaction.lock_range(placement, key::prefix_range(Bytes::copy_from_slice(&rows)), waits).await?;
+        transaction.row_locks().lock_range(placement, key::prefix_range(Bytes::copy_from_slice(&rows)), waits).await?;
     }
     Ok(())
 }

@@ -16,7 +16,7 @@ use crate::catalog::definition::column_list;
 use crate::catalog::{Link, show_values};
 use crate::error::{Error, SqlState};
 use crate::storage::{
-    Placement, ReadMode, ReadOnlyScope, Transaction, TransactionOptions, current_catalog, with_retries,
+    Declarations, Placement, ReadMode, Transaction, TransactionOptions, current_catalog, with_retries,
 };
 use crate::value::{Row, Value};
 
@@ -43,7 +43,7 @@ pub(crate) async fn find(delete: bool, context: &StatementContext) -> Result<Vec
     let mut reports: Vec<OrphanReport> = Vec::new();
     loop {
         let mut listing = context.database.begin(&TransactionOptions::default())?;
-        listing.declare_read_only(ReadOnlyScope::Block);
+        listing.statement().declare(Declarations::read_only_block());
         let catalog = current_catalog(&mut *listing).await?;
         if catalog.version() != context.catalog.version() {
             return Err(Error::serialization_failure("the catalog was changed by a concurrent transaction"));
@@ -115,10 +115,10 @@ async fn remove(link: Link<'_>, keys: &[(Placement, Bytes)], context: &Statement
     let attempt = |with_actions: bool| async move {
         context.session_state.reset_transaction_state();
         let mut transaction = context.database.begin(&TransactionOptions::default())?;
-        if transaction.catalog().await?.version() != context.catalog.version() {
+        if transaction.catalog().read().await?.version() != context.catalog.version() {
             return Err(Error::serialization_failure("the catalog was changed by a concurrent transaction"));
         }
-        transaction.uses_table(link.child);
+        transaction.catalog().uses_table(link.child);
         let access = whole_rows(link.child, context)?;
         let rows = fetch(&access, keys, ReadMode::EXCLUSIVE, &mut *transaction).await?;
         let mut writer = RowWriter::new(context.binder().target(access.table.clone())?, KeyCheck::Storage);

@@ -129,12 +129,12 @@ impl PartitionWriter {
     async fn open(&mut self, index: usize, run: &Run, transaction: &mut dyn Transaction) -> Result<LeafWriter, Error> {
         if run.plan.defers_partitions {
             let leaf = &self.routing.tree.leaves[index..=index];
-            if !transaction.try_acquire_tables(leaf, TableAccess::Write)
-                && transaction.acquire_tables(leaf, TableAccess::Write).await?
+            if !transaction.table_locks().try_acquire_tables(leaf, TableAccess::Write)
+                && transaction.table_locks().acquire_tables(leaf, TableAccess::Write).await?
             {
                 return Err(Error::serialization_failure("a partition was changed by a concurrent transaction"));
             }
-            transaction.uses_table(&leaf[0]);
+            transaction.catalog().uses_table(&leaf[0]);
         }
         let target = &bind_leaf(&self.routing, index, run)?.target;
         let mut writer = RowWriter::new(target.clone(), self.key_check);

@@ -25,9 +25,9 @@ struct MarkGuard<'a> {
 
 impl<'a> MarkGuard<'a> {
     fn new(transaction: &'a mut dyn Transaction, storage_ids: &[u32]) -> MarkGuard<'a> {
-        let outer = transaction.read_mark();
-        let mark = (!storage_ids.is_empty()).then(|| transaction.mark(storage_ids));
-        transaction.read_as_of(mark);
+        let outer = transaction.marks().read_mark();
+        let mark = (!storage_ids.is_empty()).then(|| transaction.marks().mark(storage_ids));
+        transaction.marks().read_as_of(mark);
         MarkGuard { transaction, mark, outer }
     }
 }
@@ -35,9 +35,9 @@ impl<'a> MarkGuard<'a> {
 impl Drop for MarkGuard<'_> {
     fn drop(&mut self) {
         if let Some(mark) = self.mark {
-            self.transaction.drop_mark(mark);
+            self.transaction.marks().drop_mark(mark);
         }
-        self.transaction.read_as_of(self.outer);
+        self.transaction.marks().read_as_of(self.outer);
     }
 }
 
@@ -116,6 +116,7 @@ async fn run_body(
 }
 
 /// Whether the transaction has written this key since the mark in effect.
-pub(super) fn is_self_modified(transaction: &dyn Transaction, key: &bytes::Bytes) -> Result<bool, Error> {
-    transaction.read_mark().map_or(Ok(false), |mark| transaction.written_since(mark, key))
+pub(super) fn is_self_modified(transaction: &mut dyn Transaction, key: &bytes::Bytes) -> Result<bool, Error> {
+    let marks = transaction.marks();
+    marks.read_mark().map_or(Ok(false), |mark| marks.written_since(mark, key))
 }

@@ -103,14 +103,14 @@ impl<'a> Reader<'a> {
     ) -> BoxFuture<'f, Result<Values, Error>> {
         match self {
             Reader::Direct(transaction) => {
-                if !matches!(mode, ReadMode::Lock(_)) || transaction.read_mark().is_none() {
+                if !matches!(mode, ReadMode::Lock(_)) || transaction.marks().read_mark().is_none() {
                     return transaction.get(keys, mode);
                 }
                 // As in PostgreSQL, a statement cannot lock a row that it has changed itself.
                 Box::pin(async move {
                     let mut values = transaction.get(keys, mode).await?;
                     for ((_, key), value) in keys.iter().zip(&mut values) {
-                        if super::parts::is_self_modified(&**transaction, key)? {
+                        if super::parts::is_self_modified(*transaction, key)? {
                             *value = None;
                         }
                     }

@@ -215,14 +215,15 @@ impl<'c> Actions<'c> {
                 .iter()
                 .map(|row| Ok((Placement::of_key(table, &row[0].key)?, row[0].key.clone())))
                 .collect::<Result<Vec<_>, Error>>()?;
-            transaction.read_as_of(None);
+            transaction.marks().read_as_of(None);
             let lock = RowLock::for_change(chunk.iter().any(|row| row.iter().any(deletes)));
             let locked = fetch(&access, &keys, ReadMode::Lock(lock), transaction).await?;
             if locked.len() != chunk.len() && !may_be_stale {
                 return Err(Error::serialization_failure("could not serialize access due to concurrent delete"));
             }
             let runs_between = changes.triggers.as_ref().is_some_and(ActionTriggers::run_between_rows);
-            let watched = MarkGuard { mark: runs_between.then(|| transaction.mark(&[table.storage_id])), transaction };
+            let watched =
+                MarkGuard { mark: runs_between.then(|| transaction.marks().mark(&[table.storage_id])), transaction };
             let mut rest = chunk.iter();
             for old in &locked {
                 let Some(steps) = rest.find(|steps| steps[0].key == old.key) else { break };
@@ -252,7 +253,7 @@ struct MarkGuard<'a> {
 impl Drop for MarkGuard<'_> {
     fn drop(&mut self) {
         if let Some(mark) = self.mark {
-            self.transaction.drop_mark(mark);
+            self.transaction.marks().drop_mark(mark);
         }
     }
 }
@@ -310,14 +311,14 @@ impl ChildChanges<'_, '_> {
             }
             let Some((triggers, before)) = self.triggers.as_mut().zip(before) else { continue };
             if let Some(mark) = mark {
-                if transaction.written_since(mark, &old.key)? {
+                if transaction.marks().written_since(mark, &old.key)? {
                     return Err(already_modified("updated"));
                 }
                 if !Box::pin(triggers.before_row(child.step, &before, new.as_mut(), transaction)).await? {
                     new = Some(before);
                     continue;
                 }
-                if transaction.written_since(mark, &old.key)? {
+                if transaction.marks().written_since(mark, &old.key)? {
                     return Err(already_modified(if new.is_some() { "updated" } else { "deleted" }));
                 }
             }

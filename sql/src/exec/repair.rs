@@ -24,7 +24,7 @@ use crate::logical::expression::Scope;
 use crate::logical::target::{BoundIndex, Record};
 use crate::physical::access::Access;
 use crate::storage::{
-    Placement, ReadMode, ReadOnlyScope, Scan, StoredRow, Transaction, TransactionOptions, current_catalog, with_retries,
+    Declarations, Placement, ReadMode, Scan, StoredRow, Transaction, TransactionOptions, current_catalog, with_retries,
 };
 use crate::value::Value;
 
@@ -159,15 +159,15 @@ async fn violations(table: &Arc<Table>, context: &StatementContext) -> Result<Ve
 async fn begin(table: &Table, only_reads: bool, context: &StatementContext) -> Result<Box<dyn Transaction>, Error> {
     let mut transaction = context.database.begin(&TransactionOptions::default())?;
     if only_reads {
-        transaction.declare_read_only(ReadOnlyScope::Block);
+        transaction.statement().declare(Declarations::read_only_block());
     }
-    if transaction.catalog().await?.table_by_id(table.id).is_none_or(|now| now.version != table.version) {
+    if transaction.catalog().read().await?.table_by_id(table.id).is_none_or(|now| now.version != table.version) {
         return Err(Error::serialization_failure(format!(
             "table \"{}\" was changed by a concurrent transaction",
             table.name
         )));
     }
-    transaction.uses_table(table);
+    transaction.catalog().uses_table(table);
     Ok(transaction)
 }
 

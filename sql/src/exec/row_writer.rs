@@ -227,7 +227,7 @@ impl RowWriter {
             ),
         };
         if let (Some(old), Some(_)) = (old, new)
-            && (loses_referenced_key || (change_kind == ChangeKind::Moved && !transaction.may_skip_locks()))
+            && (loses_referenced_key || (change_kind == ChangeKind::Moved && !transaction.statement().may_skip_locks()))
             && context.database.feature_level() >= Feature::RowLockModes.level()
         {
             self.with_new_keys.push((old.placement, old.key.clone()));
@@ -474,7 +474,9 @@ impl RowWriter {
         context: &StatementContext,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        if !transaction.may_skip_locks() && context.database.feature_level() >= Feature::RowLockModes.level() {
+        if !transaction.statement().may_skip_locks()
+            && context.database.feature_level() >= Feature::RowLockModes.level()
+        {
             self.with_new_keys.push((old.placement, old.key.clone()));
         }
         if self.with_new_keys.len() == KEYS_AT_ONCE { self.lock_changed_keys(transaction).await } else { Ok(()) }
@@ -491,7 +493,7 @@ impl RowWriter {
         if !self.with_new_keys.is_empty() {
             Box::pin(self.lock_changed_keys(transaction)).await?;
         }
-        if !self.removed_unique_keys.is_empty() && !transaction.is_optimistic() {
+        if !self.removed_unique_keys.is_empty() && !transaction.statement().is_optimistic() {
             transaction.get(&std::mem::take(&mut self.removed_unique_keys), ReadMode::UniqueRemoval).await?;
         }
         for held in [&mut self.inserted, &mut self.moved, &mut self.rekeyed] {

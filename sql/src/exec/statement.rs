@@ -95,8 +95,8 @@ pub(crate) async fn confirm_catalog(
     transaction: &mut dyn Transaction,
 ) -> Result<bool, Error> {
     if let Ok(plan) = planned
-        && !transaction.try_acquire_tables(&plan.tables, table_access(plan))
-        && transaction.acquire_tables(&plan.tables, table_access(plan)).await?
+        && !transaction.table_locks().try_acquire_tables(&plan.tables, table_access(plan))
+        && transaction.table_locks().acquire_tables(&plan.tables, table_access(plan)).await?
     {
         return Ok(false);
     }
@@ -105,7 +105,7 @@ pub(crate) async fn confirm_catalog(
         Ok(plan) if matches!(plan.body, Body::CopyIn(_)) => Box::pin(confirm_catalog_for_copy(plan, transaction)).await,
         Ok(plan) if !plan.shows_catalog => Ok(true),
         // Errors, and answers about tables, must not come from an outdated catalog.
-        _ => transaction.catalog_is_current().await,
+        _ => transaction.catalog().is_current().await,
     }
 }
 
@@ -126,17 +126,18 @@ fn table_access(plan: &Plan) -> TableAccess {
 /// COPY cannot be retried when it meets DDL later, so it waits for the parents of its foreign keys now.
 async fn confirm_catalog_for_copy(plan: &Plan, transaction: &mut dyn Transaction) -> Result<bool, Error> {
     let keys = plan.tables.iter().flat_map(|table| &table.foreign_keys);
-    keys.for_each(|key| transaction.uses_parent(key.parent));
-    Ok(!transaction.acquire_tables(&[], TableAccess::Write).await? && transaction.catalog_is_newest().await?)
+    keys.for_each(|key| transaction.table_locks().uses_parent(key.parent));
+    Ok(!transaction.table_locks().acquire_tables(&[], TableAccess::Write).await?
+        && transaction.catalog().is_newest().await?)
 }
 
 /// Has the transaction validate the parts of the catalog that a plan rests on.
 pub(crate) fn declare_dependencies(plan: &Plan, transaction: &mut dyn Transaction) {
     for table in &plan.tables {
-        transaction.uses_table(table);
+        transaction.catalog().uses_table(table);
     }
     for row in plan.names.rows() {
-        transaction.uses_catalog_row(row);
+        transaction.catalog().uses_catalog_row(row);
     }
 }
 
@@ -162,7 +163,7 @@ pub(crate) async fn validate_error(error: Error, transaction: &mut dyn Transacti
         return error;
     }
     // A new enum label fails no validation at READ COMMITTED.
-    if error.code == SqlState::DATA_CORRUPTED && matches!(transaction.catalog_is_newest().await, Ok(false)) {
+    if error.code == SqlState::DATA_CORRUPTED && matches!(transaction.catalog().is_newest().await, Ok(false)) {
         return Error::serialization_failure("the catalog was changed by a concurrent transaction");
     }
     match transaction.validate().await {
@@ -191,9 +192,9 @@ async fn prepare_sequences(run: &Run, mode: Mode, transaction: &mut dyn Transact
     let (plan, numbers, database) = (&run.plan, &run.context.session_state.sequences, &*run.context.database);
     let only_inserts = matches!(plan.body, Body::Insert(_)) && plan.effects.is_single_change && !plan.shows_catalog;
     numbers.invalidate_epochs();
-    plan.sequences.iter().for_each(|sequence| transaction.uses_sequence(sequence));
-    if !plan.sequences.is_empty() && !transaction.try_acquire_tables(&[], TableAccess::Read) {
-        transaction.acquire_tables(&[], TableAccess::Read).await?;
+    plan.sequences.iter().for_each(|sequence| transaction.catalog().uses_sequence(sequence));
+    if !plan.sequences.is_empty() && !transaction.table_locks().try_acquire_tables(&[], TableAccess::Read) {
+        transaction.table_locks().acquire_tables(&[], TableAccess::Read).await?;
     }
     if let Body::Insert(insert) = &plan.body
         && let InsertSource::Rows(rows) = &insert.source

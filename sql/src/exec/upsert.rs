@@ -81,7 +81,7 @@ impl<'a> Upserter<'a> {
             arbiters.push(self.arbiters(&scope, row)?);
         }
         let is_weak = changes.run.context.settings.isolation() != Isolation::Serializable;
-        let is_optimistic = is_weak && rows.len() == 1 && transaction.is_optimistic();
+        let is_optimistic = is_weak && rows.len() == 1 && transaction.statement().is_optimistic();
         let conflicting =
             if is_weak && !is_optimistic { self.precheck(&mut rows, &mut arbiters, transaction).await? } else { None };
         let keys = keys_of(&arbiters);
@@ -93,7 +93,11 @@ impl<'a> Upserter<'a> {
         if is_optimistic
             && self.plan.new_row.is_none()
             && stored.iter().any(Option::is_some)
-            && transaction.wait_for_deletes(&keys).await?.is_some_and(|newest| newest.iter().all(Option::is_none))
+            && transaction
+                .row_locks()
+                .wait_for_deletes(&keys)
+                .await?
+                .is_some_and(|newest| newest.iter().all(Option::is_none))
         {
             return Err(Error::serialization_failure("could not serialize access due to concurrent delete"));
         }
@@ -117,7 +121,7 @@ impl<'a> Upserter<'a> {
                     let both = changes.in_named_order(old.row.iter().cloned().chain(row).collect(), 2);
                     let Some(new) = self.updated(new_row, &both, changes, transaction).await? else {
                         // The lock may have been skipped, and its holder may be about to make the condition true.
-                        if is_weak && transaction.is_optimistic() {
+                        if is_weak && transaction.statement().is_optimistic() {
                             transaction.get(&[(old.placement, old.key)], ReadMode::EXCLUSIVE).await?;
                         }
                         continue;
@@ -200,15 +204,15 @@ impl<'a> Upserter<'a> {
             return Ok(None);
         }
         let keys = keys_of(arbiters);
-        let newest = if updates { None } else { transaction.wait_for_deletes(&keys).await? };
+        let newest = if updates { None } else { transaction.row_locks().wait_for_deletes(&keys).await? };
         let seen = match newest {
             Some(newest) => newest,
             None => {
                 // Conflicts are with the newest rows, whatever other parts of the statement have done to them.
-                let mark = transaction.read_mark();
-                transaction.read_as_of(None);
+                let mark = transaction.marks().read_mark();
+                transaction.marks().read_as_of(None);
                 let seen = transaction.get(&keys, ReadMode::Client).await;
-                transaction.read_as_of(mark);
+                transaction.marks().read_as_of(mark);
                 seen?
             }
         };
@@ -253,7 +257,7 @@ impl<'a> Upserter<'a> {
         for attempt in 1.. {
             match conflicting.is_empty() {
                 true => transaction.get(&[], ReadMode::EXCLUSIVE).await.map(drop)?,
-                false => transaction.lock_before(&conflicting, &keys).await?,
+                false => transaction.row_locks().lock_before(&conflicting, &keys).await?,
             }
             let stored = transaction.get(&keys, ReadMode::EXCLUSIVE).await?;
             let locked: HashSet<Bytes> = conflicting.into_iter().map(|(_, key)| key).collect();
@@ -266,7 +270,7 @@ impl<'a> Upserter<'a> {
                 return Ok(stored);
             }
             transaction.rollback_to(savepoint).await?;
-            reorders = transaction.release_row_locks().await? && attempt < REORDERINGS_MAX;
+            reorders = transaction.row_locks().release_row_locks().await? && attempt < REORDERINGS_MAX;
         }
         Err(Error::internal("an upsert has run out of attempts"))
     }

@@ -8,7 +8,7 @@ use crate::catalog::{Index, Role, Table};
 use crate::error::Error;
 use crate::logical::expression::Scope;
 use crate::physical::access::Access;
-use crate::storage::{ReadMode, ReadOnlyScope, Scan, Transaction, TransactionOptions, current_catalog};
+use crate::storage::{Declarations, ReadMode, Scan, Transaction, TransactionOptions, current_catalog};
 
 /// How an index compares with its table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct IndexReport {
 /// Of all indexes that are complete.
 pub(crate) async fn indexes(context: &StatementContext) -> Result<Vec<IndexReport>, Error> {
     let mut transaction = context.database.begin(&TransactionOptions::default())?;
-    transaction.declare_read_only(ReadOnlyScope::Block);
+    transaction.statement().declare(Declarations::read_only_block());
     let mut reports = Vec::new();
     let catalog = current_catalog(&mut *transaction).await?;
     for table in catalog.tables() {

@@ -144,8 +144,8 @@ impl<'a> Changes<'a> {
     }
 
     /// Whether each row of the statement's query is written before the next is read.
-    pub(super) fn is_row_by_row(&self, transaction: &dyn Transaction) -> bool {
-        self.has_effects && transaction.read_mark().is_some()
+    pub(super) fn is_row_by_row(&self, transaction: &mut dyn Transaction) -> bool {
+        self.has_effects && transaction.marks().read_mark().is_some()
     }
 
     /// The row that an UPDATE makes of `old`; `None` for a DELETE.
@@ -194,7 +194,7 @@ impl<'a> Changes<'a> {
         &self,
         key: &Bytes,
         is_update: bool,
-        transaction: &dyn Transaction,
+        transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
         if !self.was_modified_by_routine(key, transaction)? {
             return Ok(());
@@ -206,14 +206,14 @@ impl<'a> Changes<'a> {
         })
     }
 
-    fn was_modified_by_routine(&self, key: &Bytes, transaction: &dyn Transaction) -> Result<bool, Error> {
+    fn was_modified_by_routine(&self, key: &Bytes, transaction: &mut dyn Transaction) -> Result<bool, Error> {
         Ok(self.may_be_self_modified
             && is_self_modified(transaction, key)?
             && !self.changed_keys.as_ref().is_some_and(|keys| keys.contains(&xxh3_128(key))))
     }
 
     /// Records that the statement changes a stored row. Errors as [`Changes::refuse_modified`].
-    fn note_change(&mut self, key: &Bytes, is_update: bool, transaction: &dyn Transaction) -> Result<(), Error> {
+    fn note_change(&mut self, key: &Bytes, is_update: bool, transaction: &mut dyn Transaction) -> Result<(), Error> {
         self.refuse_modified(key, is_update, transaction)?;
         if let Some(keys) = &mut self.changed_keys {
             keys.insert(xxh3_128(key));
@@ -560,7 +560,7 @@ async fn change_locked(
             filtered(found, &plan.filter)?
         };
         count += found.len() as u64;
-        search.take_if(|_| count >= LOCKED_ROWS && transaction.may_skip_locks());
+        search.take_if(|_| count >= LOCKED_ROWS && transaction.statement().may_skip_locks());
         if let Some(meter) = &meter {
             meter.returned(Stage::Source, found.len());
         }

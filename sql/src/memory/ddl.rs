@@ -1,15 +1,16 @@
-//! DDL in the database in memory. As in a grid, it locks its footprint and is rebased at the commit.
+//! The catalog of a transaction in memory. As in a grid, DDL locks its footprint and is rebased at the commit.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_async_trait::async_trait;
 use quorate_levels::Feature;
 
 use super::{MemoryTransaction, State, lock};
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, Sequence, Table};
 use crate::error::Error;
 use crate::storage::changes::append_ddl;
-use crate::storage::{LockStrength, RowLock, current_catalog};
+use crate::storage::{CatalogAccess, Database as _, LockStrength, RowLock, current_catalog};
 
 /// A safeguard of concurrent DDL that a test leaves out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,17 +41,6 @@ impl State {
 }
 
 impl MemoryTransaction {
-    pub(super) async fn begin_ddl(&mut self, objects: &[u32]) -> Result<(), Error> {
-        let database = self.database.clone();
-        if !lock(&database.state).merges_ddl() {
-            return current_catalog(self).await.map(drop);
-        }
-        self.take_ddl_locks(objects.to_vec(), false).await?;
-        let state = lock(&database.state);
-        self.renew_catalog(&state);
-        if self.refresh_snapshot(&state) { self.rebase(&state) } else { Err(conflict()) }
-    }
-
     async fn take_ddl_locks(&mut self, ids: Vec<u32>, shared: bool) -> Result<(), Error> {
         if matches!(lock(&self.database.state).ddl_fault, Some(DdlFault::LocksAreLost | DdlFault::ConflictsAreIgnored))
         {
@@ -81,7 +71,65 @@ impl MemoryTransaction {
         Ok(())
     }
 
-    pub(super) async fn alter(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
+    /// The catalog that the transaction commits, after [`Self::rebase`].
+    pub(super) fn final_catalog(&mut self, state: &State) -> Option<Arc<Catalog>> {
+        let Draft { base, own } = self.altered.take()?;
+        let renews = state.ddl_fault != Some(DdlFault::ShadowedTablesAreNotRenewed);
+        Some(if renews { Arc::new(own.with_shadowed_renewed(&base)) } else { own })
+    }
+}
+
+#[async_trait]
+impl CatalogAccess for MemoryTransaction {
+    async fn read(&mut self) -> Result<Arc<Catalog>, Error> {
+        let catalog = match self.altered.as_ref().map(|draft| &draft.own).or(self.historical_catalog.as_ref()) {
+            Some(altered) => altered.clone(),
+            None => self.database.cached_catalog(),
+        };
+        self.catalog = Some(catalog.clone());
+        Ok(catalog)
+    }
+
+    async fn is_current(&mut self) -> Result<bool, Error> {
+        let database = self.database.clone();
+        let state = lock(&database.state);
+        self.catalog_read |= self.read_view.is_none() || !state.merges_ddl();
+        if self.altered.is_some() {
+            return Ok(true);
+        }
+        let snapshot = self.snapshot(&state);
+        let truth = state
+            .catalogs
+            .iter()
+            .rev()
+            .find(|(timestamp, _)| *timestamp <= snapshot)
+            .map(|(_, catalog)| catalog.clone());
+        let current = match (&self.catalog, &truth) {
+            (Some(given), Some(truth)) => given.stamp() == truth.stamp(),
+            _ => false,
+        };
+        if let (false, Some(truth)) = (current, truth) {
+            *lock(&self.database.cached) = truth;
+        }
+        Ok(current)
+    }
+
+    async fn is_newest(&mut self) -> Result<bool, Error> {
+        Ok(true)
+    }
+
+    async fn lock_objects(&mut self, objects: &[u32]) -> Result<(), Error> {
+        let database = self.database.clone();
+        if !lock(&database.state).merges_ddl() {
+            return current_catalog(self).await.map(drop);
+        }
+        self.take_ddl_locks(objects.to_vec(), false).await?;
+        let state = lock(&database.state);
+        self.renew_catalog(&state);
+        if self.refresh_snapshot(&state) { self.rebase(&state) } else { Err(conflict()) }
+    }
+
+    async fn alter(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
         let database = self.database.clone();
         let given = self.catalog.clone().unwrap_or_else(|| lock(&database.cached).clone());
         let Draft { base, own: old } = self.altered.clone().unwrap_or(Draft { base: given.clone(), own: given });
@@ -99,10 +147,46 @@ impl MemoryTransaction {
         append_ddl(self, &old, &new).await
     }
 
-    /// The catalog that the transaction commits, after [`Self::rebase`].
-    pub(super) fn final_catalog(&mut self, state: &State) -> Option<Arc<Catalog>> {
-        let Draft { base, own } = self.altered.take()?;
-        let renews = state.ddl_fault != Some(DdlFault::ShadowedTablesAreNotRenewed);
-        Some(if renews { Arc::new(own.with_shadowed_renewed(&base)) } else { own })
+    async fn new_storage_id(&mut self) -> Result<u32, Error> {
+        let mut state = lock(&self.database.state);
+        state.next_storage_id += 1;
+        Ok(state.next_storage_id - 1)
+    }
+
+    fn uses_table(&mut self, table: &Table) {
+        let database = self.database.clone();
+        let state = lock(&database.state);
+        self.snapshot(&state);
+        // The transaction's own changes are checked when they are rebased.
+        let committed = self.altered.as_ref().map_or(Some(table), |draft| Some(draft.base.table_by_id(table.id)?));
+        if let Some(table) = committed {
+            self.tables_used.entry(table.id).or_insert(table.version);
+        }
+    }
+
+    fn uses_sequence(&mut self, sequence: &Sequence) {
+        let database = self.database.clone();
+        self.snapshot(&lock(&database.state));
+        let committed =
+            self.altered.as_ref().map_or(Some(sequence), |draft| Some(draft.base.sequence_by_id(sequence.id)?));
+        if let Some(sequence) = committed.filter(|sequence| !self.sequences_used.contains(sequence)) {
+            self.sequences_used.push(sequence.clone());
+        }
+    }
+
+    fn uses_catalog_row(&mut self, id: u32) {
+        let database = self.database.clone();
+        self.snapshot(&lock(&database.state));
+        if let Some(catalog) = self.altered.as_ref().map(|draft| &draft.base).or(self.catalog.as_ref()) {
+            self.rows_used.entry(id).or_insert_with(|| catalog.descriptor(id));
+        }
+    }
+
+    fn expect_row(&mut self, key: Bytes, value: Option<Bytes>) {
+        self.expected.push((key, value));
+    }
+
+    async fn validate_tables(&mut self) -> Result<(), Error> {
+        Ok(())
     }
 }

@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use quorate_async_trait::async_trait;
 
+use super::{MemoryTransaction, lock};
 use crate::error::{Error, SqlState};
-use crate::storage::{IfLocked, RowLock};
+use crate::storage::{IfLocked, Isolation, LockStrength, Placement, ReadMode, RowLock, RowLocks, Transaction as _};
 
 /// What a transaction asks for.
 pub(super) struct LockRequest {
@@ -87,5 +90,87 @@ impl Locks {
 
     pub(super) fn waits(&self) -> Vec<(u64, u64)> {
         self.waiting.iter().flat_map(|(waiter, (_, holders))| holders.iter().map(|holder| (*waiter, *holder))).collect()
+    }
+}
+
+impl MemoryTransaction {
+    /// Locks a key and moves the snapshot up to its newest version; `false` if it is passed over.
+    pub(super) async fn lock_key(
+        &mut self,
+        set: usize,
+        key: &Bytes,
+        how: RowLock,
+        is_seen: bool,
+    ) -> Result<bool, Error> {
+        if !self.lock(key.clone()..[key, &[0][..]].concat().into(), how).await? {
+            return Ok(false);
+        }
+        let database = self.database.clone();
+        let state = lock(&database.state);
+        let changed = state.newest(set, key).map_or(0, |(timestamp, _)| *timestamp);
+        let is_newer = is_seen
+            && self.isolation == Some(Isolation::RepeatableRead)
+            && self.own(set, key).is_none()
+            && self.read_view.is_some_and(|view| changed > view);
+        if is_newer || (changed > self.snapshot(&state) && !self.refresh_snapshot(&state)) {
+            return Err(Error::serialization_failure("could not serialize access due to concurrent update"));
+        }
+        Ok(true)
+    }
+
+    pub(super) async fn lock(&mut self, range: Range<Bytes>, how: RowLock) -> Result<bool, Error> {
+        let (owner, age, state) = (self.owner, self.age, self.database.state.clone());
+        if let Some(watched) = &self.shared_id {
+            watched.store(owner, Ordering::Relaxed);
+        }
+        let wanted = LockRequest {
+            owner,
+            age,
+            range,
+            mode: how,
+            is_below_serializable: self.read_view.is_some(),
+            waits: self.lock_timeout.is_none(),
+        };
+        std::future::poll_fn(|context| lock(&state).locks.poll(&wanted, context)).await
+    }
+}
+
+#[async_trait]
+impl RowLocks for MemoryTransaction {
+    async fn lock_before(&mut self, keys: &[(Placement, Bytes)], _: &[(Placement, Bytes)]) -> Result<(), Error> {
+        self.get(keys, ReadMode::EXCLUSIVE).await.map(drop)
+    }
+
+    async fn lock_ahead(&mut self, _: &[(Placement, Bytes)], _: LockStrength) -> Result<(), Error> {
+        Ok(())
+    }
+
+    async fn lock_scanned(&mut self, _: &[(Placement, Bytes)], _: LockStrength) -> Result<usize, Error> {
+        Ok(0)
+    }
+
+    async fn lock_parents(
+        &mut self,
+        _: &[(Placement, Bytes)],
+        entries: &[(Placement, Bytes)],
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        self.get(entries, ReadMode::Validated).await
+    }
+
+    async fn guard_entries(&mut self, _: &[(Placement, Bytes)]) -> Result<bool, Error> {
+        Ok(false)
+    }
+
+    async fn wait_for_deletes(&mut self, _: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
+        Ok(None)
+    }
+
+    async fn lock_range(&mut self, _: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
+        let if_locked = if wait { IfLocked::Wait } else { IfLocked::Fail };
+        self.lock(range, RowLock { if_locked, ..RowLock::of_rows(LockStrength::Share) }).await.map(drop)
+    }
+
+    async fn release_row_locks(&mut self) -> Result<bool, Error> {
+        Ok(false)
     }
 }

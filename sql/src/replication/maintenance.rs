@@ -42,7 +42,7 @@ impl Maintenance {
         let (head, is_capturing) = (feed.head().await?, feed.database.cached_catalog().captures_changes());
         let mut end = head.position;
         if (is_capturing || !self.has_ended)
-            && let Some(snapshot) = feed.database.historical_snapshot_after(self.epoch).await?
+            && let Some(snapshot) = feed.database.history().historical_snapshot_after(self.epoch).await?
         {
             end = feed.end_at(&head, &*snapshot).await?;
             (self.epoch, self.has_ended) = (snapshot.epoch(), !is_capturing && !snapshot.catalog().captures_changes());

@@ -73,7 +73,7 @@ impl Position {
 /// The row [`SystemRow::feed_head`]. Whoever creates a slot, moves the floor or stops the capture locks it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
-    /// The [history](crate::storage::Database::history_id) that its positions belong to.
+    /// The [history](crate::storage::History::history_id) that its positions belong to.
     pub history: u64,
     /// A recent end of the feed.
     pub position: Position,
@@ -115,7 +115,7 @@ impl Feed {
     /// The stored head, and the database's present history.
     pub(super) async fn stored_head(&self) -> Result<(Option<Head>, u64), Error> {
         let mut transaction = self.begin_reading()?;
-        let history = self.database.history_id(&*current_catalog(&mut *transaction).await?)?;
+        let history = self.database.history().history_id(&*current_catalog(&mut *transaction).await?)?;
         let head = Head::read(ReadMode::Validated, &mut *transaction).await?;
         transaction.commit().await.map(|()| (head, history))
     }
@@ -160,7 +160,7 @@ impl Feed {
                 read_records(snapshot, scan_of(Placement::AllSlots, position.after.keys_after())).await?;
             position = records.iter().fold(position, Position::behind);
         }
-        if self.database.history_id(&catalog)? != head.history || !self.retains(head.position).await? {
+        if self.database.history().history_id(&catalog)? != head.history || !self.retains(head.position).await? {
             return Err(Error::new(SqlState::SNAPSHOT_TOO_OLD, "the change feed has moved on while it was read"));
         }
         Ok(Position { catalog_version: position.catalog_version.max(catalog.version()), ..position })

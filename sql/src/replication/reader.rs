@@ -93,7 +93,7 @@ impl Reader {
 
     /// Checks that nothing was missing from what it has just read.
     async fn validate(&self, snapshot: &dyn HistoricalSnapshot) -> Result<(), Error> {
-        if self.feed.database.history_id(&snapshot.catalog())? != self.history {
+        if self.feed.database.history().history_id(&snapshot.catalog())? != self.history {
             return Err(lost(&self.slot, SlotLoss::OtherHistory));
         }
         if self.feed.retains(self.position).await? {
@@ -109,7 +109,7 @@ impl Reader {
 
     /// An epoch that is not older than the last one.
     async fn current_epoch(&self) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
-        match self.feed.database.historical_snapshot_after(self.epoch.0.saturating_sub(1)).await? {
+        match self.feed.database.history().historical_snapshot_after(self.epoch.0.saturating_sub(1)).await? {
             Some(snapshot) => Ok(snapshot),
             None => self.feed.snapshot().await,
         }
@@ -117,7 +117,7 @@ impl Reader {
 
     async fn fetch_records(&mut self) -> Result<(), Error> {
         let snapshot = match self.epoch {
-            (number, true) => self.feed.database.historical_snapshot_after(number).await?,
+            (number, true) => self.feed.database.history().historical_snapshot_after(number).await?,
             (_, false) => Some(self.current_epoch().await?),
         };
         let Some(snapshot) = snapshot else { return Ok(()) };

@@ -19,7 +19,9 @@ use crate::parse::MAX_NAME_BYTES;
 use crate::session_registry::{RegistryRequest, RegistryResponse, SessionDefault, SessionToken};
 use crate::settings::Settings;
 use crate::storage::system_rows::{REPLICATION_SLOTS, SystemRow, decode, encode};
-use crate::storage::{HistoricalSnapshot, Placement, ReadMode, Scan, Transaction, current_catalog, locked_catalog};
+use crate::storage::{
+    Declarations, HistoricalSnapshot, Placement, ReadMode, Scan, Transaction, current_catalog, locked_catalog,
+};
 
 /// `max_replication_slots`.
 const SLOTS_MAX: usize = 100;
@@ -47,7 +49,7 @@ pub(super) enum Lifetime {
 pub(super) struct Slot {
     pub name: String,
     pub plugin: String,
-    /// The [history](crate::storage::Database::history_id) that it follows.
+    /// The [history](crate::storage::History::history_id) that it follows.
     pub history: u64,
     /// Where its next reader starts. Not behind `confirmed`.
     pub restart: Position,
@@ -131,7 +133,7 @@ impl Feed {
     /// Reads the head in `mode`, and then everything else.
     pub(super) async fn overview(&self, mode: ReadMode, transaction: &mut dyn Transaction) -> Result<Overview, Error> {
         let head = Head::read(mode, transaction).await?;
-        let history = self.database.history_id(&*current_catalog(transaction).await?)?;
+        let history = self.database.history().history_id(&*current_catalog(transaction).await?)?;
         let prefix = key::storage_prefix(REPLICATION_SLOTS).to_vec();
         let (mut pages, mut slots) = (Scan::of_prefix(Placement::Duplicate, prefix).pages(), Vec::new());
         while let Some(rows) = pages.next(transaction).await? {
@@ -200,7 +202,7 @@ impl Feed {
         while self.with_retries(|| self.start_capture()).await? {}
         let (head, start, snapshot) = self.with_retries(|| self.end_now()).await?;
         self.with_retries(|| self.set_start(new, head.history, start)).await?;
-        self.database.await_epoch().await?;
+        self.database.history().await_epoch().await?;
         Ok((Lsn(start.lsn), snapshot))
     }
 
@@ -253,8 +255,8 @@ impl Feed {
     pub(super) async fn set_capture(&self, is_on: bool) -> Result<Option<Box<dyn Transaction>>, Error> {
         let mut transaction = self.begin()?;
         let Some(new) = locked_catalog(&mut *transaction, &[]).await?.with_capture(is_on) else { return Ok(None) };
-        transaction.yield_to_writers();
-        transaction.alter_catalog(Arc::new(new)).await?;
+        transaction.statement().declare(Declarations { yields_to_writers: true, ..Default::default() });
+        transaction.catalog().alter(Arc::new(new)).await?;
         Ok(Some(transaction))
     }
 

@@ -64,7 +64,7 @@ pub fn is_usable_bound(stored: u128, steps: SequenceParams) -> bool {
 /// Raises the stored bounds, unless the grid may have a gateway that would not keep them.
 pub(super) async fn raise(database: &dyn Database, counter: u128, request: BoundRequest) {
     if database.feature_level() >= Feature::SequenceBounds.level() {
-        database.raise_sequence_bound(counter, request).await;
+        database.sequences().raise_sequence_bound(counter, request).await;
     }
 }
 

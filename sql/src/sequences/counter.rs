@@ -87,7 +87,7 @@ pub(super) async fn stored(database: &dyn Database, sequence: &Sequence) -> Resu
 
 /// `last_value` and `is_called`, as far as this gateway knows.
 pub(crate) async fn position(database: &dyn Database, sequence: &Sequence) -> Result<(i64, bool), Error> {
-    let own = || *database.sequence_ranges().for_counter(sequence.counter).range();
+    let own = || *database.sequences().sequence_ranges().for_counter(sequence.counter).range();
     read(database, sequence, own).await.map(|counter| (counter.last, counter.called))
 }
 
@@ -155,7 +155,7 @@ pub(super) async fn reserve_range(
     let reached = Bound { epoch: range.epoch, value: range.value(range.size - 1) };
     bound::raise(database, sequence.counter, reached.request(steps)).await;
     if database.durability() != Durability::Synced {
-        database.create_epoch().await?;
+        database.history().create_epoch().await?;
     }
     Ok(range)
 }

@@ -152,7 +152,7 @@ pub async fn serve(database: &dyn Database, request: &[u8]) -> Option<Bytes> {
 
 async fn allocate(database: &dyn Database, request: &Request) -> Result<Option<Allocation>, Error> {
     let Request { sequence, unused, count, serial_min } = request;
-    let cache = database.sequence_ranges().for_counter(sequence.counter);
+    let cache = database.sequences().sequence_ranges().for_counter(sequence.counter);
     if let (Some(unused), Some(range)) = (unused, cache.range().as_mut())
         && (range.serial, range.first, range.used) == (unused.serial, unused.first, unused.end)
     {

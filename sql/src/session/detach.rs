@@ -32,8 +32,8 @@ impl Session {
         let Ok(parent) = find_table(&context.catalog, &context, parent) else { return Ok(execution) };
         let options = TransactionOptions { id: Some(self.transaction_id.clone()), ..TransactionOptions::default() };
         let mut transaction = self.database.begin(&options)?;
-        transaction.set_lock_timeout(context.settings.lock_timeout());
-        let mut wait = transaction.wait_for_lockers(parent);
+        transaction.statement().set_lock_timeout(context.settings.lock_timeout());
+        let mut wait = transaction.table_locks().wait_for_lockers(parent);
         let ended = interruptible(&self.cancel, deadline.as_mut(), None, std::pin::Pin::new(&mut wait)).await;
         drop(wait);
         transaction.rollback().await;

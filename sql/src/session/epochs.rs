@@ -43,7 +43,7 @@ pub(super) async fn resolve_as_of(
     }
     let mut snapshots = Vec::new();
     for as_of in moments {
-        snapshots.push(session_context.database.historical_snapshot(as_of).await?);
+        snapshots.push(session_context.database.history().historical_snapshot(as_of).await?);
     }
     Ok(snapshots)
 }
@@ -54,7 +54,7 @@ impl Session {
         let mut number = Value::Null;
         if commit_mode == CommitMode::Commit && self.block == Block::None {
             self.commit().await?;
-            let (mut deadline, making) = (self.deadline(), pin!(self.database.create_epoch()));
+            let (mut deadline, making) = (self.deadline(), pin!(self.database.history().create_epoch()));
             let made =
                 interruptible(&self.cancel, deadline.as_mut(), None, making).await.map_err(interrupt_error)??;
             number = i64::try_from(made).map_or(Value::Null, Value::Int64);
@@ -69,8 +69,9 @@ impl Session {
     /// Behind a commit that has asked for an epoch of its `own`, or to wait for the next. A failure is an error (40003) only where the commit may be lost.
     pub(super) async fn epoch_for_commit(&mut self, own: bool) -> Result<(), Error> {
         let database = self.database.clone();
-        let waiting =
-            pin!(async { if own { database.create_epoch().await.map(drop) } else { database.await_epoch().await } });
+        let waiting = pin!(async {
+            if own { database.history().create_epoch().await.map(drop) } else { database.history().await_epoch().await }
+        });
         let waited = interruptible(&self.cancel, None, None, waiting).await.map_err(interrupt_error);
         let Err(error) = waited.and_then(|waited| waited) else { return Ok(()) };
         let message = format!(

@@ -21,7 +21,7 @@ use crate::catalog::OutdatedObject;
 use crate::context::EvalContext as _;
 use crate::error::{Error, SqlState};
 use crate::exec::{Build, IndexReport, StatementContext, verify};
-use crate::storage::{ExcludedReaders, Placement, TransactionOptions, with_retries};
+use crate::storage::{Declarations, ExcludedReaders, Placement, TransactionOptions, with_retries};
 
 /// Most rows that a build locks at once; their writers wait for one commit of so many entries.
 const BATCH_ROWS_MAX: usize = 512;
@@ -124,9 +124,11 @@ impl Session {
         let options = TransactionOptions { id: Some(self.transaction_id.clone()), ..TransactionOptions::default() };
         let mut transaction = self.database.begin(&options)?;
         let is_automatic = build.is_automatic(&self.database.cached_catalog());
-        transaction.set_lock_timeout(if is_automatic { Some(MOVE_LOCK_TIMEOUT) } else { lock_timeout });
+        transaction.statement().set_lock_timeout(if is_automatic { Some(MOVE_LOCK_TIMEOUT) } else { lock_timeout });
         if is_automatic {
-            transaction.exclude_readers(ExcludedReaders::Unplanned);
+            transaction
+                .statement()
+                .declare(Declarations { excluded_readers: Some(ExcludedReaders::Unplanned), ..Default::default() });
         }
         let is_there = {
             let mut work = Box::pin(build.prepare_end(is_complete, &mut *transaction));

@@ -65,7 +65,9 @@ pub(super) async fn lock_ahead(
     transaction: &mut dyn Transaction,
 ) -> Result<(), Error> {
     let context = &run.context;
-    let Some(first) = locked_key(&run.plan, &run.parameters, context).filter(|_| !transaction.involves_ddl()) else {
+    let Some(first) =
+        locked_key(&run.plan, &run.parameters, context).filter(|_| !transaction.table_locks().involves_ddl())
+    else {
         return Ok(());
     };
     let (mut keys, rights, path) = (vec![first], context.rights()?, context.search_path()?);
@@ -85,7 +87,7 @@ pub(super) async fn lock_ahead(
             break;
         }
     }
-    transaction.lock_ahead(&keys, RowLock::for_change(deletes).strength).await
+    transaction.row_locks().lock_ahead(&keys, RowLock::for_change(deletes).strength).await
 }
 
 /// The only key that a statement locks, if it is known before the statement runs.

@@ -14,7 +14,7 @@ use crate::exec::Run;
 use crate::exec::deferred::run_deferred;
 use crate::exec::routines::TopLevel;
 use crate::exec::statement::{Outcome, perform, validate_error};
-use crate::storage::Isolation;
+use crate::storage::{Declarations, Isolation};
 use crate::value::Value;
 
 /// How often it is repeated before its 40001 is reported. Each time it has more of the rows that it wants.
@@ -41,7 +41,7 @@ pub(super) async fn run_with_retries(
             let mode = retry_context.mode(&run.plan, buffer_bytes);
             let outcome = perform(&mut run, mode, &mut *open.transaction, &mut notices).await?;
             let is_suspended = matches!(outcome, Outcome::Rows(_, Some(_)) | Outcome::CopyOut(_));
-            let view = if is_suspended { open.transaction.detach_read_view().await? } else { None };
+            let view = if is_suspended { open.transaction.statement().detach_read_view().await? } else { None };
             finish(&outcome, &retry_context, &mut *open.transaction, &mut notices).await?;
             Ok((outcome, view))
         };
@@ -53,7 +53,7 @@ pub(super) async fn run_with_retries(
                     && !open.has_streamed
                     && session_state.routines.suspended_cursors().is_empty()
                 {
-                    open.transaction.release_unplanned_tables();
+                    open.transaction.table_locks().release_unplanned_tables();
                 }
                 return Ok(AttemptResult { run, outcome, notices, read_view: view });
             }
@@ -81,7 +81,7 @@ pub(super) async fn run_with_retries(
                 coordination.timer.sleep(pause).await;
             }
         }
-        open.transaction.restart_statement().await?;
+        open.transaction.statement().restart().await?;
         // Its read point must not outlast the attempt.
         drop(run);
         run = plan(compiled, parameters, &retry_context, open).await?;
@@ -108,9 +108,9 @@ pub(super) async fn check_deferred(
         if is_retried {
             open.transaction.begin_statement(session_context.statement_options());
         }
-        open.transaction.allow_partial(false);
-        open.transaction.read_as_of(None);
-        let context = session_context.for_statement(&open.transaction.catalog().await?, open.began);
+        open.transaction.statement().declare(Declarations { allows_partial: Some(false), ..Default::default() });
+        open.transaction.marks().read_as_of(None);
+        let context = session_context.for_statement(&open.transaction.catalog().read().await?, open.began);
         let Err(error) = run_deferred(true, &context, &mut *open.transaction).await else {
             if is_retried {
                 open.transaction.release(savepoint);
@@ -133,6 +133,6 @@ pub(super) async fn check_deferred(
         if let Some(pause) = backoff(attempt) {
             session_state.coordination.timer.sleep(pause).await;
         }
-        open.transaction.restart_statement().await?;
+        open.transaction.statement().restart().await?;
     }
 }

@@ -151,12 +151,12 @@ impl Session {
         if let Some(open) = &mut self.open {
             open.transaction.rollback_to(number).await.map_err(|error| explain_rollback_limit(error, name))?;
             if !self.settings.snapshot().strict_locks() {
-                open.transaction.release_row_locks().await?;
+                open.transaction.row_locks().release_row_locks().await?;
             }
-            open.transaction.release_table_locks().await?;
+            open.transaction.table_locks().release_table_locks().await?;
             self.state.routines.roll_back_to(number, &mut *open.transaction);
             // What is prepared next is described by the tables of now.
-            open.catalog = Some(open.transaction.catalog().await?);
+            open.catalog = Some(open.transaction.catalog().read().await?);
         }
         self.savepoints.truncate(at + 1);
         self.settings.restore(&self.savepoints[at].settings);

@@ -12,6 +12,7 @@ use crate::storage::{Transaction, TransactionOptions, current_catalog};
 /// What the client of a query has to know that has gone on without some replica sets.
 pub(super) fn partial_notice(transaction: &mut dyn Transaction) -> Option<Notice> {
     let sets: Vec<String> = transaction
+        .statement()
         .take_skipped_sets()
         .iter()
         .map(|set| if *set == 0 { "(evicted)".to_owned() } else { set.to_string() })

@@ -39,8 +39,8 @@ impl Session {
     async fn hold_epoch(&mut self, number: Option<u64>) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
         let (database, mut deadline) = (self.database.clone(), self.deadline());
         let holding = pin!(async {
-            let number = if let Some(number) = number { number } else { database.create_epoch().await? };
-            database.historical_snapshot(AsOfTarget::Epoch(number)).await
+            let number = if let Some(number) = number { number } else { database.history().create_epoch().await? };
+            database.history().historical_snapshot(AsOfTarget::Epoch(number)).await
         });
         interruptible(&self.cancel, deadline.as_mut(), None, holding).await.map_err(interrupt_error)?
     }

@@ -34,7 +34,9 @@ use crate::parse::ddl::Change;
 use crate::plan::Plan;
 use crate::response::{CommandTag, Notice};
 use crate::settings::{Mark, SettingsSnapshot};
-use crate::storage::{Database, DetachedReadView, Isolation, ReadOnlyScope, StatementOptions, Transaction};
+use crate::storage::{
+    Database, Declarations, DetachedReadView, Isolation, ReadOnlyScope, StatementOptions, Transaction,
+};
 use crate::value::Value;
 
 /// Result rows held back until their transaction is committed, in bytes. Larger results stream, and a lost race is an error at their end.
@@ -488,10 +490,10 @@ pub(super) async fn finish(
 ) -> Result<(), Error> {
     if outcome.is_complete() {
         if session_context.settings.isolation() != Isolation::Serializable {
-            transaction.end_statement().await?;
+            transaction.statement().end().await?;
         }
         if !session_context.commits {
-            transaction.validate_tables().await?;
+            transaction.catalog().validate_tables().await?;
         }
     }
     notices.extend(partial_notice(transaction));
@@ -518,14 +520,14 @@ pub(super) async fn plan(
     session_context.session_state.routines.drop_unused_marks(&mut *open.transaction);
     open.has_queried |= !locks_tables && !matches!(*compiled.parsed.statement, Statement::SetConstraints { .. });
     if session_context.read_only && !session_context.commits {
-        open.transaction.declare_read_only(ReadOnlyScope::Block);
+        open.transaction.statement().declare(Declarations::read_only_block());
     }
     let snapshots = match compiled.parsed.positions.as_of() {
         [] => Vec::new(),
         _ => Box::pin(epochs::resolve_as_of(compiled, parameters, session_context, open.began)).await?,
     };
     loop {
-        let catalog = open.transaction.catalog().await?;
+        let catalog = open.transaction.catalog().read().await?;
         let context = session_context.for_statement(&catalog, open.began);
         let (mut planned, rights) = (compiled.plan(&catalog, &context, &snapshots), context.rights()?);
         if let Ok(plan) = &planned
@@ -540,7 +542,7 @@ pub(super) async fn plan(
             planned = Err(error.clone());
         }
         if planned.as_deref().is_ok_and(outlives_retries) {
-            open.transaction.uses_unplanned_tables();
+            open.transaction.table_locks().uses_unplanned_tables();
         }
         if confirm_catalog(&planned, &mut *open.transaction).await? {
             let plan = planned?;
@@ -555,15 +557,14 @@ pub(super) async fn plan(
                 open.wrap(&session_context.session_state.temporary);
             }
             open.catalog = Some(catalog);
-            open.transaction.allow_partial(may_be_partial(&plan, settings));
-            if !plan.effects.nests_statements() && !plan.effects.is_utility {
-                open.transaction.declare_planned_tables_only();
-            }
-            if session_context.commits && plan.effects.is_read_only() {
-                open.transaction.declare_read_only(ReadOnlyScope::Statement);
-            } else if plan.effects.is_plain_change() {
-                open.transaction.declare_plain_change();
-            }
+            let is_read_only = session_context.commits && plan.effects.is_read_only();
+            open.transaction.statement().declare(Declarations {
+                read_only: is_read_only.then_some(ReadOnlyScope::Statement),
+                is_plain_change: !is_read_only && plan.effects.is_plain_change(),
+                planned_tables_only: !plan.effects.nests_statements() && !plan.effects.is_utility,
+                allows_partial: Some(may_be_partial(&plan, settings)),
+                ..Declarations::default()
+            });
             // A routine must not meet, or catch, a duplicate key that its caller has left for the commit.
             let commits = session_context.commits && !is_retry && !plan.effects.nests_statements();
             return Ok(Box::new(Run {

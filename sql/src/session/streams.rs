@@ -22,7 +22,7 @@ use crate::exec::statement::validate_error;
 use crate::exec::{Frame, Reader, Run, SelectStream};
 use crate::physical::statement::Body;
 use crate::response::{Column, CommandTag};
-use crate::storage::DetachedReadView;
+use crate::storage::{Declarations, DetachedReadView};
 use crate::value::Row;
 
 /// A statement that was started.
@@ -63,7 +63,7 @@ async fn next_batch(
 ) -> Result<Option<Vec<Row>>, Error> {
     let Body::Select(select) = &run.plan.body else { return Err(Error::internal("a row stream has no query")) };
     match stream.pull(select, &Frame::new(run), &mut Reader::Direct(&mut *open.transaction), demand).await {
-        Ok(None) => open.transaction.end_statement().await.map(|()| None),
+        Ok(None) => open.transaction.statement().end().await.map(|()| None),
         Ok(batch) => Ok(batch),
         Err(error) => Err(validate_error(error, &mut *open.transaction).await),
     }
@@ -410,7 +410,7 @@ impl CopyOut {
                     return Err(Error::internal("data of what is no COPY"));
                 };
                 match state.next(plan, options, run, &mut *open.transaction).await {
-                    Ok(None) => open.transaction.end_statement().await.map(|()| None),
+                    Ok(None) => open.transaction.statement().end().await.map(|()| None),
                     Ok(data) => Ok(data),
                     Err(error) => Err(validate_error(error, &mut *open.transaction).await),
                 }
@@ -519,11 +519,13 @@ impl Session {
                 "cannot fetch more rows: the query's transaction has ended",
             ));
         };
-        open.transaction.allow_partial(suspended.partial);
-        open.transaction.read_as_of(suspended.read_point.as_ref().and_then(|point| point.mark()));
+        open.transaction
+            .statement()
+            .declare(Declarations { allows_partial: Some(suspended.partial), ..Default::default() });
+        open.transaction.marks().read_as_of(suspended.read_point.as_ref().and_then(|point| point.mark()));
         suspended.top_level.settings.rebase(self.settings.mark());
         if let Some(view) = &mut suspended.read_view {
-            open.transaction.swap_read_view(&mut **view);
+            open.transaction.statement().swap_read_view(&mut **view);
         }
         let mut transaction_deadline = open.deadline.take();
         let result = {
@@ -532,7 +534,7 @@ impl Session {
         };
         open.deadline = transaction_deadline;
         if let Some(view) = &mut suspended.read_view {
-            open.transaction.swap_read_view(&mut **view);
+            open.transaction.statement().swap_read_view(&mut **view);
         }
         let result = match result {
             Err(interrupt @ Interrupt::TransactionTimedOut) => {

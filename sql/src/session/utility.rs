@@ -237,7 +237,7 @@ impl Session {
             }
         };
         let catalog = match &mut self.open {
-            Some(open) => open.transaction.catalog().await?,
+            Some(open) => open.transaction.catalog().read().await?,
             None => self.cached_catalog(),
         };
         let context = self.session_context().for_statement(&catalog, self.now());

@@ -1,9 +1,8 @@
 //! A transaction that keeps temporary objects in the session, and forwards everything else.
 //!
-//! Keys are routed by their storage id. No temporary key, id or descriptor reaches the inner transaction. Every method
-//! of [`Transaction`] must be implemented here, because a default would hide the inner implementation.
+//! Keys are routed by their storage id. No temporary key, id or descriptor reaches the inner transaction, so the
+//! wrapper implements every part of [`Transaction`] that receives one.
 
-use std::any::Any;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -17,8 +16,9 @@ use crate::error::{Error, SqlState};
 use crate::key;
 use crate::storage::changes::ChangeLog;
 use crate::storage::{
-    DetachedReadView, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadMode, ReadOnlyScope, Scan,
-    ScanCursor, ScanPage, StatementOptions, StoredRow, TableAccess, Transaction, WriteMark,
+    Backfill, CatalogAccess, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadMode, RowLocks, Scan,
+    ScanCursor, ScanPage, StatementControl, StatementOptions, StoredRow, TableAccess, TableLocks, Transaction,
+    WriteMark, WriteMarks,
 };
 
 /// The most rows of one page of a scan.
@@ -89,9 +89,9 @@ impl TemporaryTransaction {
     }
 
     /// The state that a read of this key sees.
-    fn visible(&self, client: bool, key: &[u8]) -> Snapshot {
-        let marked = self.marked(self.inner.read_mark().filter(|_| client), key);
-        marked.cloned().unwrap_or_else(|| self.state().current.clone())
+    fn visible(&mut self, client: bool, key: &[u8]) -> Snapshot {
+        let mark = self.inner.marks().read_mark().filter(|_| client);
+        self.marked(mark, key).cloned().unwrap_or_else(|| self.state().current.clone())
     }
 
     fn scan_temporary(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
@@ -117,213 +117,28 @@ impl Transaction for TemporaryTransaction {
         self.inner.begin_statement(options);
     }
 
-    async fn end_statement(&mut self) -> Result<(), Error> {
-        self.inner.end_statement().await
+    fn statement(&mut self) -> &mut dyn StatementControl {
+        self.inner.statement()
     }
 
-    async fn restart_statement(&mut self) -> Result<(), Error> {
-        self.inner.restart_statement().await
+    fn catalog(&mut self) -> &mut dyn CatalogAccess {
+        self
     }
 
-    async fn detach_read_view(&mut self) -> Result<Option<DetachedReadView>, Error> {
-        self.inner.detach_read_view().await
+    fn row_locks(&mut self) -> &mut dyn RowLocks {
+        self
     }
 
-    fn swap_read_view(&mut self, view: &mut dyn Any) {
-        self.inner.swap_read_view(view);
+    fn table_locks(&mut self) -> &mut dyn TableLocks {
+        self
     }
 
-    fn renew_read_view(&mut self) -> Option<DetachedReadView> {
-        self.inner.renew_read_view()
+    fn marks(&mut self) -> &mut dyn WriteMarks {
+        self
     }
 
-    fn set_lock_timeout(&mut self, timeout: Option<std::time::Duration>) {
-        self.inner.set_lock_timeout(timeout);
-    }
-
-    async fn lock_scanned(&mut self, keys: &[(Placement, Bytes)], strength: LockStrength) -> Result<usize, Error> {
-        if has_temporary(keys) { Ok(0) } else { self.inner.lock_scanned(keys, strength).await }
-    }
-
-    async fn lock_parents(
-        &mut self,
-        rows: &[(Placement, Bytes)],
-        entries: &[(Placement, Bytes)],
-    ) -> Result<Vec<Option<Bytes>>, Error> {
-        match has_temporary(rows) {
-            true => self.get(entries, ReadMode::Validated).await,
-            false => self.inner.lock_parents(rows, entries).await,
-        }
-    }
-
-    async fn guard_entries(&mut self, entries: &[(Placement, Bytes)]) -> Result<bool, Error> {
-        if has_temporary(entries) { Ok(false) } else { self.inner.guard_entries(entries).await }
-    }
-
-    async fn wait_for_deletes(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
-        if has_temporary(keys) { Ok(None) } else { self.inner.wait_for_deletes(keys).await }
-    }
-
-    async fn release_row_locks(&mut self) -> Result<bool, Error> {
-        self.inner.release_row_locks().await
-    }
-
-    async fn release_table_locks(&mut self) -> Result<(), Error> {
-        self.inner.release_table_locks().await
-    }
-
-    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
-        if is_temporary(&range.start) { Ok(()) } else { self.inner.lock_range(placement, range, wait).await }
-    }
-
-    fn declare_planned_tables_only(&mut self) {
-        self.inner.declare_planned_tables_only();
-    }
-
-    fn declare_read_only(&mut self, extent: ReadOnlyScope) {
-        self.inner.declare_read_only(extent);
-    }
-
-    fn declare_plain_change(&mut self) {
-        self.inner.declare_plain_change();
-    }
-
-    fn is_optimistic(&mut self) -> bool {
-        self.inner.is_optimistic()
-    }
-
-    fn may_skip_locks(&self) -> bool {
-        self.inner.may_skip_locks()
-    }
-
-    fn allow_partial(&mut self, allowed: bool) {
-        self.inner.allow_partial(allowed);
-    }
-
-    fn take_skipped_sets(&mut self) -> Vec<u32> {
-        self.inner.take_skipped_sets()
-    }
-
-    async fn catalog(&mut self) -> Result<Arc<Catalog>, Error> {
-        let stored = self.inner.catalog().await?;
-        let merged = self.store.0.merge(stored.clone());
-        self.catalogs = Some((stored, merged.clone()));
-        Ok(merged)
-    }
-
-    async fn catalog_is_current(&mut self) -> Result<bool, Error> {
-        let is_local = self.state().scope.is_local;
-        if is_local { Ok(true) } else { self.inner.catalog_is_current().await }
-    }
-
-    async fn catalog_is_newest(&mut self) -> Result<bool, Error> {
-        self.inner.catalog_is_newest().await
-    }
-
-    async fn lock_catalog(&mut self, objects: &[u32]) -> Result<(), Error> {
-        if self.state().scope.is_local {
-            return Ok(());
-        }
-        let stored: Vec<u32> = objects.iter().copied().filter(|id| !IDS.contains(id)).collect();
-        self.inner.lock_catalog(&stored).await
-    }
-
-    async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
-        let (old, before) = self.catalogs.clone().ok_or_else(|| Error::internal("DDL did not read the catalog"))?;
-        let (mut stored, mut overlay) = (old.clone(), self.state().current.objects.clone());
-        new.split_edits(&before, &mut stored, &mut overlay)?;
-        if !Arc::ptr_eq(&stored, &old) {
-            if self.state().scope.is_local {
-                return Err(Error::internal("DDL on a temporary object changed a stored one"));
-            }
-            self.inner.alter_catalog(stored.clone()).await?;
-        }
-        self.state().current.objects = overlay;
-        self.catalogs = Some((stored, new));
-        Ok(())
-    }
-
-    async fn new_storage_id(&mut self) -> Result<u32, Error> {
-        if self.state().scope.temporary_ids {
-            return self.state().new_id();
-        }
-        self.inner.new_storage_id().await
-    }
-
-    fn uses_table(&mut self, table: &Table) {
-        if !table.is_temporary() {
-            self.inner.uses_table(table);
-        }
-    }
-
-    fn uses_sequence(&mut self, sequence: &Sequence) {
-        if !sequence.is_temporary() {
-            self.inner.uses_sequence(sequence);
-        }
-    }
-
-    fn uses_parent(&mut self, id: u32) {
-        if !IDS.contains(&id) {
-            self.inner.uses_parent(id);
-        }
-    }
-
-    fn uses_catalog_row(&mut self, id: u32) {
-        self.inner.uses_catalog_row(id);
-    }
-
-    fn expect_row(&mut self, key: Bytes, value: Option<Bytes>) {
-        self.inner.expect_row(key, value);
-    }
-
-    async fn block_writers(&mut self, table: &Table) -> Result<(), Error> {
-        if table.is_temporary() { Ok(()) } else { self.inner.block_writers(table).await }
-    }
-
-    fn uses_unplanned_tables(&mut self) {
-        self.inner.uses_unplanned_tables();
-    }
-
-    fn release_unplanned_tables(&mut self) {
-        self.inner.release_unplanned_tables();
-    }
-
-    fn involves_ddl(&self) -> bool {
-        self.inner.involves_ddl()
-    }
-
-    fn try_acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> bool {
-        let stored: Vec<_> = tables.iter().filter(|table| !table.is_temporary()).cloned().collect();
-        self.inner.try_acquire_tables(&stored, how)
-    }
-
-    async fn lock_table(&mut self, table: &Table, mode: crate::parse::TableLock, wait: bool) -> Result<(), Error> {
-        if table.is_temporary() { Ok(()) } else { self.inner.lock_table(table, mode, wait).await }
-    }
-
-    fn yield_to_writers(&mut self) {
-        self.inner.yield_to_writers();
-    }
-
-    async fn lock_as_reader(&mut self, table: &Table, wait: bool) -> Result<bool, Error> {
-        self.inner.lock_as_reader(table, wait).await
-    }
-
-    fn exclude_readers(&mut self, readers: crate::storage::ExcludedReaders) {
-        self.inner.exclude_readers(readers);
-    }
-
-    async fn wait_for_lockers(&mut self, table: &Table) -> Result<(), Error> {
-        self.inner.wait_for_lockers(table).await
-    }
-
-    async fn acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> Result<bool, Error> {
-        let stored: Vec<_> = tables.iter().filter(|table| !table.is_temporary()).cloned().collect();
-        self.inner.acquire_tables(&stored, how).await
-    }
-
-    async fn validate_tables(&mut self) -> Result<(), Error> {
-        self.inner.validate_tables().await
+    fn index_builds(&mut self) -> &mut dyn Backfill {
+        self
     }
 
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
@@ -369,30 +184,18 @@ impl Transaction for TemporaryTransaction {
             quorate_budget::check()?;
         }
         if insert && self.state().current.get(&key).is_some() {
-            return Err(self.catalog().await?.duplicate_key(&key));
+            return Err(self.read().await?.duplicate_key(&key));
         }
         self.state().current.put(storage_id, &key, value.as_deref());
         Ok(())
     }
 
-    fn needs_repair(&self) -> bool {
-        self.inner.needs_repair()
-    }
-
-    fn can_backfill(&self, table: &Table) -> bool {
-        !table.is_temporary() && self.inner.can_backfill(table)
-    }
-
-    async fn backfill(&mut self, table: &Table, entries: Vec<(Placement, StoredRow)>) -> Result<Vec<StoredRow>, Error> {
-        self.inner.backfill(table, entries).await
+    fn change_log(&mut self) -> &mut ChangeLog {
+        self.inner.change_log()
     }
 
     fn new_row_id(&mut self) -> [u8; 16] {
         self.inner.new_row_id()
-    }
-
-    fn change_log(&mut self) -> &mut ChangeLog {
-        self.inner.change_log()
     }
 
     async fn txid_current(&mut self) -> Result<i64, Error> {
@@ -419,37 +222,6 @@ impl Transaction for TemporaryTransaction {
         Ok(())
     }
 
-    fn mark(&mut self, storage_ids: &[u32]) -> WriteMark {
-        let (mut temporary, stored): (Vec<u32>, Vec<u32>) = storage_ids.iter().partition(|id| IDS.contains(id));
-        temporary.extend(stored.iter().find(|id| **id == WriteMark::ALL_STORAGE));
-        let mark = self.inner.mark(&stored);
-        if !temporary.is_empty() {
-            let snapshot = self.state().current.clone();
-            self.marks.push((mark, temporary, snapshot));
-        }
-        mark
-    }
-
-    fn drop_mark(&mut self, mark: WriteMark) {
-        self.marks.retain(|(own, ..)| *own != mark);
-        self.inner.drop_mark(mark);
-    }
-
-    fn read_as_of(&mut self, mark: Option<WriteMark>) {
-        self.inner.read_as_of(mark);
-    }
-
-    fn read_mark(&self) -> Option<WriteMark> {
-        self.inner.read_mark()
-    }
-
-    fn written_since(&self, mark: WriteMark, key: &Bytes) -> Result<bool, Error> {
-        let Some(marked) = self.marked(Some(mark), key) else { return self.inner.written_since(mark, key) };
-        // Each write copies its value, and the mark keeps the old copy alive, so addresses identify versions.
-        let version = |snapshot: &Snapshot| snapshot.get(key).map(|value| value.as_ptr());
-        Ok(version(marked) != version(&self.state().current))
-    }
-
     async fn validate(&mut self) -> Result<(), Error> {
         self.inner.validate().await
     }
@@ -465,16 +237,235 @@ impl Transaction for TemporaryTransaction {
         Ok(())
     }
 
-    fn replace(&mut self, next: Box<dyn Transaction>) -> Result<Box<dyn Transaction>, Error> {
-        let next = TemporaryTransaction::new(next, self.store.0.clone());
-        Ok(Box::new(std::mem::replace(self, next)))
-    }
-
     async fn rollback(self: Box<Self>) {
         self.inner.rollback().await;
     }
 
     fn age(&self) -> u64 {
         self.inner.age()
+    }
+
+    fn replace(&mut self, next: Box<dyn Transaction>) -> Result<Box<dyn Transaction>, Error> {
+        let next = TemporaryTransaction::new(next, self.store.0.clone());
+        Ok(Box::new(std::mem::replace(self, next)))
+    }
+}
+
+#[async_trait]
+impl CatalogAccess for TemporaryTransaction {
+    async fn read(&mut self) -> Result<Arc<Catalog>, Error> {
+        let stored = self.inner.catalog().read().await?;
+        let merged = self.store.0.merge(stored.clone());
+        self.catalogs = Some((stored, merged.clone()));
+        Ok(merged)
+    }
+
+    async fn is_current(&mut self) -> Result<bool, Error> {
+        let is_local = self.state().scope.is_local;
+        if is_local { Ok(true) } else { self.inner.catalog().is_current().await }
+    }
+
+    async fn is_newest(&mut self) -> Result<bool, Error> {
+        self.inner.catalog().is_newest().await
+    }
+
+    async fn lock_objects(&mut self, objects: &[u32]) -> Result<(), Error> {
+        if self.state().scope.is_local {
+            return Ok(());
+        }
+        let stored: Vec<u32> = objects.iter().copied().filter(|id| !IDS.contains(id)).collect();
+        self.inner.catalog().lock_objects(&stored).await
+    }
+
+    async fn alter(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
+        let (old, before) = self.catalogs.clone().ok_or_else(|| Error::internal("DDL did not read the catalog"))?;
+        let (mut stored, mut overlay) = (old.clone(), self.state().current.objects.clone());
+        new.split_edits(&before, &mut stored, &mut overlay)?;
+        if !Arc::ptr_eq(&stored, &old) {
+            if self.state().scope.is_local {
+                return Err(Error::internal("DDL on a temporary object changed a stored one"));
+            }
+            self.inner.catalog().alter(stored.clone()).await?;
+        }
+        self.state().current.objects = overlay;
+        self.catalogs = Some((stored, new));
+        Ok(())
+    }
+
+    async fn new_storage_id(&mut self) -> Result<u32, Error> {
+        if self.state().scope.temporary_ids {
+            return self.state().new_id();
+        }
+        self.inner.catalog().new_storage_id().await
+    }
+
+    fn uses_table(&mut self, table: &Table) {
+        if !table.is_temporary() {
+            self.inner.catalog().uses_table(table);
+        }
+    }
+
+    fn uses_sequence(&mut self, sequence: &Sequence) {
+        if !sequence.is_temporary() {
+            self.inner.catalog().uses_sequence(sequence);
+        }
+    }
+
+    fn uses_catalog_row(&mut self, id: u32) {
+        self.inner.catalog().uses_catalog_row(id);
+    }
+
+    fn expect_row(&mut self, key: Bytes, value: Option<Bytes>) {
+        self.inner.catalog().expect_row(key, value);
+    }
+
+    async fn validate_tables(&mut self) -> Result<(), Error> {
+        self.inner.catalog().validate_tables().await
+    }
+}
+
+#[async_trait]
+impl RowLocks for TemporaryTransaction {
+    /// The early lock of `next` is optional, and [`Transaction::get`] filters the temporary keys.
+    async fn lock_before(&mut self, keys: &[(Placement, Bytes)], _: &[(Placement, Bytes)]) -> Result<(), Error> {
+        self.get(keys, ReadMode::EXCLUSIVE).await.map(drop)
+    }
+
+    async fn lock_ahead(&mut self, _: &[(Placement, Bytes)], _: LockStrength) -> Result<(), Error> {
+        Ok(())
+    }
+
+    async fn lock_scanned(&mut self, keys: &[(Placement, Bytes)], strength: LockStrength) -> Result<usize, Error> {
+        if has_temporary(keys) { Ok(0) } else { self.inner.row_locks().lock_scanned(keys, strength).await }
+    }
+
+    async fn lock_parents(
+        &mut self,
+        rows: &[(Placement, Bytes)],
+        entries: &[(Placement, Bytes)],
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        match has_temporary(rows) {
+            true => self.get(entries, ReadMode::Validated).await,
+            false => self.inner.row_locks().lock_parents(rows, entries).await,
+        }
+    }
+
+    async fn guard_entries(&mut self, entries: &[(Placement, Bytes)]) -> Result<bool, Error> {
+        if has_temporary(entries) { Ok(false) } else { self.inner.row_locks().guard_entries(entries).await }
+    }
+
+    async fn wait_for_deletes(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
+        if has_temporary(keys) { Ok(None) } else { self.inner.row_locks().wait_for_deletes(keys).await }
+    }
+
+    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
+        if is_temporary(&range.start) {
+            Ok(())
+        } else {
+            self.inner.row_locks().lock_range(placement, range, wait).await
+        }
+    }
+
+    async fn release_row_locks(&mut self) -> Result<bool, Error> {
+        self.inner.row_locks().release_row_locks().await
+    }
+}
+
+#[async_trait]
+impl TableLocks for TemporaryTransaction {
+    fn uses_parent(&mut self, id: u32) {
+        if !IDS.contains(&id) {
+            self.inner.table_locks().uses_parent(id);
+        }
+    }
+
+    fn uses_unplanned_tables(&mut self) {
+        self.inner.table_locks().uses_unplanned_tables();
+    }
+
+    fn release_unplanned_tables(&mut self) {
+        self.inner.table_locks().release_unplanned_tables();
+    }
+
+    fn involves_ddl(&mut self) -> bool {
+        self.inner.table_locks().involves_ddl()
+    }
+
+    fn try_acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> bool {
+        let stored: Vec<_> = tables.iter().filter(|table| !table.is_temporary()).cloned().collect();
+        self.inner.table_locks().try_acquire_tables(&stored, how)
+    }
+
+    async fn acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> Result<bool, Error> {
+        let stored: Vec<_> = tables.iter().filter(|table| !table.is_temporary()).cloned().collect();
+        self.inner.table_locks().acquire_tables(&stored, how).await
+    }
+
+    async fn lock_table(&mut self, table: &Table, mode: crate::parse::TableLock, wait: bool) -> Result<(), Error> {
+        if table.is_temporary() { Ok(()) } else { self.inner.table_locks().lock_table(table, mode, wait).await }
+    }
+
+    async fn lock_as_reader(&mut self, table: &Table, wait: bool) -> Result<bool, Error> {
+        self.inner.table_locks().lock_as_reader(table, wait).await
+    }
+
+    async fn block_writers(&mut self, table: &Table) -> Result<(), Error> {
+        if table.is_temporary() { Ok(()) } else { self.inner.table_locks().block_writers(table).await }
+    }
+
+    async fn wait_for_lockers(&mut self, table: &Table) -> Result<(), Error> {
+        self.inner.table_locks().wait_for_lockers(table).await
+    }
+
+    async fn release_table_locks(&mut self) -> Result<(), Error> {
+        self.inner.table_locks().release_table_locks().await
+    }
+}
+
+impl WriteMarks for TemporaryTransaction {
+    fn mark(&mut self, storage_ids: &[u32]) -> WriteMark {
+        let (mut temporary, stored): (Vec<u32>, Vec<u32>) = storage_ids.iter().partition(|id| IDS.contains(id));
+        temporary.extend(stored.iter().find(|id| **id == WriteMark::ALL_STORAGE));
+        let mark = self.inner.marks().mark(&stored);
+        if !temporary.is_empty() {
+            let snapshot = self.state().current.clone();
+            self.marks.push((mark, temporary, snapshot));
+        }
+        mark
+    }
+
+    fn drop_mark(&mut self, mark: WriteMark) {
+        self.marks.retain(|(own, ..)| *own != mark);
+        self.inner.marks().drop_mark(mark);
+    }
+
+    fn read_as_of(&mut self, mark: Option<WriteMark>) {
+        self.inner.marks().read_as_of(mark);
+    }
+
+    fn read_mark(&mut self) -> Option<WriteMark> {
+        self.inner.marks().read_mark()
+    }
+
+    fn written_since(&mut self, mark: WriteMark, key: &Bytes) -> Result<bool, Error> {
+        let Some(marked) = self.marked(Some(mark), key) else { return self.inner.marks().written_since(mark, key) };
+        // Each write copies its value, and the mark keeps the old copy alive, so addresses identify versions.
+        let version = |snapshot: &Snapshot| snapshot.get(key).map(|value| value.as_ptr());
+        Ok(version(marked) != version(&self.state().current))
+    }
+}
+
+#[async_trait]
+impl Backfill for TemporaryTransaction {
+    fn needs_repair(&mut self) -> bool {
+        self.inner.index_builds().needs_repair()
+    }
+
+    fn can_backfill(&mut self, table: &Table) -> bool {
+        !table.is_temporary() && self.inner.index_builds().can_backfill(table)
+    }
+
+    async fn backfill(&mut self, table: &Table, entries: Vec<(Placement, StoredRow)>) -> Result<Vec<StoredRow>, Error> {
+        self.inner.index_builds().backfill(table, entries).await
     }
 }

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
@@ -13,8 +14,10 @@ use quorate_sql::error::{Error, SqlState};
 use quorate_sql::memory::MemoryDatabase;
 use quorate_sql::storage::changes::ChangeLog;
 use quorate_sql::storage::{
-    AsOfTarget, Database, DetachedReadView, Epoch, Gateways, HistoricalSnapshot, Placement, ReadMode, Scan, ScanCursor,
-    ScanPage, SequenceRanges, StatementOptions, Transaction, TransactionOptions, WriteMark,
+    AsOfTarget, Backfill, CatalogAccess, Database, Declarations, DetachedReadView, Durability, Epoch, Gateways,
+    HistoricalSnapshot, History, LockStrength, Placement, RangeRows, RangeScan, ReadCounters, ReadMode, RowLocks, Scan,
+    ScanCursor, ScanPage, SequenceStore, StatementControl, StatementOptions, TableLocks, Transaction,
+    TransactionOptions, WriteMarks,
 };
 
 /// The storage id of the rows that tell of builds under way (`docs/internals/row-formats.md`).
@@ -84,24 +87,51 @@ impl Database for FaultyDatabase {
         self.memory.txid_status(txid).await
     }
 
-    async fn create_epoch(&self) -> Result<u64, Error> {
-        self.memory.create_epoch().await
-    }
-
-    async fn epochs(&self) -> Result<Vec<Epoch>, Error> {
-        self.memory.epochs().await
-    }
-
-    async fn historical_snapshot(&self, moment: AsOfTarget) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
-        self.memory.historical_snapshot(moment).await
-    }
-
     fn gateways(&self) -> &dyn Gateways {
         self.memory.gateways()
     }
 
-    fn sequence_ranges(&self) -> &SequenceRanges {
-        self.memory.sequence_ranges()
+    fn durability(&self) -> Durability {
+        Durability::Synced
+    }
+
+    fn require_feature(&self, _: &str) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn history(&self) -> &dyn History {
+        self
+    }
+
+    fn sequences(&self) -> &dyn SequenceStore {
+        self.memory.sequences()
+    }
+}
+
+#[async_trait]
+impl History for FaultyDatabase {
+    async fn create_epoch(&self) -> Result<u64, Error> {
+        self.memory.history().create_epoch().await
+    }
+
+    async fn await_epoch(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    async fn epochs(&self) -> Result<Vec<Epoch>, Error> {
+        self.memory.history().epochs().await
+    }
+
+    async fn historical_snapshot(&self, moment: AsOfTarget) -> Result<Arc<dyn HistoricalSnapshot>, Error> {
+        self.memory.history().historical_snapshot(moment).await
+    }
+
+    async fn historical_snapshot_after(&self, _: u64) -> Result<Option<Arc<dyn HistoricalSnapshot>>, Error> {
+        self.historical_snapshot(AsOfTarget::Epoch(self.create_epoch().await?)).await.map(Some)
+    }
+
+    fn history_id(&self, _: &Catalog) -> Result<u64, Error> {
+        Ok(0)
     }
 }
 
@@ -143,24 +173,28 @@ impl Transaction for FaultyTransaction {
         self.inner.begin_statement(options);
     }
 
-    async fn end_statement(&mut self) -> Result<(), Error> {
-        self.inner.end_statement().await
+    fn statement(&mut self) -> &mut dyn StatementControl {
+        self
     }
 
-    async fn restart_statement(&mut self) -> Result<(), Error> {
-        self.inner.restart_statement().await
+    fn catalog(&mut self) -> &mut dyn CatalogAccess {
+        self
     }
 
-    async fn detach_read_view(&mut self) -> Result<Option<DetachedReadView>, Error> {
-        self.inner.detach_read_view().await
+    fn row_locks(&mut self) -> &mut dyn RowLocks {
+        self
     }
 
-    fn swap_read_view(&mut self, view: &mut dyn Any) {
-        self.inner.swap_read_view(view);
+    fn table_locks(&mut self) -> &mut dyn TableLocks {
+        self.inner.table_locks()
     }
 
-    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
-        self.inner.lock_range(placement, range, wait).await
+    fn marks(&mut self) -> &mut dyn WriteMarks {
+        self.inner.marks()
+    }
+
+    fn index_builds(&mut self) -> &mut dyn Backfill {
+        self.inner.index_builds()
     }
 
     async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
@@ -195,6 +229,14 @@ impl Transaction for FaultyTransaction {
         }
     }
 
+    async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
+        scan.scan_sequentially(self).await
+    }
+
+    fn take_read_counters(&mut self) -> ReadCounters {
+        ReadCounters::default()
+    }
+
     async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
         let insert = insert && !self.has(Fault::TakenKeysAreOverwritten);
         self.inner.put(placement, key, value, insert).await
@@ -202,64 +244,6 @@ impl Transaction for FaultyTransaction {
 
     fn change_log(&mut self) -> &mut ChangeLog {
         self.inner.change_log()
-    }
-
-    fn uses_table(&mut self, table: &Table) {
-        if !self.has(Fault::TablesAreNotCompared) {
-            self.inner.uses_table(table);
-        }
-    }
-
-    fn expect_row(&mut self, key: Bytes, value: Option<Bytes>) {
-        if !self.has(Fault::EpochsAreNotCompared) {
-            self.inner.expect_row(key, value);
-        }
-    }
-
-    fn has_written(&self) -> bool {
-        self.inner.has_written()
-    }
-
-    async fn commit(self: Box<Self>) -> Result<(), Error> {
-        yield_turn().await;
-        let luck = self.gateway.commits.fetch_add(1, Ordering::Relaxed) % 61;
-        if luck != 30 {
-            self.inner.commit().await?;
-        }
-        yield_turn().await;
-        if matches!(luck, 30 | 60) {
-            Err(Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, "the answer was lost"))
-        } else {
-            Ok(())
-        }
-    }
-
-    async fn catalog(&mut self) -> Result<Arc<Catalog>, Error> {
-        self.inner.catalog().await
-    }
-
-    async fn catalog_is_current(&mut self) -> Result<bool, Error> {
-        self.inner.catalog_is_current().await
-    }
-
-    async fn lock_catalog(&mut self, objects: &[u32]) -> Result<(), Error> {
-        self.inner.lock_catalog(objects).await
-    }
-
-    async fn alter_catalog(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
-        self.inner.alter_catalog(new).await
-    }
-
-    async fn new_storage_id(&mut self) -> Result<u32, Error> {
-        self.inner.new_storage_id().await
-    }
-
-    fn uses_sequence(&mut self, sequence: &Sequence) {
-        self.inner.uses_sequence(sequence);
-    }
-
-    fn uses_catalog_row(&mut self, id: u32) {
-        self.inner.uses_catalog_row(id);
     }
 
     fn new_row_id(&mut self) -> [u8; 16] {
@@ -282,28 +266,26 @@ impl Transaction for FaultyTransaction {
         self.inner.rollback_to(savepoint).await
     }
 
-    fn mark(&mut self, storage_ids: &[u32]) -> WriteMark {
-        self.inner.mark(storage_ids)
-    }
-
-    fn drop_mark(&mut self, mark: WriteMark) {
-        self.inner.drop_mark(mark);
-    }
-
-    fn read_as_of(&mut self, mark: Option<WriteMark>) {
-        self.inner.read_as_of(mark);
-    }
-
-    fn read_mark(&self) -> Option<WriteMark> {
-        self.inner.read_mark()
-    }
-
-    fn written_since(&self, mark: WriteMark, key: &Bytes) -> Result<bool, Error> {
-        self.inner.written_since(mark, key)
-    }
-
     async fn validate(&mut self) -> Result<(), Error> {
         self.inner.validate().await
+    }
+
+    fn has_written(&self) -> bool {
+        self.inner.has_written()
+    }
+
+    async fn commit(self: Box<Self>) -> Result<(), Error> {
+        yield_turn().await;
+        let luck = self.gateway.commits.fetch_add(1, Ordering::Relaxed) % 61;
+        if luck != 30 {
+            self.inner.commit().await?;
+        }
+        yield_turn().await;
+        if matches!(luck, 30 | 60) {
+            Err(Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, "the answer was lost"))
+        } else {
+            Ok(())
+        }
     }
 
     async fn rollback(self: Box<Self>) {
@@ -312,5 +294,134 @@ impl Transaction for FaultyTransaction {
 
     fn age(&self) -> u64 {
         self.inner.age()
+    }
+}
+
+#[async_trait]
+impl StatementControl for FaultyTransaction {
+    fn declare(&mut self, _: Declarations) {}
+
+    fn set_lock_timeout(&mut self, _: Option<Duration>) {}
+
+    fn is_optimistic(&mut self) -> bool {
+        false
+    }
+
+    fn may_skip_locks(&self) -> bool {
+        false
+    }
+
+    fn take_skipped_sets(&mut self) -> Vec<u32> {
+        Vec::new()
+    }
+
+    async fn end(&mut self) -> Result<(), Error> {
+        self.inner.statement().end().await
+    }
+
+    async fn restart(&mut self) -> Result<(), Error> {
+        self.inner.statement().restart().await
+    }
+
+    async fn detach_read_view(&mut self) -> Result<Option<DetachedReadView>, Error> {
+        self.inner.statement().detach_read_view().await
+    }
+
+    fn swap_read_view(&mut self, view: &mut dyn Any) {
+        self.inner.statement().swap_read_view(view);
+    }
+
+    fn renew_read_view(&mut self) -> Option<DetachedReadView> {
+        None
+    }
+}
+
+#[async_trait]
+impl CatalogAccess for FaultyTransaction {
+    async fn read(&mut self) -> Result<Arc<Catalog>, Error> {
+        self.inner.catalog().read().await
+    }
+
+    async fn is_current(&mut self) -> Result<bool, Error> {
+        self.inner.catalog().is_current().await
+    }
+
+    async fn is_newest(&mut self) -> Result<bool, Error> {
+        Ok(true)
+    }
+
+    async fn lock_objects(&mut self, objects: &[u32]) -> Result<(), Error> {
+        self.inner.catalog().lock_objects(objects).await
+    }
+
+    async fn alter(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
+        self.inner.catalog().alter(new).await
+    }
+
+    async fn new_storage_id(&mut self) -> Result<u32, Error> {
+        self.inner.catalog().new_storage_id().await
+    }
+
+    fn uses_table(&mut self, table: &Table) {
+        if !self.has(Fault::TablesAreNotCompared) {
+            self.inner.catalog().uses_table(table);
+        }
+    }
+
+    fn uses_sequence(&mut self, sequence: &Sequence) {
+        self.inner.catalog().uses_sequence(sequence);
+    }
+
+    fn uses_catalog_row(&mut self, id: u32) {
+        self.inner.catalog().uses_catalog_row(id);
+    }
+
+    fn expect_row(&mut self, key: Bytes, value: Option<Bytes>) {
+        if !self.has(Fault::EpochsAreNotCompared) {
+            self.inner.catalog().expect_row(key, value);
+        }
+    }
+
+    async fn validate_tables(&mut self) -> Result<(), Error> {
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl RowLocks for FaultyTransaction {
+    async fn lock_before(&mut self, keys: &[(Placement, Bytes)], _: &[(Placement, Bytes)]) -> Result<(), Error> {
+        self.get(keys, ReadMode::EXCLUSIVE).await.map(drop)
+    }
+
+    async fn lock_ahead(&mut self, _: &[(Placement, Bytes)], _: LockStrength) -> Result<(), Error> {
+        Ok(())
+    }
+
+    async fn lock_scanned(&mut self, _: &[(Placement, Bytes)], _: LockStrength) -> Result<usize, Error> {
+        Ok(0)
+    }
+
+    async fn lock_parents(
+        &mut self,
+        _: &[(Placement, Bytes)],
+        entries: &[(Placement, Bytes)],
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        self.get(entries, ReadMode::Validated).await
+    }
+
+    async fn guard_entries(&mut self, _: &[(Placement, Bytes)]) -> Result<bool, Error> {
+        Ok(false)
+    }
+
+    async fn wait_for_deletes(&mut self, _: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
+        Ok(None)
+    }
+
+    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
+        self.inner.row_locks().lock_range(placement, range, wait).await
+    }
+
+    async fn release_row_locks(&mut self) -> Result<bool, Error> {
+        Ok(false)
     }
 }

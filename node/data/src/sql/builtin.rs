@@ -70,23 +70,8 @@ impl Database for BuiltinDatabase {
         self.empty.txid_status(txid).await
     }
 
-    async fn create_epoch(&self) -> Result<u64, Error> {
-        Err(unsupported("an epoch"))
-    }
-
     fn durability(&self) -> storage::Durability {
         storage::Durability::ReadOnly
-    }
-
-    async fn epochs(&self) -> Result<Vec<storage::Epoch>, Error> {
-        Ok(Vec::new())
-    }
-
-    async fn historical_snapshot(
-        &self,
-        moment: storage::AsOfTarget,
-    ) -> Result<Arc<dyn storage::HistoricalSnapshot>, Error> {
-        Err(moment.not_retained_error())
     }
 
     fn gateways(&self) -> &dyn storage::Gateways {
@@ -115,7 +100,41 @@ impl Database for BuiltinDatabase {
         self.shared.roles.change(change).await
     }
 
-    fn sequence_ranges(&self) -> &storage::SequenceRanges {
-        self.empty.sequence_ranges()
+    fn history(&self) -> &dyn storage::History {
+        self
+    }
+
+    fn sequences(&self) -> &dyn storage::SequenceStore {
+        self.empty.sequences()
+    }
+}
+
+#[async_trait]
+impl storage::History for BuiltinDatabase {
+    async fn create_epoch(&self) -> Result<u64, Error> {
+        Err(unsupported("an epoch"))
+    }
+
+    async fn await_epoch(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    async fn epochs(&self) -> Result<Vec<storage::Epoch>, Error> {
+        Ok(Vec::new())
+    }
+
+    async fn historical_snapshot(
+        &self,
+        moment: storage::AsOfTarget,
+    ) -> Result<Arc<dyn storage::HistoricalSnapshot>, Error> {
+        Err(moment.not_retained_error())
+    }
+
+    async fn historical_snapshot_after(&self, _: u64) -> Result<Option<Arc<dyn storage::HistoricalSnapshot>>, Error> {
+        Err(unsupported("an epoch"))
+    }
+
+    fn history_id(&self, _: &Catalog) -> Result<u64, Error> {
+        Ok(0)
     }
 }

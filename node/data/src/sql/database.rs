@@ -184,24 +184,6 @@ impl storage::Database for Database {
         self.inner.has_ordered_sequences.load(Ordering::Relaxed)
     }
 
-    fn sequence_ranges(&self) -> &storage::SequenceRanges {
-        &self.inner.sequence_ranges
-    }
-
-    async fn raise_sequence_bound(&self, counter: u128, request: storage::BoundRequest) {
-        self.inner.raise_sequence_bound(counter, request).await;
-    }
-
-    async fn sequence_bound(&self, counter: u128) -> Result<Option<u128>, Error> {
-        let sets = Vec::from_iter(self.inner.catalog_snapshot().map.complete_sets());
-        Ok(self.inner.read_bounds(&sets, &[counter]).await?.pop().flatten())
-    }
-
-    fn has_lost_replica_set(&self) -> bool {
-        let (ended, intact) = (self.inner.coordinator.set_replacements(), self.inner.intact_sets.read());
-        ended.iter().any(|ended| !intact.contains(&ended.set))
-    }
-
     fn database_names(&self) -> Vec<(u32, String)> {
         self.inner.all_databases.read().clone()
     }
@@ -222,15 +204,31 @@ impl storage::Database for Database {
         self.inner.stemmers
     }
 
-    async fn create_epoch(&self) -> Result<u64, Error> {
-        Ok(self.inner.create_epoch().await?.number)
-    }
-
     fn durability(&self) -> storage::Durability {
         match self.inner.durability.commit_durability() {
             storage::Durability::ReadOnly if self.access == Access::Repair => storage::Durability::Relaxed,
             others => others,
         }
+    }
+
+    async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error> {
+        let Ok(number) = u64::try_from(txid) else { return Ok(None) };
+        self.inner.outcome_of(TxnId(number)).await
+    }
+
+    fn history(&self) -> &dyn storage::History {
+        self
+    }
+
+    fn sequences(&self) -> &dyn storage::SequenceStore {
+        self
+    }
+}
+
+#[async_trait]
+impl storage::History for Database {
+    async fn create_epoch(&self) -> Result<u64, Error> {
+        Ok(self.inner.create_epoch().await?.number)
     }
 
     async fn await_epoch(&self) -> Result<(), Error> {
@@ -258,9 +256,25 @@ impl storage::Database for Database {
     fn history_id(&self, catalog: &Catalog) -> Result<u64, Error> {
         self.inner.history_id(catalog)
     }
+}
 
-    async fn txid_status(&self, txid: i64) -> Result<Option<&'static str>, Error> {
-        let Ok(number) = u64::try_from(txid) else { return Ok(None) };
-        self.inner.outcome_of(TxnId(number)).await
+#[async_trait]
+impl storage::SequenceStore for Database {
+    fn sequence_ranges(&self) -> &storage::SequenceRanges {
+        &self.inner.sequence_ranges
+    }
+
+    async fn raise_sequence_bound(&self, counter: u128, request: storage::BoundRequest) {
+        self.inner.raise_sequence_bound(counter, request).await;
+    }
+
+    async fn sequence_bound(&self, counter: u128) -> Result<Option<u128>, Error> {
+        let sets = Vec::from_iter(self.inner.catalog_snapshot().map.complete_sets());
+        Ok(self.inner.read_bounds(&sets, &[counter]).await?.pop().flatten())
+    }
+
+    fn has_lost_replica_set(&self) -> bool {
+        let (ended, intact) = (self.inner.coordinator.set_replacements(), self.inner.intact_sets.read());
+        ended.iter().any(|ended| !intact.contains(&ended.set))
     }
 }

@@ -31,7 +31,7 @@ impl DatabaseState {
         self.at_epoch(epoch).await
     }
 
-    /// See [`storage::Database::historical_snapshot_after`].
+    /// See [`storage::History::historical_snapshot_after`].
     pub(crate) async fn historical_snapshot_after(
         self: &Arc<Self>,
         after: u64,
@@ -42,7 +42,7 @@ impl DatabaseState {
         }
     }
 
-    /// See [`storage::Database::history_id`].
+    /// See [`storage::History::history_id`].
     pub(crate) fn history_id(&self, catalog: &Catalog) -> Result<u64, Error> {
         let (ended, intact) = (self.router.set_replacements(), self.intact_sets.read());
         // The upper half of a catalog's version counts the sets that had ended at its last recovery.

@@ -27,26 +27,30 @@ impl SessionTransaction {
 
     /// [`Self::pending_keys`], followed by `others`.
     pub(super) fn pending_keys_and(&self, others: &[Bytes]) -> Vec<Bytes> {
-        let mut keys = Vec::with_capacity(self.pending.len() + self.expected.len() + others.len());
-        keys.extend(self.pending.iter().map(|table| table_key(*table)));
-        keys.extend(self.expected.iter().map(|(key, _)| key.clone()));
+        let mut keys = Vec::with_capacity(self.checks.pending.len() + self.checks.expected.len() + others.len());
+        keys.extend(self.checks.pending.iter().map(|table| table_key(*table)));
+        keys.extend(self.checks.expected.iter().map(|(key, _)| key.clone()));
         keys.extend_from_slice(others);
         keys
     }
 
     /// Compares the rows of [`Self::pending_keys`] with those that the plan used.
     pub(super) async fn compare(&mut self, set: SetId, rows: &[Option<Bytes>]) -> Result<(), Error> {
-        let changed =
-            self.pending.iter().zip(rows).filter(|(id, row)| row.as_ref() != self.catalog_snapshot.rows.get(*id));
+        let changed = self
+            .checks
+            .pending
+            .iter()
+            .zip(rows)
+            .filter(|(id, row)| row.as_ref() != self.catalog_snapshot.rows.get(*id));
         let changed = Vec::from_iter(changed.map(|(id, _)| *id));
         if !changed.is_empty() {
             Box::pin(self.require_compatible(set, changed)).await?;
         }
-        if !rows[self.pending.len()..].iter().eq(self.expected.iter().map(|(_, value)| value)) {
+        if !rows[self.checks.pending.len()..].iter().eq(self.checks.expected.iter().map(|(_, value)| value)) {
             return Err(Error::serialization_failure("a sequence was set by another session"));
         }
-        self.expected.clear();
-        self.compared.append(&mut self.pending);
+        self.checks.expected.clear();
+        self.checks.compared.append(&mut self.checks.pending);
         Ok(())
     }
 
@@ -73,7 +77,7 @@ impl SessionTransaction {
     pub(super) async fn get_in(&mut self, set: SetId, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, Error> {
         self.read_from.get_or_insert(set);
         // Keys in the write buffer need no request that the catalog rows could join.
-        if self.pending.is_empty() || keys.iter().all(|key| self.txn.has_buffered_write(set, key)) {
+        if self.checks.pending.is_empty() || keys.iter().all(|key| self.txn.has_buffered_write(set, key)) {
             return self.get_relied_on(set, keys).await.map_err(self.fail());
         }
         let all = self.pending_keys_and(keys);
@@ -87,7 +91,11 @@ impl SessionTransaction {
     pub(super) fn rely_on_catalog_row(&mut self, id: u32) {
         // Unmerged DDL has read the version row, which stands for all tables. A past catalog was read at its epoch.
         let has_read_version = self.altered.is_some() && !self.ddl.merges;
-        if !has_read_version && !self.txn.is_historical() && !self.compared.contains(id) && self.pending.insert(id) {
+        if !has_read_version
+            && !self.txn.is_historical()
+            && !self.checks.compared.contains(id)
+            && self.checks.pending.insert(id)
+        {
             self.tables.log.rows.push(id);
         }
         self.want(id);
@@ -103,14 +111,14 @@ impl SessionTransaction {
     /// request. That is saved while lock responses show that the set's catalog is still the transaction's.
     pub(super) async fn compare_for_commit(&mut self) -> Result<(), Error> {
         let has_adopted = self.weak.as_ref().is_some_and(|weak| weak.has_adopted);
-        if !self.pending.is_empty() && self.expected.is_empty() && !self.ddl.has_begun && !has_adopted {
+        if !self.checks.pending.is_empty() && self.checks.expected.is_empty() && !self.ddl.has_begun && !has_adopted {
             let set = self.comparing_set();
             let index = self.txn.system_index_at_snapshot(set).filter(|_| !self.database.router.has_element(set));
             if let Some(index) = index
                 && Box::pin(self.confirm_catalog(set, index)).await?
             {
                 self.txn.rely_on_system_rows(set, self.pending_keys());
-                self.compared.append(&mut self.pending);
+                self.checks.compared.append(&mut self.checks.pending);
             }
         }
         self.compare_pending().await
@@ -133,7 +141,7 @@ impl SessionTransaction {
     }
 
     pub(super) async fn compare_pending(&mut self) -> Result<(), Error> {
-        if self.pending.is_empty() {
+        if self.checks.pending.is_empty() {
             return Ok(());
         }
         self.take_global_snapshot(false).await?;
@@ -187,7 +195,9 @@ impl SessionTransaction {
     pub(super) fn accepts_changes(&self, id: u32) -> bool {
         self.weak.as_ref().is_some_and(|weak| {
             weak.validates_markers
-                && (weak.is_statement_checked || self.compared.contains(id) || weak.at_statement_start.0.contains(id))
+                && (weak.is_statement_checked
+                    || self.checks.compared.contains(id)
+                    || weak.at_statement_start.0.contains(id))
         })
     }
 
@@ -219,8 +229,8 @@ impl SessionTransaction {
     /// Has a row that is not a table's checked by the end of the running statement, since the commit may accept
     /// changes.
     pub(super) fn check_with_statement(&mut self, id: u32) {
-        let has_table = self.statement_has_table;
-        let is_new = self.pending.contains(id) && !self.accepts_changes(id);
+        let has_table = self.statement.has_table;
+        let is_new = self.checks.pending.contains(id) && !self.accepts_changes(id);
         match self.weak.as_mut().filter(|weak| weak.validates_markers && is_new) {
             Some(weak) if has_table => weak.read_view.uses(id),
             Some(weak) => weak.has_uncompared_rows = true,

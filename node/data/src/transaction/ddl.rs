@@ -57,10 +57,10 @@ impl DdlState {
 type EncodedRows = Vec<(u32, Option<Bytes>)>;
 
 impl SessionTransaction {
-    /// See [`quorate_sql::storage::Transaction::lock_catalog`].
+    /// See [`quorate_sql::storage::CatalogAccess::lock_objects`].
     pub(super) async fn begin_ddl(&mut self, objects: &[u32]) -> Result<(), Error> {
         if self.altered.is_none() {
-            self.ddl.merges = self.queues && self.database.feature_level() >= Feature::Descriptors.level();
+            self.ddl.merges = self.locks.queues && self.database.feature_level() >= Feature::Descriptors.level();
         }
         if !self.ddl.merges {
             current_catalog(self).await?;
@@ -140,7 +140,7 @@ impl SessionTransaction {
         true
     }
 
-    /// See [`quorate_sql::storage::Transaction::new_storage_id`].
+    /// See [`quorate_sql::storage::CatalogAccess::new_storage_id`].
     pub(super) async fn allocate_id(&mut self) -> Result<u32, Error> {
         self.require_all_sets()?;
         let id = if self.ddl.merges {
@@ -156,8 +156,8 @@ impl SessionTransaction {
         self.ddl.next_storage_id.max(self.catalog_snapshot.version.next_storage_id)
     }
 
-    /// See [`quorate_sql::storage::Transaction::alter_catalog`].
-    pub(super) async fn alter(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
+    /// See [`quorate_sql::storage::CatalogAccess::alter`].
+    pub(super) async fn apply_ddl(&mut self, new: Arc<Catalog>) -> Result<(), Error> {
         let old = self.own_catalog();
         if self.altered.is_none() {
             // Compares now, while the catalog rows are still those that the plans used.
@@ -190,7 +190,7 @@ impl SessionTransaction {
 
     /// Locks the footprint of an edit. 40001 if a transaction that held part of it has committed a change there.
     async fn lock_changes(&mut self, old: &Catalog, new: &Catalog) -> Result<(), Error> {
-        if self.altered.is_none() && !self.is_first_attempt {
+        if self.altered.is_none() && !self.statement.is_first_attempt {
             // A block learns now, and not at its commit, that a set is down.
             self.txn.advance_to_latest_in(&self.catalog_snapshot.map.participants()).await.map_err(self.fail())?;
         }

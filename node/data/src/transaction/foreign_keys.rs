@@ -19,13 +19,13 @@ use crate::store::catalog::range_of;
 const UNLOCKED_PARENTS_MAX: usize = 16;
 
 impl SessionTransaction {
-    /// See [`quorate_sql::storage::Transaction::lock_parents`].
+    /// See [`quorate_sql::storage::RowLocks::lock_parents`].
     pub(super) async fn check_parents(
         &mut self,
         rows: &[(Placement, Bytes)],
         entries: &[(Placement, Bytes)],
     ) -> Result<Vec<Option<Bytes>>, Error> {
-        if !self.has_lock_modes {
+        if !self.locks.has_lock_modes {
             return self.get_keys(entries, ReadMode::Validated).await;
         }
         self.relies_on_map().await?;
@@ -53,7 +53,7 @@ impl SessionTransaction {
         let is_worth_locking = self.weak.is_some() || self.is_retry || rows.len() > UNLOCKED_PARENTS_MAX;
         if !self.txn.can_claim(&checks) {
             self.end_optimistic().await?;
-        } else if !is_worth_locking || self.optimistic.is_some() {
+        } else if !is_worth_locking || self.statement.optimistic.is_some() {
             checks.iter().for_each(|check| self.txn.claim_key_shares(check.set, &check.rows));
             return self.get_keys(entries, ReadMode::Validated).await;
         }
@@ -61,7 +61,7 @@ impl SessionTransaction {
             return Ok(values);
         }
         // A statement that may have waited must not become optimistic.
-        self.fast_path = None;
+        self.statement.fast_path = None;
         self.validate_before_locking().await?;
         let found = match Box::pin(self.txn.check_keys(&checks)).await.map_err(self.fail()) {
             // The set may have left the database. A changed map makes the statement retry.
@@ -82,39 +82,39 @@ impl SessionTransaction {
     async fn check_under_range_lock(&mut self, check: KeyCheck) -> Result<Vec<Option<Bytes>>, Error> {
         let KeyCheck { set, rows, reads } = check;
         for storage_id in rows.iter().filter_map(|row| key::storage_id(row)) {
-            if !self.locked_parents.contains(&(set, storage_id)) {
+            if !self.locks.locked_parents.contains(&(set, storage_id)) {
                 self.validate_before_locking().await?;
                 let (start, end) = range_of(storage_id);
                 self.txn.lock_range(set, start, end).await.map_err(self.fail())?;
-                self.locked_parents.push((set, storage_id));
+                self.locks.locked_parents.push((set, storage_id));
             }
         }
         self.get_relied_on(set, &reads).await.map_err(self.fail())
     }
 
-    /// See [`quorate_sql::storage::Transaction::guard_entries`].
+    /// See [`quorate_sql::storage::RowLocks::guard_entries`].
     pub(super) async fn guard(&mut self, entries: &[(Placement, Bytes)]) -> Result<bool, Error> {
-        if !self.has_lock_modes || !self.is_read_committed() {
+        if !self.locks.has_lock_modes || !self.is_read_committed() {
             return Ok(false);
         }
         self.relies_on_map().await?;
         // Without the parent's lock, a child would be refused instead of made to wait.
-        self.fast_path = None;
+        self.statement.fast_path = None;
         self.end_optimistic().await?;
         let batch = batch_of(entries, &self.by_set(entries, true).await?);
         Box::pin(self.txn.guard(&batch)).await.map_err(self.fail())?;
         Ok(true)
     }
 
-    /// See [`quorate_sql::storage::Transaction::wait_for_deletes`].
+    /// See [`quorate_sql::storage::RowLocks::wait_for_deletes`].
     pub(super) async fn probe_keys(
         &mut self,
         keys: &[(Placement, Bytes)],
     ) -> Result<Option<Vec<Option<Bytes>>>, Error> {
-        if !self.has_lock_modes || !self.is_read_committed() {
+        if !self.locks.has_lock_modes || !self.is_read_committed() {
             return Ok(None);
         }
-        self.fast_path = None;
+        self.statement.fast_path = None;
         self.relies_on_map().await?;
         self.validate_before_locking().await?;
         let by_set = self.by_set(keys, false).await?;

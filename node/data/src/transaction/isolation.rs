@@ -87,14 +87,14 @@ impl SessionTransaction {
     /// Fixes the isolation level at the first statement, and gives each READ COMMITTED statement a new view.
     pub(super) fn begin_view(&mut self, options: StatementOptions) {
         let StatementOptions { isolation, single_statement: alone, is_retry: repeated, locks_tables, .. } = options;
-        let is_first = !std::mem::replace(&mut self.has_begun_statement, true);
+        let is_first = !std::mem::replace(&mut self.statement.has_begun, true);
         // A retried statement must not conflict again.
         let snapshot_at = if repeated || isolation == Isolation::RepeatableRead {
             GlobalSnapshotAt::Any
         } else {
             GlobalSnapshotAt::Scan
         };
-        if is_first && isolation != Isolation::Serializable && self.queues && !self.txn.is_historical() {
+        if is_first && isolation != Isolation::Serializable && self.locks.queues && !self.txn.is_historical() {
             self.txn.scope_reads_to_savepoints();
             let (read_view, before) = (StatementView::new(&mut self.txn, snapshot_at), Default::default());
             self.weak = Some(Box::new(WeakIsolation {
@@ -123,7 +123,7 @@ impl SessionTransaction {
         weak.is_statement_checked = false;
         (weak.locked_in, weak.statement_snapshot_at, weak.is_plain_change) = (None, snapshot_at, false);
         (weak.is_autocommit, weak.locks_tables, weak.at_statement_start) =
-            (alone, locks_tables, (self.pending.clone(), self.compares_map));
+            (alone, locks_tables, (self.checks.pending.clone(), self.checks.compares_map));
         if weak.isolation == Isolation::ReadCommitted && !is_first {
             weak.read_view = StatementView::new(&mut self.txn, snapshot_at);
             self.adopt(self.database.catalog_snapshot());
@@ -134,7 +134,7 @@ impl SessionTransaction {
         self.weak.as_ref().is_some_and(|weak| weak.isolation == Isolation::ReadCommitted)
     }
 
-    /// See [`quorate_sql::storage::Transaction::renew_read_view`].
+    /// See [`quorate_sql::storage::StatementControl::renew_read_view`].
     pub(super) fn begin_nested_view(&mut self) -> Option<DetachedReadView> {
         let weak = self.weak.as_mut().filter(|weak| weak.isolation == Isolation::ReadCommitted)?;
         weak.caught_up.clear();
@@ -156,7 +156,7 @@ impl SessionTransaction {
             new.rows.get(id) != self.catalog_snapshot.rows.get(id) && !is_accepted()
         };
         let has_moved = new.map.routing_version != self.catalog_snapshot.map.routing_version;
-        if self.compared.iter().chain(self.pending.iter()).any(has_changed)
+        if self.checks.compared.iter().chain(self.checks.pending.iter()).any(has_changed)
             || (has_moved && !self.wrote_to.is_empty())
             || !self.rebase_onto(new)
         {
@@ -255,7 +255,7 @@ impl SessionTransaction {
     pub(super) fn rely_on_tables(&mut self) {
         let Some(weak) = &mut self.weak else { return };
         for &table in std::mem::take(&mut weak.read_view.used).iter() {
-            self.compares_map |= self.altered.is_none();
+            self.checks.compares_map |= self.altered.is_none();
             self.rely_on_catalog_row(table);
         }
     }
@@ -263,7 +263,7 @@ impl SessionTransaction {
     /// Whether a conflict at the commit only causes a retry that no client can tell from the first attempt. That holds
     /// for an autocommit change by key even after a lock wait, since it has no view that the retry would replace.
     pub(super) fn is_retried_transparently(&self) -> bool {
-        self.is_first_attempt
+        self.statement.is_first_attempt
             && self.weak.as_ref().is_some_and(|weak| {
                 weak.isolation == Isolation::ReadCommitted && weak.is_plain_change && !weak.read_view.view.has_begun()
             })
@@ -272,7 +272,7 @@ impl SessionTransaction {
     /// Advances the snapshot before a range read that the commit depends on, which must not be older than the
     /// statement. An optimistic statement has waited for no lock, so it can be retried if its snapshot is too old.
     pub(super) async fn catch_up(&mut self, sets: &[SetId]) -> Result<(), Error> {
-        let may_be_behind = self.optimistic.is_some() || self.is_retried_transparently();
+        let may_be_behind = self.statement.optimistic.is_some() || self.is_retried_transparently();
         let Some(weak) = self.weak.as_ref().filter(|_| !may_be_behind) else { return Ok(()) };
         let behind: Vec<SetId> = sets.iter().copied().filter(|set| !weak.caught_up.contains(set)).collect();
         Box::pin(self.txn.advance_to_latest_in(&behind)).await.map_err(self.fail())?;
@@ -287,11 +287,13 @@ impl SessionTransaction {
             // Tables that earlier statements depend on change only compatibly, which is announced, or fail the commit.
             weak.read_view
                 .uncompared
-                .retain(|table| !self.compared.contains(*table) && !weak.at_statement_start.0.contains(*table));
+                .retain(|table| !self.checks.compared.contains(*table) && !weak.at_statement_start.0.contains(*table));
             if weak.is_autocommit {
                 self.rely_on_tables();
             } else if !weak.read_view.uncompared.is_empty() && !weak.locks_tables {
-                if weak.isolation == Isolation::ReadCommitted && weak.read_view.uncompared.is_subset(&self.pending) {
+                if weak.isolation == Isolation::ReadCommitted
+                    && weak.read_view.uncompared.is_subset(&self.checks.pending)
+                {
                     return self.check_written_tables().await;
                 }
                 self.get_in_view(self.reading_set(), &[]).await?;
@@ -351,12 +353,12 @@ impl SessionTransaction {
             return Ok(());
         };
         // Its reads may be stale, and its locks out of order.
-        if self.optimistic.is_some() {
+        if self.statement.optimistic.is_some() {
             return Err(Error::serialization_failure("could not serialize access due to concurrent update"));
         }
         weak.locked_ahead = 0;
-        (self.pending, self.compares_map) = weak.at_statement_start.clone();
-        self.expected.clear();
+        (self.checks.pending, self.checks.compares_map) = weak.at_statement_start.clone();
+        self.checks.expected.clear();
         self.undo_promotions();
         self.compare_pending().await?;
         self.txn.validate().await.map_err(self.fail())?;
@@ -375,7 +377,7 @@ impl SessionTransaction {
         }
     }
 
-    /// See [`quorate_sql::storage::Transaction::detach_read_view`].
+    /// See [`quorate_sql::storage::StatementControl::detach_read_view`].
     pub(super) async fn detach(&mut self) -> Result<Option<DetachedReadView>, Error> {
         let Some(weak) = self.weak.as_mut().filter(|weak| weak.isolation == Isolation::ReadCommitted) else {
             return Ok(None);

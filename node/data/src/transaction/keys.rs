@@ -31,7 +31,7 @@ impl SessionTransaction {
         } else {
             self.relies_on_map().await?;
         }
-        if self.fast_path.is_some() && self.try_fast_path(keys, mode) {
+        if self.statement.fast_path.is_some() && self.try_fast_path(keys, mode) {
             mode = ReadMode::Validated;
         }
         match mode {
@@ -43,7 +43,7 @@ impl SessionTransaction {
                 return Ok(vec![None; keys.len()]);
             }
             ReadMode::UniqueCheck | ReadMode::UniqueRemoval
-                if self.weak.is_some() || (self.is_retry && self.queues) =>
+                if self.weak.is_some() || (self.is_retry && self.locks.queues) =>
             {
                 let strength = RowLock::for_change(mode == ReadMode::UniqueRemoval).strength;
                 return Box::pin(self.lock_keys(keys, RowLock { strength, ..RowLock::EXCLUSIVE }, false)).await;
@@ -52,7 +52,7 @@ impl SessionTransaction {
         }
         // The most common read needs no grouping by set.
         if let [(Placement::Slot(slot), key)] = keys
-            && !(in_view || self.partial.allowed || self.is_closed(*slot))
+            && !(in_view || self.statement.partial.allowed || self.is_closed(*slot))
         {
             return self.get_in(self.catalog_snapshot.map.owner(*slot), std::slice::from_ref(key)).await;
         }
@@ -60,7 +60,7 @@ impl SessionTransaction {
         let by_set = self.by_set(keys, false).await?;
         let keys_at = |positions: &[usize]| -> Vec<Bytes> { positions.iter().map(|at| keys[*at].1.clone()).collect() };
         let reads_newest = !in_view && self.reads_newest();
-        if (by_set.len() > 1 || self.partial.allowed) && !reads_newest {
+        if (by_set.len() > 1 || self.statement.partial.allowed) && !reads_newest {
             let reads = |(set, positions): &(SetId, Vec<usize>)| SetReads {
                 set: *set,
                 keys: keys_at(positions),
@@ -73,7 +73,7 @@ impl SessionTransaction {
             }
             return Ok(values);
         }
-        if by_set.len() > 1 && !self.partial.allowed {
+        if by_set.len() > 1 && !self.statement.partial.allowed {
             return Box::pin(self.get_newest(keys, by_set)).await;
         }
         for (set, positions) in by_set {
@@ -120,15 +120,17 @@ impl SessionTransaction {
     /// The mode in which the leaders hold a row.
     pub(super) fn lock_mode(&self, strength: LockStrength) -> LockMode {
         match strength {
-            _ if !self.queues => LockMode::Exclusive,
+            _ if !self.locks.queues => LockMode::Exclusive,
             // At SERIALIZABLE the row is validated, so an update of it had better wait.
-            LockStrength::KeyShare if self.has_lock_modes && self.weak.is_some() && !self.strict_locks => {
+            LockStrength::KeyShare if self.locks.has_lock_modes && self.weak.is_some() && !self.locks.strict_locks => {
                 LockMode::KeyShare
             }
             LockStrength::KeyShare | LockStrength::Share => LockMode::Shared,
             // Serializable children do not lock their parents, so they would be refused instead of made to wait.
-            LockStrength::Update if self.has_lock_modes && (self.weak.is_some() || self.is_retry) => LockMode::Removal,
-            LockStrength::Move if self.has_lock_modes => LockMode::Move,
+            LockStrength::Update if self.locks.has_lock_modes && (self.weak.is_some() || self.is_retry) => {
+                LockMode::Removal
+            }
+            LockStrength::Move if self.locks.has_lock_modes => LockMode::Move,
             LockStrength::NoKeyUpdate | LockStrength::Update | LockStrength::Move => LockMode::Exclusive,
         }
     }
@@ -142,13 +144,13 @@ impl SessionTransaction {
         is_client_read: bool,
     ) -> Result<Vec<Option<Bytes>>, Error> {
         let skip = how.if_locked != IfLocked::Wait;
-        if skip && !self.queues {
+        if skip && !self.locks.queues {
             self.database.require_level_2("NOWAIT or SKIP LOCKED")?;
             return Err(Error::serialization_failure("the grid was upgraded during the transaction"));
         }
         let is_client_read = is_client_read && !keys.iter().any(|(_, key)| is_system_key(key));
-        let only_rows = how.only_existing_rows && is_client_read && self.has_lock_modes && self.weak.is_some();
-        let is_explicit = how.is_explicit && self.has_lock_modes;
+        let only_rows = how.only_existing_rows && is_client_read && self.locks.has_lock_modes && self.weak.is_some();
+        let is_explicit = how.is_explicit && self.locks.has_lock_modes;
         let mut locking = LockParams {
             mode: self.lock_mode(how.strength),
             existing_only: only_rows,
@@ -186,17 +188,17 @@ impl SessionTransaction {
         Ok(values)
     }
 
-    /// See [`quorate_sql::storage::Transaction::lock_scanned`]. Only for rows of one set, which is what a page of a long
+    /// See [`quorate_sql::storage::RowLocks::lock_scanned`]. Only for rows of one set, which is what a page of a long
     /// scan has, so the order of locks is that of [`Self::lock_keys`].
     pub(super) async fn lock_scanned_keys(
         &mut self,
         keys: &[(Placement, Bytes)],
         strength: LockStrength,
     ) -> Result<usize, Error> {
-        if keys.len() < SCANNED_ROWS_MIN || self.partial.allowed {
+        if keys.len() < SCANNED_ROWS_MIN || self.statement.partial.allowed {
             return Ok(0);
         }
-        self.fast_path = None;
+        self.statement.fast_path = None;
         self.relies_on_map().await?;
         let owner = |(placement, _): &(Placement, Bytes)| match placement {
             Placement::Slot(slot) if !self.is_closed(*slot) => Some(self.catalog_snapshot.map.owner(*slot)),
@@ -218,17 +220,17 @@ impl SessionTransaction {
         Ok(if locked.map_err(self.fail())? { keys.len() } else { 0 })
     }
 
-    /// See [`quorate_sql::storage::Transaction::lock_before`]. The caller's second lock finds `next` remembered.
+    /// See [`quorate_sql::storage::RowLocks::lock_before`]. The caller's second lock finds `next` remembered.
     pub(super) async fn lock_two_steps(
         &mut self,
         keys: &[(Placement, Bytes)],
         next: &[(Placement, Bytes)],
     ) -> Result<(), Error> {
-        if !self.is_read_committed() || self.optimistic.is_some() || next.len() > HELD_ROWS_MAX {
+        if !self.is_read_committed() || self.statement.optimistic.is_some() || next.len() > HELD_ROWS_MAX {
             return self.get_keys(keys, ReadMode::EXCLUSIVE).await.map(drop);
         }
         // A statement that may have waited must not become optimistic.
-        self.fast_path = None;
+        self.statement.fast_path = None;
         self.relies_on_map().await?;
         let mut batch = Vec::new();
         let next: Vec<_> = next.iter().filter(|key| !keys.contains(key)).cloned().collect();
@@ -341,7 +343,7 @@ impl SessionTransaction {
     /// Whether keys that the commit relies on must be the newest, however long ago the snapshot was taken. An
     /// optimistic statement is retried instead if they are not.
     fn reads_newest(&self) -> bool {
-        self.weak.is_some() && self.optimistic.is_none()
+        self.weak.is_some() && self.statement.optimistic.is_none()
     }
 
     /// [`Self::get_relied_on`] in several sets at once. Catalog rows that are still to be compared go with the first.
@@ -356,7 +358,7 @@ impl SessionTransaction {
         self.read_from.get_or_insert(first);
         batch[0].1.extend(catalog_keys);
         let read = match self.txn.lock_sets(&batch, LockMode::Unlocked, IfHeld::Wait).await {
-            Err(TxnError::Unavailable { set: down }) if down != first && !self.pending.is_empty() => {
+            Err(TxnError::Unavailable { set: down }) if down != first && !self.checks.pending.is_empty() => {
                 // The set may have left the database. A changed map makes the statement retry.
                 Box::pin(self.compare_catalog(first, false)).await?;
                 Err(TxnError::Unavailable { set: down })

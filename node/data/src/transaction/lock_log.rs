@@ -59,7 +59,7 @@ impl SessionTransaction {
         }
     }
 
-    /// See [`quorate_sql::storage::Transaction::release_table_locks`].
+    /// See [`quorate_sql::storage::TableLocks::release_table_locks`].
     pub(super) async fn release_since_savepoint(&mut self) -> Result<(), Error> {
         let Some(mark) = self.savepoints.last().filter(|_| self.tables.is_enabled).map(|made| made.locks.clone())
         else {
@@ -69,7 +69,7 @@ impl SessionTransaction {
         if mark == self.mark_locks() {
             return Ok(());
         }
-        let keeps_locks = self.weak.is_none() || self.strict_locks;
+        let keeps_locks = self.weak.is_none() || self.locks.strict_locks;
         if !keeps_locks {
             let kept = self.kept_rows(&mark);
             self.release_rows(&mark, &kept);
@@ -106,16 +106,16 @@ impl SessionTransaction {
         }
         self.txn.forget_system_keys(&forgotten.iter().copied().flat_map(keys_of_row).collect());
         for id in forgotten.iter().copied() {
-            self.compared.remove(id);
+            self.checks.compared.remove(id);
             self.tables.log.validated.remove(id);
-            self.pending.remove(id);
+            self.checks.pending.remove(id);
             self.forget_locker(id);
             self.weak.iter_mut().filter(|_| mark.used.contains(id)).for_each(|weak| _ = weak.read_view.used.insert(id));
         }
         // The forgotten rows may have stood for the map, and their usages have held off moves of slots.
         if !forgotten.is_empty() {
-            self.compares_map = !self.wrote_to.is_empty();
-            if self.compares_map {
+            self.checks.compares_map = !self.wrote_to.is_empty();
+            if self.checks.compares_map {
                 self.tables.holder.iter_mut().for_each(|holder| _ = holder.try_use(&[(MAP, Usage::Definition)]));
                 self.rely_on_catalog_row(MAP);
             }
@@ -125,7 +125,7 @@ impl SessionTransaction {
     }
 
     async fn release_at_leaders(&mut self, mark: &LockMark, kept: &IdSet) -> Result<(), Error> {
-        let (tables, locked_parents) = (&mut self.tables, &self.locked_parents);
+        let (tables, locked_parents) = (&mut self.tables, &self.locks.locked_parents);
         let LockLog { keys, ranges, validated, .. } = &mut tables.log;
         if keys.len() == mark.keys && ranges.len() == mark.ranges {
             return Ok(());

@@ -39,13 +39,13 @@ impl SessionTransaction {
             return self.want_to_read(tables);
         }
         for table in tables {
-            self.scope.add_locked(table);
+            self.statement.scope.add_locked(table);
             if how == TableAccess::Write {
                 self.promote(table.id);
             } else if self.weak.as_ref().is_some_and(|weak| weak.validates_markers)
                 && table.is_outside_partitioning()
-                && !self.compared.contains(table.id)
-                && !self.pending.contains(table.id)
+                && !self.checks.compared.contains(table.id)
+                && !self.checks.pending.contains(table.id)
             {
                 self.only_lock(table.id);
             }
@@ -62,7 +62,7 @@ impl SessionTransaction {
     /// Makes the commit rely on the whole definition of a table, if the transaction has only locked rows of it.
     pub(super) fn promote(&mut self, table: u32) {
         if self.tables.lockers.only_locked.remove(table) {
-            self.tables.lockers.promoted.push((table, self.compared.remove(table)));
+            self.tables.lockers.promoted.push((table, self.checks.compared.remove(table)));
             self.txn.set_marker(table_key(table), None);
             self.rely_on_catalog_row(table);
         }
@@ -94,7 +94,7 @@ impl SessionTransaction {
         for (table, was_compared) in std::mem::take(&mut self.tables.lockers.promoted) {
             self.only_lock(table);
             if was_compared {
-                self.compared.insert(table);
+                self.checks.compared.insert(table);
             }
         }
     }

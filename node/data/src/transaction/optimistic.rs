@@ -37,20 +37,20 @@ pub(super) struct Optimistic {
 impl SessionTransaction {
     /// Whether the running statement may become optimistic.
     pub(super) fn may_be_optimistic(&self) -> bool {
-        let is_possible = |isolation| isolation == Isolation::ReadCommitted && self.lock_timeout.is_none();
-        self.is_first_attempt && self.weak.as_ref().is_none_or(|weak| is_possible(weak.isolation))
+        let is_possible = |isolation| isolation == Isolation::ReadCommitted && self.statement.lock_timeout.is_none();
+        self.statement.is_first_attempt && self.weak.as_ref().is_none_or(|weak| is_possible(weak.isolation))
     }
 
     /// Makes the statement optimistic, if it has not read by key yet and there were no recent conflicts.
     pub(super) fn try_begin_optimistic(&mut self) -> bool {
-        if self.optimistic.is_none() && self.fast_path == Some(FastPath::Optimistic) {
+        if self.statement.optimistic.is_none() && self.statement.fast_path == Some(FastPath::Optimistic) {
             if self.database.optimistic_policy.allows() {
-                self.optimistic = Some(Optimistic::default());
+                self.statement.optimistic = Some(Optimistic::default());
             } else {
-                self.fast_path = None;
+                self.statement.fast_path = None;
             }
         }
-        self.optimistic.is_some()
+        self.statement.optimistic.is_some()
     }
 
     /// Tries to start the transaction at the local element of the set that owns all keys. Returns whether it did.
@@ -62,40 +62,43 @@ impl SessionTransaction {
             _ => None,
         });
         let set = owners.next().flatten().filter(|first| owners.all(|owner| owner == Some(*first)));
-        let is_taken = match (self.fast_path, set, mode, keys) {
+        let is_taken = match (self.statement.fast_path, set, mode, keys) {
             (Some(FastPath::Lease), Some(set), ReadMode::Client, _) => {
-                !self.partial.allowed && self.txn.begin_by_lease(set)
+                !self.statement.partial.allowed && self.txn.begin_by_lease(set)
             }
             (Some(FastPath::Optimistic), Some(set), ReadMode::Lock(how), [(_, key)])
                 if !how.is_shared() && !how.is_explicit && how.if_locked == IfLocked::Wait =>
             {
                 let mode = self.lock_mode(how.strength);
                 let is_taken = self.try_begin_optimistic() && self.txn.begin_optimistically(set);
-                if let Some(optimistic) = self.optimistic.as_mut().filter(|_| is_taken && self.weak.is_some()) {
+                if let Some(optimistic) = self.statement.optimistic.as_mut().filter(|_| is_taken && self.weak.is_some())
+                {
                     optimistic.skipped_lock = Some((set, key.clone(), mode));
                 }
                 is_taken
             }
             _ => false,
         };
-        self.fast_path = None;
+        self.statement.fast_path = None;
         is_taken
     }
 
     /// Whether a request for so many more locks must abort instead of waiting. Ends the optimism of a large statement.
     pub(super) async fn aborts_on_held_locks(&mut self, keys: usize) -> Result<bool, Error> {
-        let Some(optimistic) = &mut self.optimistic else { return Ok(false) };
+        let Some(optimistic) = &mut self.statement.optimistic else { return Ok(false) };
         optimistic.keys += keys;
         if optimistic.keys > KEYS_MAX {
             self.end_optimistic().await?;
         }
-        Ok(self.optimistic.is_some() && self.weak.is_some())
+        Ok(self.statement.optimistic.is_some() && self.weak.is_some())
     }
 
     /// Adds the skipped lock to a batch of locks that will abort instead of waiting. The other keys keep their places.
     /// The batch's `mode` is raised to that of the skipped lock.
     pub(super) fn add_skipped_lock(&mut self, batch: &mut Vec<(SetId, Vec<Bytes>)>, mode: &mut LockMode) {
-        let Some((set, key, own)) = self.optimistic.as_mut().and_then(|it| it.skipped_lock.take()) else { return };
+        let Some((set, key, own)) = self.statement.optimistic.as_mut().and_then(|it| it.skipped_lock.take()) else {
+            return;
+        };
         if !mode.excludes_key_shares() {
             *mode = own;
         }
@@ -112,7 +115,7 @@ impl SessionTransaction {
         if !batch.is_empty() {
             Box::pin(self.txn.lock_sets(&batch, mode, IfHeld::Abort)).await.map_err(self.fail())?;
         }
-        self.optimistic = None;
+        self.statement.optimistic = None;
         Ok(())
     }
 }

@@ -59,22 +59,30 @@ impl SessionTransaction {
     /// one that needs no other rows uses an element of this instance. That saves a round trip, and spares the leaders.
     fn set_for_duplicate_rows(&mut self) -> SetId {
         let (usual, router) = (self.reading_set(), &self.database.router);
-        let Some(weak) = self.weak.as_ref().filter(|_| self.scope.reads_only_duplicates()) else { return usual };
+        let Some(weak) = self.weak.as_ref().filter(|_| self.statement.scope.reads_only_duplicates()) else {
+            return usual;
+        };
         let nearest = || {
             let all = || self.catalog_snapshot.sets_from(self.database.gateway.instance() as usize);
             let led = || all().find(|set| router.leads(*set) && router.has_recent_contact(*set));
             let followed = || all().find(|set| router.has_recent_contact(*set));
             if router.has_element(usual) { usual } else { led().or_else(followed).unwrap_or(usual) }
         };
-        self.txn
-            .set_in_global_snapshot(Some(&weak.read_view.view), *self.scope.duplicates_set.get_or_insert_with(nearest))
+        self.txn.set_in_global_snapshot(
+            Some(&weak.read_view.view),
+            *self.statement.scope.duplicates_set.get_or_insert_with(nearest),
+        )
     }
 
     /// The set of a home that the running statement uses. A read elsewhere would add a participant to the commit.
     fn home_in_use(&self) -> Option<SetId> {
         let in_view = self.weak.iter().flat_map(|weak| weak.read_view.used.iter());
-        let slot =
-            self.pending.iter().chain(in_view).find_map(|id| self.catalog_snapshot.catalog.table_by_id(*id)?.home)?;
+        let slot = self
+            .checks
+            .pending
+            .iter()
+            .chain(in_view)
+            .find_map(|id| self.catalog_snapshot.catalog.table_by_id(*id)?.home)?;
         (!self.catalog_snapshot.map.closed.contains(&slot)).then(|| self.catalog_snapshot.map.owner(slot))
     }
 
@@ -110,14 +118,18 @@ impl SessionTransaction {
     /// Called before the map is used by an operation that the commit relies on.
     pub(super) async fn relies_on_map(&mut self) -> Result<(), Error> {
         self.rely_on_tables();
-        if !self.compares_map {
+        if !self.checks.compares_map {
             if self.is_untouched() {
                 self.catalog_snapshot = self.database.catalog_for_new_transaction().await;
             }
-            self.compares_map = true;
+            self.checks.compares_map = true;
             self.rely_on_catalog_row(MAP);
         }
-        if self.tables.is_complete() { Ok(()) } else { Box::pin(self.take_usages(self.lock_timeout)).await.map(drop) }
+        if self.tables.is_complete() {
+            Ok(())
+        } else {
+            Box::pin(self.take_usages(self.statement.lock_timeout)).await.map(drop)
+        }
     }
 
     pub(super) fn is_closed(&self, slot: Slot) -> bool {
@@ -187,7 +199,7 @@ impl SessionTransaction {
             Placement::AllSlots => (self.readable_sets(), self.has_closed()),
             Placement::Duplicate => (vec![self.set_for_duplicate_rows()], false),
         };
-        match (self.partial.allowed, is_closed) {
+        match (self.statement.partial.allowed, is_closed) {
             (false, false) => Ok(sets),
             (false, true) => Err(Box::pin(self.closed_slot_error()).await),
             (true, _) => Ok(Box::pin(self.responding_sets(placement, sets)).await),
@@ -202,7 +214,7 @@ impl SessionTransaction {
             }
             Placement::Duplicate => Vec::new(),
         };
-        self.partial.omitted_sets.extend(closed.iter().map(|slot| self.catalog_snapshot.map.owner(*slot)));
+        self.statement.partial.omitted_sets.extend(closed.iter().map(|slot| self.catalog_snapshot.map.owner(*slot)));
         if placement != Placement::AllSlots && !closed.is_empty() {
             return Vec::new();
         }
@@ -211,19 +223,19 @@ impl SessionTransaction {
             return self.first_responding_set(sets[0]).await.map_or(sets, |set| vec![set]);
         }
         self.probe(&sets).await;
-        self.partial.omitted_sets.extend(sets.extract_if(.., |set| !self.partial.responded[set]));
+        self.statement.partial.omitted_sets.extend(sets.extract_if(.., |set| !self.statement.partial.responded[set]));
         sets
     }
 
     async fn probe(&mut self, sets: &[SetId]) {
-        let unknown = sets.iter().copied().filter(|set| !self.partial.responded.contains_key(set));
+        let unknown = sets.iter().copied().filter(|set| !self.statement.partial.responded.contains_key(set));
         let answers = join_all(unknown.map(|set| responds(&self.database.coordinator, set, Duration::ZERO))).await;
-        self.partial.responded.extend(answers);
+        self.statement.partial.responded.extend(answers);
     }
 
     /// Any set that answers, without waiting for one that does not.
     async fn first_responding_set(&mut self, preferred: SetId) -> Option<SetId> {
-        let (all, responded) = (self.readable_sets(), &mut self.partial.responded);
+        let (all, responded) = (self.readable_sets(), &mut self.statement.partial.responded);
         if let Some(set) = [preferred].iter().chain(&all).find(|set| responded.get(set) == Some(&true)) {
             return Some(*set);
         }

@@ -60,7 +60,7 @@ impl SessionTransaction {
     fn reads_ahead(&self, scan: &Scan, progress: &ScanProgress) -> bool {
         progress.had_full_page
             && scan.limit.is_none_or(|limit| limit > PAGE_ROWS.into())
-            && !self.partial.allowed
+            && !self.statement.partial.allowed
             && self.wrote_to.is_empty()
             && self.tables.locked_rows.is_empty()
     }

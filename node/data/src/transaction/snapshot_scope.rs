@@ -21,7 +21,7 @@ use crate::store::catalog::{CatalogSnapshot, VersionRow};
 pub(super) struct StatementScope {
     /// Its snapshot serves no later statement.
     has_own_snapshot: bool,
-    /// See [`quorate_sql::storage::Transaction::declare_planned_tables_only`].
+    /// See [`quorate_sql::storage::Declarations::planned_tables_only`].
     pub(super) is_complete: bool,
     sets: Sets,
     /// The set in which it reads duplicated rows, if it reads no others.
@@ -105,7 +105,7 @@ impl SessionTransaction {
             return Ok(None);
         }
         // The statement compares the catalog rows of its tables at the snapshot anyway.
-        if let Some(set) = self.scope.only_set() {
+        if let Some(set) = self.statement.scope.only_set() {
             return holder.take_partial_snapshot(&[set]).await.map(Some).map_err(self.fail());
         }
         // Otherwise the block's own new tables would be hashed.

@@ -16,11 +16,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use quorate_async_trait::async_trait;
 use quorate_sql::catalog::{Catalog, Table};
 use quorate_sql::error::Error;
 use quorate_sql::key::storage_id;
 use quorate_sql::parse::TableLock;
-use quorate_sql::storage::{ExcludedReaders, Placement, StatementOptions, TableAccess};
+use quorate_sql::storage::{ExcludedReaders, Placement, StatementOptions, TableAccess, TableLocks};
 
 use super::SessionTransaction;
 use super::id_set::IdSet;
@@ -38,9 +39,9 @@ const BLOCKED_TABLE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct TableLockState {
     /// All gateways know table locks and markers.
     pub(super) is_enabled: bool,
-    /// See [`quorate_sql::storage::Transaction::yield_to_writers`].
+    /// See [`quorate_sql::storage::Declarations::yields_to_writers`].
     pub(super) yields: bool,
-    /// See [`quorate_sql::storage::Transaction::exclude_readers`].
+    /// See [`quorate_sql::storage::Declarations::excluded_readers`].
     pub(super) excluded_readers: ExcludedReaders,
     /// The options of the running statement, if it may take usages for reading.
     reading: Option<StatementOptions>,
@@ -180,7 +181,7 @@ impl SessionTransaction {
         }
     }
 
-    /// See [`quorate_sql::storage::Transaction::uses_unplanned_tables`].
+    /// See [`quorate_sql::storage::TableLocks::uses_unplanned_tables`].
     pub(super) fn want_unplanned_tables(&mut self) {
         if self.tables.is_enabled
             && self.is_read_committed()
@@ -190,12 +191,12 @@ impl SessionTransaction {
         }
     }
 
-    /// See [`quorate_sql::storage::Transaction::wait_for_lockers`].
+    /// See [`quorate_sql::storage::TableLocks::wait_for_lockers`].
     pub(super) async fn await_users(&mut self, table: u32) -> Result<(), Error> {
         if !self.tables.is_enabled {
             return Ok(());
         }
-        let timeout = self.lock_timeout;
+        let timeout = self.statement.lock_timeout;
         self.holder().await_current_users(table, timeout).await.map_err(self.fail())
     }
 
@@ -205,7 +206,7 @@ impl SessionTransaction {
 
     /// Before LOCK TABLE waits at a gate, it waits for the DDL on its tables, whose transaction may need that gate too.
     pub(super) async fn await_deferred(&mut self) -> Result<(), Error> {
-        let (mut deferred, timeout) = (std::mem::take(&mut self.tables.deferred), self.lock_timeout);
+        let (mut deferred, timeout) = (std::mem::take(&mut self.tables.deferred), self.statement.lock_timeout);
         if !self.database.table_locks.has_ddl_locks() {
             return Ok(());
         }
@@ -259,7 +260,7 @@ impl SessionTransaction {
         self.tables.is_enabled && (self.has_newer_catalog() || (self.tables.is_planning && self.has_lease_expired()))
     }
 
-    /// See [`quorate_sql::storage::Transaction::try_acquire_tables`].
+    /// See [`quorate_sql::storage::TableLocks::try_acquire_tables`].
     pub(super) fn try_use_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> bool {
         if self.altered.is_some() || self.database.blocked_tables.any() {
             return false;
@@ -328,7 +329,7 @@ impl SessionTransaction {
         Ok(())
     }
 
-    /// See [`quorate_sql::storage::Transaction::acquire_tables`].
+    /// See [`quorate_sql::storage::TableLocks::acquire_tables`].
     pub(super) async fn use_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> Result<bool, Error> {
         let accepts_ddl = self.weak.as_ref().is_some_and(|weak| weak.validates_markers);
         for table in tables {
@@ -345,7 +346,7 @@ impl SessionTransaction {
         }
         self.want_tables(tables, how);
         let has_usages = self.tables.holder.is_some() || !self.tables.is_complete();
-        if has_usages && self.weak.is_some() && self.take_usages(self.lock_timeout).await? {
+        if has_usages && self.weak.is_some() && self.take_usages(self.statement.lock_timeout).await? {
             return Ok(true);
         }
         let held = tables
@@ -361,12 +362,12 @@ impl SessionTransaction {
         Ok(has_ended && self.is_untouched())
     }
 
-    /// See [`quorate_sql::storage::Transaction::lock_table`].
+    /// See [`quorate_sql::storage::TableLocks::lock_table`].
     pub(super) async fn lock_explicitly(&mut self, table: u32, mode: TableLock, wait: bool) -> Result<(), Error> {
         if !self.tables.is_enabled || self.txn.is_historical() || !self.catalog_snapshot.rows.contains_key(&table) {
             return Ok(());
         }
-        let timeout = if wait { self.lock_timeout } else { Some(Duration::ZERO) };
+        let timeout = if wait { self.statement.lock_timeout } else { Some(Duration::ZERO) };
         self.tables.want(table, if mode == TableLock::RowExclusive { Usage::Write } else { Usage::Definition });
         self.take_usages(timeout).await?;
         if mode < TableLock::Share {
@@ -377,14 +378,15 @@ impl SessionTransaction {
         self.holder().acquire_ddl_locks([(table, ddl_lock)].into(), policy).await.map_err(self.fail())
     }
 
-    /// See [`quorate_sql::storage::Transaction::lock_as_reader`].
+    /// See [`quorate_sql::storage::TableLocks::lock_as_reader`].
     pub(super) async fn lock_for_reading(&mut self, table: u32, wait: bool) -> Result<bool, Error> {
         if self.tables.reading.is_none() || self.txn.is_historical() {
             return Ok(false);
         }
         // No later operation of the transaction shall make the commit rely on the table.
         self.weak.iter_mut().for_each(|weak| _ = weak.read_view.used.remove(table));
-        let (wanted, timeout) = ([(table, Usage::Read)], if wait { self.lock_timeout } else { Some(Duration::ZERO) });
+        let (wanted, timeout) =
+            ([(table, Usage::Read)], if wait { self.statement.lock_timeout } else { Some(Duration::ZERO) });
         if self.holder().has(table, Usage::Read) || self.holder().try_use(&wanted) {
             return Ok(true);
         }
@@ -421,8 +423,8 @@ impl SessionTransaction {
             ddl_locks.insert(UNPLANNED_TABLES, DdlLock::AllAndReaders);
         }
         // A transaction without statements is the grid's own work, or ends an online change.
-        let yields = self.tables.yields || !self.has_begun_statement;
-        let policy = WaitPolicy { timeout: self.lock_timeout, yields, waits_out_stalls: false };
+        let yields = self.tables.yields || !self.statement.has_begun;
+        let policy = WaitPolicy { timeout: self.statement.lock_timeout, yields, waits_out_stalls: false };
         if policy.yields && !self.holder().has_ddl_locks() {
             // Its commit needs every set. The users of sound sets must not wait while it finds out that one is down.
             Box::pin(self.database.coordinator.epoch_statuses(&self.readable_sets())).await.map_err(self.fail())?;
@@ -430,7 +432,7 @@ impl SessionTransaction {
         Box::pin(self.holder().acquire_ddl_locks(ddl_locks, policy)).await.map_err(self.fail())
     }
 
-    /// See [`quorate_sql::storage::Transaction::block_writers`].
+    /// See [`quorate_sql::storage::TableLocks::block_writers`].
     pub(super) async fn stop_writers(&mut self, table: u32) -> Result<(), Error> {
         self.promote(table);
         let own = self.own_catalog();
@@ -467,5 +469,52 @@ impl SessionTransaction {
             self.tables.locked_locker_markers.insert(id);
         }
         Ok(!rows.is_empty())
+    }
+}
+
+#[async_trait]
+impl TableLocks for SessionTransaction {
+    fn uses_parent(&mut self, id: u32) {
+        self.want(id);
+    }
+
+    fn uses_unplanned_tables(&mut self) {
+        self.want_unplanned_tables();
+    }
+
+    fn release_unplanned_tables(&mut self) {
+        self.tables.holder.iter_mut().for_each(|holder| holder.release_unplanned());
+    }
+
+    fn involves_ddl(&mut self) -> bool {
+        self.altered.is_some() || self.database.blocked_tables.any() || self.database.table_locks.has_ddl_locks()
+    }
+
+    fn try_acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> bool {
+        self.try_use_tables(tables, how)
+    }
+
+    async fn acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> Result<bool, Error> {
+        self.use_tables(tables, how).await
+    }
+
+    async fn lock_table(&mut self, table: &Table, mode: TableLock, wait: bool) -> Result<(), Error> {
+        self.lock_explicitly(table.id, mode, wait).await
+    }
+
+    async fn lock_as_reader(&mut self, table: &Table, wait: bool) -> Result<bool, Error> {
+        self.lock_for_reading(table.id, wait).await
+    }
+
+    async fn block_writers(&mut self, table: &Table) -> Result<(), Error> {
+        self.stop_writers(table.id).await
+    }
+
+    async fn wait_for_lockers(&mut self, table: &Table) -> Result<(), Error> {
+        self.await_users(table.id).await
+    }
+
+    async fn release_table_locks(&mut self) -> Result<(), Error> {
+        self.release_since_savepoint().await
     }
 }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use quorate_async_trait::async_trait;
+
 use super::Transaction;
 use crate::catalog::Catalog;
 use crate::error::{Error, SqlState};
@@ -69,4 +71,24 @@ pub trait HistoricalSnapshot: Send + Sync + std::fmt::Debug {
     fn catalog(&self) -> Arc<Catalog>;
     /// A transaction that reads it, and loses to no writer. It must not be written to.
     fn begin(&self) -> Box<dyn Transaction>;
+}
+
+/// The epochs of a database, and its historical snapshots.
+#[async_trait]
+pub trait History: Send + Sync {
+    /// Creates an epoch that includes every commit before the call, and returns its number.
+    async fn create_epoch(&self) -> Result<u64, Error>;
+    /// Waits until this gateway's commits so far are durable, without creating an epoch.
+    async fn await_epoch(&self) -> Result<(), Error>;
+    /// The epochs that can be read, the oldest first.
+    async fn epochs(&self) -> Result<Vec<Epoch>, Error>;
+    /// The database as of an epoch or time; [`AsOfTarget::not_retained_error`] if that is no longer retained.
+    async fn historical_snapshot(&self, target: AsOfTarget) -> Result<Arc<dyn HistoricalSnapshot>, Error>;
+    /// The database at a recent epoch with a number above `after`. `None` if nothing was written since that epoch.
+    async fn historical_snapshot_after(&self, after: u64) -> Result<Option<Arc<dyn HistoricalSnapshot>>, Error>;
+    /// Differs between two catalogs if rows were lost or replaced between them without change records.
+    ///
+    /// # Errors
+    /// 40001 if this gateway does not know yet what has happened to a replica set.
+    fn history_id(&self, catalog: &Catalog) -> Result<u64, Error>;
 }

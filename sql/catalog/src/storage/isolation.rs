@@ -1,10 +1,5 @@
 //! What a transaction is told of its statements and their reads, so that it can keep its isolation level.
 
-use std::any::Any;
-use std::time::Duration;
-
-use super::Isolation;
-
 /// How a read treats the rows it finds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadMode {
@@ -100,51 +95,3 @@ pub enum IfLocked {
     /// 55P03.
     Fail,
 }
-
-/// The strongest thing that a statement does with its tables.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TableAccess {
-    /// The statement only reads.
-    Read,
-    /// The statement has a locking clause, and changes no rows.
-    Lock,
-    /// The statement changes rows, or is a utility statement.
-    Write,
-}
-
-/// The tables on which DDL takes PostgreSQL's ACCESS EXCLUSIVE lock, if it changes them incompatibly.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum ExcludedReaders {
-    /// No table.
-    #[default]
-    None,
-    /// The tables with these ids, and any that it drops.
-    Of(Vec<u32>),
-    /// Every table, as for a statement that drops objects together with their dependents.
-    OfAll,
-    /// No table, but the transactions that have called [`super::Transaction::uses_unplanned_tables`]. For DDL that no
-    /// user has asked for, which must not fail them.
-    Unplanned,
-}
-
-/// A statement that begins.
-#[derive(Clone, Copy, Debug)]
-pub struct StatementOptions {
-    /// The level of its transaction; that of the first statement counts.
-    pub isolation: Isolation,
-    /// After so long a wait for a lock is 55P03.
-    pub lock_timeout: Option<Duration>,
-    /// It is the whole transaction.
-    pub single_statement: bool,
-    /// It has lost a race before.
-    pub is_retry: bool,
-    /// It only locks tables, and does not fix the moment that a transaction sees.
-    pub locks_tables: bool,
-    /// `quorate.row_locks` is `strict`.
-    pub strict_locks: bool,
-    /// `quorate.table_locks` is `postgresql`.
-    pub readers_lock: bool,
-}
-
-/// The moment that a statement under way sees; only its transaction can look into it.
-pub type DetachedReadView = Box<dyn Any + Send + Sync>;

@@ -4,7 +4,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use quorate_async_trait::async_trait;
+
 use crate::catalog::SequenceParams;
+use crate::error::Error;
 
 /// Beyond so many counters those not in use are forgotten: nobody says when one is dropped.
 const COUNTERS_MAX: usize = 1 << 16;
@@ -66,4 +69,18 @@ impl RangeCache {
     pub fn range(&self) -> MutexGuard<'_, Option<SequenceRange>> {
         self.range.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The state of a database's sequences that is kept outside transactions.
+#[async_trait]
+pub trait SequenceStore: Send + Sync {
+    /// The ranges of values that this gateway holds.
+    fn sequence_ranges(&self) -> &SequenceRanges;
+    /// Raises the bound that every replica set keeps for a counter. Sets that are down or slow get it later.
+    async fn raise_sequence_bound(&self, counter: u128, request: BoundRequest);
+    /// The highest bound that any replica set keeps for a counter. Needs all of them.
+    async fn sequence_bound(&self, counter: u128) -> Result<Option<u128>, Error>;
+    /// Whether a replica set was ever evicted or bootstrapped from a survivor. A rollback of all sets to their last
+    /// epoch does not count.
+    fn has_lost_replica_set(&self) -> bool;
 }

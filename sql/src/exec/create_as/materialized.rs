@@ -97,7 +97,7 @@ async fn fill(
 ) -> Result<CommandTag, Error> {
     let earlier = notices.len();
     ddl::run(statement, false, caller, transaction, notices).await?;
-    let context = StatementContext { catalog: transaction.catalog().await?, ..caller.clone() };
+    let context = StatementContext { catalog: transaction.catalog().read().await?, ..caller.clone() };
     match &statement.change {
         Change::Refresh { name, concurrently, .. } => {
             let planned = find_table(&caller.catalog, caller, name)?;

@@ -82,7 +82,7 @@ impl Editor<'_> {
         let Some(of_rows) = table.row_index().filter(|_| is_needed) else { return Ok(()) };
         let index = self.typed_index(table, of_rows)?;
         if index.keys.iter().any(|part| part.order.collation.is_some()) {
-            let id = self.transaction.new_storage_id().await?;
+            let id = self.transaction.catalog().new_storage_id().await?;
             table.indexes.insert(0, Index { id, storage_id: id, ..index });
         }
         Ok(())

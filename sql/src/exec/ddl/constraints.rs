@@ -162,7 +162,7 @@ impl Editor<'_> {
                     Some(table.columns_in(&expression)).filter(|columns| columns.len() == 1).unwrap_or_default();
                 let name = named(self, &table, &columns, "check");
                 let check = Check {
-                    id: self.transaction.new_storage_id().await?,
+                    id: self.transaction.catalog().new_storage_id().await?,
                     name,
                     expression,
                     valid,
@@ -257,7 +257,7 @@ impl Editor<'_> {
         if sets && columns.iter().any(|id| child.column_by_id(*id).generation().is_some()) {
             return Err(Error::syntax("invalid action for foreign key constraint containing generated column"));
         }
-        let id = self.transaction.new_storage_id().await?;
+        let id = self.transaction.catalog().new_storage_id().await?;
         self.edit(parent.id, |parent| {
             parent.references.push(Reference {
                 child: child.id,
@@ -327,7 +327,7 @@ impl Editor<'_> {
         }
         // The foreign key needs it at once.
         self.single_statement = false;
-        let id = self.transaction.new_storage_id().await?;
+        let id = self.transaction.catalog().new_storage_id().await?;
         Ok((id, Some(Index { id, storage_id: id, role: Role::Anchor, ..of_rows })))
     }
 
@@ -359,9 +359,9 @@ impl Editor<'_> {
             let parent = self.table(key.parent);
             // DDL locks come first: their holder needs the lock on the parent's row for its commit.
             self.publish().await?;
-            self.transaction.block_writers(&parent).await?;
+            self.transaction.table_locks().block_writers(&parent).await?;
             for partition in self.catalog().descendants_of(&parent) {
-                self.transaction.block_writers(partition).await?;
+                self.transaction.table_locks().block_writers(partition).await?;
             }
         }
         let rows = self.rows_with_writers_blocked(table).await?;

@@ -72,7 +72,7 @@ impl Editor<'_> {
         require_unused_check_name(domain, &name)?;
         let expression = self.context.binder().to_store(domain, Clause::Check, text)?;
         self.context.binder().domain_condition(domain, &expression)?;
-        let id = self.transaction.new_storage_id().await?;
+        let id = self.transaction.catalog().new_storage_id().await?;
         domain.checks.push(Check {
             is_unenforced: false,
             id,

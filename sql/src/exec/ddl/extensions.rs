@@ -68,7 +68,7 @@ impl Editor<'_> {
         self.require_descriptors("CREATE EXTENSION")?;
         self.require_level(available.feature_level, &format!("extension \"{name}\""))?;
         let extension = Extension {
-            id: self.transaction.new_storage_id().await?,
+            id: self.transaction.catalog().new_storage_id().await?,
             name: name.to_owned(),
             schema,
             acl: Acl::owned_by(self.rights.existing_role(&RoleName::Current).ok()),

@@ -77,7 +77,7 @@ impl Editor<'_> {
         role: Role,
         definition: &IndexDefinition,
     ) -> Result<Index, Error> {
-        let id = self.transaction.new_storage_id().await?;
+        let id = self.transaction.catalog().new_storage_id().await?;
         let column = |name: &str| table.find_column(name).map(|position| table.columns[position].id);
         let to_store = |text: &str| self.context.binder().to_store(table, Clause::Index, text);
         let part = |IndexElement { indexed, collation, class, descending, nulls_first }: IndexElement| {
@@ -256,7 +256,7 @@ impl Editor<'_> {
             // A replacement is left to its build, which is what removes it from the table.
             if old.replaces.is_none() && one.as_ref().is_none_or(|(_, one)| is_named(one)) {
                 let mut index = Index { building: false, ..old };
-                index.renew_storage(self.transaction.new_storage_id().await?, self.semantics);
+                index.renew_storage(self.transaction.catalog().new_storage_id().await?, self.semantics);
                 self.edit(id, |table| table.indexes[at] = index.clone())?;
                 let table = self.table(id);
                 Box::pin(self.fill(&table, &index)).await.map_err(|error| reword_for_existing_row(&table, error))?;

@@ -11,7 +11,7 @@ use crate::parse::ddl::{
 };
 use crate::parse::privileges::{Grant, Objects, OwnerTarget};
 use crate::parse::{Ddl, TableName};
-use crate::storage::{ExcludedReaders, locked_catalog};
+use crate::storage::{Declarations, ExcludedReaders, locked_catalog};
 
 /// Whether a statement takes PostgreSQL's ACCESS EXCLUSIVE lock on every table that it changes. Those are not only its
 /// targets: a drop reaches the tables of dependent objects, and the parents of foreign keys and partitions.
@@ -72,7 +72,9 @@ impl Editor<'_> {
             if targets == locked || targets.is_empty() {
                 let affected = self.affected_tables(change, targets);
                 let readers = self.excluded_readers(ddl, &affected);
-                self.transaction.exclude_readers(readers);
+                self.transaction
+                    .statement()
+                    .declare(Declarations { excluded_readers: Some(readers), ..Default::default() });
                 let keeps_moves = matches!(change, Change::Grant(_) | Change::Comment(..));
                 return if keeps_moves { Ok(()) } else { self.cancel_moves(&affected) };
             }

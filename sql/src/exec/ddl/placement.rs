@@ -13,7 +13,7 @@ use crate::exec::index_build::replacement;
 use crate::parse::TableName;
 use crate::parse::ddl::{DistributeBy, RelationKind};
 use crate::storage::system_rows::SystemRow;
-use crate::storage::{ExcludedReaders, Placement};
+use crate::storage::{Declarations, ExcludedReaders, Placement};
 
 /// The distribution of a table without a DISTRIBUTE clause.
 fn default_distribution(table: &Table) -> Distribution {
@@ -109,7 +109,9 @@ impl Editor<'_> {
                 return Ok(());
             }
             new.is_pinned = false;
-            self.transaction.exclude_readers(ExcludedReaders::Unplanned);
+            self.transaction
+                .statement()
+                .declare(Declarations { excluded_readers: Some(ExcludedReaders::Unplanned), ..Default::default() });
         }
         let rows_stay = new.home == old.home && (new.home.is_some() || new.distribution == old.distribution);
         if rows_stay || old.is_partitioned() {
@@ -173,7 +175,7 @@ impl Editor<'_> {
             })?;
             return if entries_stay { Ok(()) } else { self.reindex(name).await };
         }
-        let id = self.transaction.new_storage_id().await?;
+        let id = self.transaction.catalog().new_storage_id().await?;
         let replacement = replacement(new, id, self.semantics, table, &catalog);
         self.edit(table.id, |table| table.indexes.push(replacement))?;
         self.begin_build(table.id, id).await

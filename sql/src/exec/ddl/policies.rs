@@ -28,7 +28,7 @@ impl Editor<'_> {
                 self.require_descriptors("CREATE POLICY")?;
                 check_policy_name(&table, name)?;
                 let new = Policy {
-                    id: self.transaction.new_storage_id().await?,
+                    id: self.transaction.catalog().new_storage_id().await?,
                     name: name.to_owned(),
                     is_permissive: *is_permissive,
                     command: *command,

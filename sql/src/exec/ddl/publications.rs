@@ -122,7 +122,7 @@ impl Editor<'_> {
                     return Err(permission_denied("must be superuser to create FOR ALL TABLES publication"));
                 }
                 let mut publication = Publication {
-                    id: self.transaction.new_storage_id().await?,
+                    id: self.transaction.catalog().new_storage_id().await?,
                     name: name.clone(),
                     acl: Acl::owned_by(self.rights.existing_role(&RoleName::Current).ok()),
                     has_all_tables: objects.is_none(),
@@ -257,7 +257,7 @@ impl Editor<'_> {
         }
         let name = publication.name.clone();
         for (id, schema) in self.published_schemas(objects)? {
-            if publication.schemas.insert(id, self.transaction.new_storage_id().await?).is_some() {
+            if publication.schemas.insert(id, self.transaction.catalog().new_storage_id().await?).is_some() {
                 return Err(duplicate(format!("schema \"{schema}\" is already member of publication \"{name}\"")));
             }
         }
@@ -273,7 +273,7 @@ impl Editor<'_> {
                 )));
             }
             let membership = Membership {
-                id: self.transaction.new_storage_id().await?,
+                id: self.transaction.catalog().new_storage_id().await?,
                 publication: publication.id,
                 columns: column_list(&table, &item.columns)?,
                 filter: item.filter.as_ref().map(|text| self.row_filter(&table, text)).transpose()?,

@@ -39,11 +39,11 @@ fn only_gains_key(old: &Table, new: &Table) -> bool {
 impl Editor<'_> {
     /// Leaves a table without rows, and so all its indexes complete.
     pub(super) async fn renew_storage(&mut self, table: &mut Table) -> Result<(), Error> {
-        table.storage_id = self.transaction.new_storage_id().await?;
+        table.storage_id = self.transaction.catalog().new_storage_id().await?;
         table.columns.iter_mut().for_each(|column| column.missing = None);
         table.indexes.retain(|index| index.replaces.is_none());
         for index in &mut table.indexes {
-            index.renew_storage(self.transaction.new_storage_id().await?, self.semantics);
+            index.renew_storage(self.transaction.catalog().new_storage_id().await?, self.semantics);
             (index.building, index.statistics) = (false, None);
         }
         Ok(())

@@ -132,7 +132,7 @@ impl Editor<'_> {
             admitted => admitted?,
         }
         self.require_descriptors("CREATE SCHEMA")?;
-        let id = self.transaction.new_storage_id().await?;
+        let id = self.transaction.catalog().new_storage_id().await?;
         let schema = Schema { id, name: name.into(), acl, defaults: Vec::new(), comments: Default::default() };
         self.store(ObjectDescriptor::Schema(schema.clone()));
         self.create_elements(&schema, elements).await
@@ -157,7 +157,7 @@ impl Editor<'_> {
             let done = Box::pin(super::run(&statement, false, &context, self.transaction, self.notices)).await;
             done.map_err(|error| SchemaElement::locate(*offset, error))?;
         }
-        self.context.catalog = self.transaction.catalog().await?;
+        self.context.catalog = self.transaction.catalog().read().await?;
         self.published = self.context.catalog.stamp();
         Ok(())
     }

@@ -20,7 +20,7 @@ impl Editor<'_> {
         options: &SequenceOptions,
     ) -> Result<(), Error> {
         let Some(schema) = self.may_create(name, if_not_exists)? else { return Ok(()) };
-        let sequence = Sequence::new(self.transaction.new_storage_id().await?, name.name.clone(), options)?;
+        let sequence = Sequence::new(self.transaction.catalog().new_storage_id().await?, name.name.clone(), options)?;
         let acl = self.new_acl(ObjectKind::Sequence, Some(&schema));
         self.save_with_owner(Sequence { acl, schema, ..sequence }, options)
     }
@@ -56,7 +56,7 @@ impl Editor<'_> {
             None => self.choose_name(table, std::slice::from_ref(&column.name), "seq"),
         };
         let options = SequenceOptions { ty: Some(column.ty.clone()), ..options.clone() };
-        let sequence = Sequence::new(self.transaction.new_storage_id().await?, name, &options)?;
+        let sequence = Sequence::new(self.transaction.catalog().new_storage_id().await?, name, &options)?;
         let column = &mut table.columns[position];
         (column.default, column.not_null) = (Some(stored::next_value_of(&table.schema.name, &sequence.name)), true);
         let acl = self.default_acl(ObjectKind::Sequence, Some(&table.schema), table.acl.owner.clone());

@@ -39,7 +39,7 @@ impl Editor<'_> {
         if !parents.is_empty() {
             definitions = self.merge_columns(&parents, definitions)?;
         }
-        let id = self.transaction.new_storage_id().await?;
+        let id = self.transaction.catalog().new_storage_id().await?;
         (self.created, self.single_statement) = (Some(id), false);
         let acl = self.new_acl(ObjectKind::Table, Some(&schema));
         let mut table = Table { acl, schema, ..Table::new(id, &create.name.name) };
@@ -203,7 +203,7 @@ impl Editor<'_> {
             // An anchor that the table has for references to itself is that index already.
             let id = match table.indexes.iter().position(|index| index.role == crate::catalog::Role::Anchor) {
                 Some(anchor) => table.indexes.remove(anchor).id,
-                None => self.transaction.new_storage_id().await?,
+                None => self.transaction.catalog().new_storage_id().await?,
             };
             table.indexes.insert(0, Index { id, storage_id: id, ..declared });
         }

@@ -138,7 +138,7 @@ impl Editor<'_> {
             columns.push(id);
         }
         let id = match table.find_trigger(name) {
-            Err(_) => self.transaction.new_storage_id().await?,
+            Err(_) => self.transaction.catalog().new_storage_id().await?,
             Ok(_) if !create.or_replace => return Err(duplicate(table, name)),
             Ok(old) if old.constraint.is_some() => {
                 return Err(Error::new(

@@ -135,7 +135,8 @@ impl Editor<'_> {
             "CREATE TYPE"
         })?;
         let acl = TypeDefinition::initial_acl(self.rights.existing_role(&RoleName::Current).ok());
-        let mut shape = Table { acl, schema, ..Table::new(self.transaction.new_storage_id().await?, &name.name) };
+        let mut shape =
+            Table { acl, schema, ..Table::new(self.transaction.catalog().new_storage_id().await?, &name.name) };
         let kind = match definition {
             NewType::Enum(names) => {
                 let mut labels = Labels::default();

@@ -139,7 +139,7 @@ impl Editor<'_> {
             None => {
                 let Some(schema) = self.may_create(&name, create.if_not_exists)? else { return Ok(()) };
                 self.require_unused_type_name(&schema, &name.name)?;
-                let id = self.transaction.new_storage_id().await?;
+                let id = self.transaction.catalog().new_storage_id().await?;
                 (self.created, self.single_statement) = (Some(id), false);
                 Table { id, storage_id: id, acl: self.new_acl(ObjectKind::Table, Some(&schema)), schema, ..shape }
             }

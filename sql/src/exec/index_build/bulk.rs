@@ -48,10 +48,11 @@ impl Build {
     ) -> Result<Option<BulkLoad>, Error> {
         let Some(mut row_scan) = self.begin_row_scan(&*context.database).await? else { return Ok(None) };
         let table = row_scan.table.clone();
-        let Some(index) = table.index(self.index).filter(|_| row_scan.transaction.can_backfill(&table)) else {
+        let Some(index) = table.index(self.index).filter(|_| row_scan.transaction.index_builds().can_backfill(&table))
+        else {
             return Ok(None);
         };
-        let context = context.for_table(&table, &row_scan.transaction.catalog().await?)?.into_owned();
+        let context = context.for_table(&table, &row_scan.transaction.catalog().read().await?)?.into_owned();
         let bound = context.binder().bound_index(&table, index)?;
         let is_used = |at: &usize| index.has_expressions() || index.predicate.is_some() || index.uses(&table, *at);
         let columns = (0..table.columns.len()).filter(is_used).map(|at| (at, table.columns[at].id)).collect();
@@ -125,7 +126,7 @@ impl BulkLoad {
             yield_now().await;
             self.sort.next_chunk()
         };
-        let (left_out, next_chunk) = join(transaction.backfill(table, entries), sort_next).await;
+        let (left_out, next_chunk) = join(transaction.index_builds().backfill(table, entries), sort_next).await;
         self.next_chunk = next_chunk?;
         repeated.extend(left_out?);
         let mut rows = row_keys_of(table, &self.bound.index, &repeated)?;

@@ -13,7 +13,7 @@ use crate::exec::source::TableRows;
 use crate::key::SLOTS;
 use crate::physical::access::Access;
 use crate::sequences::{Bound, is_counted_in, restore};
-use crate::storage::{Database, ReadOnlyScope, TransactionOptions, current_catalog};
+use crate::storage::{Database, Declarations, TransactionOptions, current_catalog};
 use crate::value::Value;
 
 /// Repairs the sequences whose counters were in `lost` slots. Returns notes for the operator.
@@ -24,7 +24,7 @@ pub(crate) async fn sequences(
     let database = &*context.database;
     let catalog = current_catalog(&mut *database.begin(&TransactionOptions::default())?).await?;
     // A rollback to the last epoch loses no block, because each block is followed by an epoch before its first use.
-    let has_lost_blocks = database.has_lost_replica_set();
+    let has_lost_blocks = database.sequences().has_lost_replica_set();
     // The bounds of a revived set may lag as far as its counters.
     let has_intact_set = !(0..SLOTS).all(lost);
     let (mut unbounded, mut exhausted) = (Vec::new(), Vec::new());
@@ -32,7 +32,7 @@ pub(crate) async fn sequences(
         // First, so that no gateway gives out more of its block while the columns are read.
         restore(database, sequence, None).await?;
         let steps @ SequenceParams { increment, min, max, cycle, .. } = sequence.params;
-        let stored = if has_lost_blocks { database.sequence_bound(sequence.counter).await? } else { None };
+        let stored = if has_lost_blocks { database.sequences().sequence_bound(sequence.counter).await? } else { None };
         let stored = stored.map(|stored| Bound::decode(stored, steps));
         let bound = stored.filter(|bound| !bound.is_past_the_end(steps));
         let (beginning, end) = if increment > 0 { (min, max) } else { (max, min) };
@@ -69,7 +69,7 @@ pub(crate) async fn sequences(
 async fn furthest_in_columns(database: &dyn Database, sequence: &Sequence, from: i64) -> Result<i64, Error> {
     let SequenceParams { increment, min, max, .. } = sequence.params;
     let mut listing = database.begin(&TransactionOptions::default())?;
-    listing.declare_read_only(ReadOnlyScope::Block);
+    listing.statement().declare(Declarations::read_only_block());
     let (catalog, mut furthest) = (current_catalog(&mut *listing).await?, from);
     for table in catalog.tables() {
         let mut drawing: Vec<usize> =

@@ -53,7 +53,7 @@ impl<'a> Invocation<'a> {
             return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
                 .with_hint(format!("Functions, procedures and triggers can be nested {DEPTH_MAX} levels deep.")));
         }
-        let (mut context, outer_mark) = (caller.clone(), transaction.read_mark());
+        let (mut context, outer_mark) = (caller.clone(), transaction.marks().read_mark());
         context.nesting.depth += 1;
         context.nesting.shares_snapshot = false;
         let mut invocation = Invocation {
@@ -171,7 +171,7 @@ impl<'a> Invocation<'a> {
         if let Some(view) =
             context.top_level.settings.changed_snapshot().filter(|view| !view.is_same(&context.settings))
         {
-            self.transaction.set_lock_timeout(view.lock_timeout());
+            self.transaction.statement().set_lock_timeout(view.lock_timeout());
             context.format = view.format().clone();
             context.format.now = Some(context.transaction_timestamp);
             context.read_only = self.was_read_only || view.read_only();
@@ -219,9 +219,9 @@ impl<'a> Invocation<'a> {
             )));
         }
         if !context.settings.strict_locks() {
-            self.transaction.release_row_locks().await?;
+            self.transaction.row_locks().release_row_locks().await?;
         }
-        self.transaction.release_table_locks().await?;
+        self.transaction.table_locks().release_table_locks().await?;
         context.session_state.routines.roll_back_to(number, self.transaction);
         context.top_level.settings.restore(subtransaction.settings.clone());
         context.deferred().restore(&subtransaction.deferred);
@@ -229,7 +229,7 @@ impl<'a> Invocation<'a> {
         // Failed DDL may have moved the transaction to a newer catalog, or left its scope behind.
         if !context.nesting.has_no_tables && !context.nesting.within_ddl {
             context.session_state.temporary.set_scope(Default::default());
-            let catalog = self.transaction.catalog().await?;
+            let catalog = self.transaction.catalog().read().await?;
             self.context.catalog = subtransaction.catalog.clone();
             if self.context.top_level.changed_catalog().is_some() {
                 self.context.top_level.set_catalog(catalog.clone());
@@ -273,6 +273,6 @@ impl Drop for Invocation<'_> {
             self.refresh();
         }
         let mark = self.caller_mark();
-        self.transaction.read_as_of(mark);
+        self.transaction.marks().read_as_of(mark);
     }
 }

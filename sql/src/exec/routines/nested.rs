@@ -146,7 +146,7 @@ impl Invocation<'_> {
             return if uses_storage { Err(table_access()) } else { Ok(plan) };
         }
         loop {
-            let catalog = self.transaction.catalog().await?;
+            let catalog = self.transaction.catalog().read().await?;
             self.adopt_catalog(catalog)?;
             let mut planned = statement.planned(&self.context, scope);
             let (rights, is_historical) = (self.context.rights()?, self.context.nesting.is_historical);
@@ -158,9 +158,9 @@ impl Invocation<'_> {
             }
             // After a COMMIT in a procedure, a statement cannot be retried when it meets DDL on a partition.
             if let Ok(plan) = &planned
-                && self.transaction.involves_ddl()
+                && self.transaction.table_locks().involves_ddl()
                 && let Some(partitions) = plan.deferred_partitions()
-                && self.transaction.acquire_tables(partitions, TableAccess::Write).await?
+                && self.transaction.table_locks().acquire_tables(partitions, TableAccess::Write).await?
             {
                 continue;
             }
@@ -274,15 +274,15 @@ impl Invocation<'_> {
         nesting.in_subtransaction = self.context.nesting.in_subtransaction;
         let own_mark = nesting.read_point.as_ref().and_then(|point| point.mark());
         let mark = if nesting.shares_snapshot { self.caller_mark() } else { own_mark };
-        self.transaction.read_as_of(mark);
-        view.iter_mut().for_each(|view| self.transaction.swap_read_view(&mut **view));
+        self.transaction.marks().read_as_of(mark);
+        view.iter_mut().for_each(|view| self.transaction.statement().swap_read_view(&mut **view));
         let result = match self.pull(run, stream, demand).await {
             Ok(Some(batch)) => self.converted(batch, run).await.map(Some),
-            Ok(None) if view.is_some() => self.transaction.end_statement().await.map(|()| None),
+            Ok(None) if view.is_some() => self.transaction.statement().end().await.map(|()| None),
             other => other,
         };
         let result = self.validated(result, view.is_some()).await;
-        view.iter_mut().for_each(|view| self.transaction.swap_read_view(&mut **view));
+        view.iter_mut().for_each(|view| self.transaction.statement().swap_read_view(&mut **view));
         self.refresh();
         result
     }
@@ -300,9 +300,9 @@ impl Invocation<'_> {
         let run = self.execution_of(&plan, scope.variables)?;
         let shares_snapshot = self.context.nesting.shares_snapshot;
         let mark = if shares_snapshot { self.caller_mark() } else { None };
-        self.transaction.read_as_of(mark);
+        self.transaction.marks().read_as_of(mark);
         let reads = !plan.tables.is_empty() || plan.effects.calls_routines || plan.effects.is_utility;
-        let outer_view = if reads && !shares_snapshot { self.transaction.renew_read_view() } else { None };
+        let outer_view = if reads && !shares_snapshot { self.transaction.statement().renew_read_view() } else { None };
         declare_dependencies(&plan, self.transaction);
         if plan.effects.writers > 0 {
             self.context.session_state.routines.before_write(&plan, &self.context.catalog, self.transaction);
@@ -314,7 +314,7 @@ impl Invocation<'_> {
         let result = self.validated(result, outer_view.is_some()).await;
         // A procedure may have ended the transaction that the view belongs to.
         if let Some(mut view) = outer_view.filter(|_| transactions_ended() == ended_before) {
-            self.transaction.swap_read_view(&mut *view);
+            self.transaction.statement().swap_read_view(&mut *view);
         }
         self.refresh();
         result
@@ -367,12 +367,12 @@ impl Invocation<'_> {
         let executed = Executed { rows, columns, count: tag.rows.unwrap_or(0), command: tag.command, plan };
         let Some(stream) = stream else {
             if has_own_view {
-                self.transaction.end_statement().await?;
+                self.transaction.statement().end().await?;
             }
             return Ok((executed, None));
         };
         run.ensure_read_point(self.transaction);
-        let view = if has_own_view { self.transaction.detach_read_view().await? } else { None };
+        let view = if has_own_view { self.transaction.statement().detach_read_view().await? } else { None };
         Ok((executed, Some(Box::new(Suspended { run, stream, read_view: view }))))
     }
 
@@ -397,14 +397,14 @@ impl Invocation<'_> {
         let outcome = Box::pin(perform(run, mode, self.transaction, &mut notices)).await;
         if matches!(utility, Some(Statement::Lock(_))) {
             // NOWAIT has changed the transaction's lock timeout, which only a top-level statement resets.
-            self.transaction.set_lock_timeout(self.context.settings.lock_timeout());
+            self.transaction.statement().set_lock_timeout(self.context.settings.lock_timeout());
         }
         notices.into_iter().try_for_each(|notice| self.notice(notice.into()))?;
         let outcome = outcome?;
         if let Some(Statement::Ddl(ddl)) = utility {
             // Its own use of a table is no obstacle.
             run.context.nesting.read_point = None;
-            let catalog = self.transaction.catalog().await?;
+            let catalog = self.transaction.catalog().read().await?;
             if let Some(name) = self.routines().changed_table_in_use(&self.context.catalog, &catalog, None) {
                 let message =
                     format!("cannot {} \"{name}\" because it is being used by active queries in this session", ddl.tag);

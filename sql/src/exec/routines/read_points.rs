@@ -101,7 +101,7 @@ impl ReadPoint {
     /// Drops its mark, and takes none from now on.
     pub(crate) fn switch_off(&self, transaction: &mut dyn Transaction) {
         if let Watch::Marked(mark, _) = std::mem::replace(&mut *locked(&self.watch), Watch::Off) {
-            transaction.drop_mark(mark);
+            transaction.marks().drop_mark(mark);
         }
     }
 }
@@ -125,7 +125,7 @@ impl ReadPoints {
             if let Watch::Marked(mark, made) = *watch
                 && made >= savepoint
             {
-                transaction.drop_mark(mark);
+                transaction.marks().drop_mark(mark);
                 *watch = Watch::Unmarked;
             }
         }
@@ -167,7 +167,7 @@ impl RoutineState {
             let reads_it =
                 point.plan.effects.calls_stable || point.plan.tables.iter().any(|it| written.contains(&it.id));
             if reads_it && matches!(*watch, Watch::Unmarked) {
-                *watch = Watch::Marked(transaction.mark(&point.read_storage()), self.savepoint_count());
+                *watch = Watch::Marked(transaction.marks().mark(&point.read_storage()), self.savepoint_count());
             }
         }
     }
@@ -179,7 +179,7 @@ impl RoutineState {
         for point in &state.points.0 {
             let mut watch = locked(&point.watch);
             if matches!(*watch, Watch::Unmarked) {
-                *watch = Watch::Marked(transaction.mark(&point.read_storage()), self.savepoint_count());
+                *watch = Watch::Marked(transaction.marks().mark(&point.read_storage()), self.savepoint_count());
             }
         }
     }

@@ -92,14 +92,14 @@ impl Invocation<'_> {
         let chain = self.chain_to_end(commits)?;
         let session_state = self.context.session_state.clone();
         if commits {
-            self.transaction.read_as_of(None);
+            self.transaction.marks().read_as_of(None);
             if session_state.has_deferred_work()
                 && let Err(error) = Box::pin(run_deferred(true, &self.context, self.transaction)).await
             {
                 return Err(validate_error(error, self.transaction).await);
             }
             if self.context.settings.isolation() != Isolation::Serializable {
-                self.transaction.end_statement().await?;
+                self.transaction.statement().end().await?;
             }
             self.refresh();
         }
@@ -142,7 +142,7 @@ impl Invocation<'_> {
             strict_locks: settings.strict_locks(),
             readers_lock: settings.readers_lock(),
         });
-        self.transaction.uses_unplanned_tables();
+        self.transaction.table_locks().uses_unplanned_tables();
         outcome?;
         if commits {
             session_state.coordination.set_waits_inline(true);
@@ -155,7 +155,7 @@ impl Invocation<'_> {
             let mut state = locked(&chain.state);
             (state.began, state.settings) = (began, context.top_level.settings.mark());
         }
-        let catalog = self.transaction.catalog().await?;
+        let catalog = self.transaction.catalog().read().await?;
         self.context.top_level.set_catalog(catalog);
         self.refresh();
         Ok(())

@@ -83,7 +83,7 @@ impl Truncation {
         run: &Run,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        let catalog = transaction.catalog().await?;
+        let catalog = transaction.catalog().read().await?;
         let emptied = tables_with_triggers(change, &catalog, run).unwrap_or_default();
         let all = |tables: &[Arc<Table>]| Vec::from_iter(tables.iter().flat_map(|it| truncate_triggers(it)).cloned());
         if all(&emptied) != all(&self.tables) {

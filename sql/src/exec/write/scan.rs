@@ -42,8 +42,11 @@ pub(super) async fn next_locked(
     }
     let lock = RowLock::for_change(!plan.is_update());
     // As of a mark, the scan does not see the newest own writes.
-    let unchanged =
-        if transaction.read_mark().is_none() { transaction.lock_scanned(&keys, lock.strength).await? } else { 0 };
+    let unchanged = if transaction.marks().read_mark().is_none() {
+        transaction.row_locks().lock_scanned(&keys, lock.strength).await?
+    } else {
+        0
+    };
     let mode = ReadMode::Lock(lock);
     let mut reread = read_rows(&plan.access, &keys[unchanged..], mode, &mut Reader::of(transaction, meter)).await?;
     if let Some(filter) = &plan.filter {

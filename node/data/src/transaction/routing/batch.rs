@@ -29,12 +29,12 @@ impl SessionTransaction {
         let tables = if in_view { self.uncompared_tables(set) } else { Vec::new() };
         let catalog_keys: Vec<Bytes> = match first {
             _ if in_view => tables.iter().copied().map(table_key).collect(),
-            Some(_) if !self.pending.is_empty() => self.pending_keys(),
+            Some(_) if !self.checks.pending.is_empty() => self.pending_keys(),
             _ => Vec::new(),
         };
         let compared = catalog_keys.len();
         batch[0].keys.splice(..0, catalog_keys);
-        let results = if self.partial.allowed {
+        let results = if self.statement.partial.allowed {
             Box::pin(self.read_partially(&batch, in_view)).await
         } else {
             let view = self.weak.as_mut().filter(|_| in_view).map(|weak| &mut weak.read_view.view);
@@ -62,23 +62,23 @@ impl SessionTransaction {
     async fn read_partially(&mut self, batch: &[SetReads], in_view: bool) -> Result<Vec<SetResults>, TxnError> {
         loop {
             let view = self.weak.as_mut().filter(|_| in_view).map(|weak| &mut weak.read_view.view);
-            let read = self.txn.read_batch_omitting(view, batch, &mut self.partial.omissions).await?;
+            let read = self.txn.read_batch_omitting(view, batch, &mut self.statement.partial.omissions).await?;
             let blocker = match read {
                 PartialRead::Done(results) => {
-                    if !self.partial.omissions.is_empty() {
-                        let down = self.partial.responded.iter().filter(|(_, responded)| !**responded);
-                        self.partial.omitted_sets.extend(down.map(|(set, _)| *set));
+                    if !self.statement.partial.omissions.is_empty() {
+                        let down = self.statement.partial.responded.iter().filter(|(_, responded)| !**responded);
+                        self.statement.partial.omitted_sets.extend(down.map(|(set, _)| *set));
                     }
                     return Ok(results);
                 }
                 PartialRead::BlockedBy(blocker) => blocker,
             };
             self.probe(&self.readable_sets()).await;
-            if self.partial.responded.values().all(|responded| *responded) {
+            if self.statement.partial.responded.values().all(|responded| *responded) {
                 let view = self.weak.as_mut().filter(|_| in_view).map(|weak| &mut weak.read_view.view);
                 return self.txn.read_batch(view, batch).await;
             }
-            self.partial.omissions.omit(blocker);
+            self.statement.partial.omissions.omit(blocker);
         }
     }
 

@@ -354,7 +354,7 @@ impl Editor<'_> {
             Inheritable::Check(check) => Box::pin(self.inherit_check(&child, check)).await?,
             Inheritable::ForeignKey(key) => Box::pin(self.inherit_foreign_key(parent, &child, key)).await?,
             Inheritable::Trigger(trigger) => {
-                let own = self.transaction.new_storage_id().await?;
+                let own = self.transaction.catalog().new_storage_id().await?;
                 self.copy_trigger(parent, id, own, trigger).map(|()| own)?
             }
         };
@@ -402,7 +402,7 @@ impl Editor<'_> {
                 child.indexes.iter().find(|own| own.role == Role::Primary).map_or(oids::index(child.id), |own| own.id);
             return self.rewrite(child, &[]).await.map(|()| id);
         }
-        let id = self.transaction.new_storage_id().await?;
+        let id = self.transaction.catalog().new_storage_id().await?;
         let columns: Vec<String> = index.attributes(parent).into_iter().map(|(name, _)| name).collect();
         let name = self.choose_name(&child, &columns, if index.role == Role::Unique { "key" } else { "idx" });
         let mut copy = Index { id, name, ..index_for(parent, &child, index)? };
@@ -456,7 +456,7 @@ impl Editor<'_> {
             let columns = Vec::from_iter(copy.columns.iter().map(|id| child.column_by_id(*id).name.clone()));
             copy.name = self.choose_name(child, &columns, "fkey");
         }
-        let id = self.transaction.new_storage_id().await?;
+        let id = self.transaction.catalog().new_storage_id().await?;
         let (referenced, is_unenforced) = (key.referenced.clone(), key.is_unenforced);
         let reference = Reference { child: child.id, foreign_key: id, referenced, is_unenforced };
         self.edit(key.parent, |referenced| referenced.references.push(reference))?;

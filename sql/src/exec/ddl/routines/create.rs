@@ -149,7 +149,7 @@ impl Editor<'_> {
     pub(super) async fn store_new_routine(&mut self, routine: &mut Routine, or_replace: bool) -> Result<(), Error> {
         check_signature(routine)?;
         match self.overload_like(routine, &routine.schema, &routine.name) {
-            None => routine.id = self.transaction.new_storage_id().await?,
+            None => routine.id = self.transaction.catalog().new_storage_id().await?,
             Some(_) if !or_replace => {
                 return Err(Error::new(
                     DUPLICATE_FUNCTION,

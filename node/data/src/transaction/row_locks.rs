@@ -1,0 +1,85 @@
+//! The special ways to lock rows. `keys` and `foreign_keys` send the requests.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_async_trait::async_trait;
+use quorate_sql::error::Error;
+use quorate_sql::storage::{LockStrength, Placement, RowLocks};
+use quorate_txn::coordinator::LockWaitLimit;
+use quorate_txn::protocol::{SetId, Span};
+
+use super::SessionTransaction;
+
+/// The state of a transaction's row locks. The locks themselves are in the coordinator.
+#[derive(Default)]
+pub(super) struct RowLockState {
+    /// See [`quorate_txn::coordinator::Options::detects_deadlocks`].
+    pub(super) queues: bool,
+    /// All leaders know the four row lock modes.
+    pub(super) has_lock_modes: bool,
+    /// See [`quorate_sql::storage::StatementOptions::strict_locks`].
+    pub(super) strict_locks: bool,
+    /// The sets and storage ids of the parent tables that foreign key checks have locked as a whole.
+    pub(super) locked_parents: Vec<(SetId, u32)>,
+}
+
+#[async_trait]
+impl RowLocks for SessionTransaction {
+    async fn lock_before(&mut self, keys: &[(Placement, Bytes)], next: &[(Placement, Bytes)]) -> Result<(), Error> {
+        self.txn.read_as_of(None);
+        self.will_write(keys).await?;
+        self.lock_two_steps(keys, next).await
+    }
+
+    async fn lock_ahead(&mut self, keys: &[(Placement, Bytes)], strength: LockStrength) -> Result<(), Error> {
+        self.txn.read_as_of(None);
+        self.lock_pipelined(keys, strength).await
+    }
+
+    async fn lock_scanned(&mut self, keys: &[(Placement, Bytes)], strength: LockStrength) -> Result<usize, Error> {
+        self.will_write(keys).await?;
+        self.lock_scanned_keys(keys, strength).await
+    }
+
+    async fn lock_parents(
+        &mut self,
+        rows: &[(Placement, Bytes)],
+        entries: &[(Placement, Bytes)],
+    ) -> Result<Vec<Option<Bytes>>, Error> {
+        self.txn.read_as_of(None);
+        self.check_parents(rows, entries).await
+    }
+
+    async fn guard_entries(&mut self, entries: &[(Placement, Bytes)]) -> Result<bool, Error> {
+        self.txn.read_as_of(None);
+        self.guard(entries).await
+    }
+
+    async fn wait_for_deletes(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error> {
+        self.txn.read_as_of(None);
+        self.probe_keys(keys).await
+    }
+
+    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error> {
+        self.relies_on_map().await?;
+        if !wait {
+            self.txn.set_lock_wait_limit(LockWaitLimit::Fixed(Duration::ZERO));
+        }
+        for set in self.sets(placement).await? {
+            self.tables.log.ranges.push((set, Span::range(range.start.clone(), range.end.clone())));
+            self.txn.lock_range_explicitly(set, range.start.clone(), range.end.clone()).await.map_err(self.fail())?;
+            self.note_write_in(set);
+        }
+        Ok(())
+    }
+
+    async fn release_row_locks(&mut self) -> Result<bool, Error> {
+        if self.weak.is_none() || !self.locks.has_lock_modes {
+            return Ok(false);
+        }
+        self.weak.iter_mut().for_each(|weak| weak.locked_ahead = 0);
+        self.txn.unlock_since_savepoint().await.map(|()| true).map_err(self.fail())
+    }
+}

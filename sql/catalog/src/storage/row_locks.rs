@@ -1,0 +1,41 @@
+//! The special ways to lock rows. An ordinary lock is a read with [`super::ReadMode::Lock`].
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_async_trait::async_trait;
+
+use super::{LockStrength, Placement};
+use crate::error::Error;
+
+/// The row locks of one transaction.
+#[async_trait]
+pub trait RowLocks: Send {
+    /// Locks `keys` exclusively. The caller will lock `next` right afterwards, so they may be locked in the same round
+    /// trip, but are never held during a wait for `keys`.
+    async fn lock_before(&mut self, keys: &[(Placement, Bytes)], next: &[(Placement, Bytes)]) -> Result<(), Error>;
+    /// May lock the leading free ones of these rows, which belong to pipelined statements, one each.
+    async fn lock_ahead(&mut self, keys: &[(Placement, Bytes)], strength: LockStrength) -> Result<(), Error>;
+    /// Locks rows that the client's last scan has just returned, in that order, without waiting. Returns the number of
+    /// leading rows that are locked and unchanged. The caller must lock the others with [`super::Transaction::get`].
+    async fn lock_scanned(&mut self, keys: &[(Placement, Bytes)], strength: LockStrength) -> Result<usize, Error>;
+    /// For a foreign key check: holds parent `rows` as FOR KEY SHARE does, and then reads `entries` as
+    /// [`super::ReadMode::Validated`]. Each entry has the placement of the row at its position. Without entries, it
+    /// fails with 40001 if the rows have changed together with something that was read before.
+    async fn lock_parents(
+        &mut self,
+        rows: &[(Placement, Bytes)],
+        entries: &[(Placement, Bytes)],
+    ) -> Result<Vec<Option<Bytes>>, Error>;
+    /// At READ COMMITTED, keeps transactions that have read these removed index entries from committing until this one
+    /// ends. A read view that begins afterwards shows all children that will ever rely on them. Returns whether it did.
+    async fn guard_entries(&mut self, entries: &[(Placement, Bytes)]) -> Result<bool, Error>;
+    /// At READ COMMITTED, waits for transactions that may be deleting these keys, and reads the newest values without
+    /// locking or validating them. `None` if the transaction cannot do so.
+    async fn wait_for_deletes(&mut self, keys: &[(Placement, Bytes)]) -> Result<Option<Vec<Option<Bytes>>>, Error>;
+    /// Locks all keys of a range, present or not, against writers. 55P03 if they are not free and it may not `wait`.
+    async fn lock_range(&mut self, placement: Placement, range: Range<Bytes>, wait: bool) -> Result<(), Error>;
+    /// Below SERIALIZABLE, releases the row locks that were first taken since the savepoint just rolled back to, if it
+    /// can. Returns whether it does so.
+    async fn release_row_locks(&mut self) -> Result<bool, Error>;
+}

@@ -1,0 +1,354 @@
+//! The reads, writes, savepoints and commit of a transaction in memory. Reads are validated at the commit.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_async_trait::async_trait;
+
+use super::{MemoryTransaction, PAGE_ROWS, SETS, Savepoint, State, lock, pages};
+use crate::error::Error;
+use crate::storage::changes::ChangeLog;
+use crate::storage::{
+    Backfill, CatalogAccess, Database as _, Isolation, Placement, RangeRows, RangeScan, ReadCounters, ReadMode,
+    RowLock, RowLocks, Scan, ScanCursor, ScanPage, StatementControl, StatementOptions, StoredRow, TableLocks,
+    Transaction, WriteMarks,
+};
+
+impl MemoryTransaction {
+    pub(super) fn sets(placement: Placement) -> Range<usize> {
+        match placement {
+            Placement::Slot(slot) => usize::from(slot) % SETS..usize::from(slot) % SETS + 1,
+            Placement::AllSlots => 0..SETS,
+            Placement::Duplicate => 0..1,
+        }
+    }
+
+    pub(super) fn snapshot(&mut self, state: &State) -> u64 {
+        *self.snapshot.get_or_insert(state.clock)
+    }
+
+    pub(super) fn own(&self, set: usize, key: &Bytes) -> Option<&Option<Bytes>> {
+        self.writes.get(&(set, key.clone()))
+    }
+
+    fn duplicate_key(&self, key: &[u8]) -> Error {
+        let own = self.altered.as_ref().map(|draft| draft.own.clone()).or_else(|| self.catalog.clone());
+        own.unwrap_or_else(|| self.database.cached_catalog()).duplicate_key(key)
+    }
+
+    /// Forgets an outdated catalog, so that a repetition does not meet it again.
+    pub(super) fn renew_catalog(&self, state: &State) {
+        *lock(&self.database.cached) = state.catalog().clone();
+    }
+
+    /// Whether everything read so far is still as it was at the snapshot.
+    pub(super) fn reads_are_valid(&self, state: &State) -> bool {
+        let (Some(snapshot), None) = (self.snapshot, &self.historical_catalog) else { return true };
+        let catalog = state.catalog();
+        let tables = self
+            .tables_used
+            .iter()
+            .all(|(id, version)| catalog.table_by_id(*id).is_some_and(|table| table.version == *version));
+        let whole = ((self.altered.is_none() || state.merges_ddl()) && !self.catalog_read)
+            || state.catalogs.last().is_none_or(|(timestamp, _)| *timestamp <= snapshot);
+        let keys = self
+            .keys_read
+            .iter()
+            .all(|(set, key)| state.newest(*set, key).is_none_or(|(timestamp, _)| *timestamp <= snapshot));
+        let unchanged = |(set, range): &(usize, Range<Bytes>)| {
+            state.sets[*set]
+                .range(range.clone())
+                .all(|(_, versions)| versions.last().is_none_or(|(timestamp, _)| *timestamp <= snapshot))
+        };
+        let sequences =
+            self.sequences_used.iter().all(|used| catalog.sequence_by_id(used.id).is_some_and(|now| **now == *used));
+        let expected = self.expected.iter().all(|(key, value)| state.at(0, key, state.clock) == *value);
+        let rows = self.rows_used.iter().all(|(id, row)| catalog.descriptor(*id) == *row);
+        tables && sequences && rows && expected && whole && keys && self.ranges_read.iter().all(unchanged)
+    }
+
+    /// Moves the snapshot up to now, if all that was read is unchanged; whether it is.
+    pub(super) fn refresh_snapshot(&mut self, state: &State) -> bool {
+        let holds = self.reads_are_valid(state);
+        if holds {
+            self.snapshot = Some(state.clock);
+        }
+        holds
+    }
+
+    /// What a read sees: the client's view, or the snapshot, which is the newest below serializable.
+    fn visible_version(&mut self, client: bool, state: &State) -> (u64, bool) {
+        match self.read_view {
+            Some(view) if client => return (view, false),
+            Some(_) => drop(self.refresh_snapshot(state)),
+            None => {}
+        }
+        (self.snapshot(state), true)
+    }
+}
+
+impl Drop for MemoryTransaction {
+    fn drop(&mut self) {
+        let mut state = lock(&self.database.state);
+        state.locks.release(self.owner);
+        if let Some(txid) = self.txid {
+            state
+                .outcomes
+                .entry(txid)
+                .and_modify(|status| *status = if *status == "in progress" { "aborted" } else { *status });
+        }
+    }
+}
+
+#[async_trait]
+impl Transaction for MemoryTransaction {
+    fn begin_statement(&mut self, options: StatementOptions) {
+        (self.lock_timeout, self.read_mark) = (options.lock_timeout, None);
+        let database = self.database.clone();
+        let state = lock(&database.state);
+        match self.isolation.get_or_insert(options.isolation) {
+            _ if self.historical_catalog.is_some() => return,
+            Isolation::Serializable => return,
+            Isolation::ReadCommitted => self.read_view = Some(state.clock),
+            Isolation::RepeatableRead => self.read_view = self.read_view.or(Some(state.clock)),
+        }
+        self.renew_catalog(&state);
+        self.refresh_snapshot(&state);
+        // The commit reports a conflict.
+        drop(self.rebase(&state));
+    }
+
+    fn statement(&mut self) -> &mut dyn StatementControl {
+        self
+    }
+
+    fn catalog(&mut self) -> &mut dyn CatalogAccess {
+        self
+    }
+
+    fn row_locks(&mut self) -> &mut dyn RowLocks {
+        self
+    }
+
+    fn table_locks(&mut self) -> &mut dyn TableLocks {
+        &mut self.table_locks
+    }
+
+    fn marks(&mut self) -> &mut dyn WriteMarks {
+        self
+    }
+
+    fn index_builds(&mut self) -> &mut dyn Backfill {
+        &mut self.backfill
+    }
+
+    async fn get(&mut self, keys: &[(Placement, Bytes)], mode: ReadMode) -> Result<Vec<Option<Bytes>>, Error> {
+        let mut found = Vec::with_capacity(keys.len());
+        for (placement, key) in keys {
+            let set = Self::sets(*placement).start;
+            self.reads.replica_sets.insert(set as u32 + 1);
+            let is_there = match mode {
+                ReadMode::Lock(how) => self.lock_key(set, key, how, !key.starts_with(&[0; 3])).await?,
+                ReadMode::UniqueCheck | ReadMode::UniqueRemoval if self.read_view.is_some() => {
+                    self.lock_key(set, key, RowLock::EXCLUSIVE, false).await?
+                }
+                _ => true,
+            };
+            if !is_there {
+                found.push(None);
+                continue;
+            }
+            let database = self.database.clone();
+            let state = lock(&database.state);
+            let (snapshot, binds) = self.visible_version(mode == ReadMode::Client, &state);
+            if binds {
+                self.keys_read.insert((set, key.clone()));
+            }
+            found.push(match self.visible_writes(mode == ReadMode::Client, key).get(&(set, key.clone())) {
+                Some(own) => own.clone(),
+                None => state.at(set, key, snapshot),
+            });
+        }
+        self.reads.rows += found.iter().flatten().count() as u64;
+        self.reads.round_trips += u64::from(!keys.is_empty());
+        Ok(found)
+    }
+
+    async fn scan(&mut self, scan: &Scan, from: Option<ScanCursor>) -> Result<ScanPage, Error> {
+        let database = self.database.clone();
+        let state = lock(&database.state);
+        let (snapshot, binds) = self.visible_version(scan.client, &state);
+        let sets = Self::sets(scan.placement);
+        let mut rows: Vec<(usize, Bytes, Bytes)> = Vec::new();
+        let mut wrote = false;
+        for set in sets {
+            self.reads.replica_sets.insert(set as u32 + 1);
+            self.ranges_read.extend(binds.then(|| (set, scan.range.clone())));
+            let writes = self.visible_writes(scan.client, &scan.range.start);
+            let own = writes.range((set, scan.range.start.clone())..(set, scan.range.end.clone()));
+            wrote |= own.clone().next().is_some();
+            let Some(range) = pages::remaining(scan, set, from.as_ref()) else { continue };
+            let own = own.map(|((_, key), value)| (key, value));
+            let first = pages::first_rows(&state.sets[set], own, range, snapshot, scan.reverse);
+            rows.extend(first.into_iter().map(|(key, value)| (set, key, value)));
+        }
+        if scan.ordered || scan.reverse {
+            rows.sort_by(|(_, a, _), (_, b, _)| if scan.reverse { b.cmp(a) } else { a.cmp(b) });
+        }
+        let next = (rows.len() > PAGE_ROWS).then(|| {
+            let (set, key, _) = &rows[PAGE_ROWS - 1];
+            ScanCursor([&[*set as u8][..], key].concat().into())
+        });
+        rows.truncate(PAGE_ROWS);
+        self.reads.rows += rows.len() as u64;
+        self.reads.round_trips += 1;
+        if let Some(program) = scan.pushdown.as_ref().filter(|_| !wrote) {
+            let pairs: Vec<(Bytes, Bytes)> = rows.into_iter().map(|(_, key, value)| (key, value)).collect();
+            let (output, stopped) = crate::pushdown_plan::run_on_rows(program, &pairs)?;
+            return match stopped {
+                Some(stopped) => Err(stopped.error),
+                None => Ok(ScanPage { rows: Vec::new(), output: Some(output), next }),
+            };
+        }
+        let rows = rows.into_iter().map(|(_, key, value)| StoredRow { key, value }).collect();
+        Ok(ScanPage { rows, output: None, next })
+    }
+
+    async fn scan_ranges(&mut self, scan: &RangeScan) -> Result<Vec<RangeRows>, Error> {
+        let before = self.reads.round_trips;
+        let ranges = scan.scan_sequentially(self).await?;
+        self.reads.round_trips = before + 1;
+        Ok(ranges)
+    }
+
+    fn take_read_counters(&mut self) -> ReadCounters {
+        std::mem::take(&mut self.reads)
+    }
+
+    async fn put(&mut self, placement: Placement, key: Bytes, value: Option<Bytes>, insert: bool) -> Result<(), Error> {
+        let sets = if placement == Placement::Duplicate { 0..SETS } else { Self::sets(placement) };
+        for set in sets {
+            if insert {
+                match self.own(set, &key) {
+                    Some(Some(_)) => return Err(self.duplicate_key(&key)),
+                    // Deleted by this transaction: room again.
+                    Some(None) => {}
+                    None => drop(self.inserts.insert((set, key.clone()))),
+                }
+            }
+            self.writes.insert((set, key.clone()), value.clone());
+        }
+        self.log.extend((!self.marks.is_empty()).then_some(key));
+        Ok(())
+    }
+
+    fn change_log(&mut self) -> &mut ChangeLog {
+        &mut self.changes
+    }
+
+    fn new_row_id(&mut self) -> [u8; 16] {
+        let mut state = lock(&self.database.state);
+        let counter = state.next_row_id;
+        state.next_row_id += 1;
+        let slot = 7;
+        let mut id = [0; 16];
+        id[..2].copy_from_slice(&u16::to_be_bytes(slot));
+        id[8..].copy_from_slice(&counter.to_be_bytes());
+        id
+    }
+
+    async fn txid_current(&mut self) -> Result<i64, Error> {
+        let mut state = lock(&self.database.state);
+        if let Some(txid) = self.txid {
+            return Ok(txid);
+        }
+        let txid = state.next_txid;
+        state.next_txid += 1;
+        state.outcomes.insert(txid, "in progress");
+        self.txid = Some(txid);
+        Ok(txid)
+    }
+
+    fn savepoint(&mut self, number: u64) {
+        let (writes, inserts, altered) = (self.writes.clone(), self.inserts.clone(), self.altered.clone());
+        self.savepoints.push(Savepoint { number, log_length: self.log.len(), writes, inserts, altered });
+        self.changes.savepoint(number);
+    }
+
+    fn release(&mut self, savepoint: u64) {
+        self.savepoints.retain(|copy| copy.number < savepoint);
+        self.changes.release(savepoint);
+    }
+
+    async fn rollback_to(&mut self, savepoint: u64) -> Result<(), Error> {
+        self.savepoints.retain(|copy| copy.number <= savepoint);
+        let copy = self.savepoints.last().ok_or_else(|| Error::internal("a savepoint that is not there"))?;
+        self.log.truncate(copy.log_length);
+        self.writes = copy.writes.clone();
+        self.inserts = copy.inserts.clone();
+        self.altered = copy.altered.clone();
+        self.changes.roll_back_to(savepoint);
+        Ok(())
+    }
+
+    async fn validate(&mut self) -> Result<(), Error> {
+        let state = lock(&self.database.state);
+        if self.reads_are_valid(&state) {
+            return Ok(());
+        }
+        self.renew_catalog(&state);
+        Err(Error::serialization_failure("could not serialize access: what was read has changed"))
+    }
+
+    fn has_written(&self) -> bool {
+        !self.writes.is_empty() || self.altered.is_some() || !self.changes.is_empty()
+    }
+
+    async fn commit(mut self: Box<Self>) -> Result<(), Error> {
+        let database = self.database.clone();
+        let mut state = lock(&database.state);
+        if state.conflicts_to_inject > 0 {
+            state.conflicts_to_inject -= 1;
+            drop(state);
+            return Err(Error::serialization_failure("could not serialize access: a test wanted this"));
+        }
+        let failure = if !self.reads_are_valid(&state) || self.rebase(&state).is_err() {
+            self.renew_catalog(&state);
+            Some(Error::serialization_failure("could not serialize access: what was read has changed"))
+        } else {
+            let existing = self
+                .inserts
+                .iter()
+                .find(|(set, key)| state.newest(*set, key).is_some_and(|(_, value)| value.is_some()));
+            existing.map(|(_, key)| self.duplicate_key(key))
+        };
+        if let Some(failure) = failure {
+            drop(state);
+            return Err(failure);
+        }
+        if self.has_written() {
+            state.clock += 1;
+            let now = state.clock;
+            for ((set, key), value) in std::mem::take(&mut self.writes) {
+                state.sets[set].entry(key).or_default().push((now, value));
+            }
+            let catalog = self.final_catalog(&state);
+            state.add_record(std::mem::take(&mut self.changes), catalog.as_deref())?;
+            if let Some(catalog) = catalog {
+                *lock(&database.cached) = catalog.clone();
+                state.catalogs.push((now, catalog));
+            }
+        }
+        if let Some(txid) = self.txid {
+            state.outcomes.insert(txid, "committed");
+        }
+        drop(state);
+        Ok(())
+    }
+
+    async fn rollback(self: Box<Self>) {}
+
+    fn age(&self) -> u64 {
+        self.age
+    }
+}
