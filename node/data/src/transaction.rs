@@ -26,7 +26,6 @@ mod snapshot_scope;
 mod statement;
 mod table_locks;
 
-use std::any::Any;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -38,8 +37,8 @@ use quorate_sql::storage::changes::ChangeLog;
 use quorate_sql::storage::system_rows::SystemRow;
 use quorate_sql::storage::{
     Backfill, CatalogAccess, Durability, Extents, IfLocked, Placement, RangeRows, RangeScan, ReadCounters, ReadMode,
-    RowLocks, Scan, ScanCursor, ScanPage, StatementControl as _, StatementControl, StatementOptions, TableLocks,
-    Transaction, WriteMark, WriteMarks,
+    RowLocks, Scan, ScanCursor, ScanPage, StatementControl, StatementOptions, TableLocks, Transaction, WriteMark,
+    WriteMarks,
 };
 use quorate_txn::coordinator::{self, RetryCause, TxnError};
 use quorate_txn::protocol::{Epoch, SetId};
@@ -102,7 +101,7 @@ struct Savepoint {
     locks: LockMark,
 }
 
-/// Which kind of first read takes a global read snapshot (a cut).
+/// Which kind of first read takes a global read snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum GlobalSnapshotAt {
     /// None: the transaction may write, or already has its snapshot.

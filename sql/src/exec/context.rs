@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use quorate_levels::Feature;
-use quorate_sql_catalog::row_identifiers::RowIdentifiers;
+use quorate_sql_catalog::row_identifiers::{RowIdentifiers, next_xmin};
+use quorate_sql_types::extended::xid::Xid;
 
 use super::Build;
 use super::cursor_rows::CursorRows;
@@ -17,7 +18,9 @@ use crate::bind::binder::Binder;
 use crate::cancel::CancelHandle;
 use crate::catalog::definition::qualified_name;
 use crate::catalog::{Catalog, OutdatedObject, Rights, SearchPath, Table, oids, permission_denied};
-use crate::context::{Endpoints, EvalContext, GridCall, SequenceCall, SessionCall};
+use crate::context::{
+    CatalogInfo, Endpoints, EvalContext, GridCall, SequenceCall, SessionCall, SessionInfo, SideEffects,
+};
 use crate::coordination::{Coordination, Mark};
 use crate::corrections::Semantics;
 use crate::databases::{Ctype, DatabaseInfo, Stemmers};
@@ -39,8 +42,6 @@ use crate::table_statistics::{Purpose, TableStatistics};
 use crate::types::{EnumLabel, Type};
 use crate::value::Value;
 use crate::virtual_tables::{self, IndexBuildProgress, Resolved, Selection, VirtualTable};
-use quorate_sql_catalog::row_identifiers::next_xmin;
-use quorate_sql_types::extended::xid::Xid;
 
 /// The session as one statement sees it. Cheap to make: it shares what it can.
 #[derive(Clone)]
@@ -258,25 +259,6 @@ impl EvalContext for StatementContext {
         self.top_level.settings.changed_snapshot().as_ref().unwrap_or(&self.settings).get(name)
     }
 
-    fn change_setting(&self, name: &str, value: &str, local: bool) -> Result<String, Error> {
-        check_privilege(name, self.rights()?.is_superuser)?;
-        let (name, scope) = (name.to_lowercase(), if local { SetScope::Local } else { SetScope::Session });
-        self.refuse_identity_change(&name)?;
-        Ok(self
-            .change_settings(|settings| settings.set_text(scope, &name, Some(value)))?
-            .get(&name)
-            .unwrap_or_default())
-    }
-
-    fn database(&self) -> &str {
-        &self.identity.database
-    }
-
-    fn database_oid(&self) -> u32 {
-        let own = self.database.database_names().into_iter().find(|(_, name)| *name == self.identity.database);
-        own.map_or(oids::DATABASE, |(number, _)| oids::database(number))
-    }
-
     fn default_collation(&self) -> Option<Arc<str>> {
         self.database.default_collation()
     }
@@ -287,6 +269,21 @@ impl EvalContext for StatementContext {
 
     fn stemmers(&self) -> Stemmers {
         self.database.stemmers()
+    }
+
+    fn grid_semantics(&self) -> Semantics {
+        Semantics::of_level(self.database.feature_level())
+    }
+}
+
+impl SessionInfo for StatementContext {
+    fn database(&self) -> &str {
+        &self.identity.database
+    }
+
+    fn database_oid(&self) -> u32 {
+        let own = self.database.database_names().into_iter().find(|(_, name)| *name == self.identity.database);
+        own.map_or(oids::DATABASE, |(number, _)| oids::database(number))
     }
 
     fn databases(&self) -> Result<Vec<(DatabaseInfo, Option<String>)>, Error> {
@@ -367,23 +364,6 @@ impl EvalContext for StatementContext {
         self.identity.endpoints.get().copied()
     }
 
-    fn table_scans(&self, oid: u32) -> Result<u64, Error> {
-        Ok(virtual_tables::Gateways::tables(self)?.get(&oid).map_or(0, |used| used.scans))
-    }
-
-    fn has_system_row(&self, catalog: &str, oid: u32) -> Result<bool, Error> {
-        let table =
-            VirtualTable::find(None, catalog).ok_or_else(|| Error::internal(format!("{catalog} is missing")))?;
-        let column = table.columns().iter().position(|(name, _)| *name == "oid");
-        Ok(self.virtual_rows(&table, column.as_slice(), None)?.contains(&vec![Value::Oid(oid)]))
-    }
-
-    fn system_rows(&self, catalog: &str) -> Result<Vec<crate::value::Row>, Error> {
-        let table =
-            VirtualTable::find(None, catalog).ok_or_else(|| Error::internal(format!("{catalog} is missing")))?;
-        self.virtual_rows(&table, &Vec::from_iter(0..table.columns().len()), None)
-    }
-
     fn current_query(&self) -> Option<String> {
         self.session_state.coordination.registry_entry.activity().text().map(str::to_owned)
     }
@@ -396,25 +376,17 @@ impl EvalContext for StatementContext {
         let version = self.settings.get("server_version").unwrap_or_default();
         format!("PostgreSQL {version} on {}-{}", std::env::consts::ARCH, std::env::consts::OS)
     }
+}
 
-    fn relation_oid(&self, name: &str) -> Result<Option<u32>, Error> {
-        let mut parts = stored::name_parts(without_database(name, self.database())?);
-        let (relation, schema, path) = (parts.pop().unwrap_or_default(), parts.pop(), self.search_path()?);
-        path.require_usage(&self.catalog, schema.as_deref())?;
-        Ok(virtual_tables::resolve(&self.catalog, &path, schema.as_deref(), &relation).map(Resolved::regclass))
-    }
-
-    fn relation_name(&self, oid: u32) -> Option<String> {
-        let (schema, name) = virtual_tables::relation_name(&self.catalog, oid)?;
-        Some(if self.relation_is_visible(oid)? { quote_ident(&name) } else { qualified_name(schema, &name) })
-    }
-
-    fn relation_is_visible(&self, oid: u32) -> Option<bool> {
-        let (schema, name) = virtual_tables::relation_name(&self.catalog, oid)?;
-        let found = virtual_tables::resolve(&self.catalog, &self.search_path().ok()?, None, &name);
-        // Primary keys of one schema may share a name, so the schema decides.
-        let found = found.and_then(|found| virtual_tables::relation_name(&self.catalog, found.oid()));
-        Some(found.is_some_and(|(found, _)| found == schema))
+impl SideEffects for StatementContext {
+    fn change_setting(&self, name: &str, value: &str, local: bool) -> Result<String, Error> {
+        check_privilege(name, self.rights()?.is_superuser)?;
+        let (name, scope) = (name.to_lowercase(), if local { SetScope::Local } else { SetScope::Session });
+        self.refuse_identity_change(&name)?;
+        Ok(self
+            .change_settings(|settings| settings.set_text(scope, &name, Some(value)))?
+            .get(&name)
+            .unwrap_or_default())
     }
 
     fn sequence(&self, call: SequenceCall) -> Result<Value, Error> {
@@ -487,6 +459,45 @@ impl EvalContext for StatementContext {
         };
         self.awaited(Request::Call, run).map(Option::unwrap_or_default)
     }
+}
+
+impl CatalogInfo for StatementContext {
+    fn table_scans(&self, oid: u32) -> Result<u64, Error> {
+        Ok(virtual_tables::Gateways::tables(self)?.get(&oid).map_or(0, |used| used.scans))
+    }
+
+    fn has_system_row(&self, catalog: &str, oid: u32) -> Result<bool, Error> {
+        let table =
+            VirtualTable::find(None, catalog).ok_or_else(|| Error::internal(format!("{catalog} is missing")))?;
+        let column = table.columns().iter().position(|(name, _)| *name == "oid");
+        Ok(self.virtual_rows(&table, column.as_slice(), None)?.contains(&vec![Value::Oid(oid)]))
+    }
+
+    fn system_rows(&self, catalog: &str) -> Result<Vec<crate::value::Row>, Error> {
+        let table =
+            VirtualTable::find(None, catalog).ok_or_else(|| Error::internal(format!("{catalog} is missing")))?;
+        self.virtual_rows(&table, &Vec::from_iter(0..table.columns().len()), None)
+    }
+
+    fn relation_oid(&self, name: &str) -> Result<Option<u32>, Error> {
+        let mut parts = stored::name_parts(without_database(name, self.database())?);
+        let (relation, schema, path) = (parts.pop().unwrap_or_default(), parts.pop(), self.search_path()?);
+        path.require_usage(&self.catalog, schema.as_deref())?;
+        Ok(virtual_tables::resolve(&self.catalog, &path, schema.as_deref(), &relation).map(Resolved::regclass))
+    }
+
+    fn relation_name(&self, oid: u32) -> Option<String> {
+        let (schema, name) = virtual_tables::relation_name(&self.catalog, oid)?;
+        Some(if self.relation_is_visible(oid)? { quote_ident(&name) } else { qualified_name(schema, &name) })
+    }
+
+    fn relation_is_visible(&self, oid: u32) -> Option<bool> {
+        let (schema, name) = virtual_tables::relation_name(&self.catalog, oid)?;
+        let found = virtual_tables::resolve(&self.catalog, &self.search_path().ok()?, None, &name);
+        // Primary keys of one schema may share a name, so the schema decides.
+        let found = found.and_then(|found| virtual_tables::relation_name(&self.catalog, found.oid()));
+        Some(found.is_some_and(|(found, _)| found == schema))
+    }
 
     fn deparse(&self, table: &Table, text: &str, ty: Option<&Type>, pretty: bool) -> String {
         let text = self.binder().with_visible_names(text);
@@ -535,10 +546,6 @@ impl EvalContext for StatementContext {
             }
         })?;
         Ok(sample.unwrap_or_default())
-    }
-
-    fn grid_semantics(&self) -> Semantics {
-        Semantics::of_level(self.database.feature_level())
     }
 
     fn outdated_objects(&self) -> Vec<OutdatedObject> {

@@ -10,7 +10,7 @@ pub(super) use materialized::{become_view_owner, fill_view};
 use super::{Run, StatementContext, ddl, insert};
 use crate::bind::expressions::collation::stored_collation;
 use crate::catalog::Table;
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
 use crate::parse::ddl::{Change, ColumnDefinition, ConstraintDefinition, CreateTable, DistributeBy, Rule};

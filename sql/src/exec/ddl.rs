@@ -44,7 +44,7 @@ pub(super) use views::is_promoted_to_temporary;
 use super::source::TableRows;
 use super::{Build, StatementContext};
 use crate::catalog::{Catalog, Object, ObjectDescriptor, Rights, Sequence, Table, TypeDefinition};
-use crate::context::EvalContext as _;
+use crate::context::{EvalContext as _, SessionInfo as _};
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::parse::Ddl;

@@ -4,7 +4,7 @@
 use super::triggers::truncate::Truncation;
 use super::{Build, Run, StatementContext, create_as, ddl};
 use crate::catalog::temporary::{SCHEMA_ID, cross_schema_move_error};
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{
     AlterOperation, Change, CommentTarget, CreateTable, RoutineStatement, TriggerAction, TypeStatement, ValueSource,

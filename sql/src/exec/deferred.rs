@@ -9,7 +9,7 @@ use super::integrity::{ConstraintCheck, check_pending_limit};
 use super::triggers::DeferredEvent;
 use crate::cancel::{check_interrupt, yield_now};
 use crate::catalog::{Catalog, Trigger};
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
 use crate::parse::ddl::Timing;

@@ -17,7 +17,7 @@ use super::StatementContext;
 use super::source::KEYS_AT_ONCE;
 use crate::catalog::definition::index_columns;
 use crate::catalog::{Index, Table, show_values};
-use crate::context::EvalContext as _;
+use crate::context::{CatalogInfo as _, SessionInfo as _};
 use crate::error::{Error, SqlState};
 use crate::functions::{BinaryFn, BinaryOp, resolve_binary};
 use crate::key;

@@ -6,7 +6,7 @@ use super::StatementContext;
 use crate::catalog::{
     Catalog, GridRole, Rights, Roles, RolesChange, StagedRoles, permission_denied, predefined_roles, undefined_role,
 };
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::format::{FormatSettings, parse_timestamptz};
 use crate::parse::RoleStatement;

@@ -35,7 +35,7 @@ use fewer_yields::with_fewer_yields;
 
 use super::{Run, StatementContext, evaluate};
 use crate::cancel::check_interrupt;
-use crate::context::{EvalContext as _, RoutineCall};
+use crate::context::{RoutineCall, SessionInfo as _};
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::Language;
 use crate::parse::depth::with_statement_stack;

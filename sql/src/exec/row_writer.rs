@@ -23,7 +23,7 @@ use super::is_identical;
 use super::row_limits;
 use super::source::{FoundRow, KEYS_AT_ONCE};
 use crate::catalog::{Check, Index, Role, Table, show_values};
-use crate::context::EvalContext;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::key;
 use crate::logical::expression::{Expr, Scope};

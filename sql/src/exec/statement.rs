@@ -12,7 +12,7 @@ use super::{
     merge, run_parts,
 };
 use crate::catalog::{Catalog, Rights, permission_denied};
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::parse::privileges::Privileges;
 use crate::parse::{Role, SetDefault, SetValue, Statement};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::StatementContext;
 use crate::catalog::{Catalog, Table};
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::Error;
 
 impl StatementContext {

@@ -18,7 +18,7 @@ use super::savepoints::ends_transaction;
 use super::statement::interrupt_error;
 use crate::cancel::{Deadline, Timer, interruptible};
 use crate::catalog::OutdatedObject;
-use crate::context::EvalContext as _;
+use crate::context::{CatalogInfo as _, EvalContext as _};
 use crate::error::{Error, SqlState};
 use crate::exec::{Build, IndexReport, StatementContext, verify};
 use crate::storage::{Declarations, ExcludedReaders, Placement, TransactionOptions, with_retries};

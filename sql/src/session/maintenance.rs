@@ -4,7 +4,7 @@ use super::Session;
 use super::statement::interrupt_error;
 use crate::bind::names::find_table;
 use crate::cancel::interruptible;
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::Error;
 use crate::exec::locking::await_maintenance_gate;
 use crate::parse::Maintenance;

@@ -12,7 +12,7 @@ use super::parameters::decoded;
 use super::prepared::Prepared;
 use super::{Execution, Session};
 use crate::catalog::{Role, Table};
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::Error;
 use crate::exec::statement::authorize;
 use crate::exec::{Run, StatementContext};

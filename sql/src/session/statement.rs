@@ -18,7 +18,7 @@ use super::transaction::{Block, OpenTransaction};
 use super::{Session, epochs};
 use crate::cancel::{CancelHandle, Deadline, Interrupt, interruptible};
 use crate::catalog::Catalog;
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::exec::context::{Identity, SessionState};
 use crate::exec::routines::TransactionChain;

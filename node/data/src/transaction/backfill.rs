@@ -1,12 +1,11 @@
 //! Routes the entries of a bulk backfill to their replica sets (rule 29, bulk backfill).
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
 use quorate_levels::Feature;
-use quorate_sql::catalog::{Catalog, Table};
+use quorate_sql::catalog::Table;
 use quorate_sql::error::Error;
 use quorate_sql::key::storage_id;
 use quorate_sql::storage::{Backfill, Placement, StoredRow};
@@ -14,7 +13,7 @@ use quorate_txn::protocol::{SetId, Write};
 
 use super::SessionTransaction;
 use crate::database::errors::require_disk_space;
-use crate::store::catalog::{CatalogSnapshot, VersionRow, table_key};
+use crate::store::catalog::{CatalogSnapshot, table_key};
 
 /// The table's catalog row in `newest`, unless slots have moved since `routing` or the index with this storage id is no
 /// longer being built. The row changes in either case, so it guards against both.
@@ -33,13 +32,19 @@ impl SessionTransaction {
             && map.closed.is_empty()
             && map.slots().all(|(slot, _)| map.target(slot).is_none())
     }
+}
 
-    /// See [`quorate_sql::storage::Backfill::backfill`].
-    pub(super) async fn load_entries(
-        &mut self,
-        table: &Table,
-        entries: Vec<(Placement, StoredRow)>,
-    ) -> Result<Vec<StoredRow>, Error> {
+#[async_trait]
+impl Backfill for SessionTransaction {
+    fn needs_repair(&mut self) -> bool {
+        !self.catalog_snapshot.map.closed.is_empty()
+    }
+
+    fn can_backfill(&mut self, table: &Table) -> bool {
+        self.has_plain_routing(table)
+    }
+
+    async fn backfill(&mut self, table: &Table, entries: Vec<(Placement, StoredRow)>) -> Result<Vec<StoredRow>, Error> {
         self.rely_on_catalog_row(table.id);
         self.compare_pending().await?;
         let Some(storage) = entries.first().and_then(|(_, entry)| storage_id(&entry.key)) else {
@@ -74,21 +79,6 @@ impl SessionTransaction {
         };
         let entry = |write: Write| StoredRow { key: write.key, value: write.value.unwrap_or_default() };
         Ok(left_out.into_iter().map(entry).collect())
-    }
-}
-
-#[async_trait]
-impl Backfill for SessionTransaction {
-    fn needs_repair(&mut self) -> bool {
-        !self.catalog_snapshot.map.closed.is_empty()
-    }
-
-    fn can_backfill(&mut self, table: &Table) -> bool {
-        self.has_plain_routing(table)
-    }
-
-    async fn backfill(&mut self, table: &Table, entries: Vec<(Placement, StoredRow)>) -> Result<Vec<StoredRow>, Error> {
-        self.load_entries(table, entries).await
     }
 }
 

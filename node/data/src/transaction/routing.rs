@@ -24,6 +24,7 @@ use super::id_set::IdSet;
 use crate::database::errors::{map_changed_error, recovering_error, require_disk_space};
 use crate::database::state::Access;
 use crate::store::catalog::MAP;
+use crate::store::catalog::VersionRow;
 
 /// How long only the nearest set is asked, when any set would do.
 const HEAD_START: Duration = Duration::from_millis(100);
@@ -281,6 +282,6 @@ async fn responds(coordinator: &Coordinator, set: SetId, delay: Duration) -> (Se
     if !delay.is_zero() {
         tokio::time::sleep(delay).await;
     }
-    let response = coordinator.begin(Options::default()).get(set, &[super::VersionRow::key()]).await;
+    let response = coordinator.begin(Options::default()).get(set, &[VersionRow::key()]).await;
     (set, !matches!(response, Err(TxnError::Unavailable { .. })))
 }

@@ -181,25 +181,6 @@ impl SessionTransaction {
         }
     }
 
-    /// See [`quorate_sql::storage::TableLocks::uses_unplanned_tables`].
-    pub(super) fn want_unplanned_tables(&mut self) {
-        if self.tables.is_enabled
-            && self.is_read_committed()
-            && self.database.has_auto_placement.load(Ordering::Relaxed)
-        {
-            self.tables.want(UNPLANNED_TABLES, Usage::Read);
-        }
-    }
-
-    /// See [`quorate_sql::storage::TableLocks::wait_for_lockers`].
-    pub(super) async fn await_users(&mut self, table: u32) -> Result<(), Error> {
-        if !self.tables.is_enabled {
-            return Ok(());
-        }
-        let timeout = self.statement.lock_timeout;
-        self.holder().await_current_users(table, timeout).await.map_err(self.fail())
-    }
-
     fn is_locking_tables(&self) -> bool {
         self.weak.as_ref().is_some_and(|weak| weak.locks_tables)
     }
@@ -249,7 +230,7 @@ impl SessionTransaction {
         (self.is_read_committed() || self.is_locking_tables()) && newest() > self.catalog_snapshot.version.version
     }
 
-    /// Whether compatible DDL may have given up telling this gateway.
+    /// Whether compatible DDL may have stopped trying to notify this gateway.
     fn has_lease_expired(&self) -> bool {
         self.weak.as_ref().is_some_and(|weak| weak.validates_markers)
             && self.tables.since.is_some_and(|since| since.elapsed() >= CATALOG_LEASE)
@@ -258,31 +239,6 @@ impl SessionTransaction {
 
     fn may_be_outdated(&self) -> bool {
         self.tables.is_enabled && (self.has_newer_catalog() || (self.tables.is_planning && self.has_lease_expired()))
-    }
-
-    /// See [`quorate_sql::storage::TableLocks::try_acquire_tables`].
-    pub(super) fn try_use_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> bool {
-        if self.altered.is_some() || self.database.blocked_tables.any() {
-            return false;
-        }
-        if !self.tables.is_enabled || self.weak.is_none() {
-            return true;
-        }
-        self.want_tables(tables, how);
-        if self.tables.is_complete() {
-            return self.tables.holder.is_none() || !self.tables.is_planning || !self.may_be_outdated();
-        }
-        let wanted = self.drain_wanted();
-        let is_granted = self.holder().try_use(&wanted);
-        if is_granted {
-            self.note_granted(&wanted);
-        }
-        // Only after the grant: DDL announces its catalog before it releases its blocks.
-        let is_done = is_granted && !self.may_be_outdated();
-        if !is_done {
-            self.tables.wanted = wanted;
-        }
-        is_done
     }
 
     /// Takes the wanted usages. Returns whether the statement must be planned again with a newer catalog, and fails
@@ -329,73 +285,6 @@ impl SessionTransaction {
         Ok(())
     }
 
-    /// See [`quorate_sql::storage::TableLocks::acquire_tables`].
-    pub(super) async fn use_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> Result<bool, Error> {
-        let accepts_ddl = self.weak.as_ref().is_some_and(|weak| weak.validates_markers);
-        for table in tables {
-            let committed = &self.catalog_snapshot.catalog;
-            let is_altered = self.altered.as_ref().is_some_and(|own| {
-                committed.table_by_id(table.id).is_some_and(|old| old.version != table.version)
-                    && (!accepts_ddl
-                        || self.tables.locked_rows.contains(table.id)
-                        || own.affects_writers(committed, table.id))
-            });
-            if is_altered {
-                self.stop_writers(table.id).await?;
-            }
-        }
-        self.want_tables(tables, how);
-        let has_usages = self.tables.holder.is_some() || !self.tables.is_complete();
-        if has_usages && self.weak.is_some() && self.take_usages(self.statement.lock_timeout).await? {
-            return Ok(true);
-        }
-        let held = tables
-            .iter()
-            .flat_map(|table| table.with_related())
-            .find(|table| self.database.blocked_tables.contains(*table) && !self.tables.locked_rows.contains(*table));
-        let Some(held) = held.filter(|_| how != TableAccess::Read && !accepts_ddl) else { return Ok(false) };
-        let waiting = self.database.await_table(held, self.reading_set());
-        if self.is_untouched() && self.tables.holder.is_none() {
-            return waiting.await.map(|()| true);
-        }
-        let has_ended = tokio::time::timeout(BLOCKED_TABLE_TIMEOUT, waiting).await.ok().transpose()?.is_some();
-        Ok(has_ended && self.is_untouched())
-    }
-
-    /// See [`quorate_sql::storage::TableLocks::lock_table`].
-    pub(super) async fn lock_explicitly(&mut self, table: u32, mode: TableLock, wait: bool) -> Result<(), Error> {
-        if !self.tables.is_enabled || self.txn.is_historical() || !self.catalog_snapshot.rows.contains_key(&table) {
-            return Ok(());
-        }
-        let timeout = if wait { self.statement.lock_timeout } else { Some(Duration::ZERO) };
-        self.tables.want(table, if mode == TableLock::RowExclusive { Usage::Write } else { Usage::Definition });
-        self.take_usages(timeout).await?;
-        if mode < TableLock::Share {
-            return Ok(());
-        }
-        let ddl_lock = if mode == TableLock::AccessExclusive { DdlLock::AllAndReaders } else { DdlLock::Writes };
-        let policy = WaitPolicy { timeout, yields: false, waits_out_stalls: ddl_lock == DdlLock::AllAndReaders };
-        self.holder().acquire_ddl_locks([(table, ddl_lock)].into(), policy).await.map_err(self.fail())
-    }
-
-    /// See [`quorate_sql::storage::TableLocks::lock_as_reader`].
-    pub(super) async fn lock_for_reading(&mut self, table: u32, wait: bool) -> Result<bool, Error> {
-        if self.tables.reading.is_none() || self.txn.is_historical() {
-            return Ok(false);
-        }
-        // No later operation of the transaction shall make the commit rely on the table.
-        self.weak.iter_mut().for_each(|weak| _ = weak.read_view.used.remove(table));
-        let (wanted, timeout) =
-            ([(table, Usage::Read)], if wait { self.statement.lock_timeout } else { Some(Duration::ZERO) });
-        if self.holder().has(table, Usage::Read) || self.holder().try_use(&wanted) {
-            return Ok(true);
-        }
-        self.holder().await_use(&wanted, &wanted, timeout).await.map_err(self.fail())?;
-        // The retry finds out whether the name now means another table, or none.
-        let is_gone = self.is_read_committed() && self.newest_catalog().await?.catalog.table_by_id(table).is_none();
-        if is_gone { Err(catalog_changed_error()) } else { Ok(true) }
-    }
-
     /// Whether the change of a row from the committed catalog to `own` affects its writers, but not its lockers.
     /// DDL that holds the writers of an unchanged table may go on to any change.
     fn spares_lockers(&self, own: &Catalog, id: u32) -> bool {
@@ -426,7 +315,7 @@ impl SessionTransaction {
         let yields = self.tables.yields || !self.statement.has_begun;
         let policy = WaitPolicy { timeout: self.statement.lock_timeout, yields, waits_out_stalls: false };
         if policy.yields && !self.holder().has_ddl_locks() {
-            // Its commit needs every set. The users of sound sets must not wait while it finds out that one is down.
+            // Its commit needs every set. The users of healthy sets must not wait while it finds out that one is down.
             Box::pin(self.database.coordinator.epoch_statuses(&self.readable_sets())).await.map_err(self.fail())?;
         }
         Box::pin(self.holder().acquire_ddl_locks(ddl_locks, policy)).await.map_err(self.fail())
@@ -479,7 +368,12 @@ impl TableLocks for SessionTransaction {
     }
 
     fn uses_unplanned_tables(&mut self) {
-        self.want_unplanned_tables();
+        if self.tables.is_enabled
+            && self.is_read_committed()
+            && self.database.has_auto_placement.load(Ordering::Relaxed)
+        {
+            self.tables.want(UNPLANNED_TABLES, Usage::Read);
+        }
     }
 
     fn release_unplanned_tables(&mut self) {
@@ -491,19 +385,91 @@ impl TableLocks for SessionTransaction {
     }
 
     fn try_acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> bool {
-        self.try_use_tables(tables, how)
+        if self.altered.is_some() || self.database.blocked_tables.any() {
+            return false;
+        }
+        if !self.tables.is_enabled || self.weak.is_none() {
+            return true;
+        }
+        self.want_tables(tables, how);
+        if self.tables.is_complete() {
+            return self.tables.holder.is_none() || !self.tables.is_planning || !self.may_be_outdated();
+        }
+        let wanted = self.drain_wanted();
+        let is_granted = self.holder().try_use(&wanted);
+        if is_granted {
+            self.note_granted(&wanted);
+        }
+        // Only after the grant: DDL announces its catalog before it releases its blocks.
+        let is_done = is_granted && !self.may_be_outdated();
+        if !is_done {
+            self.tables.wanted = wanted;
+        }
+        is_done
     }
 
     async fn acquire_tables(&mut self, tables: &[Arc<Table>], how: TableAccess) -> Result<bool, Error> {
-        self.use_tables(tables, how).await
+        let accepts_ddl = self.weak.as_ref().is_some_and(|weak| weak.validates_markers);
+        for table in tables {
+            let committed = &self.catalog_snapshot.catalog;
+            let is_altered = self.altered.as_ref().is_some_and(|own| {
+                committed.table_by_id(table.id).is_some_and(|old| old.version != table.version)
+                    && (!accepts_ddl
+                        || self.tables.locked_rows.contains(table.id)
+                        || own.affects_writers(committed, table.id))
+            });
+            if is_altered {
+                self.stop_writers(table.id).await?;
+            }
+        }
+        self.want_tables(tables, how);
+        let has_usages = self.tables.holder.is_some() || !self.tables.is_complete();
+        if has_usages && self.weak.is_some() && self.take_usages(self.statement.lock_timeout).await? {
+            return Ok(true);
+        }
+        let held = tables
+            .iter()
+            .flat_map(|table| table.with_related())
+            .find(|table| self.database.blocked_tables.contains(*table) && !self.tables.locked_rows.contains(*table));
+        let Some(held) = held.filter(|_| how != TableAccess::Read && !accepts_ddl) else { return Ok(false) };
+        let waiting = self.database.await_table(held, self.reading_set());
+        if self.is_untouched() && self.tables.holder.is_none() {
+            return waiting.await.map(|()| true);
+        }
+        let has_ended = tokio::time::timeout(BLOCKED_TABLE_TIMEOUT, waiting).await.ok().transpose()?.is_some();
+        Ok(has_ended && self.is_untouched())
     }
 
     async fn lock_table(&mut self, table: &Table, mode: TableLock, wait: bool) -> Result<(), Error> {
-        self.lock_explicitly(table.id, mode, wait).await
+        if !self.tables.is_enabled || self.txn.is_historical() || !self.catalog_snapshot.rows.contains_key(&table.id) {
+            return Ok(());
+        }
+        let timeout = if wait { self.statement.lock_timeout } else { Some(Duration::ZERO) };
+        self.tables.want(table.id, if mode == TableLock::RowExclusive { Usage::Write } else { Usage::Definition });
+        self.take_usages(timeout).await?;
+        if mode < TableLock::Share {
+            return Ok(());
+        }
+        let ddl_lock = if mode == TableLock::AccessExclusive { DdlLock::AllAndReaders } else { DdlLock::Writes };
+        let policy = WaitPolicy { timeout, yields: false, waits_out_stalls: ddl_lock == DdlLock::AllAndReaders };
+        self.holder().acquire_ddl_locks([(table.id, ddl_lock)].into(), policy).await.map_err(self.fail())
     }
 
     async fn lock_as_reader(&mut self, table: &Table, wait: bool) -> Result<bool, Error> {
-        self.lock_for_reading(table.id, wait).await
+        if self.tables.reading.is_none() || self.txn.is_historical() {
+            return Ok(false);
+        }
+        // No later operation of the transaction may make the commit rely on the table.
+        self.weak.iter_mut().for_each(|weak| _ = weak.read_view.used.remove(table.id));
+        let (wanted, timeout) =
+            ([(table.id, Usage::Read)], if wait { self.statement.lock_timeout } else { Some(Duration::ZERO) });
+        if self.holder().has(table.id, Usage::Read) || self.holder().try_use(&wanted) {
+            return Ok(true);
+        }
+        self.holder().await_use(&wanted, &wanted, timeout).await.map_err(self.fail())?;
+        // The retry finds out whether the name now means another table, or none.
+        let is_gone = self.is_read_committed() && self.newest_catalog().await?.catalog.table_by_id(table.id).is_none();
+        if is_gone { Err(catalog_changed_error()) } else { Ok(true) }
     }
 
     async fn block_writers(&mut self, table: &Table) -> Result<(), Error> {
@@ -511,7 +477,11 @@ impl TableLocks for SessionTransaction {
     }
 
     async fn wait_for_lockers(&mut self, table: &Table) -> Result<(), Error> {
-        self.await_users(table.id).await
+        if !self.tables.is_enabled {
+            return Ok(());
+        }
+        let timeout = self.statement.lock_timeout;
+        self.holder().await_current_users(table.id, timeout).await.map_err(self.fail())
     }
 
     async fn release_table_locks(&mut self) -> Result<(), Error> {

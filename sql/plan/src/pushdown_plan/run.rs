@@ -1,5 +1,7 @@
 //! Running a program over the rows of a page.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::columns::{Columns, CurrentRow, DecodedColumns};
@@ -9,7 +11,8 @@ use super::key_filter::ColumnFilter;
 use super::top_n::TopN;
 use super::wire::{Raw, malformed, put, take};
 use super::{LOCALES, Output, PushdownPlan};
-use crate::context::EvalContext;
+use crate::catalog::Rights;
+use crate::context::{CatalogInfo, EvalContext, SessionInfo, SideEffects};
 use crate::corrections::Semantics;
 use crate::databases::{Ctype, Stemmers};
 use crate::error::Error;
@@ -18,6 +21,7 @@ use crate::logical::conditions::conjuncts;
 use crate::logical::expression::{Expr, Scope};
 use crate::logical::query::SortKey;
 use crate::row::RowCodec;
+use crate::types::EnumLabel;
 use crate::value::{Row, Value};
 
 /// Ends a page once so many bytes have come out.
@@ -276,11 +280,9 @@ impl EvalContext for PushdownContext {
     fn setting(&self, _: &str) -> Option<String> {
         None
     }
+}
 
-    fn change_setting(&self, name: &str, _: &str, _: bool) -> Result<String, Error> {
-        Err(Error::internal(format!("setting {name} changed where there is no session")))
-    }
-
+impl SessionInfo for PushdownContext {
     fn database(&self) -> &str {
         ""
     }
@@ -291,5 +293,21 @@ impl EvalContext for PushdownContext {
 
     fn backend_pid(&self) -> i32 {
         0
+    }
+
+    fn rights(&self) -> Result<Arc<Rights>, Error> {
+        Rights::of_session(Default::default(), self.user(), None, None).map(Into::into)
+    }
+}
+
+impl SideEffects for PushdownContext {
+    fn change_setting(&self, name: &str, _: &str, _: bool) -> Result<String, Error> {
+        Err(Error::internal(format!("setting {name} changed where there is no session")))
+    }
+}
+
+impl CatalogInfo for PushdownContext {
+    fn is_uncommitted_label(&self, _: u32, _: &EnumLabel) -> bool {
+        false
     }
 }

@@ -12,7 +12,7 @@ use super::{insert_all, new_table, require_same_tables};
 use crate::bind::names::find_table;
 use crate::cancel::{check_interrupt, yield_now};
 use crate::catalog::{Rights, permission_denied};
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::exec::input_spool::InputSpool;
 use crate::exec::source::TableRows;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::Editor;
 use super::names::of_kind;
 use crate::catalog::{Address, Constraint, DependencyKind, Distribution, Object, Part, Role, oids};
-use crate::context::EvalContext as _;
+use crate::context::CatalogInfo as _;
 use crate::error::{Error, SqlState};
 use crate::functions::{routine_signature, user_type_name};
 use crate::parse::TableName;

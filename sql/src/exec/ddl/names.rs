@@ -5,7 +5,7 @@ mod stored_expressions;
 use super::Editor;
 use crate::bind::names::no_table;
 use crate::catalog::{Constraint, ExpressionKind, Role, SchemaName, Table, undefined_schema};
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{Change, RelationKind};
 use crate::parse::privileges::OwnerTarget;

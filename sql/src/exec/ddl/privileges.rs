@@ -212,7 +212,7 @@ impl Editor<'_> {
                 self.rights.require_owner(
                     &catalog.acl().database,
                     "database",
-                    crate::context::EvalContext::database(&self.context),
+                    crate::context::SessionInfo::database(&self.context),
                 )?;
                 owner.clone()
             }

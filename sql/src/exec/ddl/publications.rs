@@ -10,7 +10,7 @@ use crate::bind::name_scope::Clause;
 use crate::catalog::{
     Acl, IndexKey, Membership, ObjectDescriptor, Publication, PublishedActions, Table, permission_denied,
 };
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{
     Names, PublicationAction, PublicationStatement, PublishedObjects, PublishedTable, ReplicaIdentity, Timing,

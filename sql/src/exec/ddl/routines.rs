@@ -10,7 +10,7 @@ use super::Editor;
 use crate::catalog::{
     Estimate, Object, ObjectDescriptor, Routine, SchemaName, SignatureType, permission_denied, temporary,
 };
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::parse::ddl::{
     ParameterMode, RoutineAction, RoutineKind, RoutineName, RoutineOptions, RoutineStatement, SettingClause,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Editor;
 use super::names::of_kind;
 use crate::catalog::{Object, ObjectDescriptor, Rights, Schema, SchemaName, system_schema, undefined_schema};
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::keywords::quote_ident;
 use crate::parse::TableName;

@@ -8,7 +8,7 @@ use super::attributes::{check_size, size};
 use crate::catalog::{
     Catalog, CatalogType, Labels, Object, ObjectDescriptor, SchemaName, Table, TypeDefinition, TypeKind, temporary,
 };
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::format::parse_type_name;
 use crate::keywords::quote_ident;

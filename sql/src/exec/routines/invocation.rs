@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::RoutineState;
 use crate::cancel::check_interrupt;
 use crate::catalog::{Catalog, Routine};
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::coordination;
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;

@@ -11,7 +11,7 @@ use quorate_budget::RetainedMemory;
 use super::Invocation;
 use super::no_tables::table_access;
 use crate::bind::variables::{NestedPlan, RoutineScope, Variables};
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::exec::statement::{
     Mode, Outcome, Start, authorize, check_writable, confirm_catalog, declare_dependencies, perform, validate_error,

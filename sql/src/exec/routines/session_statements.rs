@@ -1,7 +1,7 @@
 //! Decides which statements may run inside a routine, and runs those that concern only the session.
 
 use super::Invocation;
-use crate::context::EvalContext as _;
+use crate::context::{EvalContext as _, SessionInfo as _};
 use crate::error::{Error, SqlState};
 use crate::exec::ddl_scope::creates_temporary;
 use crate::exec::statement::Outcome;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Invocation, NestedStatement};
 use crate::bind::routine_result::ResultType;
 use crate::bind::variables::RoutineScope;
-use crate::context::{EvalContext as _, RoutineCall};
+use crate::context::{RoutineCall, SessionInfo as _};
 use crate::error::Error;
 use crate::exec::StatementContext;
 use crate::parse::Statement;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{TriggerQueue, Triggers};
 use crate::bind::names::find_table;
 use crate::catalog::{Catalog, Table, Trigger};
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::Error;
 use crate::exec::Run;
 use crate::parse::ddl::{Change, TriggerEvent};

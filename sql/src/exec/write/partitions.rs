@@ -222,7 +222,7 @@ impl Changes<'_> {
     }
 }
 
-fn is_own_change(storage: &Reader<'_>, key: &Bytes) -> Result<bool, Error> {
+fn is_own_change(storage: &mut Reader<'_>, key: &Bytes) -> Result<bool, Error> {
     match storage {
         Reader::Direct(transaction) => is_self_modified(*transaction, key),
         Reader::Metered(inner, _) => is_own_change(inner, key),

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use super::super::NestedStatement;
 use crate::catalog::{Routine, SignatureType, undefined_schema};
 use crate::collation::require_icu_collation;
-use crate::context::{EvalContext as _, RoutineCall};
+use crate::context::{RoutineCall, SessionInfo as _};
 use crate::error::{Error, SqlState};
 use crate::exec::StatementContext;
 use crate::functions::routine_signature;

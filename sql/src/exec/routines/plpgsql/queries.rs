@@ -14,7 +14,7 @@ use super::raise::extra_check;
 use super::variables::{Numbered, field_of, scope_of};
 use crate::bind::variables::Variables;
 use crate::catalog::Routine;
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::parse::plpgsql::{IntoClause, Query, Slot, Sql, SqlId, Target};
 use crate::parse::{Statement, fold, parse_in};
