@@ -3,8 +3,9 @@
 //! A [`Catalog`] is shared by `Arc` and never changes. DDL derives a new one, which shares all unchanged parts, and
 //! hands it to the transaction. The server stores one row per object ([`ObjectDescriptor`]).
 //!
-//! A table keeps its `id` for life. Its `storage_id`, with which its keys begin, is replaced by DROP, TRUNCATE and rewrites, so that
-//! these cost nothing and old rows can be collected later. Columns have ids that are never used again in their table.
+//! A table keeps its `id` for life. Its `storage_id`, with which its keys begin, is replaced by DROP, TRUNCATE and
+//! rewrites, so that these cost nothing and old rows can be collected later. Columns have ids that are never used again
+//! in their table.
 
 mod acl;
 mod constraint;
@@ -91,7 +92,8 @@ use crate::value::{Row, Value};
 pub const PUBLIC: &str = "public";
 /// Slots of a distribution map.
 pub use crate::key::SLOTS;
-/// The slot of the tables that lie whole in one replica set. Notifications and the records of builds are there too.
+/// The slot of the tables that are stored whole in one replica set. Notifications and the records of builds are there
+/// too.
 pub const HOME_SLOT: u16 = 0;
 /// Most columns of a table.
 pub const MAX_COLUMNS: usize = 1600;
@@ -136,9 +138,9 @@ pub struct Catalog {
 pub struct Table {
     /// The table's id for life, its `oid`.
     pub id: u32,
-    /// With which its keys begin.
+    /// The prefix of its keys.
     pub storage_id: u32,
-    /// Counts the changes of its description, TRUNCATE included.
+    /// Counts the changes of its definition, TRUNCATE included.
     pub version: u32,
     /// Its name within its schema.
     pub name: String,
@@ -232,7 +234,7 @@ pub struct PrimaryKey {
 /// A column.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Column {
-    /// Its place in stored rows ([`Table::layout`]); never used again in its table.
+    /// Its position in stored rows ([`Table::layout`]); never used again in its table.
     pub id: usize,
     /// Its name.
     pub name: String,
@@ -249,9 +251,9 @@ pub struct Column {
     pub options: Vec<String>,
     /// NULL is refused.
     pub not_null: bool,
-    /// DEFAULT, or what GENERATED works out, as SQL text.
+    /// The DEFAULT or GENERATED expression, as SQL text.
     pub default: Option<String>,
-    /// What rows written before ADD COLUMN have, as text of the type; NULL if `None`.
+    /// The value in rows written before ADD COLUMN, as text; `None` for NULL.
     pub missing: Option<String>,
     #[serde(skip)]
     pub generated: Option<Generated>,
@@ -281,13 +283,14 @@ impl Column {
         matches!(self.generated, Some(Generated::IdentityAlways | Generated::IdentityByDefault))
     }
 
-    /// Its default or generation expression as the catalog tells it: not that of an identity, nor a NULL that needs no fitting to its type.
+    /// Its default or generation expression as the catalogs show it. That excludes the default of an identity column,
+    /// and a NULL that needs no coercion to its type.
     pub fn displayed_default(&self) -> Option<&str> {
         let is_none = |text: &str| self.generated.is_none() && text == "NULL" && self.ty == self.ty.base();
         self.default.as_deref().filter(|text| !self.is_identity() && !is_none(text))
     }
 
-    /// What it is worked out by, if it is GENERATED … STORED.
+    /// Its expression, if it is GENERATED … STORED.
     pub fn generation(&self) -> Option<&str> {
         self.default.as_deref().filter(|_| self.generated == Some(Generated::Stored))
     }

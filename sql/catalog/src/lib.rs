@@ -1,5 +1,6 @@
 //! The state that a statement runs against: the [`catalog`], [`settings`], [`statistics`], the registry of sessions
-//! ([`board`]), and the traits through which the engine reaches rows ([`storage`]) and its session ([`context`]).
+//! ([`session_registry`]), and the traits through which the engine reaches rows ([`storage`]) and its session
+//! ([`context`]).
 //!
 //! Modules are layers: each uses only the groups declared above its own. `tests/tests/tidy.rs` checks that.
 

@@ -1,7 +1,7 @@
-//! The sessions that one gateway has in a database, as sessions of any gateway see them and speak to them.
+//! The sessions that one gateway has in a database, and the requests with which sessions of any gateway reach them.
 //!
-//! A session is on the board exactly as long as its `SessionEntry` lives, so whatever is said of one that is not there is over. Questions and answers are
-//! postcard; one that cannot be read is not answered.
+//! A session is registered exactly as long as its `SessionEntry` lives, so a session that is not registered has ended.
+//! Requests and responses are encoded with postcard. A request that cannot be decoded gets no response.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,11 +22,11 @@ use crate::table_statistics::StatisticsCache;
 /// An advisory lock in one of its two modes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AdvisoryLock {
-    /// What it is called.
+    /// The lock's key.
     pub number: i64,
-    /// The number was given in two halves, which makes it another lock.
+    /// The key was given as two 32-bit halves. That is a different lock from the same 64-bit key.
     pub is_pair: bool,
-    /// Others may hold it so too.
+    /// Other sessions may hold it in shared mode too.
     pub shared: bool,
 }
 
@@ -59,12 +59,12 @@ impl AdvisoryLock {
     }
 }
 
-/// What is done to a session from outside.
+/// A signal from another session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Signal {
-    /// Its statement is cancelled.
+    /// Cancels the running statement.
     Cancel,
-    /// It is ended.
+    /// Ends the session.
     Terminate,
 }
 
@@ -73,22 +73,23 @@ pub enum Signal {
 pub enum Termination {
     /// By `pg_terminate_backend`.
     Requested,
-    /// An advisory lock was taken from it.
+    /// One of its advisory locks was revoked.
     LockLost,
 }
 
-/// Names a session among all that there ever are: it is drawn by chance.
+/// A random number that identifies a session among all past and present ones.
 pub type SessionToken = u64;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum RegistryRequest {
     /// Whether a session holds a lock, or is about to.
     HoldsLock(SessionToken, AdvisoryLock),
-    /// Answered when it does not.
+    /// Responds once the session no longer holds the lock.
     AwaitRelease(SessionToken, AdvisoryLock),
-    /// For the session with this process id, if it is of one of these users (`None`: of any); answered by whether it is here.
+    /// Signals the session with this process id, if it belongs to one of these users (`None`: to any). The response
+    /// says whether the session is at this gateway.
     Signal(i32, Signal, Option<BTreeSet<String>>),
-    /// All sessions that hold something or wait.
+    /// All sessions that hold or wait for a lock.
     Locks,
     /// Notifications were committed on these channels; `None` for too many to name.
     Notified(Option<BTreeSet<String>>),
@@ -96,19 +97,19 @@ pub enum RegistryRequest {
     DefaultsChanged,
     /// The catalog has reached this version.
     CatalogChanged(u64),
-    /// What all sessions do.
+    /// The activity of all sessions.
     Activity,
-    /// The sums of statements.
+    /// The statement statistics.
     Statements,
-    /// They are to begin anew.
+    /// Resets the statement statistics.
     ResetStatements,
-    /// Those of tables.
+    /// The table counters.
     Tables,
     /// The counters of the database. Release 0.3 does not answer it.
     DatabaseCounters,
     /// The sampled transactions. Needs feature level 4.
     Traces,
-    /// The sums of statements, with their requests. Needs feature level 4.
+    /// The statement statistics, with their request counts. Needs feature level 4.
     StatementsWithRequests,
     /// Whether a session exists. Needs feature level 4.
     SessionExists(SessionToken),
@@ -128,7 +129,7 @@ pub enum RegistryResponse {
     StatementsWithRequests(Vec<(Option<RequestCounts>, StatementStats)>),
 }
 
-/// What a session holds and wants.
+/// The locks that a session holds or waits for.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SessionLocks {
     pub token: SessionToken,
@@ -152,9 +153,9 @@ pub struct SessionDefault {
 #[derive(Debug, Default)]
 pub struct CachedDefaults {
     pub all: Vec<SessionDefault>,
-    /// When, in seconds of the wall clock; `None` if they are to be read again.
+    /// The time of the read, in wall-clock seconds; `None` if they must be read again.
     pub read_at: Option<i64>,
-    /// How often it was told that they have changed.
+    /// The number of change notifications received.
     pub changes: u64,
 }
 
@@ -167,14 +168,14 @@ struct Totals {
 
 type SessionMap = Mutex<HashMap<SessionToken, Weak<SessionEntry>>>;
 
-/// See the module's text.
+/// The sessions of one gateway in one database, and the statistics and caches that they share.
 #[derive(Default)]
 pub struct SessionRegistry {
     /// This gateway's table statistics.
     pub table_statistics: StatisticsCache,
     sessions: Arc<SessionMap>,
     defaults: Mutex<CachedDefaults>,
-    /// The highest version of the catalog that was announced and not looked for yet.
+    /// The highest catalog version that was announced and not yet fetched.
     announced_version: AtomicU64,
     pub statements: Statements,
     pub traces: Traces,
@@ -182,7 +183,7 @@ pub struct SessionRegistry {
     ended_totals: Arc<Mutex<Totals>>,
 }
 
-/// What a session shares with the board.
+/// The state that a session shares with the registry.
 pub struct SessionEntry {
     sessions: Arc<SessionMap>,
     pub token: SessionToken,
@@ -207,7 +208,7 @@ pub struct SharedState {
     pub advisory_locks: BTreeMap<AdvisoryLock, bool>,
     pub waiting_for: Option<AdvisoryLock>,
     pub channels: BTreeSet<String>,
-    /// Dropped when the claim goes.
+    /// Dropped when the lock is released, which wakes the waiters.
     watchers: Vec<(AdvisoryLock, oneshot::Sender<()>)>,
 }
 
@@ -227,7 +228,7 @@ impl SessionEntry {
     fn add_counters_to(&self, totals: &mut Totals) {
         let activity = self.activity();
         activity.tables.iter().for_each(|(table, used)| *totals.tables.entry(*table).or_default() += *used);
-        // Without a process id it is the instance's own.
+        // A session without a process id is internal.
         if self.process_id > 0 {
             totals.database += activity.database;
         }
@@ -302,23 +303,23 @@ impl SessionRegistry {
         locked(&self.defaults)
     }
 
-    /// What tells a board of a new version of the catalog.
+    /// The request that announces a new catalog version to a registry.
     pub fn encode_catalog_change(version: u64) -> Bytes {
         postcard::to_stdvec(&RegistryRequest::CatalogChanged(version)).expect("a number always serialises").into()
     }
 
-    /// A version of the catalog that another gateway has committed; 0 if there is no news.
+    /// A version of the catalog that another gateway has committed; 0 if none is pending.
     pub fn announced_catalog_version(&self) -> u64 {
         self.announced_version.load(Ordering::Relaxed)
     }
 
-    /// That version was looked for, with or without success.
+    /// Records an attempt to fetch that version, successful or not.
     pub fn clear_announced_version(&self, version: u64) {
         // A later one stays.
         let _ = self.announced_version.compare_exchange(version, 0, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    /// Taken out before they are looked at: the last reference to one may be dropped here, and that needs the mutex.
+    /// Returns a copy of the list, because dropping the last reference to an entry needs the mutex.
     fn sessions(&self) -> Vec<Arc<SessionEntry>> {
         locked(&self.sessions).values().filter_map(Weak::upgrade).collect()
     }
@@ -334,7 +335,8 @@ impl SessionRegistry {
         locked(&self.sessions).get(&token).and_then(Weak::upgrade)
     }
 
-    /// Answers a session of any gateway. That may take as long as a lock is held: the caller bounds it.
+    /// Handles a request from a session of any gateway. This may wait as long as a lock is held, so the caller sets a
+    /// timeout.
     pub async fn handle_request(&self, request: &[u8]) -> Option<Bytes> {
         let yes_or_no = |yes| if yes { RegistryResponse::Yes } else { RegistryResponse::No };
         let response = match postcard::from_bytes(request).ok()? {
@@ -382,7 +384,7 @@ impl SessionRegistry {
             RegistryRequest::Activity => {
                 let shown =
                     |session: &Arc<SessionEntry>| session.activity().snapshot(session.process_id, &session.user);
-                // Without a process id it is the instance's own.
+                // A session without a process id is internal.
                 RegistryResponse::Activity(
                     self.sessions().iter().filter(|session| session.process_id > 0).map(shown).collect(),
                 )

@@ -1,6 +1,7 @@
-//! What the sessions of one gateway do and have done: each one's statement, and sums by statement and by table.
+//! The activity of one gateway's sessions: each session's current statement, and totals by statement and by table.
 //!
-//! It is in memory alone, and begins anew with the process. Times are measured by the monotonic clock, and become moments when they are asked for.
+//! The statistics are only in memory, and restart with the process. Times are measured by the monotonic clock, and
+//! converted to timestamps on request.
 
 pub mod advice;
 pub mod traces;
@@ -17,10 +18,10 @@ use serde::{Deserialize, Serialize};
 use crate::parse::Source;
 use crate::value::timestamp_from_system;
 
-/// Statements of which a gateway keeps sums in one database. Beyond it, those go that were called least.
+/// The most statements for which a gateway keeps totals in one database. The least called ones are evicted.
 const STATEMENTS_MAX: usize = 2000;
 
-/// What a session is doing, in the words of `pg_stat_activity`.
+/// A session's state in `pg_stat_activity`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum State {
     #[default]
@@ -45,13 +46,13 @@ impl State {
 struct CurrentStatement {
     source: Arc<Source>,
     began: Instant,
-    /// Where it is counted; taken when it has been.
+    /// The counters to add it to; `None` once it has been counted.
     counters: Option<Arc<Counters>>,
-    /// More of its rows were asked for: that is no further call.
+    /// The client is fetching more of its rows, which does not count as another call.
     is_resumed: bool,
 }
 
-/// What one session does.
+/// The activity of one session.
 pub struct Activity {
     pub client: Option<SocketAddr>,
     pub application_name: String,
@@ -65,7 +66,7 @@ pub struct Activity {
     statement: Option<CurrentStatement>,
 }
 
-/// The same as others are told it. Times are those of `timestamptz`.
+/// An [`Activity`] as it is sent to other sessions. Times are `timestamptz` values.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SessionActivity {
     pub process_id: i32,
@@ -82,21 +83,21 @@ pub struct SessionActivity {
     pub cpu_time: Duration,
 }
 
-/// A statement that has taken long.
+/// A statement that exceeded the threshold of the slow statement log.
 #[derive(Clone, Debug)]
 pub struct SlowStatement {
     /// Without its constants.
     pub text: String,
     /// From its beginning to its last row.
     pub duration: Duration,
-    /// That it gave or changed.
+    /// The rows returned or changed.
     pub rows: u64,
-    /// What its session held at the end, and what it has taken.
+    /// The resources that its session held at the end, and those that the statement consumed.
     pub usage: Usage,
 }
 
 impl Activity {
-    /// That of a session whose work this thread is doing.
+    /// Creates the activity of the session that this thread is working for.
     #[expect(clippy::new_without_default, reason = "it reads the clock and the thread's memory account")]
     pub fn new() -> Activity {
         let now = Instant::now();
@@ -138,7 +139,7 @@ impl Activity {
         })
     }
 
-    /// It is its client's turn.
+    /// Records that the session is waiting for its client.
     pub fn set_idle(&mut self, state: State) {
         self.state.0 = state;
         if state == State::Idle {
@@ -199,11 +200,11 @@ impl std::ops::AddAssign for DatabaseCounters {
     }
 }
 
-/// What statements did with a table, whether or not their transactions were committed.
+/// The accesses to a table, whether or not their transactions committed.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct TableCounters {
     pub scans: u64,
-    /// Readings by keys, by a range of them, or by an index.
+    /// Reads by key, by key range, or through an index.
     pub lookups: u64,
     pub inserted: u64,
     pub updated: u64,
@@ -220,7 +221,7 @@ impl std::ops::AddAssign for TableCounters {
     }
 }
 
-/// Of all runs of a statement by one user. Times are nanoseconds.
+/// The totals of all runs of a statement by one user. Times are nanoseconds.
 #[derive(Debug, Default)]
 pub struct Counters {
     text: String,
@@ -242,18 +243,18 @@ pub struct RequestCounts {
     pub two_phase_commits: u64,
 }
 
-/// The same as others are told it.
+/// A statement's totals as they are sent to other sessions.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct StatementStats {
     pub user: String,
     pub text: String,
-    /// Those that have succeeded, and their time; as in PostgreSQL.
+    /// Only successful runs count for the calls and their time, as in PostgreSQL.
     pub calls: u64,
     pub time: Duration,
     pub max_time: Duration,
     pub rows: u64,
     pub failures: u64,
-    /// Of all.
+    /// The CPU time of all runs, failed ones included.
     pub cpu_time: Duration,
     pub spilled: u64,
     /// `None` below feature level 4. It is sent beside the rest, whose format older releases read.
@@ -302,7 +303,7 @@ impl Counters {
 /// By user and fingerprint.
 type CountersByStatement = HashMap<(Arc<str>, u64), Arc<Counters>>;
 
-/// The sums of a gateway.
+/// The statement statistics of a gateway.
 #[derive(Default)]
 pub struct Statements(Mutex<CountersByStatement>);
 
@@ -311,7 +312,7 @@ impl Statements {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where a statement is counted.
+    /// The counters of a statement.
     pub fn counters_for(&self, user: &Arc<str>, source: &Source) -> Arc<Counters> {
         let key = (user.clone(), source.fingerprint);
         if let Some(known) = self.all().get(&key) {
@@ -320,7 +321,7 @@ impl Statements {
         let new = Arc::new(Counters { text: source.normalised(), ..Counters::default() });
         let mut all = self.all();
         if all.len() >= STATEMENTS_MAX {
-            // A quarter at once, so that this is rare; last those that some session has at hand.
+            // Evicts a quarter at once, so that this is rare. Counters that a session still references go last.
             let worth = |counters: &Arc<Counters>| (Arc::strong_count(counters) > 1, counters.calls.load(Relaxed));
             let mut keys: Vec<_> = all.iter().map(|(key, counters)| (worth(counters), key.clone())).collect();
             keys.select_nth_unstable(STATEMENTS_MAX / 4).0.iter().for_each(|(_, key)| drop(all.remove(key)));

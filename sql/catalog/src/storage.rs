@@ -52,7 +52,8 @@ pub use crate::settings::Isolation;
 /// Where rows live.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Placement {
-    /// In the replica set that owns this slot of the distribution map (hash-distributed tables by key, and homes).
+    /// In the replica set that owns this slot of the distribution map (a key of a hash-distributed table, or a table
+    /// with a home slot).
     Slot(u16),
     /// In every replica set: for scans of hash-distributed tables.
     AllSlots,
@@ -61,7 +62,7 @@ pub enum Placement {
 }
 
 impl Placement {
-    /// Where a table's rows and entries are when nothing more is known.
+    /// The placement that covers all rows and index entries of a table.
     pub fn of_all(table: &Table) -> Placement {
         match table.home {
             Some(slot) => Placement::Slot(slot),
@@ -70,8 +71,9 @@ impl Placement {
         }
     }
 
-    /// Where the entries are whose first parts have these values. [`Placement::AllSlots`] if they lie beside rows that may be anywhere; the key of such
-    /// an entry ends with that of its row. Those with NULL do so in a global index too, lest they all meet in one slot.
+    /// The placement of the index entries whose leading parts have these values. It is [`Placement::AllSlots`] if the
+    /// entries are stored with rows that may be anywhere; such an entry's key ends with its row's key. Entries with
+    /// NULL are stored that way in a global index too, so that they do not all land in one slot.
     pub fn of_entries(table: &Table, index: &Index, values: &[Value]) -> Result<Placement, Error> {
         let hashed: Option<Vec<&Value>> = match &table.distribution {
             _ if table.home.is_some() => None,
@@ -87,10 +89,11 @@ impl Placement {
         hashed.map_or(Ok(Placement::of_all(table)), |values| key::slot(values).map(Placement::Slot))
     }
 
-    /// Where the row of a key is. The key and the description of its table have to be enough for this, so that rows can be moved without being decoded.
+    /// The placement of the row with this key. It must follow from the key and the table's descriptor alone, so that
+    /// rows can be moved without being decoded.
     ///
     /// # Errors
-    /// XX001 for bytes that are no key of the table.
+    /// XX001 if the bytes are not a key of the table.
     pub fn of_key(table: &Table, key: &[u8]) -> Result<Placement, Error> {
         let damaged = || Error::corrupted(format!("a key of table \"{}\" is damaged", table.name));
         let columns = key.get(key::STORAGE_ID_LENGTH..).ok_or_else(damaged)?;
@@ -120,14 +123,15 @@ pub struct StoredRow {
     pub value: Bytes,
 }
 
-/// A piece of a scan, perhaps an empty one. Rows of one page are in key order (descending for reverse scans) if the scan asked for `ordered`.
+/// One page of a scan, possibly empty. If the scan is `ordered`, the rows are in key order, descending for a reverse
+/// scan.
 #[derive(Clone, Debug, Default)]
 pub struct ScanPage {
-    /// The rows, at most as many as the implementation finds handy (about 1 MiB).
+    /// The rows. The implementation chooses the page size, about 1 MiB.
     pub rows: Vec<StoredRow>,
-    /// What the scan's program gave, if it was run; then there are no rows.
+    /// The output of the pushdown plan, if it was run. `rows` is then empty.
     pub output: Option<Bytes>,
-    /// Hand this back to go on; `None` when the scan is complete.
+    /// The cursor for the next page; `None` when the scan is complete.
     pub next: Option<ScanCursor>,
 }
 
@@ -135,10 +139,10 @@ pub struct ScanPage {
 #[derive(Clone, Debug)]
 pub struct ScanCursor(pub Bytes);
 
-/// What to scan.
+/// A request to scan a range of keys.
 #[derive(Clone, Debug)]
 pub struct Scan {
-    /// Where.
+    /// The replica sets to read.
     pub placement: Placement,
     /// Whole keys, start inclusive, end exclusive.
     pub range: Range<Bytes>,
@@ -146,13 +150,14 @@ pub struct Scan {
     pub ordered: bool,
     /// Descending order; implies `ordered`.
     pub reverse: bool,
-    /// A hint how many rows are wanted in all.
+    /// A hint: the total number of rows that the caller wants.
     pub limit: Option<u64>,
     /// The pushdown plan (`quorate_sql_plan::pushdown`). Each page says whether the implementation applied it.
     pub pushdown: Option<Bytes>,
-    /// A program whose filter a row has to pass to matter to the statement. Changes of other rows need not be conflicts.
+    /// A pushdown plan whose filter selects the rows that matter to the statement. Changes of other rows need not be
+    /// conflicts.
     pub condition: Option<Bytes>,
-    /// Few rows are expected: it is validated like a read by key, and worth no snapshot of all replica sets.
+    /// Few rows are expected, so the scan is validated like a read by key, and takes no global read snapshot.
     pub short: bool,
     /// As [`ReadMode::Client`].
     pub client: bool,

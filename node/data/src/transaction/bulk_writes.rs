@@ -7,7 +7,7 @@ use quorate_sql::table_statistics::{Purpose, StatisticsCache};
 
 use super::id_set::IdSet;
 
-/// A transaction is a bulk write from so many keys on.
+/// A transaction that writes at least this many keys is a bulk write.
 const BULK_KEYS: u32 = 1000;
 
 #[derive(Default)]

@@ -207,7 +207,7 @@ impl SessionTransaction {
         newer.rows.get(&id) == self.catalog_snapshot.rows.get(&id) || !self.affects(newer, id, test)
     }
 
-    /// Whether rows have moved between the transaction's catalog and `newer`, or `test` objects to a row's change.
+    /// Whether rows have moved between the transaction's catalog and `newer`, or `test` rejects a row's change.
     pub(super) fn affects(&self, newer: &CatalogSnapshot, id: u32, test: fn(&Catalog, &Catalog, u32) -> bool) -> bool {
         newer.map.routing_version != self.catalog_snapshot.map.routing_version
             || test(&newer.catalog, &self.catalog_snapshot.catalog, id)
@@ -226,8 +226,8 @@ impl SessionTransaction {
         }
     }
 
-    /// Has a row that is not a table's checked by the end of the running statement, since the commit may accept
-    /// changes.
+    /// Schedules the check of a catalog row that is not a table's for the end of the running statement, since the
+    /// commit may accept changes.
     pub(super) fn check_with_statement(&mut self, id: u32) {
         let has_table = self.statement.has_table;
         let is_new = self.checks.pending.contains(id) && !self.accepts_changes(id);

@@ -105,7 +105,7 @@ impl SessionTransaction {
         Err(self.require_all_sets().err().unwrap_or(failure))
     }
 
-    /// DDL needs all sets, and its client shall not wait twice for one that is down.
+    /// DDL needs all sets, and its client should not wait twice for one that is down.
     fn require_all_sets(&self) -> Result<(), Error> {
         self.found_down.map_or(Ok(()), |set| Err(self.fail()(TxnError::Unavailable { set })))
     }

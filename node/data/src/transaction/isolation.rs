@@ -338,8 +338,9 @@ impl SessionTransaction {
         Ok(())
     }
 
-    /// At READ COMMITTED, fixes the statement's moment before it may wait for a lock. A validation after the wait would
-    /// fail on the lock holder's changes, and the retry would find rows that did not match when the statement began.
+    /// At READ COMMITTED, fixes the statement's snapshot before it may wait for a lock. A validation after the wait
+    /// would fail on the lock holder's changes, and the retry would find rows that did not match when the statement
+    /// began.
     pub(super) async fn validate_before_locking(&mut self) -> Result<(), Error> {
         match self.weak.as_mut().filter(|weak| weak.isolation == Isolation::ReadCommitted) {
             Some(weak) => weak.read_view.view.validate().await.map_err(self.fail()),

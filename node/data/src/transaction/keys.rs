@@ -36,7 +36,7 @@ impl SessionTransaction {
         }
         match mode {
             ReadMode::Lock(how) => return Box::pin(self.lock_keys(keys, how, true)).await,
-            // The statement has removed these unique keys. A rival's lock on one would only make it retry.
+            // The statement has removed these unique keys. Another transaction's lock on one would only make it retry.
             ReadMode::UniqueCheck | ReadMode::UniqueRemoval
                 if self.is_retried_transparently() && self.has_deleted(keys) =>
             {
@@ -121,7 +121,7 @@ impl SessionTransaction {
     pub(super) fn lock_mode(&self, strength: LockStrength) -> LockMode {
         match strength {
             _ if !self.locks.queues => LockMode::Exclusive,
-            // At SERIALIZABLE the row is validated, so an update of it had better wait.
+            // At SERIALIZABLE the row is validated, so an update of it should wait.
             LockStrength::KeyShare if self.locks.has_lock_modes && self.weak.is_some() && !self.locks.strict_locks => {
                 LockMode::KeyShare
             }
@@ -135,8 +135,8 @@ impl SessionTransaction {
         }
     }
 
-    /// Locks keys. `is_client_read` means that the client sees the rows, so at REPEATABLE READ they must not be newer than its
-    /// view.
+    /// Locks keys. `is_client_read` means that the client sees the rows, so at REPEATABLE READ they must not be newer
+    /// than its view.
     async fn lock_keys(
         &mut self,
         keys: &[(Placement, Bytes)],

@@ -83,7 +83,7 @@ impl SessionTransaction {
         is_taken
     }
 
-    /// Whether a request for so many more locks must abort instead of waiting. Ends the optimism of a large statement.
+    /// Whether a request for `keys` more locks must abort instead of waiting. Ends the optimism of a large statement.
     pub(super) async fn aborts_on_held_locks(&mut self, keys: usize) -> Result<bool, Error> {
         let Some(optimistic) = &mut self.statement.optimistic else { return Ok(false) };
         optimistic.keys += keys;

@@ -29,7 +29,7 @@ const PUSHDOWN_ROWS: u32 = 65_536;
 const PUSHDOWN_BYTES: u32 = 16 << 20;
 /// The first page is short, because nothing is read in parallel with it.
 const FIRST_PUSHDOWN_ROWS: u32 = 4096;
-/// An unordered scan reads ahead in so many sets at a time.
+/// An unordered scan reads ahead in this many sets at a time.
 const SETS_AHEAD: usize = 16;
 /// The minimum number of rows in a page that is filtered by slot.
 const FILTERED_ROWS_MIN: u32 = 64;
@@ -113,7 +113,7 @@ impl SessionTransaction {
         from: Option<ScanCursor>,
     ) -> Result<ScanPage, Error> {
         if scan.short && sets.len() > 1 {
-            // The outputs of an unordered program cannot be merged, and a few rows are cheap to send as they are.
+            // The outputs of an unordered pushdown plan cannot be merged, and a few rows are cheap to send as they are.
             return self.scan_merged(sets, &Scan { pushdown: None, ..scan.clone() }, from).await;
         }
         let (mut progress, is_first) = (self.scans.resume(from.as_ref()), from.is_none());

@@ -91,7 +91,7 @@ impl SessionTransaction {
         Ok(())
     }
 
-    /// Whether `holder` has got a partial cut. `None` if a cut through all sets is needed.
+    /// Whether `holder` got a snapshot of only some sets. `None` if a global read snapshot is needed.
     async fn take_partial_snapshot(&mut self, holder: &mut ReadView) -> Result<Option<bool>, Error> {
         let catalog_snapshot = self.catalog_snapshot.clone();
         let is_settled = catalog_snapshot.map.closed.is_empty()

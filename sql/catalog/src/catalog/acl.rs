@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use crate::keywords::quote_ident;
 use crate::parse::privileges::{ObjectKind, Privileges};
 
-/// Who may do what with a table, a sequence, the schema or the database.
+/// The owner and the privileges of a table, a sequence, a schema or the database.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acl {
-    /// `None`: it is the superusers'.
+    /// `None` if the superusers own it.
     pub owner: Option<String>,
-    /// None is empty, and none is there twice.
+    /// No item is empty or duplicated.
     pub grants: Vec<AclItem>,
     /// The privileges that the owner has revoked from itself.
     #[serde(skip)]
@@ -25,7 +25,7 @@ pub struct Acl {
 pub struct AclItem {
     /// `None` for PUBLIC.
     pub grantee: Option<String>,
-    /// The id of a column; `None` for the whole.
+    /// The id of a column; `None` for the whole object.
     pub column: Option<usize>,
     pub privileges: Privileges,
     /// The privileges among those that it may pass on.
@@ -133,7 +133,7 @@ impl Acl {
         !self.withheld.is_empty() || self.grants.iter().any(is_new)
     }
 
-    /// Whether somebody may have a privilege on the whole by this one, and not by `other`.
+    /// Whether this ACL may give some role a privilege on the whole object that `other` does not.
     pub fn grants_more_than(&self, other: &Acl, privilege: Privileges) -> bool {
         let holders = |acl: &Acl| -> Vec<Option<String>> {
             let granted = acl.grants.iter().filter(|known| known.privileges.has_any(privilege));
@@ -212,13 +212,13 @@ pub fn system_table_acl(name: &str) -> Acl {
 /// The withheld privileges of an [`Acl`], and the grant options and the grantor of each grant.
 pub(super) type AclExtension = (Privileges, Vec<(Privileges, Option<String>)>);
 
-/// What is not about single relations.
+/// The privileges and properties of the database as a whole.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseAcl {
     pub database: Acl,
     /// The privileges on the initial schema while that has no row of its own. The owner is that of the database.
     pub schema: Acl,
-    /// What new tables and sequences begin with, by their owners.
+    /// The default privileges of new tables and sequences, by owner.
     pub defaults: Vec<(ObjectKind, Acl)>,
     /// COMMENT ON DATABASE.
     #[serde(skip)]
@@ -229,7 +229,7 @@ pub struct DatabaseAcl {
 }
 
 impl Default for DatabaseAcl {
-    /// As PostgreSQL 15: everybody may connect and look for tables, and nobody may make one.
+    /// As in PostgreSQL 15, every role may connect and look up tables, but not create any.
     fn default() -> DatabaseAcl {
         DatabaseAcl {
             database: Acl::granted_to_public(Privileges::CONNECT | Privileges::TEMPORARY),
@@ -242,7 +242,7 @@ impl Default for DatabaseAcl {
 }
 
 impl DatabaseAcl {
-    /// Under which it is stored, below those of all relations.
+    /// The id of its catalog row, below those of all relations.
     pub const ID: u32 = 1;
 
     /// Whether it has default privileges for routines, which binaries below feature level 3 cannot decode.
@@ -272,7 +272,7 @@ impl DatabaseAcl {
         self
     }
 
-    /// That of a new relation.
+    /// The ACL of a new relation.
     pub fn for_new_relation(&self, kind: ObjectKind, owner: Option<String>) -> Acl {
         let default = self.defaults.iter().find(|(of, acl)| *of == kind && acl.owner == owner);
         default.map_or(Acl::initial(kind, owner), |(_, acl)| acl.clone())

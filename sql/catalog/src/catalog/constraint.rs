@@ -17,7 +17,7 @@ pub struct Check {
     pub id: u32,
     pub name: String,
     pub expression: String,
-    /// It holds for the rows from before it, too.
+    /// The rows that predate the constraint satisfy it too.
     pub valid: bool,
     /// The oldest semantics under which a row may have passed it.
     #[serde(skip)]
@@ -36,22 +36,23 @@ pub struct ForeignKey {
     pub parent: u32,
     /// The parent's columns, one for each of `columns`.
     pub referenced: Vec<usize>,
-    /// The parent's index whose entries say that a key is there.
+    /// The parent's index whose entries prove that a key exists.
     pub index: u32,
     pub match_full: bool,
     pub on_update: Action,
     pub on_delete: Action,
-    /// What ON DELETE SET sets; none for all columns.
+    /// The columns that ON DELETE SET changes; empty for all.
     pub set_on_delete: Vec<usize>,
     pub timing: Timing,
-    /// It holds for the rows from before it, too.
+    /// The rows that predate the constraint satisfy it too.
     pub valid: bool,
     /// NOT ENFORCED. Such a key is never `valid`.
     #[serde(skip)]
     pub is_unenforced: bool,
 }
 
-/// A foreign key as its parent knows it. So the parent's description changes with a new child, and who planned with the old one is found out (rule 14).
+/// A foreign key as its parent table records it. A new child thus changes the parent's descriptor, which invalidates
+/// statements planned with the old one (rule 14, catalog validation).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reference {
     pub child: u32,
@@ -62,7 +63,7 @@ pub struct Reference {
     pub is_unenforced: bool,
 }
 
-/// A foreign key with all that it names.
+/// A foreign key with its tables and its index resolved.
 #[derive(Clone, Copy)]
 pub struct Link<'c> {
     pub child: &'c Table,
@@ -117,7 +118,7 @@ impl Constraint<'_> {
         }
     }
 
-    /// As SQL calls it.
+    /// The kind of constraint, as SQL names it.
     pub fn kind(&self) -> &'static str {
         match self {
             Constraint::Key(index) if index.declared_role() == Role::Primary => "PRIMARY KEY",

@@ -1,4 +1,4 @@
-//! What is in the catalog as SQL text, in the words of PostgreSQL's `pg_get_*def` functions.
+//! Prints catalog objects as SQL, like PostgreSQL's `pg_get_*def` functions.
 
 use super::{Catalog, Constraint, Index, Role, Table};
 use crate::keywords::quote_ident;

@@ -118,7 +118,8 @@ impl Table {
     /// Adds a column at the end, without its default.
     ///
     /// # Errors
-    /// 42701 if there is one of that name, 42P16 for a type that no column may have, 54011 if there are too many, dropped ones counted.
+    /// 42701 if there is one of that name, 42P16 for a type that no column may have, 54011 if there are too many,
+    /// dropped ones counted.
     pub fn add_column(&mut self, definition: &ColumnDefinition) -> Result<(), Error> {
         if self.layout.len() >= MAX_COLUMNS {
             return Err(Error::new(

@@ -35,7 +35,7 @@ const EXTENDED_ACL: u8 = 12;
 /// As [`DESCRIPTOR`], for a table whose placement depends on fields that earlier binaries would ignore.
 const PLACED_DESCRIPTOR: u8 = 10;
 
-/// What one row of the catalog describes.
+/// The content of one catalog row.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ObjectDescriptor {
     /// A table with its indexes and constraints.
@@ -72,7 +72,7 @@ pub struct NameRow {
     pub(super) objects: Vec<u32>,
 }
 
-/// What ANALYZE found of the indexes of a table.
+/// The statistics that ANALYZE collected for the indexes of a table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableStatistics {
     pub(super) table: u32,
@@ -136,13 +136,13 @@ impl ObjectDescriptor {
         (!oids::is_name_row(id)).then(|| oids::table_of_index(id).unwrap_or(oids::index(id)))
     }
 
-    /// Of a table, the same so many versions later: whoever has planned with this one has to plan again.
+    /// For a table, a copy that is `versions` later, so that statements planned with this one are planned again.
     pub fn with_version_bump(self, versions: u32) -> Option<ObjectDescriptor> {
         let ObjectDescriptor::Table(table) = self else { return None };
         Some(ObjectDescriptor::Table(Table { version: table.version + versions, ..table }))
     }
 
-    /// What there is in it that needs feature level 2, for the refusal.
+    /// The feature in it that needs feature level 2, for the error message.
     pub fn feature_of_level_2(&self) -> Option<&'static str> {
         match self {
             ObjectDescriptor::Table(table) => feature_of_level_2(table),
@@ -223,7 +223,7 @@ impl ObjectDescriptor {
         all.filter(|semantics| *semantics != Semantics::default()).map(Semantics::level).fold(to_decode, u32::max)
     }
 
-    /// The stored form in a grid at this feature level. It never loses content, so it may need a higher level.
+    /// The on-disk format in a grid at this feature level. It never loses content, so it may need a higher level.
     pub fn encode(&self, level: u32) -> Vec<u8> {
         let is_positional = level < Feature::Descriptors.level() && self.feature_of_level_3().is_none();
         match self {
@@ -246,10 +246,10 @@ impl ObjectDescriptor {
         }
     }
 
-    /// Reads the stored form.
+    /// Decodes a stored row.
     ///
     /// # Errors
-    /// XX001 if the bytes are none.
+    /// XX001 if the bytes are invalid.
     pub fn decode(mut bytes: &[u8]) -> Result<ObjectDescriptor, Error> {
         let descriptor = match take(&mut bytes)? {
             form @ (TABLE | CONSTRAINED_TABLE | TABLE_WITH_SEMANTICS) => {

@@ -1,11 +1,12 @@
-//! Indexes, and the stored form of their entries.
+//! Indexes, and the on-disk format of their entries.
 //!
-//! An entry's **key** is the index's storage id, the parts of the index's key, and, unless the entry is *exclusive*, the row's key without its storage
-//! id. Exclusive are the entries of a unique index that no second row may have: so the storage itself refuses a duplicate. A part is its value as
-//! [`crate::key`] encodes it, complemented if descending; NULL is `00` where it comes first and `FF` where it comes last.
+//! An entry's **key** is the index's storage id, the parts of the index's key, and, unless the entry is *exclusive*,
+//! the row's key without its storage id. Exclusive are the entries of a unique index that no second row may have: so
+//! the storage itself refuses a duplicate. A part is its value as [`crate::key`] encodes it, complemented if
+//! descending; NULL is `00` where it comes first and `FF` where it comes last.
 //!
-//! An entry's **value** is the length of the row's key (2 bytes), that key, and the columns of INCLUDE as a row. It changes with nothing else, so that
-//! reading an entry conflicts with no other update of its row.
+//! An entry's **value** is the length of the row's key (2 bytes), that key, and the columns of INCLUDE as a row. It
+//! changes with nothing else, so that reading an entry conflicts with no other update of its row.
 //!
 //! The keys of an [inverted](Index::is_inverted) index hold terms instead of parts; see `plan::inverted`.
 
@@ -33,16 +34,16 @@ use crate::value::Value;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Index {
-    /// For life, its `oid`.
+    /// Its `oid`, which never changes.
     pub id: u32,
-    /// With which the keys of its entries begin.
+    /// The prefix of its entries' keys.
     pub storage_id: u32,
     pub name: String,
     pub role: Role,
     pub unique: bool,
     pub nulls_not_distinct: bool,
     pub timing: Timing,
-    /// GLOBAL was asked for; see [`Index::is_global`].
+    /// GLOBAL was specified; see [`Index::is_global`].
     pub global: bool,
     pub keys: Vec<IndexKey>,
     /// Ids of columns.
@@ -91,7 +92,7 @@ pub struct ExclusionOperator {
     pub position: usize,
 }
 
-/// What an index is there for.
+/// The purpose of an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
     /// CREATE INDEX.
@@ -119,7 +120,7 @@ pub struct IndexKey {
     pub order: KeyOrder,
 }
 
-/// What ANALYZE found.
+/// The statistics that ANALYZE collected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Statistics {
     pub entries: u64,
@@ -130,7 +131,7 @@ pub struct Statistics {
 }
 
 impl Statistics {
-    /// So much of a key is kept.
+    /// The number of leading key bytes that a quantile keeps.
     pub const QUANTILE_BYTES: usize = 24;
 }
 
@@ -174,7 +175,7 @@ impl IndexKey {
 }
 
 impl Index {
-    /// With what the keys of all entries begin whose first parts have these values.
+    /// The key prefix of all entries whose leading parts have these values.
     pub fn prefix(&self, values: &[Value]) -> Result<Vec<u8>, Error> {
         let mut out = Vec::with_capacity(32);
         out.extend_from_slice(&key::storage_prefix(self.storage_id));
@@ -198,12 +199,13 @@ impl Index {
         self.unique && self.timing == Timing::NotDeferrable && self.is_full_key(values)
     }
 
-    /// The place of a column among the parts, by its id.
+    /// The position of a column among the parts, by its id.
     pub fn key_position(&self, column: usize) -> Option<usize> {
         self.keys.iter().position(|part| part.column() == Some(column))
     }
 
-    /// Whether entries lie in the slot of their own values, not beside their rows: as they must where equal ones could else lie apart.
+    /// Whether entries are stored in the slot of their own values, and not with their rows. That is required where
+    /// equal values could otherwise be in different slots.
     pub fn is_global(&self, table: &Table) -> bool {
         let has_all = |hash: &[usize]| hash.iter().all(|column| self.key_position(table.columns[*column].id).is_some());
         match &table.distribution {
@@ -295,7 +297,7 @@ impl Index {
         (self.unique || self.role == Role::Exclusion) && !self.building
     }
 
-    /// Whether anything of it is made of the column at this position.
+    /// Whether its definition uses the column at this position.
     pub fn uses(&self, table: &Table, column: usize) -> bool {
         let column = &table.columns[column];
         let mut texts = self.keys.iter().filter_map(IndexKey::expression).chain(self.predicate.as_deref());
@@ -304,7 +306,7 @@ impl Index {
             || texts.any(|text| table.columns_in(text).contains(&column.name))
     }
 
-    /// Names and types of its columns as a relation: the parts, then those of INCLUDE. A name that comes again gets a number.
+    /// Names and types of its columns as a relation: the parts, then those of INCLUDE. A duplicate name gets a number.
     pub fn attributes(&self, table: &Table) -> Vec<(String, Type)> {
         let column = |id: &usize| (table.column_by_id(*id).name.clone(), table.layout[*id].clone());
         let parts = self.keys.iter().map(|part| match &part.indexed {
@@ -399,7 +401,8 @@ impl Table {
             .chain(self.indexes.iter().filter(|index| index.role != Role::Anchor).map(Cow::Borrowed))
     }
 
-    /// Positions of the columns of PRIMARY KEY, which under DISTRIBUTE BY REFERENCE may be fewer than [`Table::key_columns`].
+    /// Positions of the columns of PRIMARY KEY, which under DISTRIBUTE BY REFERENCE may be fewer than
+    /// [`Table::key_columns`].
     pub fn declared_key(&self) -> Vec<usize> {
         match self.indexes.iter().find(|index| index.role == Role::Primary) {
             Some(index) => index.keys.iter().filter_map(IndexKey::column).map(|id| self.position(id)).collect(),

@@ -88,13 +88,13 @@ impl Catalog {
         child_tables
     }
 
-    /// The partitions or heirs of a table, at all levels.
+    /// The partitions or child tables of a table, at all levels.
     pub fn tables_below(&self, table: &Table) -> Vec<&Arc<Table>> {
         if table.has_children() { self.child_tables_of(table) } else { self.descendants_of(table) }
     }
 
     /// A table as a statement without ONLY sees it. With children, that is a partitioned table without a key, whose
-    /// partitions are the table itself and all its heirs. Unique keys and NOT NULL need not hold in those.
+    /// partitions are the table itself and all its descendants. Unique keys and NOT NULL need not hold in those.
     pub fn with_children(&self, table: Arc<Table>) -> Arc<Table> {
         if !table.has_children() || table.is_union_of_children() {
             return table;

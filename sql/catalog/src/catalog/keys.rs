@@ -1,4 +1,4 @@
-//! What a stored key means: whose it is, its values, and how errors name it. Storage knows keys as bytes only, and asks here.
+//! Interprets stored keys: their table, their values, and their text in errors. Storage itself sees only bytes.
 
 use bytes::Bytes;
 
@@ -11,8 +11,8 @@ use crate::types::Type;
 use crate::value::Value;
 
 impl Catalog {
-    /// The table that the key of a row or an entry belongs to; `None` for keys of the system, and of what was emptied or dropped. For errors: it looks
-    /// at all tables.
+    /// The table that a row's or index entry's key belongs to; `None` for system keys and for truncated or dropped
+    /// tables. Only for errors, since it visits all tables.
     pub fn table_of_key(&self, key: &[u8]) -> Option<&Table> {
         let id = key::storage_id(key)?;
         self.tables()
@@ -53,14 +53,14 @@ impl Table {
         found.cloned().or_else(|| self.row_index())
     }
 
-    /// `(a, b)=(1, x)` for the key of a row or an entry; `None` for a hidden row id, and for what is no whole key.
+    /// `(a, b)=(1, x)` for the key of a row or an entry; `None` for a hidden row id, and for an incomplete key.
     pub fn show_key(&self, key: &[u8]) -> Option<String> {
         let index = self.index_of_key(key)?;
         let names = index_columns(self, &index, &str::to_owned)[..index.keys.len()].join(", ");
         Some(format!("({names})=({})", show_values(&index.values(key).ok()?)))
     }
 
-    /// PostgreSQL's error for a key that is there already (23505).
+    /// PostgreSQL's error for a duplicate key (23505).
     pub fn duplicate_key(&self, key: &[u8]) -> Error {
         let constraint = self.index_of_key(key).map(|index| index.name).unwrap_or_default();
         let message = format!("duplicate key value violates unique constraint \"{constraint}\"");

@@ -1,8 +1,8 @@
 //! The OIDs of what has no number in the stored catalog.
 //!
-//! The OID of a table, a sequence or an index is its id for life, counted upwards and far below 2²⁸. What belongs to it has the same number in a range of its own,
-//! so that it is stable and clashes with nothing. System tables have PostgreSQL's OIDs, and a second one in a range of
-//! their own for a database in which an older relation has the first.
+//! The OID of a table, a sequence or an index is its id for life, counted upwards and far below 2²⁸. What belongs to it
+//! has the same number in a range of its own, so that it is stable and clashes with nothing. System tables have
+//! PostgreSQL's OIDs, and a second one in a range of their own for a database in which an older relation has the first.
 //! Types, schemas, access methods and collations have PostgreSQL's numbers: each is looked up in a catalog of its own.
 
 /// The schema `public`.
@@ -65,7 +65,8 @@ pub fn constraint(id: u32) -> u32 {
     CONSTRAINTS | id
 }
 
-/// The default of a column, by its number in the table; a table has at most 1600. Unique among the first million tables.
+/// The default of a column, by its number in the table; a table has at most 1600. Unique among the first million
+/// tables.
 pub fn default(table: u32, column: u32) -> u32 {
     DEFAULTS | (table << 11 & !DEFAULTS) | column
 }

@@ -1,6 +1,7 @@
-//! The roles of the grid as a gateway knows them, and what follows from being one.
+//! The grid's roles as a gateway knows them, and the rights that follow from them.
 //!
-//! Until an operator secures the grid it is *open*: whoever connects is a superuser, under whatever name, unless it asks to be less by SET ROLE.
+//! Until an operator secures the grid, it is *open*: every client is a superuser under any name, unless it lowers its
+//! rights with SET ROLE.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,13 +13,13 @@ use crate::parse::Verifier;
 use crate::parse::privileges::{ObjectKind, Privileges};
 use crate::parse::roles::RoleName;
 
-/// Stands as the owner of what has none, where that is not the session's user.
+/// The name shown as the owner of an object without one, unless the session's user is shown.
 const SUPERUSERS: &str = "pg_superusers";
 
 /// A role, with PostgreSQL's attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GridRole {
-    /// Never given twice; 0 in one that is to be made.
+    /// Never reused; 0 in a role that is yet to be created.
     pub oid: u32,
     /// SUPERUSER.
     pub superuser: bool,
@@ -34,9 +35,9 @@ pub struct GridRole {
     pub login: bool,
     /// INHERIT.
     pub inherits: bool,
-    /// Of its password.
+    /// The verifier of its password.
     pub verifier: Option<Verifier>,
-    /// When the password ends, as a `timestamptz`.
+    /// When the password expires, as a `timestamptz`.
     pub valid_until: Option<i64>,
     /// The roles that it is a member of, each with ADMIN OPTION or not.
     pub member_of: BTreeMap<String, bool>,
@@ -53,14 +54,14 @@ pub struct Roles {
     pub seed: Option<Vec<u8>>,
 }
 
-/// Roles that are to be made, replaced or dropped.
+/// Roles that are to be created, replaced or dropped.
 #[derive(Clone, Debug)]
 pub struct RolesChange {
-    /// Of the roles that it was worked out from.
+    /// The version of the roles that the change was computed from.
     pub version: u64,
-    /// What becomes of each.
+    /// The new state of each role; `None` drops it.
     pub roles: BTreeMap<String, Option<GridRole>>,
-    /// Who wants it.
+    /// The user who requested the change.
     pub by: String,
 }
 
@@ -94,7 +95,8 @@ impl Roles {
         self.get(name).ok_or_else(|| undefined_role(name))
     }
 
-    /// A role and those that it is a member of, by any steps; `inherited`: only those whose privileges it has without SET ROLE.
+    /// A role and all roles that it is a direct or indirect member of. With `inherited`, only those whose privileges it
+    /// has without SET ROLE.
     pub fn memberships_of(&self, name: &str, inherited: bool) -> BTreeSet<String> {
         let (mut found, mut next) = (BTreeSet::new(), vec![name]);
         while let Some(name) = next.pop() {
@@ -108,7 +110,7 @@ impl Roles {
     }
 }
 
-/// What a session may do as one role.
+/// The rights of a session under one role.
 pub struct Rights {
     pub roles: Arc<Roles>,
     /// The current user.
@@ -133,10 +135,10 @@ impl Rights {
         }
     }
 
-    /// Those of a session that has `authenticated` to be the role with this OID, and has SET ROLE to `role`.
+    /// The rights of a session that has `authenticated` as the role with this OID, and has SET ROLE to `role`.
     ///
     /// # Errors
-    /// 28000 if it has not proved what it has to; 42501 and 22023 for a role that it cannot be.
+    /// 28000 if it lacks the required authentication; 42501 and 22023 for a role that it cannot assume.
     pub fn of_session(
         roles: Arc<Roles>,
         user: &str,
@@ -144,7 +146,7 @@ impl Rights {
         role: Option<&str>,
     ) -> Result<Rights, Error> {
         let mut own = Rights::new(roles.clone(), user, user);
-        // No client can prove to be the first superuser: that is a session of the instance itself.
+        // No client can authenticate as the first superuser, so this is an internal session.
         if (roles.seed.is_none() && authenticated.is_none()) || authenticated == Some(oids::USER) {
             own.is_superuser = true;
         } else if authenticated.is_none() || roles.all.get(user).map(|role| role.oid) != authenticated {
@@ -196,7 +198,7 @@ impl Rights {
         self.is_superuser || self.roles.all.get(&self.user).is_some_and(|role| role.replicates)
     }
 
-    /// Those of another role; PUBLIC's for `public`. In an open grid anybody may be asked about. Errors: 42704.
+    /// The rights of another role, or of PUBLIC for `public`. An open grid accepts any name. Errors: 42704.
     pub fn for_role(&self, name: &str) -> Result<Rights, Error> {
         let mut other = Rights::new(self.roles.clone(), name, &self.session_user);
         if name != "public" && self.roles.get(name).is_none() {
@@ -218,7 +220,7 @@ impl Rights {
         self.is_superuser || self.roles.all.get(&self.user).is_some_and(|role| role.creates_databases)
     }
 
-    /// Whether it may change another role, or say who is a member of it, by its attributes.
+    /// Whether its attributes allow it to alter another role, or to change that role's members.
     pub fn manages(&self, role: &str) -> bool {
         // Otherwise CREATEROLE would lead to a superuser's rights, or to the data of all roles.
         let is_privileged =
@@ -288,7 +290,7 @@ impl Rights {
         if self.owns(acl) { Ok(()) } else { Err(permission_denied(format!("must be owner of {kind} {name}"))) }
     }
 
-    /// The name that stands for what has no owner, and for the OID of PostgreSQL's first superuser.
+    /// The name shown for objects without an owner, and for the OID of PostgreSQL's first superuser.
     pub fn first_superuser(&self) -> &str {
         let is_anybody = self.roles.seed.is_none() && !self.roles.all.contains_key(&self.session_user);
         if is_anybody { &self.session_user } else { SUPERUSERS }
@@ -322,7 +324,8 @@ impl Rights {
         self.roles.find(self.name(role)).map(|_| self.name(role).to_owned())
     }
 
-    /// The same as an owner, which has to be a role that this one could be. Errors: 42704, 42501.
+    /// As [`Rights::existing_role`], for a new owner, which must be a role that this one can assume. Errors: 42704,
+    /// 42501.
     pub fn as_owner(&self, role: &RoleName) -> Result<Option<String>, Error> {
         let name = self.name(role);
         let owner =

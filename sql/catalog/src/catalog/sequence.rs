@@ -1,4 +1,4 @@
-//! Sequences as the catalog describes them. How far they have counted is no part of any transaction: see `sequences`.
+//! The definitions of sequences. Their counters are not transactional: see `sequences` in the executor.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +9,7 @@ use crate::types::Type;
 /// A sequence. Its serde form is the frozen format of feature level 2: skip new fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sequence {
-    /// For life, its `oid`.
+    /// Its `oid`, which never changes.
     pub id: u32,
     pub name: String,
     pub ty: Type,
@@ -19,10 +19,10 @@ pub struct Sequence {
     pub version: u32,
     /// The ids of the table and the column with which it is dropped.
     pub owner: Option<(u32, usize)>,
-    /// Names the row that counts. RESTART takes another, so that it can be rolled back. Random, since ids that a transaction took and rolled back
-    /// are given again, while what it counted stays.
+    /// Identifies the counter's row. RESTART switches to a new counter, so that it can be rolled back. The value is
+    /// random, because the ids of a rolled-back transaction are reused while its counter rows remain.
     pub counter: u128,
-    /// What that counter begins with, and whether that number is taken.
+    /// The counter's initial value, and whether that value is already used.
     pub first: (i64, bool),
     /// Declared UNLOGGED. Only the catalogs show it: storage is the same.
     #[serde(skip)]
@@ -35,14 +35,14 @@ pub struct Sequence {
     pub comments: super::Comments,
 }
 
-/// How one number follows another.
+/// The parameters that determine the next value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SequenceParams {
     pub increment: i64,
     pub min: i64,
     pub max: i64,
     pub cycle: bool,
-    /// The fewest numbers that a gateway takes at once.
+    /// The fewest values that a gateway reserves at once.
     pub cache: i64,
 }
 
@@ -90,7 +90,7 @@ impl Sequence {
         super::definition::qualified_name(&self.schema.name, &self.name)
     }
 
-    /// Takes over all options but the owner. Errors: 22023.
+    /// Applies all options but the owner. Errors: 22023.
     pub fn alter(&mut self, options: &SequenceOptions) -> Result<(), Error> {
         let (was_least, was_most) = bounds(&self.ty)?;
         self.ty = options.ty.clone().unwrap_or(self.ty.clone());
@@ -99,7 +99,7 @@ impl Sequence {
         let old = self.params;
         let increment = options.increment.unwrap_or(old.increment);
         let (no_min, no_max) = if increment > 0 { (1, most) } else { (least, -1) };
-        // Bounds that were the type's own go with the type.
+        // Bounds that were the old type's limits become the new type's.
         let min = options.min.map_or(if old.min == was_least { least } else { old.min }, |min| min.unwrap_or(no_min));
         let max = options.max.map_or(if old.max == was_most { most } else { old.max }, |max| max.unwrap_or(no_max));
         let cache = options.cache.unwrap_or(old.cache);

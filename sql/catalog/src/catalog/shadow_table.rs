@@ -1,8 +1,8 @@
 //! The shadow table of an online change of a column's type, or of a table's placement.
 //!
-//! Every row has a twin under another storage id, with the same key behind that. Twins and their entries are maintained
-//! and built as the entries of a new index are. When all are there, one change of the catalog makes them the table.
-//! A storage id therefore never changes its placement.
+//! Every row has a shadow row under another storage id, with the same key after that id. Shadow rows and their entries
+//! are maintained and built as the entries of a new index are. When all are there, one change of the catalog makes them
+//! the table. A storage id therefore never changes its placement.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -30,9 +30,9 @@ pub struct ShadowTable {
     pub ty: Type,
     /// Its new value, over the old row.
     pub using: String,
-    /// All being built.
+    /// All of them are being built.
     pub indexes: Vec<Index>,
-    /// Every gateway computes the twins with these, so that each finds the index entries of the others' twins.
+    /// Every gateway computes shadow rows with these, so that each finds the index entries that the others wrote.
     #[serde(skip)]
     pub semantics: Semantics,
     /// Set if the rows only move. `column`, `ty` and `using` then have no meaning.
@@ -41,7 +41,7 @@ pub struct ShadowTable {
 }
 
 impl ShadowTable {
-    /// The successor of a table that is to become `new`, which differs only in its placement and its storage ids.
+    /// The shadow of a table that is to become `new`, which differs only in its placement and its storage ids.
     pub fn moving_to(new: Table, semantics: Semantics, is_automatic: bool) -> ShadowTable {
         let Table { storage_id, indexes, distribution, home, is_pinned, .. } = new;
         let placement = Some(NewPlacement { distribution, home, is_pinned, is_automatic });
@@ -58,7 +58,7 @@ impl ShadowTable {
         if self.placement.is_some() { "a change of its distribution" } else { "a column type change" }
     }
 
-    /// The description of the twins of `old`'s rows.
+    /// The definition of the table that holds the shadows of `old`'s rows.
     pub fn table(&self, old: &Table) -> Table {
         let mut table =
             Table { storage_id: self.storage_id, indexes: self.indexes.clone(), shadow_table: None, ..old.clone() };
@@ -73,7 +73,7 @@ impl ShadowTable {
 }
 
 impl Table {
-    /// The key that the twin of a row has in this table.
+    /// The key of a row's shadow row in this table.
     pub fn shadow_key(&self, row_key: &[u8]) -> Bytes {
         [&key::storage_prefix(self.storage_id), &row_key[key::STORAGE_ID_LENGTH..]].concat().into()
     }
@@ -85,7 +85,7 @@ impl Table {
             || self.shadow_table.as_ref().is_some_and(|shadow_table| shadow_table.placement.is_some())
     }
 
-    /// All indexes that have entries, those of its successor included.
+    /// All indexes that have entries, those of its shadow table included.
     pub(super) fn stored_indexes(&self) -> impl Iterator<Item = &Index> {
         self.indexes.iter().chain(self.shadow_table.iter().flat_map(|shadow_table| &shadow_table.indexes))
     }

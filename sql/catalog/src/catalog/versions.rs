@@ -81,7 +81,7 @@ impl Catalog {
 
     /// The catalog after committed changes. `changed` has the ids of the rows that were written or deleted, and
     /// `descriptors` those of them that still exist, in the order of their ids. Both must include the
-    /// [companion](Description::companion) of each row.
+    /// [companion](ObjectDescriptor::companion) of each row.
     pub fn refreshed(
         &self,
         version: u64,

@@ -1,17 +1,17 @@
 //! The settings that exist, with their defaults.
 
-/// What `server_version` says: PostgreSQL's version whose behaviour is followed, then ours.
+/// The value of `server_version`: the PostgreSQL version whose behavior is followed, then ours.
 pub const SERVER_VERSION: &str = concat!("15.8 (Quorate ", env!("CARGO_PKG_VERSION"), ")");
 const SERVER_VERSION_NUMBER: &str = "150008";
 /// `server_version` and `server_version_num` while `quorate.postgres_version` is 18.
 pub(super) const VERSION_18: [&str; 2] = [concat!("18.0 (Quorate ", env!("CARGO_PKG_VERSION"), ")"), "180000"];
 
-/// What values a setting takes.
+/// The type of a setting's values.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     /// Any text.
     Text,
-    /// A name for people to read: see [`super::shown_name`].
+    /// A name for display: see [`super::sanitize_name`].
     Name,
     /// on, off and their spellings.
     Bool,
@@ -19,9 +19,9 @@ pub(super) enum Kind {
     Int(i64, i64),
     /// A number, possibly with a fraction, within bounds.
     Real(i32, i32),
-    /// Milliseconds; a number without a unit is that already.
+    /// Milliseconds; a number without a unit is in milliseconds.
     Milliseconds,
-    /// An amount of memory, kept in kilobytes; a number without a unit is that already.
+    /// An amount of memory, kept in kilobytes; a number without a unit is in kilobytes.
     Kilobytes,
     /// A size, or -1 for no limit; a number without a unit is in megabytes.
     Megabytes,
@@ -35,17 +35,17 @@ pub(super) enum Kind {
     Encoding,
     /// The name of a text search configuration.
     TextSearchConfig,
-    /// Not to be changed.
+    /// Cannot be changed.
     ReadOnly,
 }
 
-/// A setting that exists.
+/// The definition of a setting.
 pub(super) struct SettingDefinition {
     /// As SHOW and ParameterStatus spell it.
     pub(super) name: &'static str,
     /// Its value in a new session.
     pub(super) default: &'static str,
-    /// What values it takes.
+    /// The type of its values.
     pub(super) kind: Kind,
     /// Goes to the client as ParameterStatus.
     pub(super) reported: bool,

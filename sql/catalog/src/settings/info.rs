@@ -3,19 +3,19 @@
 use super::SettingsSnapshot;
 use super::definitions::{Kind, all, needs_superuser};
 
-/// A setting with what there is to say about it.
+/// A row of `pg_settings`.
 pub struct SettingInfo {
     /// As SHOW spells it.
     pub name: String,
     /// Its value, as SHOW prints it.
     pub value: String,
-    /// What it is about.
+    /// A short description.
     pub description: &'static str,
     /// `internal` if it cannot be changed, else who may change it: `superuser` or `user`.
     pub context: &'static str,
     /// `bool`, `integer`, `real`, `enum` or `string`.
     pub kind: &'static str,
-    /// In which part of a manual it stands.
+    /// Its section in PostgreSQL's manual.
     pub category: &'static str,
     /// Its value in a new session.
     pub default: Option<&'static str>,

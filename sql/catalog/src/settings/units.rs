@@ -48,7 +48,7 @@ pub(super) fn milliseconds(text: &str) -> Option<u64> {
     (0.0..=2_147_483_647.0).contains(&value).then(|| value.round() as u64)
 }
 
-/// Of a time that is in seconds unless it has a unit; rounded as by PostgreSQL.
+/// Parses a time that is in seconds unless it has a unit, and rounds it as PostgreSQL does.
 pub(super) fn seconds(text: &str) -> Option<u32> {
     let factor = if text.contains(|c: char| c.is_ascii_alphabetic()) { 1.0 } else { 1000.0 };
     let seconds = (milliseconds(text)? as f64 * factor / 1000.0).round_ties_even();

@@ -33,7 +33,7 @@ const FORMAT: u8 = 1;
 
 pub type RecordId = [u8; 16];
 
-/// One step of a transaction. Rows are in their stored form; an old row may lack all but its replica identity.
+/// One step of a transaction. Rows are in their on-disk format; an old row may lack all but its replica identity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Entry {
     Insert {
@@ -68,7 +68,7 @@ pub enum Entry {
     },
 }
 
-/// The place of a record in the order of commits.
+/// The position of a record in the order of commits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RecordKey {
     /// Zero until the storage fills it in.
@@ -151,7 +151,7 @@ pub fn history_key(version: u64, object: u32) -> Bytes {
     [&key::storage_prefix(HISTORY)[..], &version.to_be_bytes(), &object.to_be_bytes()].concat().into()
 }
 
-/// The place of a record or a chunk. Errors: XX001.
+/// The placement of a record or a chunk. Errors: XX001.
 pub(super) fn placement(key: &[u8]) -> Result<Placement, Error> {
     match key.strip_prefix(&key::storage_prefix(CHUNKS)[..]) {
         Some(rest) => rest.first_chunk().copied().map(placement_of).ok_or_else(damaged),

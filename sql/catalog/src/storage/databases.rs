@@ -43,7 +43,7 @@ pub enum DatabaseChange {
 /// The sessions of one database on all gateways.
 #[derive(Clone, Debug, Default)]
 pub struct DatabaseSessions {
-    /// Process id and user of each.
+    /// The process id and user of each session.
     pub sessions: Vec<(i32, String)>,
     /// The name of an instance that is recorded as up and did not answer.
     pub unreachable: Option<String>,
@@ -52,7 +52,7 @@ pub struct DatabaseSessions {
 /// The databases of the grid, as one gateway knows them.
 #[async_trait]
 pub trait Databases: Send + Sync {
-    /// All that exist, by name.
+    /// All databases, ordered by name.
     fn list(&self) -> Vec<DatabaseInfo>;
 
     /// The owners, by database OID. Omits a database that the superusers own, and may be out of date for one that
@@ -62,7 +62,7 @@ pub trait Databases: Send + Sync {
     /// A database for a session. Errors: 3D000, 57P03 unless it is open.
     fn open(&self, name: &str) -> Result<Arc<dyn Database>, Error>;
 
-    /// Asks every gateway once.
+    /// The sessions of a database. Sends one request to every gateway.
     async fn sessions(&self, name: &str) -> DatabaseSessions;
 
     /// Creates and opens a database on behalf of the user `by`. If `interrupt` completes first, the creation is

@@ -1,6 +1,6 @@
-//! Where everything that SQL stores belongs, told from its key and value alone: for those who move rows between replica sets.
+//! Finds the placement of anything that SQL stores from its key and value alone, for moving rows between replica sets.
 //!
-//! That never changes for a storage id, so any catalog that knows the id gives the same answer.
+//! The placement rule of a storage id never changes, so any catalog that knows the id gives the same result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::key;
 use crate::types::Type;
 
-/// All that has one storage id.
+/// The rows or index entries under one storage id.
 #[derive(Clone, Debug)]
 pub struct Extent(Kind);
 
@@ -33,7 +33,7 @@ enum Kind {
 }
 
 impl Extent {
-    /// Whether every replica set has all of it.
+    /// Whether every replica set has a full copy.
     pub fn is_duplicate(&self) -> bool {
         match &self.0 {
             Kind::Rows(table) | Kind::Entries(table, _) => Placement::of_all(table) == Placement::Duplicate,
@@ -42,10 +42,10 @@ impl Extent {
         }
     }
 
-    /// Where one of its rows or entries belongs: never [`Placement::AllSlots`].
+    /// The placement of one of its rows or entries, never [`Placement::AllSlots`].
     ///
     /// # Errors
-    /// XX001 for bytes that are not of this extent.
+    /// XX001 if the bytes do not belong to this extent.
     pub fn placement(&self, key: &[u8], value: &Bytes) -> Result<Placement, Error> {
         match &self.0 {
             Kind::Rows(table) => Placement::of_key(table, key),
@@ -64,7 +64,7 @@ impl Extent {
 }
 
 impl Placement {
-    /// Where a stored entry of an index belongs.
+    /// The placement of a stored index entry.
     pub fn of_entry(table: &Table, index: &Index, key: &[u8], value: &Bytes) -> Result<Placement, Error> {
         if index.is_inverted() {
             return Placement::of_key(table, &split_entry_value(value)?.0);
@@ -76,7 +76,8 @@ impl Placement {
     }
 }
 
-/// A table whose keys are read as they are stored. Its numbers may get more digits without a new storage id, and would be rounded to the old ones.
+/// A copy of a table that decodes keys exactly as stored. A numeric column may gain digits without a new storage id,
+/// and the old modifier would round its values.
 fn without_numeric_modifiers(mut table: Table) -> Arc<Table> {
     let parts = table.indexes.iter_mut().flat_map(|index| &mut index.keys).map(|part| &mut part.ty);
     for ty in table.columns.iter_mut().map(|column| &mut column.ty).chain(parts) {
@@ -87,12 +88,12 @@ fn without_numeric_modifiers(mut table: Table) -> Arc<Table> {
     Arc::new(table)
 }
 
-/// The extents of a catalog by their storage ids. What lies under other ids was dropped, or is not SQL's.
+/// The extents of a catalog by storage id. Data under other ids was dropped, or does not belong to SQL.
 #[derive(Clone, Debug, Default)]
 pub struct Extents(pub BTreeMap<u32, Extent>);
 
 impl Extents {
-    /// Of its tables and indexes, of those being built, and of the rows that SQL keeps beside it.
+    /// The extents of the catalog's tables and indexes, including those being built, and of SQL's system rows.
     pub fn of(catalog: &Catalog) -> Extents {
         let mut kinds = vec![
             (COUNTERS, Kind::Counters),
@@ -119,7 +120,7 @@ impl Extents {
         Extents(kinds.into_iter().map(|(id, kind)| (id, Extent(kind))).collect())
     }
 
-    /// The one that a key is of.
+    /// The extent that a key belongs to.
     pub fn of_key(&self, key: &[u8]) -> Option<&Extent> {
         self.0.get(&u32::from_be_bytes(*key.first_chunk()?))
     }

@@ -1,4 +1,4 @@
-//! The gateways of a database as their sessions reach each other. Nothing that is promised rests on an answer's arriving.
+//! Requests between the gateways of a database. No guarantee depends on a response arriving.
 
 use bytes::Bytes;
 use quorate_async_trait::async_trait;
@@ -23,24 +23,24 @@ pub struct TableLockInfo {
 pub struct LockWait {
     /// The id of the waiting transaction.
     pub waiter: u64,
-    /// The id of the other.
+    /// The id of the transaction that blocks it.
     pub blocker: u64,
     /// The blocker is only ahead in a table's queue. The waiter passes it if that ends a cycle.
     pub is_queued: bool,
 }
 
-/// One gateway and its ways to the others. Gateways are known by numbers that outlast their processes.
+/// One gateway and its connections to the others. A gateway keeps its number across restarts.
 #[async_trait]
 pub trait Gateways: Send + Sync {
-    /// The sessions of this one.
+    /// The sessions of this gateway.
     fn session_registry(&self) -> &SessionRegistry;
-    /// The number of this one.
+    /// The number of this gateway.
     fn own_number(&self) -> u32;
-    /// Those of all, this one included.
+    /// The numbers of all gateways, including this one.
     fn all_numbers(&self) -> Vec<u32>;
-    /// What [`SessionRegistry::handle_request`] says at a gateway; `None` if that does not come within seconds.
+    /// The response of [`SessionRegistry::handle_request`] at a gateway; `None` if none arrives within seconds.
     async fn send_request(&self, gateway: u32, request: Bytes) -> Option<Bytes>;
-    /// Whether the database has not heard from a gateway for so long that what its sessions hold may be taken away.
+    /// Whether a gateway has been unreachable for long enough that its sessions' locks may be revoked.
     async fn is_presumed_dead(&self, gateway: u32) -> bool;
     /// The waits for row and table locks.
     async fn lock_waits(&self) -> Vec<LockWait>;

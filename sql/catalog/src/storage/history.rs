@@ -1,4 +1,4 @@
-//! The past of a database: its epochs, and what it was at one of them.
+//! The epochs of a database, and snapshots of it as of an epoch.
 
 use std::sync::Arc;
 
@@ -8,28 +8,28 @@ use super::Transaction;
 use crate::catalog::Catalog;
 use crate::error::{Error, SqlState};
 
-/// A moment at which all replica sets agree.
+/// A point in time at which all replica sets are consistent with each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Epoch {
-    /// From 1; a later one has a higher number.
+    /// Epochs are numbered in ascending order, from 1.
     pub number: u64,
-    /// When it was made, as a `timestamptz`.
+    /// The time of its creation, as a `timestamptz`.
     pub time: i64,
 }
 
-/// What becomes of a commit.
+/// The guarantee that a commit gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// It stays once it is acknowledged.
+    /// A commit is durable once it is acknowledged.
     Synced,
-    /// It stays once an epoch has it; until then the database may go back to an earlier one.
+    /// A commit is durable once an epoch includes it. Until then, the database may roll back to an earlier epoch.
     Relaxed,
-    /// It is refused, since the database may have to go back.
+    /// Commits are refused, since the database may have to roll back.
     ReadOnly,
 }
 
 impl Durability {
-    /// 25006 for what cannot be done in [`Durability::ReadOnly`].
+    /// 25006 for an operation that [`Durability::ReadOnly`] forbids.
     #[must_use]
     pub fn read_only_error(what: &str) -> Error {
         Error::new(
@@ -41,7 +41,7 @@ impl Durability {
     }
 }
 
-/// What AS OF SYSTEM TIME asks for.
+/// The argument of AS OF SYSTEM TIME.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AsOfTarget {
     /// The epoch with this number.
@@ -51,7 +51,7 @@ pub enum AsOfTarget {
 }
 
 impl AsOfTarget {
-    /// 72000: no epoch that can be read is the one meant.
+    /// 72000: no retained epoch matches the target.
     #[must_use]
     pub fn not_retained_error(self) -> Error {
         let message = match self {
@@ -63,13 +63,13 @@ impl AsOfTarget {
     }
 }
 
-/// A database as it was at an epoch, which stays readable as long as this is kept.
+/// A database as of an epoch. The epoch stays readable while this value exists.
 pub trait HistoricalSnapshot: Send + Sync + std::fmt::Debug {
     /// The number of its epoch.
     fn epoch(&self) -> u64;
-    /// Its tables.
+    /// The catalog as of the epoch.
     fn catalog(&self) -> Arc<Catalog>;
-    /// A transaction that reads it, and loses to no writer. It must not be written to.
+    /// Begins a transaction that reads the snapshot and conflicts with no writer. It must not write.
     fn begin(&self) -> Box<dyn Transaction>;
 }
 

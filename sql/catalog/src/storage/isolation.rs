@@ -1,17 +1,21 @@
-//! What a transaction is told of its statements and their reads, so that it can keep its isolation level.
+//! The modes of reads and row locks, from which a transaction derives what its isolation level requires.
 
 /// How a read treats the rows it finds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadMode {
-    /// The commit relies on them at every level: for constraints and for the system's own rows. Below serializable they are the newest.
+    /// The commit relies on the rows at every level. For constraints and system rows. Below SERIALIZABLE, the newest
+    /// values are read.
     Validated,
-    /// They are for the statement's client: below serializable at the moment that it sees, and not validated at the commit.
+    /// The rows are for the statement's client. Below SERIALIZABLE, they are read in its read view and not validated at
+    /// the commit.
     Client,
-    /// Keys that have to be free. As `Validated`, but locked where the transaction should wait for a rival rather than lose to it.
+    /// For keys that must be unused. As `Validated`, but the keys are locked if the transaction should wait for a
+    /// concurrent writer instead of failing.
     UniqueCheck,
     /// As `UniqueCheck`, for unique keys that the transaction has just removed.
     UniqueRemoval,
-    /// Lock the keys at their leaders first and read the newest values. At REPEATABLE READ one that is newer than the snapshot is 40001.
+    /// Locks the keys at their leaders, and then reads the newest values. At REPEATABLE READ, a value that is newer
+    /// than the snapshot is error 40001.
     Lock(RowLock),
 }
 
@@ -23,20 +27,20 @@ impl ReadMode {
 /// PostgreSQL's row lock modes, the weakest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LockStrength {
-    /// Against [`LockStrength::Update`].
+    /// Conflicts with [`LockStrength::Update`].
     KeyShare,
-    /// Against writers.
+    /// Conflicts with writers.
     Share,
-    /// Against all but [`LockStrength::KeyShare`]. An UPDATE takes it.
+    /// Conflicts with all modes but [`LockStrength::KeyShare`]. An UPDATE takes it.
     NoKeyUpdate,
-    /// Against all. A DELETE takes it, and so does a change of a referenced key.
+    /// Conflicts with all modes. A DELETE takes it, and so does a change of a referenced key.
     Update,
     /// As [`LockStrength::Update`], for a row that gets another primary key.
     Move,
 }
 
 impl LockStrength {
-    /// The locking clause that asks for it.
+    /// The locking clause that requests this mode.
     pub fn clause(self) -> &'static str {
         match self {
             LockStrength::KeyShare => "FOR KEY SHARE",
@@ -52,11 +56,11 @@ impl LockStrength {
 pub struct RowLock {
     /// The mode.
     pub strength: LockStrength,
-    /// What becomes of a row that another transaction holds.
+    /// The action if another transaction has locked a row.
     pub if_locked: IfLocked,
     /// Below SERIALIZABLE, a key without a row need not be waited for or locked.
     pub only_existing_rows: bool,
-    /// A locking clause or LOCK TABLE asks for it, so the commit must fail if it is lost.
+    /// A locking clause or LOCK TABLE requests the lock, so the commit must fail if it is lost.
     pub is_explicit: bool,
 }
 
@@ -85,13 +89,13 @@ impl RowLock {
     }
 }
 
-/// What becomes of a row that another transaction holds. Where a query says several, the last of these counts.
+/// The action if another transaction has locked a row. If a query specifies several, the last variant wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum IfLocked {
-    /// It is waited for.
+    /// Wait for the lock.
     Wait,
-    /// It counts as absent.
+    /// Treat the row as absent.
     Skip,
-    /// 55P03.
+    /// Fail with 55P03.
     Fail,
 }

@@ -1,4 +1,4 @@
-//! Going through a scan from its first page to its last.
+//! Iterates over the pages of a scan.
 
 use super::{Placement, Scan, ScanCursor, StoredRow, Transaction};
 use crate::catalog::Table;
@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::key;
 
 impl Scan {
-    /// Of all keys that begin with `prefix`, in no order.
+    /// An unordered scan of all keys that begin with `prefix`.
     pub fn of_prefix(placement: Placement, prefix: Vec<u8>) -> Scan {
         let range = key::prefix_range(prefix.into());
         Scan {
@@ -22,7 +22,7 @@ impl Scan {
         }
     }
 
-    /// Of all rows of a table, or all entries of one of its indexes, by their storage id.
+    /// A scan of all rows of a table, or all entries of one of its indexes, selected by storage id.
     pub fn of_all(table: &Table, storage_id: u32) -> Scan {
         Scan::of_prefix(Placement::of_all(table), key::storage_prefix(storage_id).to_vec())
     }
@@ -53,7 +53,7 @@ impl Pages {
             let page = transaction.scan(&self.scan, self.from.take()).await?;
             (self.done, self.from) = (page.next.is_none(), page.next);
             if !page.rows.is_empty() {
-                // Who asks again has had no use for some.
+                // If the caller wants another page, it has discarded some rows, so the limit was too low.
                 self.scan.limit = self.scan.limit.map(|limit| limit.saturating_mul(4));
                 return Ok(Some(page.rows));
             }

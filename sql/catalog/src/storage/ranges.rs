@@ -38,9 +38,9 @@ pub struct RangeRows {
 pub struct ReadCounters {
     /// Rows and index entries read in storage, including those that a pushed-down filter dropped.
     pub rows: u64,
-    /// Times that it waited for replica sets. Requests sent together count once.
+    /// The number of waits for replica sets. Requests sent together count once.
     pub round_trips: u64,
-    /// The replica sets asked, by the numbers that operators know.
+    /// The replica sets that were read, by the numbers that operators see.
     pub replica_sets: BTreeSet<u32>,
 }
 

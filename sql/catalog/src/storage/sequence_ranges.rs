@@ -1,4 +1,5 @@
-//! The numbers of sequences that one gateway has taken and not given out yet. They are lost with its process, which leaves a gap and nothing else.
+//! The sequence values that one gateway has reserved and not handed out yet. They are lost with its process, which only
+//! leaves a gap.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,18 +10,18 @@ use quorate_async_trait::async_trait;
 use crate::catalog::SequenceParams;
 use crate::error::Error;
 
-/// Beyond so many counters those not in use are forgotten: nobody says when one is dropped.
+/// Above this many counters, unused ones are evicted, because the cache is not notified when a sequence is dropped.
 const COUNTERS_MAX: usize = 1 << 16;
 
-/// The blocks of one gateway in one database.
+/// The reserved ranges of one gateway in one database.
 #[derive(Default)]
 pub struct SequenceRanges(Mutex<HashMap<u128, Arc<RangeCache>>>);
 
-/// What a gateway has of one counter.
+/// A gateway's reserved range of one counter.
 #[derive(Default)]
 pub struct RangeCache {
     range: Mutex<Option<SequenceRange>>,
-    /// Held by the session that goes to the counter.
+    /// Held by the session that reserves the next range.
     pub refill_lock: futures::lock::Mutex<()>,
 }
 
@@ -28,7 +29,7 @@ pub struct RangeCache {
 pub struct SequenceRange {
     pub steps: SequenceParams,
     pub epoch: u64,
-    /// Which write of the counter took it.
+    /// Identifies the write of the counter that reserved the range.
     pub serial: u64,
     pub first: i64,
     pub size: i64,

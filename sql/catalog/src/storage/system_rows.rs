@@ -16,7 +16,7 @@ pub const INDEX_BUILDS: u32 = 18;
 pub const BUILDS_PLACEMENT: Placement = Placement::Slot(0);
 
 pub(super) const LOCKS: u32 = 19;
-/// Bytes that name what is locked; they decide the slot of the keys that begin with them.
+/// The length of a lock's name. The name decides the slot of the keys that begin with it.
 pub const LOCK_NAME_BYTES: usize = 9;
 /// The first byte of a gate's name. The names of advisory locks begin with 0 or 1.
 const GATE: u8 = 2;
@@ -38,13 +38,13 @@ impl SystemRow {
         SystemRow { placement, key: [&key::storage_prefix(storage_id), name].concat().into() }
     }
 
-    /// How far a sequence has counted.
+    /// The current position of a sequence's counter.
     pub fn counter(counter: u128) -> SystemRow {
         let name = counter.to_be_bytes();
         SystemRow::new(Placement::Slot(key::slot_of_bytes(&name)), COUNTERS, &name)
     }
 
-    /// How often a counter was set; absent for never. In every replica set, like the catalog.
+    /// The number of times that a counter was set; absent for zero. Stored in every replica set, like the catalog.
     pub fn sequence_epoch(counter: u128) -> SystemRow {
         SystemRow::new(Placement::Duplicate, SEQUENCE_EPOCHS, &counter.to_be_bytes())
     }
@@ -54,17 +54,17 @@ impl SystemRow {
         SystemRow::new(Placement::Duplicate, SEQUENCE_BOUNDS, &counter.to_be_bytes())
     }
 
-    /// How far the build of an index has come.
+    /// The progress of an index build.
     pub fn index_build(index: u32) -> SystemRow {
         SystemRow::new(BUILDS_PLACEMENT, INDEX_BUILDS, &index.to_be_bytes())
     }
 
-    /// What is locked under a name, or with `rest` one of its holders.
+    /// The lock with this name or, with `rest`, one of its holders.
     pub fn lock(name: &[u8; LOCK_NAME_BYTES], rest: &[u8]) -> SystemRow {
         SystemRow::new(Placement::Slot(key::slot_of_bytes(name)), LOCKS, &[name, rest].concat())
     }
 
-    /// A key that those lock who lock a table. It is never written.
+    /// A key that LOCK TABLE locks on behalf of a table. It is never written.
     pub fn gate(table: u32, gate: u8) -> SystemRow {
         let [a, b, c, d] = table.to_be_bytes();
         SystemRow::lock(&[GATE, 0, 0, 0, 0, a, b, c, d], &[gate])
@@ -75,12 +75,12 @@ impl SystemRow {
         key.strip_prefix(&key::storage_prefix(LOCKS)[..]).is_some_and(|name| name.first() == Some(&GATE))
     }
 
-    /// How many batches of notifications there have been.
+    /// The number of notification batches sent so far.
     pub fn notifications_sent() -> SystemRow {
         SystemRow::new(NOTIFICATIONS_PLACEMENT, NOTIFICATIONS, &[])
     }
 
-    /// A place in the ring of those batches.
+    /// One position in the ring buffer of notification batches.
     pub fn notifications(place: u16) -> SystemRow {
         SystemRow::new(NOTIFICATIONS_PLACEMENT, NOTIFICATIONS, &place.to_be_bytes())
     }
@@ -109,7 +109,7 @@ impl SystemRow {
         value.map(|value| decode(&value)).transpose()
     }
 
-    /// `None` deletes it.
+    /// Writes the row; `None` deletes it.
     pub async fn write(&self, value: Option<Bytes>, transaction: &mut dyn Transaction) -> Result<(), Error> {
         transaction.put(self.placement, self.key.clone(), value, false).await
     }

@@ -324,7 +324,7 @@ fn expand_array(_: Context<'_>, function: &FunctionSig, arguments: &[Value]) -> 
 /// The `regproc` of the function with this OID, or of none for 0.
 ///
 /// # Errors
-/// As [`EvalContext::search_path`].
+/// As [`crate::context::SessionInfo::search_path`].
 pub fn regproc(context: &dyn EvalContext, oid: u32) -> Result<Value, Error> {
     let name = name_of(context, Extended::Regproc, oid)?.filter(|_| oid != 0).unwrap_or_default();
     Ok(Value::of(NamedOid { kind: Extended::Regproc, oid, name }))

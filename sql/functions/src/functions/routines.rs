@@ -65,7 +65,7 @@ pub(super) fn unique_name(context: Context<'_>, routine: &Routine) -> Result<Str
 /// A routine as `regprocedure` prints it: `f(integer,text)`.
 ///
 /// # Errors
-/// As [`EvalContext::search_path`].
+/// As [`crate::context::SessionInfo::search_path`].
 pub fn routine_signature(context: Context<'_>, routine: &Routine) -> Result<String> {
     let types = routine.inputs().map(|parameter| type_name(context, &parameter.ty)).collect::<Result<Vec<_>>>()?;
     Ok(format!("{}({})", visible_name(context, routine)?, types.join(",")))
@@ -208,7 +208,7 @@ pub(super) fn definition(context: Context<'_>, a: &[Value]) -> Result<Value> {
 /// `EXECUTE FUNCTION f('argument')`
 ///
 /// # Errors
-/// As [`EvalContext::search_path`].
+/// As [`crate::context::SessionInfo::search_path`].
 pub fn trigger_action(context: Context<'_>, trigger: &crate::catalog::Trigger) -> Result<String> {
     let function = match context.catalog().and_then(|catalog| catalog.routine(trigger.function)) {
         Some(function) => visible_name(context, function)?,

@@ -16,7 +16,7 @@ use quorate_txn::protocol::SetId;
 use super::{PAGE_BYTES, PAGE_ROWS, bounds, rows};
 use crate::transaction::SessionTransaction;
 
-/// The rows beyond a cursor, and what they depend on.
+/// The rows beyond a cursor, and the conditions under which they stay valid.
 pub(super) struct Leftovers {
     snapshot: Timestamp,
     pushdown: Option<Bytes>,

@@ -1,4 +1,4 @@
-//! The descriptor: the extensible stored form of every kind of object, from feature level 3 on.
+//! The descriptor: the extensible on-disk format of every kind of object, from feature level 3 on.
 
 mod messages;
 mod partitions;

@@ -14,7 +14,7 @@ use crate::error::Error;
 /// The semantics that the objects of a table record, in the order of the objects.
 #[derive(Serialize, Deserialize)]
 struct TableSemantics {
-    /// With [`crate::catalog::Index::replaces`]. The successor's indexes follow the table's.
+    /// With [`crate::catalog::Index::replaces`]. The shadow table's indexes follow the table's.
     indexes: Vec<(Semantics, Option<u32>)>,
     checks: Vec<Semantics>,
     columns: Vec<Semantics>,

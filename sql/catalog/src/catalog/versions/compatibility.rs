@@ -2,7 +2,7 @@
 //!
 //! A change is *compatible* if rows that were written under the old definition are as valid under the new one. Only the
 //! properties that are listed here may differ, so a new property counts as incompatible until it is added. The relation
-//! is transitive, and needs only the two catalogs: DDL and a writer that meets its result reach the same verdict.
+//! is transitive, and needs only the two catalogs: DDL and a writer that meets its result reach the same result.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

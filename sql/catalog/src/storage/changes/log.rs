@@ -16,11 +16,11 @@ struct Mark {
     savepoint: u64,
     chunks: u32,
     length: usize,
-    /// The buffer's content, once that has left with a chunk.
+    /// The buffer's content at the savepoint, saved when it is written out in a chunk.
     content: Option<Bytes>,
 }
 
-/// See the module comment.
+/// The part of a transaction's change record that is not written yet.
 #[derive(Default)]
 pub struct ChangeLog {
     id: Option<RecordId>,
