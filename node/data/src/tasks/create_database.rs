@@ -154,7 +154,7 @@ impl Database {
                 if self.cached_catalog().version() == 0 {
                     return self.read_current_catalog().await;
                 }
-                self.begin(&TransactionOptions { read_only: true, ..Default::default() })?.catalog().await
+                self.begin(&TransactionOptions { read_only: true, ..Default::default() })?.catalog().read().await
             };
             let fresh = match self.inner.is_loaded_at_level_2() {
                 true => tokio::time::timeout(timeout, refresh).await.ok().and_then(Result::ok),
