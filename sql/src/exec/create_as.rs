@@ -10,7 +10,7 @@ pub(super) use materialized::{become_view_owner, fill_view};
 use super::{Run, StatementContext, ddl, insert};
 use crate::bind::expressions::collation::stored_collation;
 use crate::catalog::Table;
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::logical::expression::Expr;
 use crate::parse::ddl::{Change, ColumnDefinition, ConstraintDefinition, CreateTable, DistributeBy, Rule};
@@ -33,7 +33,7 @@ pub(super) async fn run(
         Ddl { tag: TAG, concurrently: false, change: Change::CreateTable(definition(create, query, &run.context)?) };
     let earlier = notices.len();
     ddl::run(&statement, false, &run.context, transaction, notices).await?;
-    let context = StatementContext { catalog: transaction.catalog().await?, ..run.context.clone() };
+    let context = StatementContext { catalog: transaction.catalog().read().await?, ..run.context.clone() };
     require_same_tables(run, &context, None)?;
     let is_skipped = notices[earlier..].iter().any(|notice| notice.code == SqlState::DUPLICATE_TABLE.as_str());
     if is_skipped && run.plan.effects.writers > 0 {

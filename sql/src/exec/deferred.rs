@@ -9,7 +9,7 @@ use super::integrity::{ConstraintCheck, check_pending_limit};
 use super::triggers::DeferredEvent;
 use crate::cancel::{check_interrupt, yield_now};
 use crate::catalog::{Catalog, Trigger};
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::parse::TableName;
 use crate::parse::ddl::Timing;
@@ -219,7 +219,7 @@ async fn fire_events(all: bool, context: &StatementContext, transaction: &mut dy
     while let Some((at, event)) = next {
         check_interrupt()?;
         // An earlier trigger may have run DDL.
-        run.context.catalog = transaction.catalog().await?;
+        run.context.catalog = transaction.catalog().read().await?;
         event.fire(&run, transaction).await?;
         if at.is_multiple_of(super::BATCH_ROWS) {
             yield_now().await;

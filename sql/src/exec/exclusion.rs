@@ -17,7 +17,7 @@ use super::StatementContext;
 use super::source::KEYS_AT_ONCE;
 use crate::catalog::definition::index_columns;
 use crate::catalog::{Index, Table, show_values};
-use crate::context::EvalContext as _;
+use crate::context::{CatalogInfo as _, SessionInfo as _};
 use crate::error::{Error, SqlState};
 use crate::functions::{BinaryFn, BinaryOp, resolve_binary};
 use crate::key;
@@ -122,13 +122,13 @@ impl<'a> Exclusion<'a> {
         transaction: &mut dyn Transaction,
     ) -> Result<Option<[Row; 2]>, Error> {
         // The rows of the running statement count too.
-        let mark = transaction.read_mark();
-        transaction.read_as_of(None);
+        let mark = transaction.marks().read_mark();
+        transaction.marks().read_as_of(None);
         let found = match self.has_adjacent_conflicts() {
             true => self.conflict_of_neighbours(values, is_written, transaction).await,
             false => self.conflict_in_group(values, is_written, transaction).await,
         };
-        transaction.read_as_of(mark);
+        transaction.marks().read_as_of(mark);
         found
     }
 

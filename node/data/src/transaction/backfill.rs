@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_async_trait::async_trait;
 use quorate_levels::Feature;
 use quorate_sql::catalog::Table;
 use quorate_sql::error::Error;
 use quorate_sql::key::storage_id;
-use quorate_sql::storage::{Placement, StoredRow};
+use quorate_sql::storage::{Backfill, Placement, StoredRow};
 use quorate_txn::protocol::{SetId, Write};
 
 use super::SessionTransaction;
@@ -31,13 +32,19 @@ impl SessionTransaction {
             && map.closed.is_empty()
             && map.slots().all(|(slot, _)| map.target(slot).is_none())
     }
+}
 
-    /// See [`quorate_sql::storage::Transaction::backfill`].
-    pub(super) async fn load_entries(
-        &mut self,
-        table: &Table,
-        entries: Vec<(Placement, StoredRow)>,
-    ) -> Result<Vec<StoredRow>, Error> {
+#[async_trait]
+impl Backfill for SessionTransaction {
+    fn needs_repair(&mut self) -> bool {
+        !self.catalog_snapshot.map.closed.is_empty()
+    }
+
+    fn can_backfill(&mut self, table: &Table) -> bool {
+        self.has_plain_routing(table)
+    }
+
+    async fn backfill(&mut self, table: &Table, entries: Vec<(Placement, StoredRow)>) -> Result<Vec<StoredRow>, Error> {
         self.rely_on_catalog_row(table.id);
         self.compare_pending().await?;
         let Some(storage) = entries.first().and_then(|(_, entry)| storage_id(&entry.key)) else {

@@ -21,7 +21,7 @@ use crate::store::catalog::{CatalogSnapshot, VersionRow};
 pub(super) struct StatementScope {
     /// Its snapshot serves no later statement.
     has_own_snapshot: bool,
-    /// See [`quorate_sql::storage::Transaction::declare_planned_tables_only`].
+    /// See [`quorate_sql::storage::Declarations::planned_tables_only`].
     pub(super) is_complete: bool,
     sets: Sets,
     /// The set in which it reads duplicated rows, if it reads no others.
@@ -91,7 +91,7 @@ impl SessionTransaction {
         Ok(())
     }
 
-    /// Whether `holder` has got a partial cut. `None` if a cut through all sets is needed.
+    /// Whether `holder` got a snapshot of only some sets. `None` if a global read snapshot is needed.
     async fn take_partial_snapshot(&mut self, holder: &mut ReadView) -> Result<Option<bool>, Error> {
         let catalog_snapshot = self.catalog_snapshot.clone();
         let is_settled = catalog_snapshot.map.closed.is_empty()
@@ -105,7 +105,7 @@ impl SessionTransaction {
             return Ok(None);
         }
         // The statement compares the catalog rows of its tables at the snapshot anyway.
-        if let Some(set) = self.scope.only_set() {
+        if let Some(set) = self.statement.scope.only_set() {
             return holder.take_partial_snapshot(&[set]).await.map(Some).map_err(self.fail());
         }
         // Otherwise the block's own new tables would be hashed.

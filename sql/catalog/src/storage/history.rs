@@ -1,33 +1,35 @@
-//! The past of a database: its epochs, and what it was at one of them.
+//! The epochs of a database, and snapshots of it as of an epoch.
 
 use std::sync::Arc;
+
+use quorate_async_trait::async_trait;
 
 use super::Transaction;
 use crate::catalog::Catalog;
 use crate::error::{Error, SqlState};
 
-/// A moment at which all replica sets agree.
+/// A point in time at which all replica sets are consistent with each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Epoch {
-    /// From 1; a later one has a higher number.
+    /// Epochs are numbered in ascending order, from 1.
     pub number: u64,
-    /// When it was made, as a `timestamptz`.
+    /// The time of its creation, as a `timestamptz`.
     pub time: i64,
 }
 
-/// What becomes of a commit.
+/// The guarantee that a commit gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// It stays once it is acknowledged.
+    /// A commit is durable once it is acknowledged.
     Synced,
-    /// It stays once an epoch has it; until then the database may go back to an earlier one.
+    /// A commit is durable once an epoch includes it. Until then, the database may roll back to an earlier epoch.
     Relaxed,
-    /// It is refused, since the database may have to go back.
+    /// Commits are refused, since the database may have to roll back.
     ReadOnly,
 }
 
 impl Durability {
-    /// 25006 for what cannot be done in [`Durability::ReadOnly`].
+    /// 25006 for an operation that [`Durability::ReadOnly`] forbids.
     #[must_use]
     pub fn read_only_error(what: &str) -> Error {
         Error::new(
@@ -39,7 +41,7 @@ impl Durability {
     }
 }
 
-/// What AS OF SYSTEM TIME asks for.
+/// The argument of AS OF SYSTEM TIME.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AsOfTarget {
     /// The epoch with this number.
@@ -49,7 +51,7 @@ pub enum AsOfTarget {
 }
 
 impl AsOfTarget {
-    /// 72000: no epoch that can be read is the one meant.
+    /// 72000: no retained epoch matches the target.
     #[must_use]
     pub fn not_retained_error(self) -> Error {
         let message = match self {
@@ -61,12 +63,32 @@ impl AsOfTarget {
     }
 }
 
-/// A database as it was at an epoch, which stays readable as long as this is kept.
+/// A database as of an epoch. The epoch stays readable while this value exists.
 pub trait HistoricalSnapshot: Send + Sync + std::fmt::Debug {
     /// The number of its epoch.
     fn epoch(&self) -> u64;
-    /// Its tables.
+    /// The catalog as of the epoch.
     fn catalog(&self) -> Arc<Catalog>;
-    /// A transaction that reads it, and loses to no writer. It must not be written to.
+    /// Begins a transaction that reads the snapshot and conflicts with no writer. It must not write.
     fn begin(&self) -> Box<dyn Transaction>;
+}
+
+/// The epochs of a database, and its historical snapshots.
+#[async_trait]
+pub trait History: Send + Sync {
+    /// Creates an epoch that includes every commit before the call, and returns its number.
+    async fn create_epoch(&self) -> Result<u64, Error>;
+    /// Waits until this gateway's commits so far are durable, without creating an epoch.
+    async fn await_epoch(&self) -> Result<(), Error>;
+    /// The epochs that can be read, the oldest first.
+    async fn epochs(&self) -> Result<Vec<Epoch>, Error>;
+    /// The database as of an epoch or time; [`AsOfTarget::not_retained_error`] if that is no longer retained.
+    async fn historical_snapshot(&self, target: AsOfTarget) -> Result<Arc<dyn HistoricalSnapshot>, Error>;
+    /// The database at a recent epoch with a number above `after`. `None` if nothing was written since that epoch.
+    async fn historical_snapshot_after(&self, after: u64) -> Result<Option<Arc<dyn HistoricalSnapshot>>, Error>;
+    /// Differs between two catalogs if rows were lost or replaced between them without change records.
+    ///
+    /// # Errors
+    /// 40001 if this gateway does not know yet what has happened to a replica set.
+    fn history_id(&self, catalog: &Catalog) -> Result<u64, Error>;
 }

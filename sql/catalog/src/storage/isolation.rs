@@ -1,22 +1,21 @@
-//! What a transaction is told of its statements and their reads, so that it can keep its isolation level.
-
-use std::any::Any;
-use std::time::Duration;
-
-use super::Isolation;
+//! The modes of reads and row locks, from which a transaction derives what its isolation level requires.
 
 /// How a read treats the rows it finds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadMode {
-    /// The commit relies on them at every level: for constraints and for the system's own rows. Below serializable they are the newest.
+    /// The commit relies on the rows at every level. For constraints and system rows. Below SERIALIZABLE, the newest
+    /// values are read.
     Validated,
-    /// They are for the statement's client: below serializable at the moment that it sees, and not validated at the commit.
+    /// The rows are for the statement's client. Below SERIALIZABLE, they are read in its read view and not validated at
+    /// the commit.
     Client,
-    /// Keys that have to be free. As `Validated`, but locked where the transaction should wait for a rival rather than lose to it.
+    /// For keys that must be unused. As `Validated`, but the keys are locked if the transaction should wait for a
+    /// concurrent writer instead of failing.
     UniqueCheck,
     /// As `UniqueCheck`, for unique keys that the transaction has just removed.
     UniqueRemoval,
-    /// Lock the keys at their leaders first and read the newest values. At REPEATABLE READ one that is newer than the snapshot is 40001.
+    /// Locks the keys at their leaders, and then reads the newest values. At REPEATABLE READ, a value that is newer
+    /// than the snapshot is error 40001.
     Lock(RowLock),
 }
 
@@ -28,20 +27,20 @@ impl ReadMode {
 /// PostgreSQL's row lock modes, the weakest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LockStrength {
-    /// Against [`LockStrength::Update`].
+    /// Conflicts with [`LockStrength::Update`].
     KeyShare,
-    /// Against writers.
+    /// Conflicts with writers.
     Share,
-    /// Against all but [`LockStrength::KeyShare`]. An UPDATE takes it.
+    /// Conflicts with all modes but [`LockStrength::KeyShare`]. An UPDATE takes it.
     NoKeyUpdate,
-    /// Against all. A DELETE takes it, and so does a change of a referenced key.
+    /// Conflicts with all modes. A DELETE takes it, and so does a change of a referenced key.
     Update,
     /// As [`LockStrength::Update`], for a row that gets another primary key.
     Move,
 }
 
 impl LockStrength {
-    /// The locking clause that asks for it.
+    /// The locking clause that requests this mode.
     pub fn clause(self) -> &'static str {
         match self {
             LockStrength::KeyShare => "FOR KEY SHARE",
@@ -57,11 +56,11 @@ impl LockStrength {
 pub struct RowLock {
     /// The mode.
     pub strength: LockStrength,
-    /// What becomes of a row that another transaction holds.
+    /// The action if another transaction has locked a row.
     pub if_locked: IfLocked,
     /// Below SERIALIZABLE, a key without a row need not be waited for or locked.
     pub only_existing_rows: bool,
-    /// A locking clause or LOCK TABLE asks for it, so the commit must fail if it is lost.
+    /// A locking clause or LOCK TABLE requests the lock, so the commit must fail if it is lost.
     pub is_explicit: bool,
 }
 
@@ -90,61 +89,13 @@ impl RowLock {
     }
 }
 
-/// What becomes of a row that another transaction holds. Where a query says several, the last of these counts.
+/// The action if another transaction has locked a row. If a query specifies several, the last variant wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum IfLocked {
-    /// It is waited for.
+    /// Wait for the lock.
     Wait,
-    /// It counts as absent.
+    /// Treat the row as absent.
     Skip,
-    /// 55P03.
+    /// Fail with 55P03.
     Fail,
 }
-
-/// The strongest thing that a statement does with its tables.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TableAccess {
-    /// The statement only reads.
-    Read,
-    /// The statement has a locking clause, and changes no rows.
-    Lock,
-    /// The statement changes rows, or is a utility statement.
-    Write,
-}
-
-/// The tables on which DDL takes PostgreSQL's ACCESS EXCLUSIVE lock, if it changes them incompatibly.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum ExcludedReaders {
-    /// No table.
-    #[default]
-    None,
-    /// The tables with these ids, and any that it drops.
-    Of(Vec<u32>),
-    /// Every table, as for a statement that drops objects together with their dependents.
-    OfAll,
-    /// No table, but the transactions that have called [`super::Transaction::uses_unplanned_tables`]. For DDL that no
-    /// user has asked for, which must not fail them.
-    Unplanned,
-}
-
-/// A statement that begins.
-#[derive(Clone, Copy, Debug)]
-pub struct StatementOptions {
-    /// The level of its transaction; that of the first statement counts.
-    pub isolation: Isolation,
-    /// After so long a wait for a lock is 55P03.
-    pub lock_timeout: Option<Duration>,
-    /// It is the whole transaction.
-    pub single_statement: bool,
-    /// It has lost a race before.
-    pub is_retry: bool,
-    /// It only locks tables, and does not fix the moment that a transaction sees.
-    pub locks_tables: bool,
-    /// `quorate.row_locks` is `strict`.
-    pub strict_locks: bool,
-    /// `quorate.table_locks` is `postgresql`.
-    pub readers_lock: bool,
-}
-
-/// The moment that a statement under way sees; only its transaction can look into it.
-pub type DetachedReadView = Box<dyn Any + Send + Sync>;

@@ -1,23 +1,27 @@
-//! The numbers of sequences that one gateway has taken and not given out yet. They are lost with its process, which leaves a gap and nothing else.
+//! The sequence values that one gateway has reserved and not handed out yet. They are lost with its process, which only
+//! leaves a gap.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use crate::catalog::SequenceParams;
+use quorate_async_trait::async_trait;
 
-/// Beyond so many counters those not in use are forgotten: nobody says when one is dropped.
+use crate::catalog::SequenceParams;
+use crate::error::Error;
+
+/// Above this many counters, unused ones are evicted, because the cache is not notified when a sequence is dropped.
 const COUNTERS_MAX: usize = 1 << 16;
 
-/// The blocks of one gateway in one database.
+/// The reserved ranges of one gateway in one database.
 #[derive(Default)]
 pub struct SequenceRanges(Mutex<HashMap<u128, Arc<RangeCache>>>);
 
-/// What a gateway has of one counter.
+/// A gateway's reserved range of one counter.
 #[derive(Default)]
 pub struct RangeCache {
     range: Mutex<Option<SequenceRange>>,
-    /// Held by the session that goes to the counter.
+    /// Held by the session that reserves the next range.
     pub refill_lock: futures::lock::Mutex<()>,
 }
 
@@ -25,7 +29,7 @@ pub struct RangeCache {
 pub struct SequenceRange {
     pub steps: SequenceParams,
     pub epoch: u64,
-    /// Which write of the counter took it.
+    /// Identifies the write of the counter that reserved the range.
     pub serial: u64,
     pub first: i64,
     pub size: i64,
@@ -66,4 +70,18 @@ impl RangeCache {
     pub fn range(&self) -> MutexGuard<'_, Option<SequenceRange>> {
         self.range.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The state of a database's sequences that is kept outside transactions.
+#[async_trait]
+pub trait SequenceStore: Send + Sync {
+    /// The ranges of values that this gateway holds.
+    fn sequence_ranges(&self) -> &SequenceRanges;
+    /// Raises the bound that every replica set keeps for a counter. Sets that are down or slow get it later.
+    async fn raise_sequence_bound(&self, counter: u128, request: BoundRequest);
+    /// The highest bound that any replica set keeps for a counter. Needs all of them.
+    async fn sequence_bound(&self, counter: u128) -> Result<Option<u128>, Error>;
+    /// Whether a replica set was ever evicted or bootstrapped from a survivor. A rollback of all sets to their last
+    /// epoch does not count.
+    fn has_lost_replica_set(&self) -> bool;
 }

@@ -8,7 +8,7 @@ use super::attributes::{check_size, size};
 use crate::catalog::{
     Catalog, CatalogType, Labels, Object, ObjectDescriptor, SchemaName, Table, TypeDefinition, TypeKind, temporary,
 };
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::{Error, SqlState};
 use crate::format::parse_type_name;
 use crate::keywords::quote_ident;
@@ -135,7 +135,8 @@ impl Editor<'_> {
             "CREATE TYPE"
         })?;
         let acl = TypeDefinition::initial_acl(self.rights.existing_role(&RoleName::Current).ok());
-        let mut shape = Table { acl, schema, ..Table::new(self.transaction.new_storage_id().await?, &name.name) };
+        let mut shape =
+            Table { acl, schema, ..Table::new(self.transaction.catalog().new_storage_id().await?, &name.name) };
         let kind = match definition {
             NewType::Enum(names) => {
                 let mut labels = Labels::default();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{TriggerQueue, Triggers};
 use crate::bind::names::find_table;
 use crate::catalog::{Catalog, Table, Trigger};
-use crate::context::EvalContext as _;
+use crate::context::SessionInfo as _;
 use crate::error::Error;
 use crate::exec::Run;
 use crate::parse::ddl::{Change, TriggerEvent};
@@ -83,7 +83,7 @@ impl Truncation {
         run: &Run,
         transaction: &mut dyn Transaction,
     ) -> Result<(), Error> {
-        let catalog = transaction.catalog().await?;
+        let catalog = transaction.catalog().read().await?;
         let emptied = tables_with_triggers(change, &catalog, run).unwrap_or_default();
         let all = |tables: &[Arc<Table>]| Vec::from_iter(tables.iter().flat_map(|it| truncate_triggers(it)).cloned());
         if all(&emptied) != all(&self.tables) {
