@@ -109,6 +109,12 @@ pub struct Positions {
     definition: Option<(u32, Box<str>)>,
 }
 
+impl Default for &Positions {
+    fn default() -> Self {
+        Positions::NONE
+    }
+}
+
 impl Positions {
     /// For what stands in no statement's text.
     pub const NONE: &Positions = &Positions { line_starts: None, length: 0, as_of: Vec::new(), definition: None };

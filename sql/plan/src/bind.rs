@@ -13,6 +13,8 @@ pub mod variables;
 pub mod views;
 
 pub(crate) mod level;
+pub(crate) mod mode;
+pub(crate) mod outputs;
 pub(crate) mod privileges;
 pub(crate) mod row_security;
 pub(crate) mod statement;

@@ -6,6 +6,7 @@
 pub mod conditions;
 pub mod cte;
 pub mod domains;
+pub mod effects;
 pub mod expression;
 pub mod fold;
 pub mod init_plan;

@@ -3,14 +3,11 @@
 //! A plan is made once for a statement's text and run many times. It holds no values but constants, so prepared
 //! statements, the simple protocol's cache and retries share it. It is valid while [`Plan::is_valid_for`] holds.
 
-pub(crate) mod effects;
-
 mod as_of_policies;
+mod effects;
 
 use std::sync::Arc;
 use std::time::Duration;
-
-use effects::Effects;
 
 use crate::bind::expressions::domains::{ParameterDomains, declared_types};
 use crate::bind::names::NameLookups;
@@ -21,6 +18,7 @@ use crate::context::{EvalContext, RoutineCall};
 use crate::corrections::Correction;
 use crate::error::Error;
 use crate::extended::json::Json;
+use crate::logical::effects::Effects;
 use crate::logical::expression::Expr;
 use crate::optimize::access_paths::UsedStatistics;
 use crate::parse::ExplainOptions;

@@ -14,13 +14,13 @@ use crate::catalog::Catalog;
 use crate::context::{EvalContext, RoutineCall};
 use crate::error::Error;
 use crate::format::FormatSettings;
+use crate::logical::effects::Effects;
 use crate::logical::init_plan::InitPlan;
 use crate::logical::statement::BoundStatement;
 use crate::optimize::Optimizer;
 use crate::optimize::statements::PlannedStatement;
 use crate::parse::{ExplainOptions, Parsed, Statement};
 use crate::physical::statement::Body;
-use crate::plan::effects::Effects;
 use crate::plan::{Explanation, Plan};
 use crate::response::Column;
 use crate::storage::HistoricalSnapshot;
@@ -45,8 +45,8 @@ fn build(
         let mut binder = Binder::new(catalog, context, &parsed.positions, parameters);
         (binder.as_of_snapshots, binder.literal_format, binder.reads_xmin) =
             (as_of_snapshots, literal_format, reads_xmin);
-        binder.variables = scope.map(|scope| scope.variables);
-        binder.views.pinned = scope.and_then(|scope| scope.variables.pinned_names().cloned());
+        binder.mode.variables = scope.map(|scope| scope.variables);
+        binder.mode.pinned = scope.and_then(|scope| scope.variables.pinned_names().cloned());
         binder.command(parsed).map(|command| (binder, command))
     };
     let (mut binder, mut command) = bind(false)?;
@@ -99,14 +99,14 @@ fn optimized(mut binder: Binder<'_>, command: BoundCommand) -> Result<Plan, Erro
         parameter_domains: binder.parameter_domains,
         init_plans,
         ctes,
-        tables: binder.tables,
+        tables: binder.dependencies.tables,
         sequences: binder.sequences,
-        names: binder.names,
+        names: binder.dependencies.names,
         stamp: binder.catalog.stamp(),
-        shows_catalog: binder.shows_catalog,
+        shows_catalog: binder.dependencies.shows_catalog,
         reads_literals_at_run: binder.literal_format.is_none(),
         reads_xmin: binder.reads_xmin,
-        required_privileges: binder.required_privileges,
+        required_privileges: binder.dependencies.required_privileges,
         statistics: used_statistics,
     })
 }

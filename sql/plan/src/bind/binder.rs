@@ -13,25 +13,26 @@ use super::expressions::collation::Collation;
 use super::expressions::conjunct_order::move_safe_first;
 use super::expressions::domains::{Declaration, ParameterDomains};
 use super::expressions::records::RowLiterals;
+use super::init_calls::Laziness;
 use super::level::Level;
+use super::mode::BindMode;
 use super::name_hints::column_hint;
 use super::name_scope::{Clause, NameScope};
-use super::names::{NameLookups, as_table};
-use super::privileges::RequiredPrivilege;
+use super::names::as_table;
+use super::outputs::{Dependencies, Recorded};
 use super::queries::untyped::UntypedColumns;
 use super::queries::with::CteBinding;
 use super::queries::with::materialization::InlinedCopies;
-use super::stored::references::Reference;
-use super::variables::{UsedRelation, UsedVariable, Variables};
 use super::views::ViewState;
 use crate::cast::{CastContext, resolve_cast};
-use crate::catalog::{Catalog, Routine, Sequence, Table, user_type_of};
+use crate::catalog::{Catalog, Sequence, Table, user_type_of};
 use crate::context::EvalContext;
 use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::format::FormatSettings;
 use crate::logical::corrections::parses_identically;
 use crate::logical::cte::MaterializedCte;
+use crate::logical::effects::Effects;
 use crate::logical::expression::Expr;
 use crate::logical::init_plan::BoundInitPlan;
 use crate::logical::limits::{admit_copy, check_limits, session_memory};
@@ -79,105 +80,64 @@ impl TypedExpr {
 
 /// Binds one statement.
 pub struct Binder<'a> {
-    /// The tables.
+    // Inputs.
     pub catalog: &'a Arc<Catalog>,
     /// The session, for literals whose meaning depends on it.
     pub context: &'a dyn EvalContext,
-    pub(crate) positions: &'a Positions,
     /// The snapshots of the AS OF SYSTEM TIME clauses, in their order.
     pub(crate) as_of_snapshots: &'a [Arc<dyn HistoricalSnapshot>],
-    /// Types of parameters as far as they are known.
-    pub parameters: Vec<Option<Type>>,
-    /// The InitPlans so far.
-    pub init_plans: Vec<BoundInitPlan>,
-    /// Tables used.
-    pub tables: Vec<Arc<Table>>,
-    /// The ids of the tables that are named more than once.
-    pub(crate) duplicate_tables: Vec<u32>,
-    /// The ids of the tables that are used only through a parent. A stored definition does not depend on them.
-    pub(crate) implicit_child_tables: Vec<u32>,
-    /// The number of subqueries in FROM so far that have no alias.
-    pub(crate) unnamed_subqueries: u32,
-    /// The next WITH clause is that of the statement itself.
-    pub(crate) is_top_level: bool,
-    /// The value of `xmax` while the RETURNING clause of an INSERT is bound.
-    pub(crate) returned_xmax: Option<Expr>,
-    /// The RETURNING clause that is being bound is that of an UPDATE.
-    pub(crate) returns_updated_rows: bool,
-    /// The statement reads `xmin`, so its scans give row addresses in place of keys.
-    pub(crate) reads_xmin: bool,
-    /// The next whole row is bound for its fields, which then have the names of the column aliases.
-    pub(crate) selects_fields: bool,
-    /// Sequences drawn from.
-    pub sequences: Vec<Arc<Sequence>>,
-    /// The routines that it calls.
-    pub routines: Vec<Arc<Routine>>,
-    /// The variables of the routine that the statement is in. Stored text does not see them.
-    pub(crate) variables: Option<&'a dyn Variables>,
-    /// With `variables`: the variable behind each parameter.
-    pub(crate) used_variables: Vec<UsedVariable>,
-    pub(crate) used_relations: Vec<UsedRelation>,
-    /// The columns that SET clauses have named since the last [`Binder::target`], if their table has triggers.
-    pub(crate) assigned_columns: std::cell::RefCell<Vec<usize>>,
-    pub(crate) names: NameLookups,
-    pub(crate) views: ViewState,
-    /// Whether the answer shows what is in the catalog.
-    pub shows_catalog: bool,
-    /// Relations that FOR UPDATE or FOR SHARE locks so far.
-    pub(crate) locking: usize,
-    /// Whether it may wait for an advisory lock.
-    pub(crate) may_wait: bool,
-    /// Whether it signals other sessions.
-    pub(crate) signals: bool,
-    /// Whether a built-in function with side effects has been bound.
-    pub(crate) has_side_effect_call: bool,
-    /// A subquery is being bound for one column of a row comparison.
-    pub(crate) is_in_compared_subquery: bool,
-    /// The slots that are lazy only because of such a function.
-    pub(crate) side_effect_init_plans: Vec<usize>,
-    /// Whether the statement changes no table, so that a subquery sees the same rows whenever it runs.
-    pub(crate) is_read_only: bool,
-    /// Whether a subquery runs only when its value is needed.
-    pub(crate) has_lazy_subquery: bool,
-    pub(crate) required_privileges: Vec<RequiredPrivilege>,
-    /// The level being bound.
-    pub level: Level,
-    /// The levels around it, the outermost first.
-    pub outer: Vec<Level>,
-    pub(crate) chain: ChainDepth,
-    /// Queries of WITH that can be named here, the innermost last.
-    pub(crate) visible_ctes: Vec<CteBinding>,
-    /// The materialized CTEs of the statement.
-    pub(crate) ctes: Vec<MaterializedCte>,
-    pub(crate) inlined: InlinedCopies,
-    /// Columns of the SELECT planned last that are literals or parameters without a type.
-    pub(crate) untyped: UntypedColumns,
-    pub(crate) parameter_domains: ParameterDomains,
-    /// A parameter that was bound as text has got another type, so the statement must be bound again.
-    pub(crate) has_retyped_parameters: bool,
-    /// Recursive queries and local CTEs so far.
-    pub(crate) work_table_count: usize,
-    /// If they are asked for: literals that depend on the session, by their places, as it reads them.
-    pub(crate) resolved_literals: Option<Vec<(u32, Value)>>,
-    /// Along with `resolved_literals`: the calls and field selections of the text, by their places.
-    pub(crate) references: Vec<(u32, Reference)>,
-    pub(crate) row_literals: Vec<RowLiterals>,
     /// The settings under which a prepared statement read its literals, if the session's differ now.
     pub(crate) literal_format: Option<&'a FormatSettings>,
-    /// The text comes from the catalog, so an earlier release may have written it.
-    pub(crate) binds_stored_text: bool,
-    /// The query is that of a new materialized view, and must mean what its stored text will.
-    pub(crate) fills_materialized_view: bool,
-    /// The merged collations of the operands bound so far of the node that is being bound.
-    pub(crate) operand_collation: Collation,
-    /// The text is the constraint of a domain.
-    pub(crate) binds_domain_check: bool,
+
+    // The current position in the statement.
+    pub(crate) mode: BindMode<'a>,
+    /// The query level that is being bound.
+    pub level: Level,
+    /// The enclosing levels, the outermost first.
+    pub outer: Vec<Level>,
+    /// The CTEs that can be named here, the innermost last.
+    pub(crate) visible_ctes: Vec<CteBinding>,
+    pub(crate) views: ViewState,
+    pub(crate) chain: ChainDepth,
     depth: usize,
+
+    // Outputs.
+    /// The types of the parameters, as far as they are known.
+    pub parameters: Vec<Option<Type>>,
+    pub(crate) parameter_domains: ParameterDomains,
+    pub init_plans: Vec<BoundInitPlan>,
+    /// The materialized CTEs of the statement.
+    pub(crate) ctes: Vec<MaterializedCte>,
+    /// The sequences that the statement uses.
+    pub sequences: Vec<Arc<Sequence>>,
+    pub(crate) dependencies: Dependencies,
+    /// The effects that the text shows. The planner adds those of the finished plan.
+    pub(crate) effects: Effects,
+    pub(crate) recorded: Recorded,
+    /// The statement reads `xmin`, so its scans return row addresses instead of keys.
+    pub(crate) reads_xmin: bool,
+    /// A parameter that was bound as text has got another type, so the statement must be bound again.
+    pub(crate) has_retyped_parameters: bool,
+
+    // Working state.
+    pub(crate) laziness: Laziness,
+    pub(crate) inlined: InlinedCopies,
+    /// The columns of the last bound SELECT that are literals or parameters without a type.
+    pub(crate) untyped: UntypedColumns,
+    pub(crate) row_literals: Vec<RowLiterals>,
+    /// The merged collations of the current node's operands so far.
+    pub(crate) operand_collation: Collation,
+    /// The columns that SET clauses have named since the last [`Binder::target`], if their table has triggers.
+    pub(crate) assigned_columns: std::cell::RefCell<Vec<usize>>,
+    /// The number of subqueries in FROM so far that have no alias.
+    pub(crate) unnamed_subqueries: u32,
+    /// The number of recursive queries and local CTEs so far.
+    pub(crate) work_table_count: usize,
     steps: usize,
 }
 
 impl<'a> Binder<'a> {
-    /// A binder for a statement whose parameters have the given types as far as the client said.
+    /// A binder for a statement. `parameters` has the types that the client declared.
     pub fn new(
         catalog: &'a Arc<Catalog>,
         context: &'a dyn EvalContext,
@@ -187,56 +147,33 @@ impl<'a> Binder<'a> {
         Binder {
             catalog,
             context,
-            positions,
             as_of_snapshots: &[],
-            parameters: parameters.to_vec(),
-            init_plans: Vec::new(),
-            tables: Vec::new(),
-            duplicate_tables: Vec::new(),
-            implicit_child_tables: Vec::new(),
-            unnamed_subqueries: 0,
-            is_top_level: false,
-            returned_xmax: None,
-            returns_updated_rows: false,
-            reads_xmin: false,
-            selects_fields: false,
-            routines: Vec::new(),
-            sequences: Vec::new(),
-            variables: None,
-            used_variables: Vec::new(),
-            used_relations: Vec::new(),
-            assigned_columns: Default::default(),
-            names: NameLookups::default(),
-            views: Default::default(),
-            shows_catalog: false,
-            locking: 0,
-            may_wait: false,
-            signals: false,
-            has_side_effect_call: false,
-            is_in_compared_subquery: false,
-            side_effect_init_plans: Vec::new(),
-            is_read_only: false,
-            has_lazy_subquery: false,
-            required_privileges: Vec::new(),
+            literal_format: None,
+            mode: BindMode { positions, ..BindMode::default() },
             level: Level::new(None, Clause::From),
             outer: Vec::new(),
-            chain: ChainDepth::default(),
             visible_ctes: Vec::new(),
+            views: ViewState::default(),
+            chain: ChainDepth::default(),
+            depth: 0,
+            parameters: parameters.to_vec(),
+            parameter_domains: ParameterDomains::new(),
+            init_plans: Vec::new(),
             ctes: Vec::new(),
+            sequences: Vec::new(),
+            dependencies: Dependencies::default(),
+            effects: Effects::default(),
+            recorded: Recorded::default(),
+            reads_xmin: false,
+            has_retyped_parameters: false,
+            laziness: Laziness::default(),
             inlined: InlinedCopies::default(),
             untyped: UntypedColumns::new(),
-            parameter_domains: ParameterDomains::new(),
-            has_retyped_parameters: false,
-            work_table_count: 0,
-            resolved_literals: None,
-            references: Vec::new(),
             row_literals: Vec::new(),
-            literal_format: None,
-            binds_stored_text: false,
-            fills_materialized_view: false,
             operand_collation: Collation::default(),
-            binds_domain_check: false,
-            depth: 0,
+            assigned_columns: Default::default(),
+            unnamed_subqueries: 0,
+            work_table_count: 0,
             steps: 0,
         }
     }
@@ -272,12 +209,12 @@ impl<'a> Binder<'a> {
 
     /// The place of an expression.
     pub fn position_of_expr(&self, expr: &ast::Expr) -> Option<u32> {
-        start_of(expr).and_then(|location| self.positions.at(location))
+        start_of(expr).and_then(|location| self.mode.positions.at(location))
     }
 
     /// The place of an identifier.
     pub fn position_of(&self, ident: &ast::Ident) -> Option<u32> {
-        self.positions.at(ident.span.start)
+        self.mode.positions.at(ident.span.start)
     }
 
     /// A table's name as a statement has it.
@@ -285,7 +222,7 @@ impl<'a> Binder<'a> {
     /// # Errors
     /// As [`TableName::new`].
     pub fn table_name(&self, name: &ast::ObjectName) -> Result<TableName, Error> {
-        TableName::new(name, self.positions)
+        TableName::new(name, self.mode.positions)
     }
 
     /// The table of this name; it counts as used.
@@ -294,11 +231,11 @@ impl<'a> Binder<'a> {
     /// 42P01.
     pub fn table(&mut self, name: &TableName) -> Result<Arc<Table>, Error> {
         let table = as_table(self.catalog, self.resolve(name)?, name)?.clone();
-        if self.tables.iter().any(|used| used.id == table.id) {
-            self.duplicate_tables.push(table.id);
-            self.implicit_child_tables.retain(|id| *id != table.id);
+        if self.dependencies.tables.iter().any(|used| used.id == table.id) {
+            self.dependencies.duplicate_tables.push(table.id);
+            self.dependencies.implicit_child_tables.retain(|id| *id != table.id);
         } else {
-            self.tables.push(table.clone());
+            self.dependencies.tables.push(table.clone());
         }
         Ok(table)
     }
@@ -331,6 +268,14 @@ impl<'a> Binder<'a> {
         let around = std::mem::replace(&mut self.level.scope, scope.into());
         let bound = bind(self);
         self.level.scope = around;
+        bound
+    }
+
+    /// Binds in another mode, and then restores the current one.
+    pub(crate) fn in_mode<T>(&mut self, mode: BindMode<'a>, bind: impl FnOnce(&mut Self) -> T) -> T {
+        let around = std::mem::replace(&mut self.mode, mode);
+        let bound = bind(self);
+        self.mode = around;
         bound
     }
 
@@ -446,7 +391,7 @@ impl<'a> Binder<'a> {
     fn convert(&mut self, typed: TypedExpr, target: &Type, context: CastContext) -> Result<Expr, Error> {
         let TypedExpr { expr, mut ty, at, .. } = typed;
         self.catalog.require_same_attributes(&ty, target)?;
-        self.shows_catalog |= matches!(target, Type::Regclass | Type::Regtype) || target.is_named_oid();
+        self.dependencies.shows_catalog |= matches!(target, Type::Regclass | Type::Regtype) || target.is_named_oid();
         if matches!(ty, Type::Unknown) {
             match expr {
                 Expr::Constant(Value::Null) => return Ok(expr),
@@ -456,13 +401,13 @@ impl<'a> Binder<'a> {
                     let value = self.as_prepared(&value, target).filter(|_| is_ambiguous()).unwrap_or(value);
                     let read = match cast.apply(self.context, value.clone()) {
                         // Refusing a stored literal that its release accepted would stop all writes to the table.
-                        Err(error) if self.binds_stored_text => {
+                        Err(error) if self.mode.binds_stored_text => {
                             let read = Semantics::default().apply(|| cast.apply(self.context, value));
                             return read.map(Expr::Constant).map_err(|_| self.locate_at(error, at));
                         }
                         read => read.map_err(|error| self.locate_at(error, at))?,
                     };
-                    if let (Some(resolved_literals), Some(at)) = (&mut self.resolved_literals, at)
+                    if let (true, Some(at)) = (self.mode.records_literals, at)
                         && matches!(
                             target.element().unwrap_or(target).category(),
                             Category::DateTime | Category::Timespan | Category::Range
@@ -472,20 +417,18 @@ impl<'a> Binder<'a> {
                                 .as_str()
                                 .is_some_and(|text| parses_identically(text, target, self.context.grid_semantics())))
                     {
-                        resolved_literals.push((at, read.clone()));
+                        self.recorded.literals.push((at, read.clone()));
                     }
-                    if let (Some(resolved_literals), Some(at), Some(_)) =
-                        (&mut self.resolved_literals, at, user_type_of(&read))
-                    {
-                        resolved_literals.push((at, read.clone()));
+                    if let (true, Some(at), Some(_)) = (self.mode.records_literals, at, user_type_of(&read)) {
+                        self.recorded.literals.push((at, read.clone()));
                     }
                     if *target == crate::types::Extended::JsonPath.ty() {
                         self.require_level_to_store(read.feature_level(), "this JSON path")?;
                     }
                     if let Some(name) = self.qualified_literal(&value, &read, target)
-                        && let (Some(resolved_literals), Some(at)) = (&mut self.resolved_literals, at)
+                        && let (true, Some(at)) = (self.mode.records_literals, at)
                     {
-                        resolved_literals.push((at, Value::text(name)));
+                        self.recorded.literals.push((at, Value::text(name)));
                     }
                     return Ok(if cast.is_immutable() {
                         Expr::Constant(read)

@@ -23,43 +23,57 @@ fn is_row_independent(expr: &Expr) -> bool {
     !expr.uses_columns() && !expr.is_volatile() && !expr.has_effects() && !expr.any_call(is_order_sensitive)
 }
 
+/// The state that decides which uncorrelated subqueries run only when their value is needed.
+#[derive(Default)]
+pub(crate) struct Laziness {
+    /// Whether the statement changes no table, so that a subquery sees the same rows whenever it runs.
+    pub(crate) is_read_only: bool,
+    /// Whether a built-in function with side effects has been bound.
+    pub(crate) has_side_effect_call: bool,
+    /// The InitPlans that are lazy only because of such a function.
+    side_effect_init_plans: Vec<usize>,
+    /// Whether any subquery is lazy.
+    pub(crate) has_lazy_subquery: bool,
+}
+
 impl Binder<'_> {
     pub(crate) fn subquery_start(&self) -> SubqueryStart {
-        SubqueryStart(self.init_plans.len(), self.routines.len())
+        SubqueryStart(self.init_plans.len(), self.dependencies.routines.len())
     }
 
     /// The value of an uncorrelated subquery. If it is lazy, so are its own prerequisites.
     pub(crate) fn subquery_result(&mut self, init_plan: BoundInitPlan, start: SubqueryStart) -> Expr {
         let (SubqueryStart(first, routines), last) = (start, self.init_plans.len());
-        let plan = init_plan.query().filter(|_| !self.routines.is_empty());
-        let has_calls = self.routines.len() > routines || plan.is_some_and(BoundQuery::has_calls);
-        let has_effects =
-            self.routines[routines..].iter().any(|it| is_volatile(it)) || plan.is_some_and(BoundQuery::has_effects);
+        let plan = init_plan.query().filter(|_| !self.dependencies.routines.is_empty());
+        let has_calls = self.dependencies.routines.len() > routines || plan.is_some_and(BoundQuery::has_calls);
+        let has_effects = self.dependencies.routines[routines..].iter().any(|it| is_volatile(it))
+            || plan.is_some_and(BoundQuery::has_effects);
         // Without routines a statement takes no mark, so a subquery that ran late would see the statement's writes.
         let reads_nothing =
             first == last && init_plan.query().is_some_and(|it| matches!(it.source, BoundSource::OneRow));
-        let may_run_late = self.is_read_only || reads_nothing;
-        let has_side_effects = init_plan.query().is_some_and(BoundQuery::is_volatile) && self.has_side_effect_call;
+        let may_run_late = self.laziness.is_read_only || reads_nothing;
+        let has_side_effects =
+            init_plan.query().is_some_and(BoundQuery::is_volatile) && self.laziness.has_side_effect_call;
         self.init_plans.push(init_plan);
-        let is_lazy = has_calls || (self.has_side_effect_call && may_run_late);
+        let is_lazy = has_calls || (self.laziness.has_side_effect_call && may_run_late);
         if !is_lazy {
             // This one runs before the first row, and it may depend on the side effects of those before it.
             self.run_side_effects_first();
             return Expr::InitPlan(last);
         }
-        self.has_lazy_subquery = true;
+        self.laziness.has_lazy_subquery = true;
         let init_plan_ids =
             Vec::from_iter((first..=last).filter(|init_plan_id| !self.init_plans[*init_plan_id].is_lazy()));
         for init_plan_id in &init_plan_ids {
             let own = std::mem::replace(&mut self.init_plans[*init_plan_id], BoundInitPlan::Unused);
             self.init_plans[*init_plan_id] = own.timed(Timing::Lazy);
         }
-        self.side_effect_init_plans.extend(init_plan_ids.iter().filter(|_| !has_calls));
+        self.laziness.side_effect_init_plans.extend(init_plan_ids.iter().filter(|_| !has_calls));
         Callee::Subquery { init_plans: init_plan_ids, has_effects, has_side_effects }.call_with(Vec::new())
     }
 
     fn run_side_effects_first(&mut self) {
-        for init_plan_id in std::mem::take(&mut self.side_effect_init_plans) {
+        for init_plan_id in std::mem::take(&mut self.laziness.side_effect_init_plans) {
             if let BoundInitPlan::Timed(timed) = &mut self.init_plans[init_plan_id] {
                 timed.timing = Timing::Required;
             }
@@ -85,7 +99,7 @@ impl Binder<'_> {
 
     /// Moves the row-independent calls of a condition before the first row. NULL must count as false for it.
     pub(crate) fn hoist_calls(&mut self, condition: &mut Expr) {
-        if !self.routines.is_empty() || self.has_lazy_subquery {
+        if !self.dependencies.routines.is_empty() || self.laziness.has_lazy_subquery {
             self.hoist_within(condition, &[], true);
         }
     }

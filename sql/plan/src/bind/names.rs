@@ -80,19 +80,19 @@ impl<'a> Binder<'a> {
     /// The session's search path; the plan relies on it.
     pub(crate) fn tracked_search_path(&mut self) -> Result<SearchPath<'a>, Error> {
         let path = self.context.search_path()?;
-        if self.views.pinned.is_some() {
+        if self.mode.pinned.is_some() {
             return Ok(SearchPath { setting: PINNED_PATH, ..path });
         }
         let session = || Session { search_path: path.setting.to_owned(), rights: path.rights.clone() };
-        self.names.session.get_or_insert_with(session);
+        self.dependencies.names.session.get_or_insert_with(session);
         Ok(path)
     }
 
     /// Makes the plan rely on these catalog rows.
     pub(crate) fn depend_on_rows(&mut self, ids: impl IntoIterator<Item = u32>) {
         for id in ids {
-            if self.names.type_rows.iter().all(|(known, _)| *known != id) {
-                self.names.type_rows.push((id, self.catalog.descriptor(id)));
+            if self.dependencies.names.type_rows.iter().all(|(known, _)| *known != id) {
+                self.dependencies.names.type_rows.push((id, self.catalog.descriptor(id)));
             }
         }
     }
@@ -117,7 +117,7 @@ impl<'a> Binder<'a> {
     }
 
     fn resolve_on_path(&mut self, name: &TableName) -> Result<Option<Resolved>, Error> {
-        let (path, lookups) = (self.tracked_search_path()?, &mut self.names);
+        let (path, lookups) = (self.tracked_search_path()?, &mut self.dependencies.names);
         if name.schema.is_some() {
             return Ok(resolve(self.catalog, &path, name.schema.as_deref(), &name.name));
         }
@@ -125,7 +125,7 @@ impl<'a> Binder<'a> {
         if lookups.found.iter().all(|(known, _)| *known != name.name) {
             lookups.found.push((name.name.clone(), found.map(Resolved::oid)));
         }
-        if let Some((schema, _)) = self.variables.and(found).and_then(|it| relation_name(self.catalog, it.oid())) {
+        if let Some((schema, _)) = self.mode.variables.and(found).and_then(|it| relation_name(self.catalog, it.oid())) {
             self.found_on_path(name.position, schema);
         }
         Ok(found)
@@ -136,7 +136,7 @@ impl<'a> Binder<'a> {
     /// # Errors
     /// 42P01 if there is none, 42P09 if tables of several schemas have the name.
     pub(crate) fn relation_of_wildcard(&self, name: &ast::ObjectName) -> Result<usize, Error> {
-        let wanted = TableName::of_column(name, self.positions)?.in_database(self.context.database());
+        let wanted = TableName::of_column(name, self.mode.positions)?.in_database(self.context.database());
         let mut ordinals = self.level.relations.iter().enumerate().filter(|(_, relation)| {
             relation.alias == wanted.name && (wanted.schema.is_none() || relation.schema == wanted.schema)
         });
@@ -158,7 +158,7 @@ impl<'a> Binder<'a> {
     /// Replaces the names of relations in a stored expression by their OIDs, so that neither the search path nor USAGE
     /// on their schemas matters.
     pub(crate) fn pin_relations(&self, expr: &mut ast::Expr) {
-        if self.binds_stored_text {
+        if self.mode.binds_stored_text {
             stored::replace_relations(expr, &mut |literal| Some(self.catalog.stored_relation(literal)?.to_string()));
         }
     }

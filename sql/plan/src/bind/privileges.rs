@@ -159,7 +159,7 @@ impl Binder<'_> {
     /// Requires a privilege on a table, and on the views through which it is written.
     pub(crate) fn require_privilege(&mut self, table: &Arc<Table>, privileges: Privileges, on: PrivilegeScope) {
         let Some(view) = self.written_view(table) else {
-            return self.require_privilege_as(self.views.checked_as.clone(), table, privileges, on, None);
+            return self.require_privilege_as(self.mode.checked_as.clone(), table, privileges, on, None);
         };
         for layer in &view.layers {
             self.require_privilege_as(
@@ -180,15 +180,16 @@ impl Binder<'_> {
         on: PrivilegeScope,
         base_positions: Option<Vec<Option<usize>>>,
     ) {
-        self.required_privileges.push(RequiredPrivilege(
+        self.dependencies.required_privileges.push(RequiredPrivilege(
             PrivilegeTarget::Table { table: table.clone(), privileges, on, base_positions },
             role,
         ));
     }
 
     pub(crate) fn require_system_table_select(&mut self, name: &str) {
-        self.required_privileges
-            .push(RequiredPrivilege(PrivilegeTarget::SystemTable(name.to_owned()), self.views.checked_as.clone()));
+        self.dependencies
+            .required_privileges
+            .push(RequiredPrivilege(PrivilegeTarget::SystemTable(name.to_owned()), self.mode.checked_as.clone()));
     }
 
     pub(crate) fn require_column_privilege(&mut self, table: &Arc<Table>, privileges: Privileges, columns: &[usize]) {
@@ -199,7 +200,7 @@ impl Binder<'_> {
 
     /// Whether anything that is bound so far reads a table.
     pub(crate) fn reads_table(&self, table: &Table) -> bool {
-        self.required_privileges.iter().any(|privilege| {
+        self.dependencies.required_privileges.iter().any(|privilege| {
             matches!(&privilege.0, PrivilegeTarget::Table { table: read, privileges, .. }
                 if read.id == table.id && *privileges == Privileges::SELECT)
         })

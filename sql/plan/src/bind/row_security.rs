@@ -171,16 +171,16 @@ impl Binder<'_> {
     /// # Errors
     /// 42501 if they do, and `row_security` is off.
     fn relation_policies<'t>(&mut self, table: &'t Table) -> Result<Option<RelationPolicies<'t>>, Error> {
-        if !table.row_security || self.views.is_describe_only {
+        if !table.row_security || self.mode.is_describe_only {
             return Ok(None);
         }
         let base = self.written_view(table).and_then(|view| Some(view.layers.last()?.role.clone()));
-        let role = match base.unwrap_or_else(|| self.views.checked_as.clone()) {
+        let role = match base.unwrap_or_else(|| self.mode.checked_as.clone()) {
             CheckedAs::Caller => CheckedAs::Invoker,
             other => other,
         };
         let current = self.context.rights()?;
-        self.names.policies.rights = Some(current.clone());
+        self.dependencies.names.policies.rights = Some(current.clone());
         let of_owner = role.rights(&current)?;
         let rights = of_owner.as_ref().unwrap_or(&current);
         if !table.enforces_policies(rights) {
@@ -195,7 +195,7 @@ impl Binder<'_> {
             error.hint = rights.owns(&table.acl).then(|| hint.to_owned());
             return Err(error);
         }
-        self.names.policies.is_applied = true;
+        self.dependencies.names.policies.is_applied = true;
         let policies = table.policies.iter().filter(|policy| policy.applies_to(rights)).collect();
         Ok(Some(RelationPolicies { table, role, policies, bound: Vec::new() }))
     }

@@ -27,7 +27,7 @@ pub(crate) struct BoundCommand {
 impl Binder<'_> {
     /// Binds a statement. Its subqueries, CTEs and dependencies are left in the binder.
     pub(crate) fn command(&mut self, parsed: &Parsed) -> Result<BoundCommand, Error> {
-        self.is_read_only = matches!(&*parsed.statement, Statement::Query(_)) && !parsed.statement.may_write();
+        self.laziness.is_read_only = matches!(&*parsed.statement, Statement::Query(_)) && !parsed.statement.may_write();
         self.resolve_parameter_types()?;
         for clause in parsed.positions.as_of() {
             self.bind_as_of(&clause.expr)?;
@@ -37,15 +37,14 @@ impl Binder<'_> {
             if with.recursive && matches!(**change, Statement::Merge(_)) {
                 return Err(Error::syntax("WITH RECURSIVE is not supported for MERGE statement"));
             }
-            self.is_top_level = true;
-            self.bind_with(with, WithOwner::Change(change))?;
+            self.bind_with(with, WithOwner::Change(change), true)?;
             syntax = change;
         }
         let planned = match syntax {
             Statement::Query(query) => Some(BoundStatement::Select(self.top_query(query)?)),
             Statement::Copy(copy) => Some(bind_copy(self, copy)?),
             Statement::SetConstraints { names, .. } => {
-                self.shows_catalog = !names.is_empty();
+                self.dependencies.shows_catalog = !names.is_empty();
                 None
             }
             Statement::Lock(lock) => {

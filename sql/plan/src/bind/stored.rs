@@ -22,7 +22,7 @@ impl<'a> Binder<'a> {
         let mut binder = Binder::new(self.catalog, self.context, Positions::NONE, &[]);
         binder.level = Level::new(Some(Relation::of_table(table, None)), clause);
         binder.level.use_all();
-        binder.binds_stored_text = true;
+        binder.mode.binds_stored_text = true;
         binder
     }
 
@@ -52,18 +52,14 @@ impl<'a> Binder<'a> {
     ) -> Result<String, Error> {
         let positions = Positions::new(text);
         let mut binder = Binder::new(self.catalog, self.context, &positions, &[]);
-        binder.resolved_literals = Some(Vec::new());
+        binder.mode.records_literals = true;
         if let Err(mut error) = bind(&mut binder) {
             error.position = None;
             return Err(error);
         }
-        let reading = |ordinal| {
-            binder
-                .resolved_literals
-                .iter()
-                .flatten()
-                .find(|(at, _)| *at == ordinal)
-                .map(|(_, value)| to_text(value, &FormatSettings::default()))
+        let reading = |position| {
+            let found = binder.recorded.literals.iter().find(|(at, _)| *at == position);
+            found.map(|(_, value)| to_text(value, &FormatSettings::default()))
         };
         Ok(self.with_stored_names(&stored::with_replacements(text, &reading)))
     }
@@ -73,7 +69,7 @@ impl<'a> Binder<'a> {
         let mut parsed = parse_expression(text)?;
         self.pin_relations(&mut parsed);
         let typed = or_with_text_results(|| self.expression(&parsed))?;
-        if self.resolved_literals.is_some() {
+        if self.mode.records_literals {
             self.require_level_to_store(
                 typed.expr.feature_level().max(typed.ty.feature_level()),
                 format_args!("the expression {text}"),

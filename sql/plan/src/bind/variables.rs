@@ -153,12 +153,12 @@ fn is_select_list(plan: &BoundQuery) -> bool {
 
 impl<'a> Binder<'a> {
     pub(crate) fn visible_variables(&self) -> Option<&'a dyn Variables> {
-        self.variables.filter(|_| !self.binds_stored_text)
+        self.mode.variables.filter(|_| !self.mode.binds_stored_text)
     }
 
     /// Whether the search path must not affect the names of types and functions.
     pub(crate) fn has_qualified_names(&self) -> bool {
-        self.binds_stored_text || self.visible_variables().is_some_and(Variables::has_qualified_names)
+        self.mode.binds_stored_text || self.visible_variables().is_some_and(Variables::has_qualified_names)
     }
 
     /// Tells the routine that the statement is in where an unqualified name was found.
@@ -173,13 +173,15 @@ impl<'a> Binder<'a> {
         let result = scope.result.map(|result| self.routine_result(result, columns.as_deref())).transpose()?;
         let is_simple = matches!(body, BoundStatement::Select(plan) if is_select_list(plan))
             && self.init_plans.is_empty()
-            && self.tables.is_empty()
+            && self.dependencies.tables.is_empty()
             && self.sequences.is_empty()
-            && self.routines.is_empty()
-            && !self.shows_catalog
+            && self.dependencies.routines.is_empty()
+            && !self.dependencies.shows_catalog
             && !result.as_ref().is_some_and(Expr::must_await);
-        let (variables, relations) =
-            (std::mem::take(&mut self.used_variables), std::mem::take(&mut self.used_relations));
+        let (variables, relations) = (
+            std::mem::take(&mut self.dependencies.used_variables),
+            std::mem::take(&mut self.dependencies.used_relations),
+        );
         Ok(NestedPlan { variables, relations, result, uses: self.uses(), is_simple })
     }
 
@@ -230,12 +232,13 @@ impl<'a> Binder<'a> {
 
     fn variable(&mut self, used: UsedVariable) -> TypedExpr {
         let ty = used.field.zip(used.ty.fields()).map_or(&used.ty, |(ordinal, fields)| &fields[ordinal].ty).clone();
-        let domain = self.variables.filter(|_| used.field.is_none()).and_then(|variables| variables.domain(used.slot));
+        let domain =
+            self.mode.variables.filter(|_| used.field.is_none()).and_then(|variables| variables.domain(used.slot));
         let collation = used.field.and_then(|ordinal| self.attribute_collation(&used.ty, ordinal));
-        let known = self.used_variables.iter().position(|known| *known == used);
-        let number = known.unwrap_or(self.used_variables.len());
+        let known = self.dependencies.used_variables.iter().position(|known| *known == used);
+        let number = known.unwrap_or(self.dependencies.used_variables.len());
         if known.is_none() {
-            self.used_variables.push(used);
+            self.dependencies.used_variables.push(used);
             self.parameters.push(Some(ty.clone()));
         }
         let declaration = domain.map_or(Declaration::Unknown, Declaration::Domain);
@@ -281,7 +284,7 @@ impl<'a> Binder<'a> {
     /// The INSERT with each `record.*` in its VALUES replaced by the fields; `None` if it has none.
     pub(crate) fn with_expanded_records(&self, insert: &Insert) -> Result<Option<Insert>, Error> {
         let is_wildcard = |item: &ast::Expr| matches!(item, ast::Expr::QualifiedWildcard(..));
-        let source = insert.syntax.source.as_ref().filter(|_| self.variables.is_some());
+        let source = insert.syntax.source.as_ref().filter(|_| self.mode.variables.is_some());
         let Some(ast::SetExpr::Values(values)) = source.map(|query| &*query.body) else { return Ok(None) };
         if !values.rows.iter().any(|row| row.content.iter().any(is_wildcard)) {
             return Ok(None);
@@ -309,7 +312,11 @@ impl<'a> Binder<'a> {
         let columns = self.visible_variables().filter(|_| name.schema.is_none())?.relation(&name.name)?.columns;
         let slot = self.init_plans.len();
         self.init_plans.push(BoundInitPlan::Unused);
-        self.used_relations.push(UsedRelation { name: name.name.clone(), columns: columns.clone(), init_plan: slot });
+        self.dependencies.used_relations.push(UsedRelation {
+            name: name.name.clone(),
+            columns: columns.clone(),
+            init_plan: slot,
+        });
         let relation = Relation::of_columns(alias.unwrap_or_else(|| name.name.clone()), columns.iter());
         Some((BoundQuery::of_init_plan(slot, columns).into_source(), relation))
     }

@@ -17,11 +17,10 @@ use super::binder::Binder;
 use super::level::Level;
 use super::name_scope::Clause;
 use super::privileges::CheckedAs;
-use crate::catalog::{PinnedNames, Table, View};
+use crate::catalog::{Table, View};
 use crate::error::{Error, SqlState};
 use crate::logical::limits::check_limits;
 use crate::logical::query::BoundQuery;
-use crate::storage::HistoricalSnapshot;
 
 /// The deepest nesting of views.
 const MAX_DEPTH: usize = 100;
@@ -31,25 +30,10 @@ const MAX_EXPANSIONS: usize = 10_000;
 /// The part of a binder's state that concerns views and other stored queries.
 #[derive(Default)]
 pub(crate) struct ViewState {
-    /// Set while stored text is bound.
-    pub(crate) pinned: Option<Arc<PinnedNames>>,
-    /// Set while text is bound in order to store it.
-    pub(crate) recorded: Option<PinnedNames>,
-    /// The role whose privileges count for the relations that are named here.
-    pub(crate) checked_as: CheckedAs,
-    /// The snapshot of the view that is being expanded under AS OF SYSTEM TIME.
-    pub(crate) as_of: Option<Arc<dyn HistoricalSnapshot>>,
-    /// Takes the place of the current user in `security_invoker` views: the owner, for REFRESH.
-    pub(crate) invoker: Option<CheckedAs>,
-    /// The plan will not run, so views are taken as tables.
-    pub(crate) is_describe_only: bool,
     /// The views that the statement writes or locks through.
     written: Vec<Arc<WrittenView>>,
     /// The ids of the views, and of the tables whose policies are being expanded, the outermost first.
     pub(crate) open: Vec<u32>,
-    /// The tables whose primary keys have allowed a column outside GROUP BY, in text that is bound in order to store
-    /// it.
-    pub(crate) grouped_by_key: Vec<u32>,
     expansions: usize,
 }
 
@@ -82,15 +66,14 @@ impl Binder<'_> {
         self.count_expansion()?;
         let query = pinned::stored_query(&view.query, &view.names)?;
         let role = match view.security_invoker {
-            Some(true) => self.views.invoker.clone().unwrap_or(CheckedAs::Invoker),
+            Some(true) => self.mode.invoker.clone().unwrap_or(CheckedAs::Invoker),
             _ => CheckedAs::Owner(table.acl.owner.clone()),
         };
-        let level = std::mem::replace(&mut self.level, Level::new(None, Clause::From));
-        let around = (level, std::mem::take(&mut self.outer), std::mem::take(&mut self.untyped));
         self.views.open.push(table.id);
-        let bound = self.with_pinned(&view.names, role, |binder| binder.recurse(|binder| bind(binder, &query)));
+        let level = Level::new(None, Clause::From);
+        let bound =
+            self.in_stored_query(level, &view.names, role, |binder| binder.recurse(|binder| bind(binder, &query)));
         self.views.open.pop();
-        (self.level, self.outer, self.untyped) = around;
         bound
     }
 

@@ -93,7 +93,8 @@ impl Optimizer<'_, '_> {
         }
         let layout: Vec<Id> = table.columns.iter().map(|it| self.new_column(&it.name, &it.ty)).collect();
         let lowered = self.lower_expression(condition, &layout, &mut Scopes::default())?;
-        self.checks_read_target |= condition.has_subquery() && self.binder.duplicate_tables.contains(&table.id);
+        self.checks_read_target |=
+            condition.has_subquery() && self.binder.dependencies.duplicate_tables.contains(&table.id);
         let mut outer = Outer { layout: &layout, loops: Some(1.0), cost_per_row: 0.0, memory: 0.0 };
         self.computed(&lowered, &mut outer).map(Some)
     }
@@ -236,7 +237,7 @@ impl Optimizer<'_, '_> {
         let arguments = supplied.into_iter().map(|(ordinal, id)| (self.argument(id), ordinal)).collect();
         // A volatile policy does not make its table a volatile relation, so that joins can still look its rows up.
         let is_sequential = self.binder.catalog.has_routines()
-            && (self.binder.names.policies.is_applied || self.rel_is_volatile(rel))
+            && (self.binder.dependencies.names.policies.is_applied || self.rel_is_volatile(rel))
             && plan.plan.has_effects();
         CorrelatedPlan { plan: plan.plan, arguments, is_repeatable, is_sequential }
     }

@@ -79,7 +79,7 @@ impl Binder<'_> {
     pub fn print_view(mut self, table: &Table, pretty: bool, width: Option<usize>) -> Option<String> {
         let view = table.view.as_ref()?;
         let query = stored_query(&view.query, &view.names).ok()?;
-        (self.views.pinned, self.views.is_describe_only) = (Some(view.names.clone()), true);
+        (self.mode.pinned, self.mode.is_describe_only) = (Some(view.names.clone()), true);
         let layout = Layout { width, levels: vec![LevelNames::default()], ..Layout::default() };
         let mut printer = Printer { binder: self, pretty, layout: Some(layout), is_of_domain: false, depth: 0 };
         let names = Vec::from_iter(table.columns.iter().map(|column| column.name.clone()));
@@ -90,7 +90,7 @@ impl Binder<'_> {
     /// See [`crate::context::EvalContext::policy_definition`].
     pub fn print_policy(mut self, table: &Table, condition: &PolicyCondition) -> Option<String> {
         let parsed = parse_condition(condition).ok()?;
-        (self.views.pinned, self.views.is_describe_only) = (Some(condition.names.clone().into()), true);
+        (self.mode.pinned, self.mode.is_describe_only) = (Some(condition.names.clone().into()), true);
         self.level = Level::of_policy(table, &condition.table);
         let layout = Layout {
             width: Some(0),
@@ -251,8 +251,7 @@ impl Printer<'_> {
 
     fn bind_with(&mut self, with: &ast::With) -> Option<()> {
         // The text has been checked, so a data-modifying CTE is in a place that allows it.
-        self.binder.is_top_level = true;
-        self.binder.bind_with(with, WithOwner::None).ok()
+        self.binder.bind_with(with, WithOwner::None, true).ok()
     }
 
     fn with_clause(&mut self, with: &ast::With) -> Option<String> {

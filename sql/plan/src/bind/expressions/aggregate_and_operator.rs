@@ -206,7 +206,7 @@ impl Binder<'_> {
         match self.resolve_routine(&name, Vec::from(operands.map(TypedExpr::clone)).into(), RoutineKind::Operator)? {
             Resolution::BuiltIn(_) => Ok(None),
             // The text of a stored expression could not follow a change of the operator's schema.
-            Resolution::Routine(_) if self.binds_stored_text => Err(Error::unsupported(
+            Resolution::Routine(_) if self.mode.binds_stored_text => Err(Error::unsupported(
                 "a user-defined operator in the definition of a table, index or domain",
                 "Call the operator's function instead.",
             )),

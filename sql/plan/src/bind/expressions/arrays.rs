@@ -130,7 +130,7 @@ impl Binder<'_> {
             return self.coerce_to_common_type("ARRAY", items);
         }
         // Feature level 2 converts the items to their common type first, and its index entries must stay valid.
-        if (self.binds_stored_text || self.binds_new_expression())
+        if (self.mode.binds_stored_text || self.binds_new_expression())
             && element.feature_level() < 3
             && let Ok(converted) = self.coerce_to_common_type("ARRAY", items.clone())
         {

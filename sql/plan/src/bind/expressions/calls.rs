@@ -182,8 +182,8 @@ impl Binder<'_> {
             return self.call("substring", given);
         }
         let is_corrected = Correction::SubstrPositions.is_active();
-        if self.variables.is_some() {
-            self.names.has_corrected_substr = Some(is_corrected);
+        if self.mode.variables.is_some() {
+            self.dependencies.names.has_corrected_substr = Some(is_corrected);
         }
         match self.call("substr", given.clone()) {
             // The analysis of corrections recognizes this name with a pattern.
@@ -243,7 +243,7 @@ impl Binder<'_> {
         };
         let is_exact = types.iter().zip(&function.arguments).all(is_best);
         self.depend_on_overloads(name, is_exact && procedure.is_some())?;
-        self.shows_catalog |= procedure.is_some_and(Procedure::reads_catalog);
+        self.dependencies.shows_catalog |= procedure.is_some_and(Procedure::reads_catalog);
         let collation = Collation::of_all(&given.values);
         let first = match sources.first() {
             Some(Argument::Given(index)) => Some((types[*index].clone(), given.values[*index].declaration)),
@@ -286,7 +286,7 @@ impl Binder<'_> {
             }
         }
         let ty = function.result.clone();
-        self.has_side_effect_call |= has_side_effects(&function.name);
+        self.laziness.has_side_effect_call |= has_side_effects(&function.name);
         let call = TypedExpr::new(Expr::Function(Box::new(function), arguments), ty);
         match first {
             Some(first) => self.with_domain_of_argument(name, call, first),
@@ -359,7 +359,7 @@ impl Binder<'_> {
                 &list.args[..]
             }
         };
-        let showed_catalog = self.shows_catalog;
+        let showed_catalog = self.dependencies.shows_catalog;
         let bound = self.arguments(arguments)?;
         if name == "nextval" && bound.is_positional() {
             return self.next_value(bound.values, showed_catalog);
@@ -491,11 +491,11 @@ impl Binder<'_> {
                 Ok(TypedExpr::new(Expr::Grouping(arguments.into_iter().map(|key| key.expr).collect()), Type::Int32))
             }
             _ if name.starts_with("pg_advisory_") => {
-                self.may_wait = true;
+                self.effects.may_wait = true;
                 self.call(name, arguments)
             }
             ("pg_cancel_backend" | "pg_terminate_backend", _) => {
-                self.signals = true;
+                self.effects.signals = true;
                 self.call(name, arguments)
             }
             _ => self.call(name, arguments),

@@ -208,7 +208,7 @@ impl Binder<'_> {
             typed.collation = operands.for_result_type(&typed.ty);
         }
         // As in PostgreSQL, VALUE has the collation of the base type.
-        if self.binds_domain_check {
+        if self.mode.binds_domain_check {
             typed.collation.0.take_if(|derived| !derived.is_explicit);
         }
         if typed.collation.0.is_none() && self.is_bytewise_type(&typed) {

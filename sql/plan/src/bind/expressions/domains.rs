@@ -61,7 +61,7 @@ type Bound = BTreeMap<u32, Arc<Domain>>;
 
 impl Binder<'_> {
     fn bind_domain(&self, id: u32, bound: &mut Bound) -> Result<Arc<Domain>, Error> {
-        if self.binds_domain_check {
+        if self.mode.binds_domain_check {
             return Err(Error::unsupported(
                 "a cast to a domain in the constraint of a domain",
                 "Cast to its base type.",
@@ -129,7 +129,7 @@ impl Binder<'_> {
         let (catalog, mut bound) = (self.catalog, Bound::new());
         let constraints = bind(self, &mut bound)?;
         self.depend_on_rows(bound.keys().flat_map(|id| catalog.domain_chain(*id)).map(|domain| domain.shape.id));
-        self.routines.extend(bound.values().flat_map(|domain| &domain.routines).cloned());
+        self.dependencies.routines.extend(bound.values().flat_map(|domain| &domain.routines).cloned());
         Ok(constraints)
     }
 
@@ -199,7 +199,7 @@ impl Binder<'_> {
             ("pg_typeof", Declaration::Domain(id)) => {
                 let Expr::Function(_, mut arguments) = call.expr else { return Ok(call) };
                 arguments.push(Expr::Constant(Value::Oid(id)));
-                self.shows_catalog = true;
+                self.dependencies.shows_catalog = true;
                 return Ok(TypedExpr::new(Expr::Function(Box::new(domain_type_of(ty)), arguments), call.ty));
             }
             ("json_populate_record" | "jsonb_populate_record", _) => false,
@@ -207,7 +207,7 @@ impl Binder<'_> {
             _ => return Ok(call),
         };
         // A stored expression must stay valid when a domain is created later.
-        if declaration == Declaration::Unknown && !self.binds_stored_text && self.is_base_of_domain(&ty) {
+        if declaration == Declaration::Unknown && !self.mode.binds_stored_text && self.is_base_of_domain(&ty) {
             return Err(Error::unsupported(
                 format_args!("{name} with a first argument that may be of a domain over {ty}"),
                 "Cast the argument to the domain or to the composite type.",
@@ -234,7 +234,7 @@ impl Binder<'_> {
     /// Any error from binding the check expression.
     pub fn domain_condition(&self, domain: &Table, text: &str) -> Result<Expr, Error> {
         let mut binder = self.for_table(domain, Clause::Check);
-        binder.binds_domain_check = true;
+        binder.mode.binds_domain_check = true;
         binder.stored_condition(text)
     }
 

@@ -17,7 +17,7 @@ impl Binder<'_> {
     /// A date or time literal of a prepared statement, written so that the session reads it as it did at PREPARE.
     /// Words such as `now` keep following the clock.
     pub(crate) fn as_prepared(&self, literal: &Value, ty: &Type) -> Option<Value> {
-        let (format, text) = (self.literal_format.filter(|_| !self.binds_stored_text)?, literal.as_str()?);
+        let (format, text) = (self.literal_format.filter(|_| !self.mode.binds_stored_text)?, literal.as_str()?);
         let element = ty.element().unwrap_or(ty);
         let may_have_times = matches!(element.category(), Category::DateTime | Category::Timespan | Category::Range)
             || element.fields().is_some();
@@ -75,7 +75,7 @@ impl Binder<'_> {
         // A stored literal keeps the value that its release gave it, because indexes may contain that value.
         let released = Semantics::default().apply(read);
         let mut value = match &released {
-            Ok(value) if self.binds_stored_text || self.binds_new_expression() => *value,
+            Ok(value) if self.mode.binds_stored_text || self.binds_new_expression() => *value,
             _ => read().map_err(|error| self.locate(error, &interval.value))?,
         };
         if released.is_err() {

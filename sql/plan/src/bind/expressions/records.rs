@@ -10,6 +10,7 @@ use super::operators::strip_parentheses;
 use super::user_types::row_type;
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::level::{Level, Relation, RelationColumn};
+use crate::bind::mode::BindMode;
 use crate::bind::stored::references::Reference;
 use crate::cast::CastContext;
 use crate::catalog::Catalog;
@@ -151,7 +152,7 @@ impl Binder<'_> {
                 relation.alias == alias && (schema.is_none() || relation.schema.as_ref() == schema)
             };
             let mut row = match (level.nameable(true).find(is_named), level.join_named(alias)) {
-                (Some(relation), _) => level.whole_row(relation, self.catalog, self.selects_fields, position),
+                (Some(relation), _) => level.whole_row(relation, self.catalog, self.mode.selects_fields, position),
                 (None, Some(join)) if schema.is_none() => level.joined_row(join, position),
                 _ => continue,
             };
@@ -197,10 +198,7 @@ impl Binder<'_> {
     pub(crate) fn row(&mut self, items: &[ast::Expr]) -> Result<TypedExpr, Error> {
         let (mut fields, mut values, mut literals) = (Vec::new(), Vec::new(), Vec::new());
         for (n, value) in (1..).zip(self.row_values(items)?) {
-            if self.resolved_literals.is_some()
-                && value.at.is_some()
-                && (value.ty == Type::Unknown || value.ty.is_record())
-            {
+            if self.mode.records_literals && value.at.is_some() && (value.ty == Type::Unknown || value.ty.is_record()) {
                 literals.push((values.len(), value.clone()));
             }
             let value = self.resolve_unknown(value)?;
@@ -262,13 +260,11 @@ impl Binder<'_> {
 
     /// Binds an expression whose fields are selected.
     fn record_for_fields(&mut self, expr: &ast::Expr) -> Result<TypedExpr, Error> {
-        self.selects_fields = matches!(
+        let selects_fields = matches!(
             strip_parentheses(expr),
             ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) | ast::Expr::QualifiedWildcard(..)
         );
-        let record = self.expression(expr);
-        self.selects_fields = false;
-        record
+        self.in_mode(BindMode { selects_fields, ..self.mode.clone() }, |binder| binder.expression(expr))
     }
 
     /// An expression followed by field names and subscripts. A final `.*` leaves the record as it is.

@@ -21,11 +21,11 @@ pub(crate) fn is_rust(context: &dyn EvalContext) -> bool {
 impl Binder<'_> {
     /// Whether the text is stored in the catalog, or is about to be.
     pub(crate) fn binds_definition(&self) -> bool {
-        self.binds_stored_text
-            || self.resolved_literals.is_some()
-            || self.views.pinned.is_some()
-            || self.variables.is_some()
-            || self.fills_materialized_view
+        self.mode.binds_stored_text
+            || self.mode.records_literals
+            || self.mode.pinned.is_some()
+            || self.mode.variables.is_some()
+            || self.mode.fills_materialized_view
             || self.level.scope.clause == Clause::Default
     }
 
@@ -48,7 +48,7 @@ impl Binder<'_> {
         flags: Expr,
         function: &str,
     ) -> Result<(), Error> {
-        if self.binds_definition() || !*self.names.has_rust_regex.insert(is_rust(self.context)) {
+        if self.binds_definition() || !*self.dependencies.names.has_rust_regex.insert(is_rust(self.context)) {
             return Ok(());
         }
         // Without a prefix, the pattern still matches the definitions of indexes.

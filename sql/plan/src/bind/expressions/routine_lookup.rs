@@ -10,6 +10,7 @@ use super::calls::Arguments;
 use super::domains::Declaration;
 use super::text_results::or_with_text_results;
 use crate::bind::binder::{Binder, TypedExpr};
+use crate::bind::mode::BindMode;
 use crate::bind::name_scope::Clause;
 use crate::bind::stored::references::Reference;
 use crate::cast::CastContext;
@@ -202,7 +203,7 @@ impl Binder<'_> {
     /// Makes a plan that calls a built-in function notice a new routine that would be chosen instead. That takes an
     /// argument of another type than its parameter, or a search path that does not begin with `pg_catalog`.
     pub(crate) fn depend_on_overloads(&mut self, name: &str, is_exact: bool) -> Result<(), Error> {
-        if self.binds_stored_text || (is_exact && !self.context.search_path()?.setting.contains("pg_catalog")) {
+        if self.mode.binds_stored_text || (is_exact && !self.context.search_path()?.setting.contains("pg_catalog")) {
             return Ok(());
         }
         let mut rows = Vec::new();
@@ -231,7 +232,7 @@ impl Binder<'_> {
             }
             return Ok(None);
         };
-        let (init_plans, showed_catalog) = (self.init_plans.len(), self.shows_catalog);
+        let (init_plans, showed_catalog) = (self.init_plans.len(), self.dependencies.shows_catalog);
         let arguments = self.arguments(written)?;
         match self.resolve_routine(name, arguments, RoutineKind::Function)? {
             Resolution::Routine(bound) => self.routine_value(bound).map(Some),
@@ -264,7 +265,7 @@ impl Binder<'_> {
 
     /// `value.name` as the call of a routine; `None` if none fits. Stored expressions cannot use this notation.
     pub(crate) fn attribute_call(&mut self, name: &str, value: TypedExpr) -> Result<Option<TypedExpr>, Error> {
-        if !self.catalog.has_routines() || self.resolved_literals.is_some() {
+        if !self.catalog.has_routines() || self.mode.records_literals {
             return Ok(None);
         }
         let name = FunctionName { routines: self.routines_named(None, name)?, ..FunctionName::built_in(name) };
@@ -339,7 +340,7 @@ impl Binder<'_> {
         let call = Call { types: &types, names: &given.names, is_variadic: given.is_variadic };
         // A pinned routine was chosen when its caller was defined.
         let lists_built_ins =
-            name.schema.is_some() || (self.views.pinned.is_none() && self.tracked_search_path()?.lists_built_ins());
+            name.schema.is_some() || (self.mode.pinned.is_none() && self.tracked_search_path()?.lists_built_ins());
         let built_in_rank = |found: &Procedure| {
             let is_candidate = self.is_installed(found) && (lists_built_ins || !found.yields_to_routines());
             (is_candidate && !name.excludes_built_ins).then(|| rank("pg_catalog"))
@@ -377,11 +378,10 @@ impl Binder<'_> {
         let types = routine.parameters.iter().map(|parameter| &parameter.ty).chain([&routine.result]);
         let definitions = types.filter_map(|ty| Some(ty.definition(catalog)?.object.id()));
         self.depend_on_rows(definitions.chain([routine.id]));
-        self.routines.push(routine.clone());
+        self.dependencies.routines.push(routine.clone());
         // Views and policies keep their text, and pin routines by OID.
-        if let (Some(resolved_literals), Some(at), None) = (&mut self.resolved_literals, position, &self.views.recorded)
-        {
-            resolved_literals.push((at, Value::text(qualified_name(&routine.schema.name, &routine.name))));
+        if let Some(at) = position.filter(|_| self.mode.records_literals && !self.mode.records_names) {
+            self.recorded.literals.push((at, Value::text(qualified_name(&routine.schema.name, &routine.name))));
         }
     }
 
@@ -442,15 +442,14 @@ impl Binder<'_> {
 
     /// Binds the stored default of a parameter. Its positions mean nothing in the text at hand.
     fn parameter_default(&mut self, text: &str) -> Result<TypedExpr, Error> {
-        let (was_stored, resolved_literals) =
-            (std::mem::replace(&mut self.binds_stored_text, true), self.resolved_literals.take());
-        let bound = parse_expression(text).and_then(|mut parsed| {
-            self.pin_relations(&mut parsed);
-            self.in_scope(Clause::Default.with_relations(0..0), |binder| {
+        let mode = BindMode { binds_stored_text: true, records_literals: false, ..self.mode.clone() };
+        let bound = self.in_mode(mode, |binder| {
+            let mut parsed = parse_expression(text)?;
+            binder.pin_relations(&mut parsed);
+            binder.in_scope(Clause::Default.with_relations(0..0), |binder| {
                 or_with_text_results(|| binder.expression(&parsed))
             })
         });
-        (self.binds_stored_text, self.resolved_literals) = (was_stored, resolved_literals);
         bound.map(|value| TypedExpr { at: None, ..value }).map_err(|mut error| {
             error.position = None;
             error

@@ -14,14 +14,14 @@ impl Binder<'_> {
     /// `nextval`. A sequence that is named by a constant is settled now, and checked like a table; other names rest on the whole catalog.
     pub(crate) fn next_value(&mut self, arguments: Vec<TypedExpr>, showed_catalog: bool) -> Result<TypedExpr, Error> {
         let mut call = self.call("nextval", arguments)?;
-        self.shows_catalog = true;
+        self.dependencies.shows_catalog = true;
         if let Expr::Function(_, arguments) = &mut call.expr
             && let Expr::Cast(cast) = &arguments[0]
             && let Expr::Constant(Value::Text(name)) = &cast.1
             && let Some(sequence) = self.regclass(name)?.and_then(|oid| self.catalog.sequence_by_id(oid))
         {
             arguments[0] = Expr::Constant(Value::Oid(sequence.id));
-            self.shows_catalog = showed_catalog;
+            self.dependencies.shows_catalog = showed_catalog;
             if !self.sequences.contains(sequence) {
                 self.sequences.push(sequence.clone());
             }
@@ -47,7 +47,7 @@ impl Binder<'_> {
         alias: Option<String>,
     ) -> Result<(BoundSource, Relation), Error> {
         self.context.search_path()?.require_usage(self.catalog, Some(&sequence.schema.name))?;
-        self.shows_catalog = true;
+        self.dependencies.shows_catalog = true;
         let id = sequence.id;
         let text = format!(
             "(SELECT pg_sequence_last_value({id}, true) AS last_value, 0::bigint AS log_cnt, pg_sequence_last_value({id}) IS NOT NULL AS is_called)"

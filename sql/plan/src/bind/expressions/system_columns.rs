@@ -119,7 +119,7 @@ impl Binder<'_> {
             table.columns.iter().map(|it| it.number()).eq(found.columns.iter().map(|it| it.number).filter(|it| *it > 0))
         };
         let table = self.catalog.table_by_id(found.table).filter(|table| is_same(table));
-        match (name, table, &self.returned_xmax) {
+        match (name, table, &self.mode.returned_xmax) {
             _ if level.row_versions.contains(&relation) && !matches!(name, "ctid" | "tableoid") => {
                 Err(Error::unsupported(format_args!("the system column {name} of OLD or NEW"), "").located(position))
             }
@@ -154,7 +154,9 @@ impl Binder<'_> {
                 let hint = "Finalize the upgrade with quorate-admin gridUpgrade -finalize.";
                 Err(Error::unsupported("the system column xmin below feature level 4", hint).located(position))
             }
-            ("xmin", _, xmax) if is_returning && relation == 0 && (xmax.is_some() || self.returns_updated_rows) => {
+            ("xmin", _, xmax)
+                if is_returning && relation == 0 && (xmax.is_some() || self.mode.returns_updated_rows) =>
+            {
                 Ok(Some(TypedExpr::new(Expr::Function(Box::new(written_xmin()), Vec::new()), Extended::Xid.ty())))
             }
             ("xmin", Some(_), _) if !(is_returning && relation == 0) && found.overlay.is_none() => {

@@ -89,17 +89,17 @@ impl Binder<'_> {
         written: &ast::Function,
     ) -> Result<TypedExpr, Error> {
         // The statements of a routine choose anew, like those of a client.
-        let is_in_routine = self.variables.is_some();
-        let pinned = self.views.pinned.as_ref().filter(|_| !self.binds_stored_text && !is_in_routine);
+        let is_in_routine = self.mode.variables.is_some();
+        let pinned = self.mode.pinned.as_ref().filter(|_| !self.mode.binds_stored_text && !is_in_routine);
         // No release that returned text from `json_build_object` had views or policies.
-        let is_in_view = pinned.is_some() || (self.views.recorded.is_some() && !is_in_routine);
+        let is_in_view = pinned.is_some() || (self.mode.records_names && !is_in_routine);
         match &mut call.expr {
             Expr::Function(function, _) if matches!(&function.name[..], "inet_client_addr" | "inet_server_addr") => {
                 let is_too_new = self.context.grid_semantics() < Semantics::of_level(function.feature_level);
                 if pinned.map_or_else(|| is_too_new || record_call(ADDRESSES), |names| !names.has_inet_addresses) {
                     (**function, call.ty) = (address_as_text(&function.name), Type::Text);
-                } else if let Some(names) = &mut self.views.recorded {
-                    names.has_inet_addresses = true;
+                } else if self.mode.records_names {
+                    self.recorded.names.has_inet_addresses = true;
                 }
             }
             _ if is_in_view => {}

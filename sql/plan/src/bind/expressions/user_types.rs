@@ -35,7 +35,7 @@ impl<'a> Binder<'a> {
             && !matches!(found.object, Object::Extension(_))
             && let Some(schema) = found.object.schema()
         {
-            self.found_on_path(type_start(written).and_then(|start| self.positions.at(start)), &schema.name);
+            self.found_on_path(type_start(written).and_then(|start| self.mode.positions.at(start)), &schema.name);
         }
         let domain = found.and_then(CatalogType::domain).map(|domain| domain.shape.id);
         Ok((found.map_or(named, CatalogType::value_type), domain))
@@ -109,7 +109,9 @@ impl<'a> Binder<'a> {
     /// A `regtype`, `regproc` or `regprocedure` literal with the schema of the user's object that it names, so that
     /// stored text does not depend on the search path. `read` is the value of the literal.
     pub(crate) fn qualified_literal(&self, written: &Value, read: &Value, ty: &Type) -> Option<String> {
-        self.resolved_literals.as_ref()?;
+        if !self.mode.records_literals {
+            return None;
+        }
         if let (Type::Regtype, Value::Oid(oid)) = (ty, read) {
             let found = self.catalog.type_by_oid(*oid)?;
             return Some(
@@ -166,7 +168,7 @@ impl<'a> Binder<'a> {
     /// Resolves an operator, unless it belongs to `pg_trgm` and that is not installed.
     pub(crate) fn installed_operator(&mut self, op: BinaryOp, left: &Type, right: &Type) -> Result<BinaryFn, Error> {
         let function = resolve_binary(op, left, right)?;
-        if trigram::provides(&function) && !self.binds_stored_text {
+        if trigram::provides(&function) && !self.mode.binds_stored_text {
             let extension = self.catalog.extension(trigram::PG_TRGM).ok_or_else(|| {
                 let call = format!("{} {} {}", left.plain_name(), op.symbol(), right.plain_name());
                 Error::new(SqlState::UNDEFINED_FUNCTION, format!("operator does not exist: {call}"))

@@ -8,6 +8,7 @@ use sqlparser::ast;
 
 use crate::bind::binder::Binder;
 use crate::bind::level::Relation;
+use crate::bind::mode::BindMode;
 use crate::bind::name_scope::Clause;
 use crate::bind::names::as_table;
 use crate::bind::privileges::PrivilegeScope;
@@ -80,10 +81,8 @@ impl Binder<'_> {
         if now.is_none_or(|now| (&now.columns, &now.primary_key) != (&table.columns, &table.primary_key)) {
             relation.table = 0;
         }
-        let around = self.views.as_of.replace(as_of.clone());
-        let source = self.stored_source(table, Some(as_of));
-        self.views.as_of = around;
-        let mut source = source?;
+        let mode = BindMode { as_of: Some(as_of.clone()), ..self.mode.clone() };
+        let mut source = self.in_mode(mode, |binder| binder.stored_source(table, Some(as_of)))?;
         if let BoundSource::Table(access) = &mut source {
             access.policies = self.as_of_policy_filter(table)?;
         }
@@ -101,10 +100,10 @@ impl Binder<'_> {
 
     /// Of the innermost clause that holds at a position.
     fn snapshot_at(&self, position: Option<u32>) -> Option<&Arc<dyn HistoricalSnapshot>> {
-        if self.views.as_of.is_some() {
-            return self.views.as_of.as_ref();
+        if self.mode.as_of.is_some() {
+            return self.mode.as_of.as_ref();
         }
-        let clauses = self.positions.as_of().iter().zip(self.as_of_snapshots);
+        let clauses = self.mode.positions.as_of().iter().zip(self.as_of_snapshots);
         let around = clauses.filter(|(clause, _)| position.is_some_and(|position| clause.scope.contains(&position)));
         around.max_by_key(|(clause, _)| clause.scope.start).map(|(_, as_of)| as_of)
     }

@@ -151,7 +151,7 @@ impl Binder<'_> {
     fn current_source(&mut self, name: &TableName, is_locked: bool) -> Result<(BoundSource, Relation), Error> {
         let found = self.resolve(name)?;
         if let Some(Resolved::System(system)) = found {
-            self.shows_catalog = true;
+            self.dependencies.shows_catalog = true;
             self.require_system_table_select(&name.name);
             let columns = system.columns().into_iter().map(|(name, ty)| (name.to_owned(), ty));
             let mut relation = Relation::of_columns(name.name.clone(), columns);
@@ -167,7 +167,7 @@ impl Binder<'_> {
                 let message = format!("cannot lock rows in materialized view \"{}\"", table.name);
                 return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
             }
-            Some(_) if is_locked && !self.views.is_describe_only => table = self.base_of_view(&table, None)?,
+            Some(_) if is_locked && !self.mode.is_describe_only => table = self.base_of_view(&table, None)?,
             _ => {}
         }
         let relation = self.relation_for_read(&table, None, PrivilegeScope::Columns);
@@ -185,7 +185,7 @@ impl Binder<'_> {
         table: &Arc<Table>,
         as_of: Option<Arc<dyn HistoricalSnapshot>>,
     ) -> Result<BoundSource, Error> {
-        match table.view.as_ref().filter(|_| !self.views.is_describe_only) {
+        match table.view.as_ref().filter(|_| !self.mode.is_describe_only) {
             Some(view) if !view.is_materialized => Ok(self.view_rows(table, view)?.into_source()),
             Some(view) if !view.is_populated => {
                 let message = format!("materialized view \"{}\" has not been populated", table.name);

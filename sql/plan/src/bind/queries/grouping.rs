@@ -217,9 +217,9 @@ impl Binder<'_> {
             let error = Error::new(SqlState::GROUPING_ERROR, message);
             return Err(self.locate_at(error, self.level.used[ordinal].position));
         }
-        for key in keys.exprs[written_keys..].iter().filter(|_| self.views.recorded.is_some()) {
+        for key in keys.exprs[written_keys..].iter().filter(|_| self.mode.records_names) {
             if let Expr::Column(ordinal) = key {
-                self.views.grouped_by_key.push(self.level.relations[self.level.used[*ordinal].relation].table);
+                self.recorded.grouped_by_key.push(self.level.relations[self.level.used[*ordinal].relation].table);
             }
         }
         // Aggregates come behind the keys, whose number is final now.

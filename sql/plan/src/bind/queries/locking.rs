@@ -93,7 +93,7 @@ impl Binder<'_> {
                 }
             }
         }
-        self.locking += locks.len();
+        self.effects.locks |= !locks.is_empty();
         Ok(locks)
     }
 

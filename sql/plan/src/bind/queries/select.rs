@@ -28,9 +28,18 @@ impl Binder<'_> {
     /// # Errors
     /// The errors of binding.
     pub fn query(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
+        self.query_with_ctes(query, false)
+    }
+
+    /// Binds the outermost query of a statement, whose WITH clause may modify data.
+    pub(crate) fn top_query(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
+        self.query_with_ctes(query, true)
+    }
+
+    fn query_with_ctes(&mut self, query: &ast::Query, is_top_level: bool) -> Result<BoundQuery, Error> {
         refuse_clauses(query)?;
         let visible = self.visible_ctes.len();
-        self.bind_ctes_of(query)?;
+        self.bind_ctes_of(query, is_top_level)?;
         let plan = self.query_body(query).map(|plan| self.end_with(visible, plan));
         self.visible_ctes.truncate(visible);
         plan

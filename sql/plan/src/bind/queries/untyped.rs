@@ -64,7 +64,7 @@ impl Binder<'_> {
                     self.coerce(TypedExpr::new(Expr::Parameter(*n), Type::Unknown), ty, CastContext::Explicit)?;
                     self.has_retyped_parameters |= self.parameters[*n] != Some(Type::Text);
                 }
-                Untyped::Literal(literal) if self.resolved_literals.is_some() => {
+                Untyped::Literal(literal) if self.mode.records_literals => {
                     self.coerce(TypedExpr::clone(literal), ty, CastContext::Implicit)?;
                 }
                 Untyped::Literal(_) => {}

@@ -48,9 +48,15 @@ pub(crate) struct CteBinding {
 }
 
 impl Binder<'_> {
-    /// Binds the CTEs of a WITH clause. Their names are visible until [`Binder::end_with`].
-    pub(crate) fn bind_with(&mut self, with: &ast::With, owner: WithOwner<'_>) -> Result<(), Error> {
-        let (begin, is_top_level) = (self.visible_ctes.len(), std::mem::take(&mut self.is_top_level));
+    /// Binds the CTEs of a WITH clause. Their names are visible until [`Binder::end_with`]. Only the clause of
+    /// the statement itself, which `is_top_level`, may modify data.
+    pub(crate) fn bind_with(
+        &mut self,
+        with: &ast::With,
+        owner: WithOwner<'_>,
+        is_top_level: bool,
+    ) -> Result<(), Error> {
+        let begin = self.visible_ctes.len();
         let (order, references) = (self.cte_order(with)?, reference_counts(with, owner));
         for (n, table) in order.iter().map(|index| &with.cte_tables[*index]).enumerate() {
             if SearchAndCycle::of(table).is_some() {
@@ -79,7 +85,7 @@ impl Binder<'_> {
             let (columns, plan) = match union {
                 Some(union) => {
                     let visible = self.visible_ctes.len();
-                    union.with_owner.map_or(Ok(()), |inner| self.bind_ctes_of(inner))?;
+                    union.with_owner.map_or(Ok(()), |inner| self.bind_ctes_of(inner, false))?;
                     let plan = self.recursive(&name, table, &union, clauses.as_ref())?;
                     (plan.columns.to_vec(), self.end_with(visible, plan))
                 }
@@ -97,8 +103,8 @@ impl Binder<'_> {
     }
 
     /// Binds the WITH clause of a query, if it has one.
-    pub(crate) fn bind_ctes_of(&mut self, query: &ast::Query) -> Result<(), Error> {
-        query.with.as_ref().map_or(Ok(()), |with| self.bind_with(with, WithOwner::Query(query)))
+    pub(crate) fn bind_ctes_of(&mut self, query: &ast::Query, is_top_level: bool) -> Result<(), Error> {
+        query.with.as_ref().map_or(Ok(()), |with| self.bind_with(with, WithOwner::Query(query), is_top_level))
     }
 
     fn named_rows(&self, name: String, columns: Vec<Column>, source: BoundSource) -> CteBinding {
@@ -122,7 +128,7 @@ impl Binder<'_> {
             let message = format!("recursive query \"{name}\" must not contain data-modifying statements");
             return Err(Error::new(SqlState::INVALID_RECURSION, message).located(position));
         }
-        let (init_plan_id, returned) = self.modifying_part(&cte.query)?;
+        let (init_plan_id, returned) = self.modifying_part(&cte.query, false)?;
         let returned = returned.unwrap_or_default();
         let columns = self.with_columns(&name, &cte.alias, &returned)?;
         let plan = BoundQuery::of_init_plan(init_plan_id, returned);

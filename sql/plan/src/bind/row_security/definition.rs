@@ -8,6 +8,7 @@ use sqlparser::ast;
 use crate::bind::binder::Binder;
 use crate::bind::expressions::text_results::or_with_text_results;
 use crate::bind::level::{Level, Relation};
+use crate::bind::mode::BindMode;
 use crate::bind::name_scope::Clause;
 use crate::bind::privileges::CheckedAs;
 use crate::bind::views::pinned::restore_literals;
@@ -64,7 +65,7 @@ impl Binder<'_> {
     /// # Errors
     /// The errors of binding.
     pub fn policy_uses(mut self, table: &Table, condition: &PolicyCondition) -> Result<Vec<Address>, Error> {
-        self.views.is_describe_only = true;
+        self.mode.is_describe_only = true;
         let positions = self.stored_policy(table, condition, CheckedAs::Invoker)?.columns();
         let own = |position: usize| Address { object: table.id, part: Part::Column(table.columns[position].id) };
         let names = &condition.names;
@@ -83,21 +84,16 @@ impl Binder<'_> {
         role: CheckedAs,
     ) -> Result<Expr, Error> {
         let parsed = parse_condition(condition)?;
-        let around = (
-            std::mem::replace(&mut self.level, Level::of_policy(table, &condition.table)),
-            std::mem::take(&mut self.outer),
-            std::mem::take(&mut self.untyped),
-            self.views.as_of.take(),
-        );
-        let bound = self.with_pinned(&Arc::new(condition.names.clone()), role, |binder| {
+        let (level, names) = (Level::of_policy(table, &condition.table), Arc::new(condition.names.clone()));
+        let bind = |binder: &mut Self| {
             let mut bound = binder.recurse(|binder| binder.policy_condition(&parsed))?;
-            if !binder.views.is_describe_only {
+            if !binder.mode.is_describe_only {
                 binder.hoist_calls(&mut bound);
             }
             Ok(bound)
-        });
-        (self.level, self.outer, self.untyped, self.views.as_of) = around;
-        bound
+        };
+        let mode = BindMode { as_of: None, ..self.mode.clone() };
+        self.in_mode(mode, |binder| binder.in_stored_query(level, &names, role, bind))
     }
 
     fn policy_condition(&mut self, parsed: &ast::Expr) -> Result<Expr, Error> {

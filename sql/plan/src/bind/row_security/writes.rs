@@ -111,8 +111,9 @@ impl Binder<'_> {
         first_privilege: usize,
     ) -> Result<Vec<BoundCheck>, Error> {
         let Some(mut policies) = self.relation_policies(table)? else { return Ok(Vec::new()) };
-        let reads =
-            self.required_privileges[first_privilege..].iter().any(|privilege| privilege.names_target_columns());
+        let reads = self.dependencies.required_privileges[first_privilege..]
+            .iter()
+            .any(|privilege| privilege.names_target_columns());
         let mut checks = policies.checks(self, Insert, reads)?;
         if let Some(upsert) = upsert.filter(|upsert| upsert.new_row.is_some()) {
             let guard = policies.guard(self, Update, reads, "new")?;
@@ -167,7 +168,10 @@ impl Binder<'_> {
     pub(crate) fn refuse_copy_with_policies(&mut self, table: &Table) -> Result<(), Error> {
         let Some(found) = self.relation_policies(table).transpose() else { return Ok(()) };
         let rights = self.context.rights()?;
-        self.required_privileges.iter().try_for_each(|privilege| privilege.check(&rights, self.catalog))?;
+        self.dependencies
+            .required_privileges
+            .iter()
+            .try_for_each(|privilege| privilege.check(&rights, self.catalog))?;
         found?;
         Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "COPY FROM not supported with row-level security")
             .with_hint("Use INSERT statements instead."))

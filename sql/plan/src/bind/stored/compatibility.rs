@@ -51,7 +51,7 @@ impl Binder<'_> {
     /// Whether the text is about to be stored as an expression or a query. The body of a routine is bound by the rules
     /// for statements, even while its literals are collected.
     pub(crate) fn binds_new_expression(&self) -> bool {
-        self.resolved_literals.is_some() && self.variables.is_none()
+        self.mode.records_literals && self.mode.variables.is_none()
     }
 
     /// Refuses a part of an expression that is about to be stored in the catalog, if it needs a higher feature level

@@ -22,12 +22,19 @@ impl Binder<'_> {
                 Some(Object::Type(_) | Object::Extension(_) | Object::Routine(_) | Object::Table(_))
             )
         };
-        let tables = self.tables.iter().map(|table| table.id).filter(|id| !self.implicit_child_tables.contains(id));
+        let tables = self
+            .dependencies
+            .tables
+            .iter()
+            .map(|table| table.id)
+            .filter(|id| !self.dependencies.implicit_child_tables.contains(id));
         let ids = tables.chain(self.sequences.iter().map(|sequence| sequence.id));
-        let wholes = ids.chain(self.names.rows().filter(is_provider)).map(Address::whole);
-        BTreeSet::from_iter(wholes.chain(self.required_privileges.iter().flat_map(|privilege| privilege.columns())))
-            .into_iter()
-            .collect()
+        let wholes = ids.chain(self.dependencies.names.rows().filter(is_provider)).map(Address::whole);
+        BTreeSet::from_iter(
+            wholes.chain(self.dependencies.required_privileges.iter().flat_map(|privilege| privilege.columns())),
+        )
+        .into_iter()
+        .collect()
     }
 
     /// As [`Binder::uses`], with the columns of `table` that the present level names.

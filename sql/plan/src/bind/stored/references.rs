@@ -44,8 +44,8 @@ pub struct BoundText<'a> {
 impl<'a> Binder<'a> {
     /// Records a reference, if the text is bound in order to store or rewrite it.
     pub(crate) fn record_reference(&mut self, position: Option<u32>, reference: impl FnOnce() -> Reference) {
-        if let Some(position) = position.filter(|_| self.resolved_literals.is_some()) {
-            self.references.push((position, reference()));
+        if let Some(position) = position.filter(|_| self.mode.records_literals) {
+            self.recorded.references.push((position, reference()));
         }
     }
 
@@ -75,14 +75,13 @@ impl<'a> Binder<'a> {
             ExpressionKind::TriggerCondition => trigger_level(owner),
             _ => self.for_table(owner, Clause::Check).level,
         };
-        (binder.resolved_literals, binder.binds_stored_text) = (Some(Vec::new()), true);
+        (binder.mode.records_literals, binder.mode.binds_stored_text) = (true, true);
         let typed = binder.stored(text)?;
         if let ExpressionKind::Value(ty) = kind {
             binder.coerce(typed, ty, CastContext::Assignment)?;
         }
-        let literals =
-            binder.resolved_literals.into_iter().flatten().filter(|(_, value)| user_type_of(value).is_some());
-        Ok(literals.map(|(at, value)| (at, Reference::Literal(value))).chain(binder.references).collect())
+        let literals = binder.recorded.literals.into_iter().filter(|(_, value)| user_type_of(value).is_some());
+        Ok(literals.map(|(at, value)| (at, Reference::Literal(value))).chain(binder.recorded.references).collect())
     }
 }
 

@@ -123,7 +123,7 @@ impl Binder<'_> {
     /// # Errors
     /// The errors of binding.
     pub fn check_view(mut self, table: &Table, view: &View) -> Result<(), Error> {
-        self.views.is_describe_only = true;
+        self.mode.is_describe_only = true;
         self.view_rows(table, view).map(drop)
     }
 }

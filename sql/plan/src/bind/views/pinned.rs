@@ -6,7 +6,9 @@ use std::sync::Arc;
 use sqlparser::ast;
 
 use crate::bind::binder::Binder;
+use crate::bind::level::Level;
 use crate::bind::level::Relation;
+use crate::bind::mode::BindMode;
 use crate::bind::privileges::{CheckedAs, PrivilegeScope, ReferencedColumns};
 use crate::bind::writes::upsert::with_columns_renamed;
 use crate::catalog::oids::row_type;
@@ -39,7 +41,7 @@ pub(super) fn parse_query(text: &str, database: &str) -> Result<(ast::Expr, Arc<
     }
 }
 
-/// A stored query, ready for [`Binder::with_pinned`].
+/// A stored query, ready for [`Binder::in_stored_query`].
 pub(crate) fn stored_query(text: &str, names: &PinnedNames) -> Result<Box<ast::Query>, Error> {
     let (mut expr, positions) = parse_query(text, &names.database)?;
     restore_literals(&mut expr, &positions, names);
@@ -117,7 +119,7 @@ impl<'a> Binder<'a> {
 
     /// The table or view that a statement names to write `table`, with its pinned name.
     fn pinned_target(&self, table: &Table) -> Option<(&'a Table, &PinnedName)> {
-        let relations = &self.views.pinned.as_ref()?.relations;
+        let relations = &self.mode.pinned.as_ref()?.relations;
         let id = self.written_view(table).map_or(table.id, |view| view.layers[0].table.id);
         // Only the body of a routine can write, and it qualifies every relation.
         let pinned = relations.iter().find(|pinned| pinned.oid == id && pinned.qualifier.is_some())?;
@@ -165,7 +167,7 @@ impl<'a> Binder<'a> {
 
     /// Pins the columns of the table whose row type this is, if the body of a routine is to be stored.
     pub(crate) fn record_fields_of(&mut self, ty: &Type) -> Result<(), Error> {
-        if self.variables.is_some() {
+        if self.mode.variables.is_some() {
             self.record_row_type(ty, false)?;
         }
         Ok(())
@@ -180,9 +182,8 @@ impl<'a> Binder<'a> {
         bind: impl FnOnce(&mut Binder<'_>, &ast::Expr) -> Result<T, Error>,
     ) -> Result<(T, PinnedNames, Vec<Address>), Error> {
         let mut binder = Binder::new(self.catalog, self.context, positions, &[]);
-        let names = PinnedNames { database: self.context.database().to_owned(), ..PinnedNames::default() };
-        (binder.views.recorded, binder.views.is_describe_only, binder.resolved_literals) =
-            (Some(names), true, Some(Vec::new()));
+        binder.mode = BindMode { is_describe_only: true, records_names: true, records_literals: true, ..binder.mode };
+        self.context.database().clone_into(&mut binder.recorded.names.database);
         stored::replace_relations(&mut expr, &mut |literal| {
             Some(binder.resolve(&name_in(literal)).ok()??.oid().to_string())
         });
@@ -190,16 +191,16 @@ impl<'a> Binder<'a> {
         if !binder.parameters.is_empty() {
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1"));
         }
-        let (mut names, mut uses) = (binder.views.recorded.take().unwrap_or_default(), binder.uses());
+        let (mut names, mut uses) = (std::mem::take(&mut binder.recorded.names), binder.uses());
         let relations = names.relations.iter().filter(|relation| self.catalog.object(relation.oid).is_some());
         uses.extend(relations.map(|relation| Address::whole(relation.oid)));
-        for table in binder.views.grouped_by_key.iter().filter_map(|id| self.catalog.table_by_id(*id)) {
+        for table in binder.recorded.grouped_by_key.iter().filter_map(|id| self.catalog.table_by_id(*id)) {
             let key =
                 table.constraints().find(|it| matches!(it, Constraint::Key(index) if index.role == Role::Primary));
             uses.extend(key.map(|key| Address { object: table.id, part: Part::Constraint(key.id()) }));
         }
         names.routines = self.routine_pins(&uses)?;
-        for (position, value) in binder.resolved_literals.take().unwrap_or_default() {
+        for (position, value) in binder.recorded.literals {
             let (text, ty) = (to_text(&value, &FormatSettings::default()), user_type_of(&value));
             names.literals.push(PinnedLiteral { position, text, user_type: ty.map(|ty| ty.oid()) });
         }
@@ -228,38 +229,43 @@ impl<'a> Binder<'a> {
         Ok(pins)
     }
 
-    /// Binds stored text with its names, and with the privileges of `role`. It sees no CTE or variable of the statement.
-    pub(crate) fn with_pinned<T>(
+    /// Binds a view's query or a policy at `level`, with its pinned names and the privileges of `role`. It sees no
+    /// relation, CTE or variable of the statement.
+    pub(crate) fn in_stored_query<T>(
         &mut self,
+        level: Level,
         names: &Arc<PinnedNames>,
         role: CheckedAs,
         bind: impl FnOnce(&mut Self) -> T,
     ) -> T {
-        let around = (
-            self.views.pinned.replace(names.clone()),
-            self.views.recorded.take(),
-            std::mem::replace(&mut self.views.checked_as, role),
-            std::mem::replace(&mut self.positions, Positions::NONE),
-            std::mem::take(&mut self.visible_ctes),
-        );
-        let flags = (self.resolved_literals.take(), std::mem::take(&mut self.is_top_level), self.variables.take());
-        let bound = bind(self);
-        (self.views.pinned, self.views.recorded, self.views.checked_as, self.positions, self.visible_ctes) = around;
-        (self.resolved_literals, self.is_top_level, self.variables) = flags;
+        use std::mem::{replace, take};
+        let mode = BindMode {
+            positions: Positions::NONE,
+            variables: None,
+            pinned: Some(names.clone()),
+            checked_as: role,
+            records_names: false,
+            records_literals: false,
+            ..self.mode.clone()
+        };
+        let levels = (replace(&mut self.level, level), take(&mut self.outer));
+        let around = (take(&mut self.visible_ctes), take(&mut self.untyped));
+        let bound = self.in_mode(mode, bind);
+        ((self.level, self.outer), (self.visible_ctes, self.untyped)) = (levels, around);
         bound
     }
 
     /// The relation that a name of stored text meant.
     pub(crate) fn pinned_relation(&self, name: &TableName) -> Option<&PinnedName> {
-        self.views.pinned.as_ref()?.relation(name.schema.as_deref(), &name.name)
+        self.mode.pinned.as_ref()?.relation(name.schema.as_deref(), &name.name)
     }
 
     /// Records the meaning of a relation's name, if the text is to be stored.
     pub(crate) fn record_relation(&mut self, name: &TableName, found: Option<Resolved>) -> Result<(), Error> {
-        let (Some(names), Some(found)) = (&mut self.views.recorded, found) else { return Ok(()) };
-        let qualifier = name.schema.as_deref();
+        let (true, Some(found)) = (self.mode.records_names, found) else { return Ok(()) };
+        let (names, qualifier) = (&mut self.recorded.names, name.schema.as_deref());
         // The names of a routine may be recorded during another user's DDL. Its callers need the privilege.
-        if self.variables.is_none() {
+        if self.mode.variables.is_none() {
             self.context.search_path()?.require_usage(self.catalog, qualifier)?;
         }
         if names.relation(qualifier, &name.name).is_some() {
@@ -281,7 +287,7 @@ impl<'a> Binder<'a> {
     pub(crate) fn record_row_type(&mut self, ty: &Type, by_position: bool) -> Result<Option<ReferencedColumns>, Error> {
         let catalog: &'a Catalog = self.catalog;
         let table = catalog.table_by_id(ty.oid() & !row_type(0)).filter(|table| row_type(table.id) == ty.oid());
-        let Some(table) = table.filter(|_| self.views.recorded.is_some()) else { return Ok(None) };
+        let Some(table) = table.filter(|_| self.mode.records_names) else { return Ok(None) };
         // No identifier is this long, so the entry hides no name of the text.
         let name = TableName { schema: None, name: format!("{:064}", table.id), position: None };
         self.record_relation(&name, Some(Resolved::Stored(table.kind(), table.id)))?;
@@ -300,10 +306,10 @@ impl<'a> Binder<'a> {
     ) -> Result<CatalogType<'a>, Error> {
         let catalog: &'a Catalog = self.catalog;
         let qualified = self.has_qualified_names().then(|| catalog.stored_type(schema, name)).flatten();
-        if let Some(found) = qualified.filter(|_| self.binds_stored_text) {
+        if let Some(found) = qualified.filter(|_| self.mode.binds_stored_text) {
             return Ok(found);
         }
-        let pinned = self.views.pinned.iter().flat_map(|names| &names.types).find(|it| it.is_written(schema, name));
+        let pinned = self.mode.pinned.iter().flat_map(|names| &names.types).find(|it| it.is_written(schema, name));
         if let Some(pinned) = pinned {
             return catalog.type_by_oid(pinned.oid).ok_or_else(|| crate::catalog::undefined_type(schema, name));
         }
@@ -311,9 +317,8 @@ impl<'a> Binder<'a> {
             Some(found) => found,
             None => catalog.find_type(&self.tracked_search_path()?, schema, name, rows)?,
         };
-        if let Some(names) = &mut self.views.recorded
-            && !names.types.iter().any(|known| known.is_written(schema, name))
-        {
+        let names = &mut self.recorded.names;
+        if self.mode.records_names && !names.types.iter().any(|known| known.is_written(schema, name)) {
             names.types.push(pin(schema, name, found.oid()));
         }
         Ok(found)
@@ -321,15 +326,15 @@ impl<'a> Binder<'a> {
 
     /// The only routines that a name can mean in text with pinned names, in search order; `None` in other text.
     pub(crate) fn pinned_routines(&self, schema: Option<&str>, name: &str) -> Option<Vec<&'a Arc<Routine>>> {
-        let (catalog, names): (&'a Catalog, _) = (self.catalog, self.views.pinned.as_ref()?);
+        let (catalog, names): (&'a Catalog, _) = (self.catalog, self.mode.pinned.as_ref()?);
         let pins = names.routines.iter().filter(|pinned| pinned.is_written(schema, name));
-        (!self.binds_stored_text).then(|| pins.filter_map(|pinned| catalog.routine(pinned.oid)).collect())
+        (!self.mode.binds_stored_text).then(|| pins.filter_map(|pinned| catalog.routine(pinned.oid)).collect())
     }
 
     /// The fields of a record type that the text can name, each with its index. Stored text knows the row type of a
     /// table as it was.
     pub(crate) fn nameable_fields(&self, ty: &Type) -> Vec<(String, usize)> {
-        let of_table = self.views.pinned.iter().flat_map(|names| &names.relations).find_map(|pinned| {
+        let of_table = self.mode.pinned.iter().flat_map(|names| &names.relations).find_map(|pinned| {
             let table = self.catalog.table_by_id(pinned.oid)?;
             (row_type(table.id) == ty.oid()).then_some((pinned, table))
         });

@@ -193,7 +193,7 @@ impl Binder<'_> {
     fn resolve_view(&mut self, table: &Arc<Table>, events: &[TriggerEvent], reads: bool) -> Result<WrittenView, Error> {
         let event = events.iter().find(|event| **event != TriggerEvent::Delete).or(events.first()).copied();
         let has_triggers = is_written_by_triggers(table, events)?;
-        let role = self.views.checked_as.clone();
+        let role = self.mode.checked_as.clone();
         let layer =
             |positions, conditions| Layer { table: table.clone(), role, positions, read: Vec::new(), conditions };
         // A view with an INSTEAD OF trigger takes the place of the base table.

@@ -11,6 +11,7 @@ use target::AssignmentTarget;
 
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::expressions::operators::strip_parentheses;
+use crate::bind::mode::BindMode;
 use crate::error::Error;
 use crate::logical::expression::Expr;
 use crate::logical::init_plan::BoundInitPlan;
@@ -43,17 +44,16 @@ impl Binder<'_> {
         problem.map_or(Ok(()), Err)?;
         let refusal = || Error::unsupported("comparing a row with a volatile subquery", "Put the subquery in FROM.");
         // Each column binds the subquery again, so nesting would take exponential time.
-        if std::mem::replace(&mut self.is_in_compared_subquery, true) {
+        if self.mode.is_in_compared_subquery {
             return Err(Error::unsupported(
                 "nesting comparisons of a row with a subquery",
                 "Put the subquery in FROM.",
             ));
         }
-        let columns =
-            (0..width).map(|ordinal| self.non_volatile_column(&column_of(query, ordinal, width)?)?.ok_or_else(refusal));
-        let columns = columns.collect();
-        self.is_in_compared_subquery = false;
-        columns
+        self.in_mode(BindMode { is_in_compared_subquery: true, ..self.mode.clone() }, |binder| {
+            let bind = |ordinal| binder.non_volatile_column(&column_of(query, ordinal, width)?)?.ok_or_else(refusal);
+            (0..width).map(bind).collect()
+        })
     }
 
     /// Binds one column of a subquery; `None` if it is volatile, because each column runs the subquery again.

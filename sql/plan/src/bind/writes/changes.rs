@@ -14,6 +14,7 @@ use crate::bind::expressions::literals::text_of;
 use crate::bind::expressions::system_columns::{row_key, row_xmin};
 use crate::bind::expressions::text_results::or_with_text_results;
 use crate::bind::level::{Level, Relation};
+use crate::bind::mode::BindMode;
 use crate::bind::name_scope::Clause;
 use crate::bind::privileges::PrivilegeScope;
 use crate::bind::queries::joins::FromTree;
@@ -89,7 +90,7 @@ impl Binder<'_> {
         };
         let reads_target = self.reads_rows_of(&table);
         let alias = insert.table_alias.as_ref().map(|alias| fold(&alias.alias));
-        let first_privilege = self.required_privileges.len();
+        let first_privilege = self.dependencies.required_privileges.len();
         let mut upsert = match &insert.on {
             Some(ast::OnInsert::OnConflict(conflict)) => {
                 let present = arbiter.as_ref().map(|it| self.current_conflict_target(&table, it)).transpose()?;
@@ -108,9 +109,11 @@ impl Binder<'_> {
         } else {
             Expr::Constant(crate::value::Value::Int64(0))
         };
-        self.returned_xmax = insert.returning.is_some().then(|| Expr::Coalesce(vec![xmax]));
-        let returning = insert.returning.as_ref().map(|items| self.over_row(&table, alias, items)).transpose()?;
-        self.returned_xmax = None;
+        let returning = insert.returning.as_ref().map(|items| {
+            let mode = BindMode { returned_xmax: Some(Expr::Coalesce(vec![xmax])), ..self.mode.clone() };
+            self.in_mode(mode, |binder| binder.over_row(&table, alias, items))
+        });
+        let returning = returning.transpose()?;
         let mut checks = self.insert_policies(&table, upsert.as_mut(), first_privilege)?;
         checks.extend(self.view_checks(&table)?);
         let rows = if let BoundInsertSource::Rows(rows) = &source { Some(rows) } else { None };
@@ -224,14 +227,13 @@ impl Binder<'_> {
             None => Ok(null()),
             Some(text) => {
                 // Its literals and names are not those of the text at hand.
-                let around = (
-                    std::mem::replace(&mut self.binds_stored_text, true),
-                    self.resolved_literals.take(),
-                    self.views.recorded.take(),
-                );
-                let bound = self.default_expression(text, &column.name, &column.ty);
-                (self.binds_stored_text, self.resolved_literals, self.views.recorded) = around;
-                bound
+                let mode = BindMode {
+                    binds_stored_text: true,
+                    records_names: false,
+                    records_literals: false,
+                    ..self.mode.clone()
+                };
+                self.in_mode(mode, |binder| binder.default_expression(text, &column.name, &column.ty))
             }
         }
     }
@@ -475,12 +477,14 @@ impl Binder<'_> {
             Some(_) => conjunction(self.with_view_conditions(conjuncts(filter))?),
             None => filter,
         };
-        self.returns_updated_rows = new_row.is_some();
-        let returning = returning.map(|items| self.returning(items, table.columns.len())).transpose()?;
-        self.returns_updated_rows = false;
+        let returning = returning.map(|items| {
+            let mode = BindMode { returns_updated_rows: new_row.is_some(), ..self.mode.clone() };
+            self.in_mode(mode, |binder| binder.returning(items, table.columns.len()))
+        });
+        let returning = returning.transpose()?;
         let WritePolicies { filter: policies, mut checks, .. } = self.change_policies(&table, new_row.is_some())?;
         checks.extend(self.view_checks(&table)?);
-        let has_calls = !self.routines.is_empty();
+        let has_calls = !self.dependencies.routines.is_empty();
         let of_rows = |expr: &Expr| expr.is_relational() || (has_calls && expr.calls_routine());
         // With a VOLATILE routine, all rows are locked and spooled first, as for a BEFORE trigger. That needs no mark,
         // so the writes can be staged. A lazy subquery would see them.

@@ -1,6 +1,7 @@
 //! The query that fills a new table or a materialized view. It is bound and optimized like a statement of its own.
 
 use crate::bind::binder::Binder;
+use crate::bind::mode::BindMode;
 use crate::bind::privileges::CheckedAs;
 use crate::error::Error;
 use crate::logical::query::BoundQuery;
@@ -19,16 +20,16 @@ pub(crate) fn table_query(binder: &mut Binder<'_>, statement: &Statement) -> Res
     let plan = match &ddl.change {
         Change::CreateView(create) if create.is_materialized && create.with_data => {
             binder.view_definition(create)?;
-            binder.fills_materialized_view = true;
-            Some(binder.query(&create.query)?)
+            let mode = BindMode { fills_materialized_view: true, ..binder.mode.clone() };
+            Some(binder.in_mode(mode, |binder| binder.query(&create.query))?)
         }
         Change::Refresh { name, with_data: true, .. } => {
             // Other relations are refused when the statement runs.
             let table = binder.table(name)?;
             let Some(view) = table.view.as_ref().filter(|view| view.is_materialized) else { return Ok(None) };
             binder.context.rights()?.require_maintainer(&table.acl, table.kind().word(), &table.name)?;
-            binder.views.invoker = Some(CheckedAs::Owner(table.acl.owner.clone()));
-            Some(binder.view_rows(&table, view)?)
+            let mode = BindMode { invoker: Some(CheckedAs::Owner(table.acl.owner.clone())), ..binder.mode.clone() };
+            Some(binder.in_mode(mode, |binder| binder.view_rows(&table, view))?)
         }
         _ => query_of(statement).map(|source| binder.utility_query(&source.query)).transpose()?,
     };

@@ -61,7 +61,7 @@ impl Binder<'_> {
         if !table.has_storage() || self.level.relations[0].overlay.is_some() {
             return Err(Error::unsupported("WHERE CURRENT OF on a view", "Name the table below it."));
         }
-        if self.views.recorded.is_some() {
+        if self.mode.records_names {
             return Err(Error::unsupported("WHERE CURRENT OF in a BEGIN ATOMIC body", "Write the body as a string."));
         }
         let name = self.cursor_name(cursor)?;

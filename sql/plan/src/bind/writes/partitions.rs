@@ -36,11 +36,11 @@ impl Binder<'_> {
             return Arc::new(Table { partitioning, ..Table::clone(&table) });
         }
         for child in self.catalog.child_tables_of(&table) {
-            match self.tables.iter().any(|known| known.id == child.id) {
-                true => self.duplicate_tables.extend([child.id]),
+            match self.dependencies.tables.iter().any(|known| known.id == child.id) {
+                true => self.dependencies.duplicate_tables.extend([child.id]),
                 false => {
-                    self.tables.push(child.clone());
-                    self.implicit_child_tables.push(child.id);
+                    self.dependencies.tables.push(child.clone());
+                    self.dependencies.implicit_child_tables.push(child.id);
                 }
             }
         }
@@ -166,24 +166,24 @@ impl Binder<'_> {
     /// Whether the statement reads a table that shares rows with `table`.
     pub(crate) fn reads_rows_of(&self, table: &Table) -> bool {
         self.reads_table(table)
-            || (table.is_in_inheritance_tree() && self.duplicate_tables.contains(&table.id))
+            || (table.is_in_inheritance_tree() && self.dependencies.duplicate_tables.contains(&table.id))
             || self.catalog.ancestors_of(table).chain(self.catalog.descendants_of(table)).any(|it| self.reads_table(it))
     }
 
     /// Adds the partitions that the plan relies on to its tables: the `leaves` that it scans or may
     /// write, or all if it `takes_all`.
     pub(crate) fn use_partitions(&mut self, leaves: &HashSet<u32>, takes_all: bool) {
-        if !self.tables.iter().any(|table| table.is_partitioned()) {
+        if !self.dependencies.tables.iter().any(|table| table.is_partitioned()) {
             return;
         }
-        let mut known = HashSet::<u32>::from_iter(self.tables.iter().map(|table| table.id));
-        for named in self.tables.clone() {
-            let is_repeated = self.duplicate_tables.contains(&named.id);
+        let mut known = HashSet::<u32>::from_iter(self.dependencies.tables.iter().map(|table| table.id));
+        for named in self.dependencies.tables.clone() {
+            let is_repeated = self.dependencies.duplicate_tables.contains(&named.id);
             for partition in self.catalog.descendants_of(&named) {
                 if takes_all || partition.is_partitioned() || leaves.contains(&partition.id) {
                     let is_new = known.insert(partition.id);
-                    self.tables.extend(is_new.then(|| partition.clone()));
-                    self.duplicate_tables.extend((is_repeated || !is_new).then_some(partition.id));
+                    self.dependencies.tables.extend(is_new.then(|| partition.clone()));
+                    self.dependencies.duplicate_tables.extend((is_repeated || !is_new).then_some(partition.id));
                 }
             }
         }

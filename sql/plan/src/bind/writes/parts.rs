@@ -34,17 +34,10 @@ impl Binder<'_> {
         }))
     }
 
-    /// Binds the outermost query of a statement, whose WITH clause may modify data.
-    pub(crate) fn top_query(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
-        self.is_top_level = query.with.is_some();
-        self.query(query)
-    }
-
     /// Binds the query of COPY or CREATE TABLE AS. If it modifies data, it is complete before its first row is used.
     pub(crate) fn utility_query(&mut self, query: &ast::Query) -> Result<BoundQuery, Error> {
         let (init_plan_id, columns) = if is_modifying(query) {
-            self.is_top_level = query.with.is_some();
-            let (init_plan_id, columns) = self.modifying_part(query)?;
+            let (init_plan_id, columns) = self.modifying_part(query, true)?;
             let message = "COPY query must have a RETURNING clause";
             (init_plan_id, columns.ok_or_else(|| Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))?)
         } else {
@@ -60,9 +53,13 @@ impl Binder<'_> {
     }
 
     /// Binds a query that is a data-modifying statement. Returns its slot and the columns of its RETURNING.
-    pub(crate) fn modifying_part(&mut self, query: &ast::Query) -> Result<(usize, ReturnedColumns), Error> {
+    pub(crate) fn modifying_part(
+        &mut self,
+        query: &ast::Query,
+        is_top_level: bool,
+    ) -> Result<(usize, ReturnedColumns), Error> {
         let (statement, visible) = (modifying_statement(query)?, self.visible_ctes.len());
-        self.bind_ctes_of(query)?;
+        self.bind_ctes_of(query, is_top_level)?;
         let body = self.row_change(&statement)?.ok_or_else(|| Error::internal("a part changes no rows"))?;
         self.visible_ctes.truncate(visible);
         self.level = Level::new(None, Clause::From);
@@ -89,7 +86,8 @@ impl Binder<'_> {
     /// The storage ids under which one part of the statement could meet the writes of another: those of the tables
     /// that it names more than once.
     pub(crate) fn shared_storage(&self) -> Vec<u32> {
-        let shared = self.tables.iter().filter(|table| self.duplicate_tables.contains(&table.id));
+        let shared =
+            self.dependencies.tables.iter().filter(|table| self.dependencies.duplicate_tables.contains(&table.id));
         shared.flat_map(|table| table.indexes.iter().map(|index| index.storage_id).chain([table.storage_id])).collect()
     }
 }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use super::{Parameters, RETURN, as_query, declared_types, result_type, statements, texts};
 use crate::bind::binder::Binder;
 use crate::bind::expressions::text_results::or_with_text_results;
+use crate::bind::mode::BindMode;
 use crate::bind::queries::with::materialization::WithOwner;
 use crate::bind::routine_result::ResultType;
 use crate::bind::views::pinned::{pin, with_oids};
@@ -127,19 +128,24 @@ impl<'a> Definition<'a> {
             PinnedNames { database: database.to_owned(), routine: routine.name.clone(), ..PinnedNames::default() };
         if pinned.is_none() {
             let mut binder = Binder::new(catalog, context, Positions::NONE, &[]);
-            binder.variables = Some(&variables);
-            binder.views.recorded = Some(recorded);
+            binder.mode = BindMode { variables: Some(&variables), records_names: true, ..binder.mode };
+            binder.recorded.names = recorded;
             binder.record_relation_literals(text)?;
-            recorded = binder.views.recorded.take().unwrap_or_default();
+            recorded = binder.recorded.names;
         }
         let text = with_oids(text, pinned.map_or(&recorded, |names| names))?;
         let parsed = parse_in(&text, Some(database))?.pop().ok_or_else(|| Error::internal("a statement is empty"))?;
         or_with_text_results(|| {
             let mut binder = Binder::new(catalog, context, &parsed.positions, &[]);
-            binder.variables = Some(&variables);
-            binder.resolved_literals = Some(Vec::new());
-            (binder.views.pinned, binder.views.recorded) = (pinned.cloned(), Some(recorded.clone()));
-            binder.views.is_describe_only = true;
+            binder.mode = BindMode {
+                variables: Some(&variables),
+                pinned: pinned.cloned(),
+                is_describe_only: true,
+                records_names: true,
+                records_literals: true,
+                ..binder.mode
+            };
+            binder.recorded.names = recorded.clone();
             work(binder, &parsed.statement, &text)
         })
     }
@@ -148,8 +154,7 @@ impl<'a> Definition<'a> {
     fn bind(&self, text: &str, names: Names<'_>, result: Option<&ResultType>) -> Result<BindResult, Error> {
         self.with_binder(text, names, &|mut binder, mut statement, text| {
             if let Statement::With(with, change) = statement {
-                binder.is_top_level = true;
-                binder.bind_with(with, WithOwner::Change(change))?;
+                binder.bind_with(with, WithOwner::Change(change), true)?;
                 statement = change;
             }
             let columns = match statement {
@@ -157,13 +162,12 @@ impl<'a> Definition<'a> {
                 change => binder.row_change(change)?.and_then(|body| body.columns()),
             };
             result.map(|result| binder.routine_result(result, columns.as_deref())).transpose()?;
-            let called = BTreeMap::from_iter(binder.routines.iter().map(|routine| (routine.id, routine)));
+            let called = BTreeMap::from_iter(binder.dependencies.routines.iter().map(|routine| (routine.id, routine)));
             let routines = called.into_values().map(|it| pin(Some(&it.schema.name), &it.name, it.id)).collect();
-            let (positions, resolved_literals) =
-                (string_positions(text)?, binder.resolved_literals.take().unwrap_or_default());
+            let (positions, resolved_literals) = (string_positions(text)?, binder.recorded.literals);
             let literals =
                 resolved_literals.into_iter().filter_map(|(at, it)| Some((positions.binary_search(&at).ok()?, it)));
-            let names = PinnedNames { routines, ..binder.views.recorded.take().unwrap_or_default() };
+            let names = PinnedNames { routines, ..binder.recorded.names };
             Ok(BindResult { names, literals: literals.collect() })
         })
     }

@@ -459,7 +459,7 @@ impl Printer<'_> {
                 }
                 let (found, types) = self.binder.called_routine(call, &bound).unzip();
                 // The expressions of a table have no pinned names.
-                let found = found.filter(|_| self.binder.views.pinned.is_none());
+                let found = found.filter(|_| self.binder.mode.pinned.is_none());
                 (found.or_else(|| self.callee(&call.name))?, types.unwrap_or_default())
             }
             (_, Expr::Aggregate(at)) if call.within_group.is_empty() => {

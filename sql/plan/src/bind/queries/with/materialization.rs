@@ -83,13 +83,13 @@ impl Binder<'_> {
     pub(crate) fn locking_ctes(&self) -> Vec<usize> {
         // A subquery that calls routines fills its slots only when it is reached, and its CTEs may need them.
         let can_run = |id: CteId| {
-            (self.routines.is_empty() && !self.has_lazy_subquery)
+            (self.dependencies.routines.is_empty() && !self.laziness.has_lazy_subquery)
                 || self
                     .visible_ctes
                     .iter()
                     .any(|cte| matches!(&cte.source, BoundSource::Cte(scan) if scan.header.id == id))
         };
-        let may_lock = |index: &usize| self.locking > 0 && self.ctes[*index].plan.is_volatile();
+        let may_lock = |index: &usize| self.effects.locks && self.ctes[*index].plan.is_volatile();
         (0..self.ctes.len()).filter(may_lock).filter(|index| can_run(CteId::Statement(*index))).collect()
     }
 

@@ -1,0 +1,51 @@
+//! The modes of the binder: which kind of text it is binding, and on whose behalf.
+//!
+//! A new binder's mode is set before it binds anything. After that only `Binder::in_mode` changes it, for the duration
+//! of a closure, so an error leaves no mode behind. Subqueries, CTEs and views inherit every field that is not changed
+//! on the way to them.
+
+use std::sync::Arc;
+
+use super::privileges::CheckedAs;
+use super::variables::Variables;
+use crate::catalog::PinnedNames;
+use crate::logical::expression::Expr;
+use crate::parse::Positions;
+use crate::storage::HistoricalSnapshot;
+
+/// The settings under which a part of a statement is bound.
+#[derive(Clone, Default)]
+pub(crate) struct BindMode<'a> {
+    /// Maps the locations of the text to error positions.
+    pub(crate) positions: &'a Positions,
+    /// The variables of the routine that contains the statement. Stored text does not see them.
+    pub(crate) variables: Option<&'a dyn Variables>,
+    /// The objects that the names of a stored query referred to when it was created.
+    pub(crate) pinned: Option<Arc<PinnedNames>>,
+    /// The role whose privileges apply to the relations that are named here.
+    pub(crate) checked_as: CheckedAs,
+    /// Replaces the current user in `security_invoker` views: the owner, for REFRESH.
+    pub(crate) invoker: Option<CheckedAs>,
+    /// The snapshot of the view that is being expanded under AS OF SYSTEM TIME.
+    pub(crate) as_of: Option<Arc<dyn HistoricalSnapshot>>,
+    /// The text is a stored expression from the catalog, so an earlier release may have written it.
+    pub(crate) binds_stored_text: bool,
+    /// The text is the constraint of a domain.
+    pub(crate) binds_domain_check: bool,
+    /// The query is that of a new materialized view, and must mean what its stored text will.
+    pub(crate) fills_materialized_view: bool,
+    /// The plan will not run, so views are treated as tables.
+    pub(crate) is_describe_only: bool,
+    /// Resolved names go into `Binder::recorded`, to be pinned.
+    pub(crate) records_names: bool,
+    /// Literals and references go into `Binder::recorded`, for the text to be rewritten.
+    pub(crate) records_literals: bool,
+    /// In the RETURNING clause of an INSERT: the value of `xmax`.
+    pub(crate) returned_xmax: Option<Expr>,
+    /// In the RETURNING clause of an UPDATE.
+    pub(crate) returns_updated_rows: bool,
+    /// A whole row is bound for its fields, which then have the names of the column aliases.
+    pub(crate) selects_fields: bool,
+    /// In a subquery that is bound for one column of a row comparison.
+    pub(crate) is_in_compared_subquery: bool,
+}

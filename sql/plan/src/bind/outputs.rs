@@ -1,0 +1,41 @@
+//! The information that the binder collects about a statement, besides its bound tree and its effects.
+
+use std::sync::Arc;
+
+use super::names::NameLookups;
+use super::privileges::RequiredPrivilege;
+use super::stored::references::Reference;
+use super::variables::{UsedRelation, UsedVariable};
+use crate::catalog::{PinnedNames, Routine, Table};
+use crate::value::Value;
+
+/// The objects and privileges that a statement depends on.
+#[derive(Default)]
+pub(crate) struct Dependencies {
+    pub(crate) tables: Vec<Arc<Table>>,
+    /// The ids of the tables that are named more than once.
+    pub(crate) duplicate_tables: Vec<u32>,
+    /// The ids of the tables that are used only through a parent. A stored definition does not depend on them.
+    pub(crate) implicit_child_tables: Vec<u32>,
+    pub(crate) routines: Vec<Arc<Routine>>,
+    pub(crate) names: NameLookups,
+    pub(crate) required_privileges: Vec<RequiredPrivilege>,
+    /// Whether the result shows the contents of the catalog.
+    pub(crate) shows_catalog: bool,
+    /// In a routine: the variable behind each parameter.
+    pub(crate) used_variables: Vec<UsedVariable>,
+    pub(crate) used_relations: Vec<UsedRelation>,
+}
+
+/// The meaning of a text that is bound in order to store or rewrite it. The binder's mode selects the parts to fill.
+#[derive(Default)]
+pub(crate) struct Recorded {
+    /// With `records_names`: the objects that its names refer to.
+    pub(crate) names: PinnedNames,
+    /// With `records_names`: the tables whose primary keys have allowed a column outside GROUP BY.
+    pub(crate) grouped_by_key: Vec<u32>,
+    /// With `records_literals`: the positions and values of the literals that depend on the session.
+    pub(crate) literals: Vec<(u32, Value)>,
+    /// With `records_literals`: the positions of its calls and field selections.
+    pub(crate) references: Vec<(u32, Reference)>,
+}
