@@ -7,55 +7,40 @@
 //!
 //! Positions are 1-based characters in the whole text, as PostgreSQL reports them.
 
+mod adapter;
 mod aggregate_and_operator;
 mod alter;
-mod as_of;
 mod clause;
 mod collation;
 mod column_name;
 mod command;
-mod compat;
 mod constraint;
 mod coordination;
 mod copy;
 mod create_table;
-pub mod cte_clauses;
 mod cursor;
 mod data_type;
 pub mod database;
 pub mod ddl;
-pub mod depth;
-mod dialect;
 mod explain;
+mod identifiers;
 mod index;
 mod insert;
-mod json_members;
-pub mod long_list;
 mod merge;
 mod modifying;
-mod nested_clauses;
-mod numbers;
 pub mod plpgsql;
 pub mod privileges;
 pub mod qualified;
 pub mod qualify;
-mod returning;
 pub mod roles;
 mod routine;
 mod sequence;
 mod source;
-pub mod sql_json;
 mod statement;
 mod storage_options;
 pub mod stored;
-mod string_calls;
-mod strings;
-pub mod syntax;
 mod table;
-mod target_subscripts;
-mod token_checks;
 pub mod type_references;
-pub mod unicode_escapes;
 mod unsupported;
 
 use std::sync::Arc;
@@ -63,37 +48,39 @@ use std::sync::Arc;
 use quorate_budget::RetainedMemory;
 use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
-use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer};
+use sqlparser::tokenizer::{Location, Token, TokenWithSpan, Tokenizer};
 
-pub use as_of::AsOf;
+pub use adapter::as_of::AsOf;
+pub use adapter::compat::split_lock_clause;
+pub use adapter::current_of::current_of;
+pub use adapter::marker::Marker;
+pub use adapter::nested_clauses::FrameExclusion;
+pub use adapter::returning::split_returning;
+pub use adapter::target_subscripts::target_subscript;
+pub use adapter::{cte_clauses, depth, long_list, sql_json, syntax, unicode_escapes};
 pub use clause::{SortOrder, refuse_clauses, sort_order};
 pub use collation::{collation_name, is_byte_order};
 pub use column_name::column_name;
-pub use compat::{ALL_FIELDS, is_variadic_marker, split_lock_clause};
 pub use coordination::{LockTables, Maintenance, Role, SetDefault, TableLock};
 pub use copy::{Copy, CopyRelation};
-pub use cursor::current_of;
 pub use data_type::data_type;
 pub use ddl::Ddl;
 pub use explain::{Explain, ExplainFormat, ExplainOptions};
+pub use identifiers::{MAX_NAME_BYTES, fold};
 pub use insert::Insert;
-
 pub use merge::{Merge, MergeAction, MergeClause, MergeMatch};
 pub use modifying::{has_modifying_cte, is_modifying, modifying_statement};
-pub use nested_clauses::FrameExclusion;
-pub use returning::split_returning;
 pub use roles::{RoleStatement, Verifier};
 pub use source::Source;
 pub use statement::{Declare, Fetch, SetScope, SetValue, Statement, TableName, TransactionModes};
-pub use target_subscripts::target_subscript;
 
-use self::dialect::QuorateDialect;
-use crate::error::{Error, SqlState};
+use self::adapter::dialect::QuorateDialect;
+use self::adapter::words::{first_word, is_word};
+use self::adapter::{Stage, as_of, compat, grammar_error, run_passes, strings, token_checks};
+use crate::error::Error;
 
 /// What is said when a statement stops too early.
 const END_OF_INPUT: &str = "syntax error at end of input";
-/// How deep parentheses and subqueries may be nested.
-const MAX_NESTING: usize = 150;
 /// The location of a text's first character.
 const START: Location = Location { line: 1, column: 1 };
 
@@ -236,60 +223,6 @@ pub fn parse_in(text: &str, database: Option<&str>) -> Result<Vec<Parsed>, Error
         .collect()
 }
 
-/// Tokenizes a text that begins at `start`, and drops whitespace and comments.
-fn tokenize(text: &str, start: Location, positions: &Positions) -> Result<Vec<TokenWithSpan>, Error> {
-    let mut tokens = Vec::new();
-    let is_long = text.len() * size_of::<TokenWithSpan>() > quorate_budget::SMALL;
-    if is_long {
-        // The tokenizer cannot be interrupted, so its memory is checked in advance.
-        let most = strings::token_count_bound(text);
-        quorate_budget::admit(most * size_of::<TokenWithSpan>())?;
-        tokens.reserve_exact(most);
-    }
-    let shift = |Location { line, column }| match line {
-        1 => Location { line: start.line, column: start.column + column - 1 },
-        _ => Location { line: start.line + line - 1, column },
-    };
-    Tokenizer::new(&QuorateDialect::new(0), text).tokenize_with_location_into_buf(&mut tokens).map_err(|error| {
-        let refusal = Error::syntax(error.message);
-        match positions.at(shift(error.location)) {
-            Some(position) => refusal.at(position),
-            None => refusal,
-        }
-    })?;
-    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_) | Token::EOF));
-    if start != START {
-        tokens.iter_mut().for_each(|token| token.span = Span::new(shift(token.span.start), shift(token.span.end)));
-    }
-    for token in &mut tokens {
-        if let Token::Number(digits, _) = &mut token.token {
-            digits.retain(|digit| digit != '_');
-        }
-    }
-    dialect::unreserve_names(&mut tokens);
-    dialect::repair_operators(&mut tokens);
-    refuse_misread(text, &tokens)?;
-    if is_long {
-        tokens.shrink_to_fit();
-        quorate_budget::admit(size_of_val(&tokens[..]))?;
-    }
-    Ok(tokens)
-}
-
-/// Refuses `&>` without a space after it, because the tokenizer drops the next character.
-fn refuse_misread(text: &str, tokens: &[TokenWithSpan]) -> Result<(), Error> {
-    let loses_character = |lexeme: std::ops::Range<usize>| {
-        let rest = &text.as_bytes()[lexeme.start..];
-        matches!(rest, [b'&', b'>', next, ..] if !next.is_ascii_whitespace())
-    };
-    if tokens.iter().any(|token| token.token == Token::AmpersandRightAngleBracket)
-        && strings::lexemes(text).any(loses_character)
-    {
-        return Err(Error::unsupported("the operator &> without a space after it", "Write a space after &>."));
-    }
-    Ok(())
-}
-
 /// Gives an error at the end of a statement its place: at the semicolon, else behind the last character.
 fn locate_end_of_input(error: Error, semicolon: Option<TokenWithSpan>, positions: &Positions) -> Error {
     if error.message != END_OF_INPUT {
@@ -314,12 +247,8 @@ pub fn parse_expression(text: &str) -> Result<sqlparser::ast::Expr, Error> {
     let dialect = QuorateDialect::new(text.len());
     let mut tokens = Tokenizer::new(&dialect, text).tokenize_with_location().map_err(|error| failed(error.into()))?;
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
-    dialect::unreserve_names(&mut tokens);
-    dialect::repair_operators(&mut tokens);
-    json_members::rewrite(&mut tokens);
-    sql_json::rewrite(&mut tokens);
-    depth::refuse_deep_trees(&tokens)?;
-    let mut parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
+    run_passes(&mut tokens, Stage::StoredExpression)?;
+    let mut parser = dialect.parser(tokens);
     let expression = parser.parse_expr().map_err(failed)?;
     match parser.peek_token_ref().token {
         Token::EOF => Ok(expression),
@@ -347,27 +276,12 @@ impl From<Error> for ParseError {
     }
 }
 
-/// Makes tokens fit for the library: rewrites what it rejects, and refuses what would exhaust its stack or time.
-fn preprocess(tokens: &mut Vec<TokenWithSpan>) -> Result<(), Error> {
-    cte_clauses::rewrite(tokens);
-    cursor::rewrite(tokens);
-    json_members::rewrite(tokens);
-    sql_json::rewrite(tokens);
-    compat::fetch_as_limit(tokens);
-    nested_clauses::rewrite(tokens);
-    returning::rewrite(tokens);
-    target_subscripts::rewrite(tokens);
-    token_checks::refuse_long_chains(tokens)?;
-    depth::refuse_deep_trees(tokens)?;
-    token_checks::refuse_excessive_reparsing(tokens)
-}
-
 /// Reads one statement's tokens. Used by the grammar's own files through [`statement`].
 fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Result<(Statement, Vec<AsOf>), Error> {
     if let Some(refusal) = unsupported::by_first_words(&tokens) {
         return Err(at(refusal, tokens.first(), positions));
     }
-    preprocess(&mut tokens)?;
+    run_passes(&mut tokens, Stage::Statement)?;
     let as_of = as_of::take(&mut tokens, positions)?;
     if let Some(word) = token_checks::misplaced_word(&tokens) {
         return Err(unexpected(word, positions));
@@ -376,7 +290,7 @@ fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Res
     let kept =
         if matches!(first_word(&tokens), Keyword::EXPLAIN | Keyword::PREPARE) { tokens.clone() } else { Vec::new() };
     let dialect = QuorateDialect::new(tokens.len());
-    let parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
+    let parser = dialect.parser(tokens);
     let mut reader = Reader { parser, dialect: &dialect, positions };
     let result = reader.statement(&kept).and_then(|statement| match reader.parser.peek_token_ref().token {
         Token::EOF => Ok((statement, as_of)),
@@ -396,17 +310,6 @@ fn parse_statement(mut tokens: Vec<TokenWithSpan>, positions: &Positions) -> Res
         };
         unsupported::name_feature(error, &tokens, positions)
     })
-}
-
-fn first_word(tokens: &[TokenWithSpan]) -> Keyword {
-    match tokens.first().map(|token| &token.token) {
-        Some(Token::Word(word)) => word.keyword,
-        _ => Keyword::NoKeyword,
-    }
-}
-
-fn is_word(token: &TokenWithSpan, word: &str) -> bool {
-    matches!(&token.token, Token::Word(w) if w.quote_style.is_none() && w.value.eq_ignore_ascii_case(word))
 }
 
 /// The token reader with what the grammar's files share.
@@ -449,7 +352,7 @@ impl Reader<'_> {
 
     /// Goes on at the beginning of other tokens, and gives back all that it had.
     fn replace_tokens(&mut self, tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
-        let parser = Parser::new(self.dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
+        let parser = self.dialect.parser(tokens);
         std::mem::replace(&mut self.parser, parser).into_tokens()
     }
 
@@ -529,22 +432,6 @@ impl Reader<'_> {
     }
 }
 
-/// An identifier as the catalog spells it: lower case unless quoted, cut at 63 bytes.
-pub fn fold(ident: &sqlparser::ast::Ident) -> String {
-    let mut name = if ident.quote_style.is_some() { ident.value.clone() } else { ident.value.to_lowercase() };
-    if name.len() > MAX_NAME_BYTES {
-        let mut end = MAX_NAME_BYTES;
-        while !name.is_char_boundary(end) {
-            end -= 1;
-        }
-        name.truncate(end);
-    }
-    name
-}
-
-/// The longest name in bytes; longer ones are cut, as PostgreSQL does.
-pub const MAX_NAME_BYTES: usize = 63;
-
 fn at(error: Error, token: Option<&TokenWithSpan>, positions: &Positions) -> Error {
     match token.and_then(|token| positions.at(token.span.start)) {
         Some(position) => error.at(position),
@@ -561,37 +448,6 @@ fn unexpected(found: &TokenWithSpan, positions: &Positions) -> Error {
             at(Error::syntax(format!("syntax error at or near \"{shown}\"")), Some(found), positions)
         }
     }
-}
-
-/// Turns the library's error, which names a line and a column in its text, into PostgreSQL's.
-fn grammar_error(error: &ParserError, tokens: &[TokenWithSpan], positions: &Positions) -> Error {
-    let text = match error {
-        ParserError::RecursionLimitExceeded => {
-            return Error::new(SqlState::STATEMENT_TOO_COMPLEX, "the statement is nested too deeply");
-        }
-        ParserError::TokenizerError(text) | ParserError::ParserError(text) => text,
-    };
-    if let Some(location) = location_in(text) {
-        if let Some(token) = tokens.iter().find(|token| token.span.start == location) {
-            let (what, _) = text.rsplit_once(" at Line:").unwrap_or((text, ""));
-            let what = what.replace(&token.token.to_string(), &strings::as_written(&token.token));
-            return unexpected(token, positions).with_detail(format!("{what}."));
-        }
-        return match positions.at(location) {
-            Some(position) => Error::syntax(format!("syntax error: {text}")).at(position),
-            None => Error::syntax(format!("syntax error: {text}")),
-        };
-    }
-    if text.contains("found: EOF") {
-        return Error::syntax(END_OF_INPUT).with_detail(format!("{text}."));
-    }
-    Error::syntax(format!("syntax error: {text}"))
-}
-
-fn location_in(text: &str) -> Option<Location> {
-    let (_, rest) = text.rsplit_once("at Line: ")?;
-    let (line, column) = rest.split_once(", Column: ")?;
-    Some(Location { line: line.parse().ok()?, column: column.trim().parse().ok()? })
 }
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 use sqlparser::ast::Expr;
 use sqlparser::tokenizer::Token;
 
+use super::adapter::strings::text_of;
 use super::ddl::{
     CreateAggregate, CreateOperator, Parallel, ParameterDefinition, RoutineKind, RoutineName, WrittenType,
 };
-use super::strings::text_of;
 use super::{ParseError, Reader, TableName, is_word};
 use crate::error::{Error, SqlState};
 

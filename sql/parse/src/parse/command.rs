@@ -5,9 +5,9 @@ use std::sync::Arc;
 use sqlparser::ast;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
+use super::adapter::strings::text_of;
 use super::ddl::{Change, Ddl};
 use super::statement::{SetScope, SetValue, Statement, TransactionModes};
-use super::strings::text_of;
 use super::type_references::type_or_reference;
 use super::{ParseError, Reader, is_word};
 use crate::error::{Error, SqlState};

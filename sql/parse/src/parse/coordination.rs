@@ -2,11 +2,11 @@
 
 use sqlparser::tokenizer::Token;
 
+use super::adapter::strings::text_of;
 use super::ddl::Change;
 use super::privileges::{OwnerTarget, ddl};
 use super::roles::RoleName;
 use super::statement::{SetValue, Statement, TableName};
-use super::strings::text_of;
 use super::{ParseError, Reader};
 use crate::error::Error;
 

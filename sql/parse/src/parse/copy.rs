@@ -4,8 +4,8 @@ use sqlparser::ast;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::Token;
 
+use super::adapter::strings::text_of;
 use super::statement::{Statement, TableName};
-use super::strings::text_of;
 use super::{ParseError, Reader};
 use crate::error::{Error, SqlState};
 use crate::format::Charset;

@@ -1,43 +1,12 @@
-//! DECLARE, FETCH, MOVE and WHERE CURRENT OF.
+//! DECLARE, FETCH and MOVE.
 
 use std::sync::Arc;
 
-use sqlparser::ast::{BinaryOperator, Expr, Ident};
-use sqlparser::keywords::Keyword;
-use sqlparser::tokenizer::{Token, TokenWithSpan};
+use sqlparser::tokenizer::Token;
 
 use super::statement::{Declare, Fetch, Statement};
-use super::{ParseError, Reader, is_word};
+use super::{ParseError, Reader};
 use crate::error::{Error, SqlState};
-
-const OF: &str = "OF";
-
-/// Makes an operator of the OF in `WHERE CURRENT OF name`, which the library then reads and prints as an expression.
-pub(super) fn rewrite(tokens: &mut [TokenWithSpan]) {
-    for at in 2..tokens.len() {
-        if let [clause, current, of, name, rest @ ..] = &mut tokens[at - 2..]
-            && is_word(of, OF)
-            && is_word(current, "CURRENT")
-            && is_word(clause, "WHERE")
-            && rest.first().is_none_or(|next| next.token == Token::RParen || is_word(next, "RETURNING"))
-            && let (Token::Word(current), Token::Word(name)) = (&mut current.token, &mut name.token)
-        {
-            (current.keyword, name.keyword) = (Keyword::NoKeyword, Keyword::NoKeyword);
-            of.token = Token::CustomBinaryOperator(OF.to_owned());
-        }
-    }
-}
-
-/// The cursor that a WHERE clause names with CURRENT OF.
-pub fn current_of(condition: &Expr) -> Option<&Ident> {
-    match condition {
-        Expr::BinaryOp { op: BinaryOperator::Custom(symbol), right, .. } if symbol == OF => match &**right {
-            Expr::Identifier(cursor) => Some(cursor),
-            _ => None,
-        },
-        _ => None,
-    }
-}
 
 impl Reader<'_> {
     /// DECLARE, its first word already read: `NAME [BINARY] [INSENSITIVE] [[NO] SCROLL] CURSOR [{WITH | WITHOUT} HOLD] FOR query`.

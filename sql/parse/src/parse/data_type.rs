@@ -38,7 +38,7 @@ pub fn data_type(written: &DataType) -> Result<Type, Error> {
     }
     let text = format!("{element}{brackets}");
     if text.contains('.') {
-        super::qualified::check_parts(&super::stored::name_parts(&text), 2)?;
+        super::qualified::check_parts(&super::identifiers::name_parts(&text), 2)?;
     }
     by_text(&text)
 }

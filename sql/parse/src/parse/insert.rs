@@ -5,6 +5,7 @@ use sqlparser::ast;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::ddl::IndexDefinition;
+use super::syntax::DeepCopy;
 use super::{ParseError, Reader, Statement, is_word};
 
 /// INSERT.
@@ -22,6 +23,12 @@ fn find(tokens: &[TokenWithSpan], words: &[&str]) -> Option<usize> {
         depth += i32::from(matches!(here[0].token, Token::LParen)) - i32::from(matches!(here[0].token, Token::RParen));
         depth == 0 && here.iter().zip(words).all(|(token, word)| is_word(token, word))
     })
+}
+
+impl DeepCopy for Insert {
+    fn deep_copy(&self) -> Self {
+        Insert { syntax: self.syntax.deep_copy(), arbiter: self.arbiter.clone() }
+    }
 }
 
 impl Reader<'_> {

@@ -80,7 +80,7 @@ pub fn check_parts(parts: &[String], max_parts: usize) -> Result<(), Error> {
 /// # Errors
 /// As [`check_parts`], if the name has a database other than `database`.
 pub fn without_database<'n>(written: &'n str, database: &str) -> Result<&'n str, Error> {
-    let parts = super::stored::name_parts(written);
+    let parts = super::identifiers::name_parts(written);
     if parts.len() != 3 || parts[0] != database {
         return check_parts(&parts, 2).map(|()| written);
     }

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::strings::{GAP_FILLER, join_lines, text_of};
-use super::{Positions, START, is_word, tokenize};
+use super::adapter::strings::{GAP_FILLER, join_lines, text_of};
+use super::adapter::tokenize;
+use super::{Positions, START, is_word};
 use crate::error::Error;
 use crate::keywords::quote_ident;
 

@@ -2,7 +2,7 @@
 
 use sqlparser::tokenizer::Token;
 
-use super::strings::text_of;
+use super::adapter::strings::text_of;
 use super::{ParseError, Reader, Statement};
 use crate::error::{Error, SqlState};
 

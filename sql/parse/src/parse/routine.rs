@@ -3,12 +3,12 @@
 use sqlparser::ast;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
+use super::adapter::strings::text_of;
 use super::ddl::{
     Change, CreateRoutine, Language, Parallel, ParameterDefinition, ParameterMode, PseudoType, RoutineAction,
     RoutineBody, RoutineKind, RoutineName, RoutineOptions, RoutineStatement, RoutineVolatility, SettingClause,
     WrittenType,
 };
-use super::strings::text_of;
 use super::type_references::{name_of, type_or_reference};
 use super::{ParseError, Reader, SetValue, Statement, TableName, fold, is_word};
 use crate::error::{Error, SqlState};

@@ -7,7 +7,7 @@ use quorate_budget::RetainedMemory;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
-use super::dialect::QuorateDialect;
+use super::adapter::dialect::QuorateDialect;
 
 /// So much of a text is kept, as by PostgreSQL.
 const SHOWN_BYTES_MAX: usize = 1024;
@@ -26,7 +26,7 @@ pub struct Source {
 }
 
 fn is_constant(token: &Token) -> bool {
-    super::strings::text_of(token).is_some()
+    super::adapter::strings::text_of(token).is_some()
         || matches!(token, Token::Placeholder(text) if super::long_list::is_chunk(text))
         || matches!(
             token,

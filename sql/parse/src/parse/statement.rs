@@ -8,6 +8,7 @@ use sqlparser::ast;
 
 use super::copy::Copy;
 use super::database::DatabaseStatement;
+use super::syntax::DeepCopy;
 use super::{Ddl, Insert, LockTables, RoleStatement, SetDefault};
 use crate::types::Type;
 
@@ -173,6 +174,14 @@ impl Statement {
                 | Statement::Do(_)
                 | Statement::Execute { .. }
         )
+    }
+}
+
+/// Meant for DDL, which shares its queries. It does not grow the stack.
+impl DeepCopy for Statement {
+    #[inline(never)]
+    fn deep_copy(&self) -> Self {
+        self.clone()
     }
 }
 

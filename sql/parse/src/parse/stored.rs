@@ -10,8 +10,9 @@ use std::collections::HashSet;
 use sqlparser::ast::helpers::attached_token::AttachedToken;
 use sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments};
 
+pub use super::identifiers::{identifiers, name_parts};
 use super::syntax::{self, DeepCopy, RewriteEvent, Walk, WalkEvent};
-use super::{ALL_FIELDS, Positions, fold, parse_expression};
+use super::{Marker, Positions, fold, parse_expression};
 use crate::keywords::quote_ident;
 use crate::types::Type;
 
@@ -90,7 +91,7 @@ fn is_whole_row(mut expr: &ast::Expr, row: Option<&str>) -> bool {
 fn unqualify(part: &mut ast::Expr, row: Option<&str>) -> bool {
     let column = |name: &ast::Ident| ast::Expr::Identifier(ast::Ident::with_quote('"', fold(name)));
     let field = |access: &ast::AccessExpr| match access {
-        ast::AccessExpr::Dot(ast::Expr::Identifier(name)) if name.value != ALL_FIELDS => Some(column(name)),
+        ast::AccessExpr::Dot(ast::Expr::Identifier(name)) if !Marker::AllFields.is_name(name) => Some(column(name)),
         _ => None,
     };
     match part {
@@ -444,25 +445,6 @@ pub fn relations(stored: &str) -> Vec<(String, String)> {
         None
     });
     names
-}
-
-/// The parts of a relation's name within a string, as `regclass` reads it: `public."A.b"` has two.
-pub fn name_parts(written: &str) -> Vec<String> {
-    identifiers(written, '.')
-}
-
-/// Splits a list of identifiers. Each is unquoted, or else folded to lower case.
-pub fn identifiers(written: &str, separator: char) -> Vec<String> {
-    let mut quoted = false;
-    let parts = written.split(|character| {
-        quoted ^= character == '"';
-        character == separator && !quoted
-    });
-    let folded = |part: &str| match part.strip_prefix('"').and_then(|part| part.strip_suffix('"')) {
-        Some(quoted) => fold(&ast::Ident::with_quote('"', quoted.replace("\"\"", "\""))),
-        None => fold(&ast::Ident::new(part)),
-    };
-    parts.map(str::trim).map(folded).collect()
 }
 
 #[cfg(test)]

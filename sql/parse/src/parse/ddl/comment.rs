@@ -4,7 +4,7 @@ use sqlparser::tokenizer::Token;
 
 use super::{Change, CommentTarget};
 use crate::error::Error;
-use crate::parse::strings::text_of;
+use crate::parse::adapter::strings::text_of;
 use crate::parse::{ParseError, Reader, TableName, fold, is_word};
 
 impl Reader<'_> {

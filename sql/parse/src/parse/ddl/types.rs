@@ -4,8 +4,8 @@ use sqlparser::tokenizer::Token;
 
 use super::{Change, ColumnDefinition, ConstraintDefinition, Rule, Timing, ValueSource};
 use crate::error::{Error, SqlState};
+use crate::parse::adapter::strings::text_of;
 use crate::parse::roles::RoleName;
-use crate::parse::strings::text_of;
 use crate::parse::type_references::type_or_reference;
 use crate::parse::{ParseError, Reader, TableName};
 

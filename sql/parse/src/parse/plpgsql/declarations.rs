@@ -1,15 +1,13 @@
 //! The DECLARE section of a block.
 
-use sqlparser::parser::Parser;
 use sqlparser::tokenizer::Token;
 
 use super::{BodyParser, BoundCursor, Slot, TypeClass, Variable, VariableType, error};
 use crate::error::Error;
-use crate::parse::dialect::QuorateDialect;
+use crate::parse::adapter::dialect::QuorateDialect;
+use crate::parse::adapter::{grammar_error, strings, token_checks, tokenize};
 use crate::parse::type_references::type_or_reference;
-use crate::parse::{
-    MAX_NESTING, Positions, START, data_type, grammar_error, qualified, strings, token_checks, tokenize, unexpected,
-};
+use crate::parse::{Positions, START, data_type, qualified, unexpected};
 
 /// More lexemes than any type name has. The library nests a type once for each pair of brackets.
 const MAX_TYPE_LEXEMES: usize = 100;
@@ -163,7 +161,7 @@ fn named_type(text: &str, database: Option<&str>) -> Result<(VariableType, TypeC
     }
     token_checks::refuse_excessive_reparsing(&tokens)?;
     let dialect = QuorateDialect::new(tokens.len());
-    let mut parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
+    let mut parser = dialect.parser(tokens);
     let written = match parser.parse_data_type() {
         Ok(written) => written,
         Err(error) => return Err(grammar_error(&error, &parser.into_tokens(), &positions)),

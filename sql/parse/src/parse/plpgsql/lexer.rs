@@ -9,7 +9,8 @@ use sqlparser::ast::Ident;
 use sqlparser::tokenizer::Token;
 
 use crate::error::Error;
-use crate::parse::{Positions, START, fold, strings, tokenize};
+use crate::parse::adapter::{strings, tokenize};
+use crate::parse::{Positions, START, fold};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Kind {

@@ -23,7 +23,7 @@ use crate::logical::init_plan::BoundInitPlan;
 use crate::logical::query::BoundQuery;
 use crate::logical::relational::{Member, Subquery, SubqueryKind};
 use crate::logical::volatile::has_side_effects;
-use crate::parse::{fold, is_variadic_marker};
+use crate::parse::{Marker, fold};
 use crate::response::Column;
 use crate::types::{Extended, Type};
 use crate::value::Value;
@@ -375,7 +375,7 @@ impl Binder<'_> {
                 return Err(Error::syntax("VARIADIC must mark the last argument"));
             }
             let value = match argument {
-                FunctionArg::Named { name, arg, .. } if is_variadic_marker(name) => {
+                FunctionArg::Named { name, arg, .. } if Marker::Variadic.is_name(name) => {
                     arguments.is_variadic = true;
                     arg
                 }

@@ -19,7 +19,7 @@ use crate::error::{Error, SqlState};
 use crate::functions::{ROW_CONSTRUCTOR, field_selector, is_function, row_constructor};
 use crate::logical::expression::Expr;
 use crate::parse::syntax::DeepCopy;
-use crate::parse::{ALL_FIELDS, fold};
+use crate::parse::{Marker, fold};
 use crate::types::{Field, Type};
 use crate::value::Value;
 
@@ -64,7 +64,7 @@ pub(crate) fn row_items(expr: &ast::Expr) -> Option<Cow<'_, [ast::Expr]>> {
 /// Whether an expression is `(record).*`.
 pub(crate) fn is_all_fields(expr: &ast::Expr) -> bool {
     matches!(expr, ast::Expr::CompoundFieldAccess { access_chain, .. }
-        if matches!(access_chain.last(), Some(AccessExpr::Dot(ast::Expr::Identifier(name))) if name.value == ALL_FIELDS))
+        if matches!(access_chain.last(), Some(AccessExpr::Dot(ast::Expr::Identifier(name))) if Marker::AllFields.is_name(name)))
 }
 
 /// The field with this index of a record whose fields are known.
@@ -284,7 +284,7 @@ impl Binder<'_> {
         for run in chain.chunk_by(|a, b| matches!((a, b), (AccessExpr::Subscript(_), AccessExpr::Subscript(_)))) {
             self.lengthen_chain(1)?;
             value = match run {
-                [AccessExpr::Dot(ast::Expr::Identifier(name))] if name.value == ALL_FIELDS => value,
+                [AccessExpr::Dot(ast::Expr::Identifier(name))] if Marker::AllFields.is_name(name) => value,
                 [AccessExpr::Dot(ast::Expr::Identifier(name))] => {
                     self.record_reference(self.position_of(name), || Reference::Field(value.ty.oid(), fold(name)));
                     self.field_named(value, &fold(name))?

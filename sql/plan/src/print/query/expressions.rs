@@ -12,7 +12,7 @@ use crate::keywords::quote_ident;
 use crate::logical::expression::Expr;
 use crate::parse::sql_json::{has_json_clauses, json_form};
 use crate::parse::syntax::{self, DeepCopy, RewriteEvent};
-use crate::parse::{ALL_FIELDS, FrameExclusion, fold, is_variadic_marker, long_list};
+use crate::parse::{FrameExclusion, Marker, fold, long_list};
 use crate::print::definitions::{Precedence, PrintedExpr, Printer};
 use crate::types::Type;
 
@@ -299,7 +299,7 @@ impl Printer<'_> {
         let mut is_bare = self.column_reference(&value).is_some();
         for (at, access) in chain.iter().enumerate() {
             match access {
-                AccessExpr::Dot(ast::Expr::Identifier(name)) if name.value == ALL_FIELDS => {}
+                AccessExpr::Dot(ast::Expr::Identifier(name)) if Marker::AllFields.is_name(name) => {}
                 AccessExpr::Dot(ast::Expr::Identifier(name)) => {
                     let root = Box::new(ast::Expr::Nested(Box::new(value.deep_copy())));
                     let ty = self
@@ -379,7 +379,7 @@ impl Printer<'_> {
         for (at, argument) in arguments.iter().enumerate() {
             let (prefix, value) = match argument {
                 FunctionArg::Unnamed(value) => (String::new(), value),
-                FunctionArg::Named { name, arg, .. } if is_variadic_marker(name) => ("VARIADIC ".to_owned(), arg),
+                FunctionArg::Named { name, arg, .. } if Marker::Variadic.is_name(name) => ("VARIADIC ".to_owned(), arg),
                 FunctionArg::Named { name, arg, .. } => (format!("{} => ", quote_ident(&fold(name))), arg),
                 FunctionArg::ExprNamed { .. } => return None,
             };

@@ -3,18 +3,12 @@
 //! The library reads a target as a dotted name, and lets a part of such a name be a call. So `a[1:2]` is rewritten to
 //! `a.M(M[1:2])`, where `M` is a word that no SQL text can contain. [`target_subscript`] reads the subscript back.
 
-use sqlparser::ast::{AccessExpr, Expr, FunctionArg, FunctionArgExpr, Ident, ObjectNamePart, Subscript};
+use sqlparser::ast::{AccessExpr, Expr, FunctionArg, FunctionArgExpr, ObjectNamePart, Subscript};
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::compat::keyword;
-
-const MARKER: &str = "[]";
-
-/// Whether a part of a dotted name is followed by a subscript in parentheses.
-pub(super) fn is_marker(name: &Ident) -> bool {
-    name.quote_style.is_none() && name.value == MARKER
-}
+use super::marker::Marker;
+use super::words::keyword;
 
 /// The subscript that a part of an assignment's target stands for; `None` if the part is a name.
 pub fn target_subscript(part: &ObjectNamePart) -> Option<&Subscript> {
@@ -108,7 +102,7 @@ pub(super) fn rewrite(tokens: &mut Vec<TokenWithSpan>) {
             None => tokens.push(token),
             Some(_) if token.token == Token::RBracket => tokens.extend([token, added(Token::RParen)]),
             Some(_) => {
-                let marker = Token::make_word(MARKER, None);
+                let marker = Marker::Subscript.token();
                 tokens.extend([Token::Period, marker.clone(), Token::LParen, marker].map(added));
                 tokens.push(token);
             }

@@ -20,23 +20,24 @@ use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan};
 
 use self::chunks::ListKind;
 use super::dialect::QuorateDialect;
-use super::{
-    MAX_NESTING, Positions, START, compat, grammar_error, preprocess, qualified, token_checks, tokenize, unexpected,
-};
+use super::marker::Marker;
+use super::{Stage, compat, grammar_error, run_passes, token_checks, tokenize};
 use crate::error::Error;
+use crate::parse::{Positions, START, qualified, unexpected};
 
 /// Shorter texts are tokenized whole, which saves parsing their lists twice.
 const LONG_TEXT_BYTES: usize = 128 << 10;
 
-/// Precedes a chunk's text in its placeholder. No placeholder that a client writes begins with a space.
-const MARK: char = ' ';
-
-pub(super) fn is_chunk(placeholder: &str) -> bool {
-    placeholder.starts_with(MARK)
+pub(in crate::parse) fn is_chunk(placeholder: &str) -> bool {
+    placeholder.starts_with(Marker::Chunk.text())
 }
 
 /// Tokenizes a client's text, with one placeholder for each chunk.
-pub(super) fn tokens(text: &str, positions: &Positions, database: Option<&str>) -> Result<Vec<TokenWithSpan>, Error> {
+pub(in crate::parse) fn tokens(
+    text: &str,
+    positions: &Positions,
+    database: Option<&str>,
+) -> Result<Vec<TokenWithSpan>, Error> {
     if text.len() < LONG_TEXT_BYTES {
         return tokenize(text, START, positions);
     }
@@ -56,7 +57,7 @@ pub(super) fn tokens(text: &str, positions: &Positions, database: Option<&str>) 
             tokens.extend(written);
             continue;
         }
-        let placeholder = Token::Placeholder(format!("{MARK}{chunk}"));
+        let placeholder = Token::Placeholder([Marker::Chunk.text(), chunk].concat());
         let stand_in = match kind {
             ListKind::Rows => {
                 parse_chunk(written, positions, row)?;
@@ -94,7 +95,7 @@ pub fn is_long(list: &[Expr]) -> bool {
 
 fn as_chunk(expr: &Expr) -> Option<(&str, Location)> {
     let Expr::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(text), span }) = expr else { return None };
-    Some((text.strip_prefix(MARK)?, span.start))
+    Some((text.strip_prefix(Marker::Chunk.text())?, span.start))
 }
 
 type ParseItem<T> = fn(&mut Parser<'_>) -> Result<T, ParserError>;
@@ -122,12 +123,12 @@ fn parse_chunk<T>(
 ) -> Result<Vec<T>, Error> {
     let mut tokens = Vec::with_capacity(written.len());
     written.into_iter().for_each(|token| compat::append(&mut tokens, token));
-    preprocess(&mut tokens)?;
+    run_passes(&mut tokens, Stage::Statement)?;
     if let Some(word) = token_checks::misplaced_word(&tokens) {
         return Err(unexpected(word, positions));
     }
     let dialect = QuorateDialect::new(tokens.len());
-    let mut parser = Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens);
+    let mut parser = dialect.parser(tokens);
     let mut parsed = Vec::new();
     while parser.peek_token_ref().token != Token::EOF {
         match parse_item(&mut parser).and_then(|item| parser.expect_token(&Token::Comma).map(|_| item)) {

@@ -4,7 +4,7 @@ use sqlparser::ast::{self, Expr, FunctionArg, FunctionArgumentClause};
 
 use super::{JsonOperand, NEXT_ITEM, json_argument_links, json_links};
 use crate::error::Error;
-use crate::parse::stored;
+use crate::parse::identifiers::name_parts;
 
 /// An SQL/JSON function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,7 +156,7 @@ fn misplaced(words: &str) -> Error {
 }
 
 fn unquoted(name: &str) -> String {
-    stored::name_parts(name).pop().unwrap_or_default()
+    name_parts(name).pop().unwrap_or_default()
 }
 
 impl<'a> JsonClauses<'a> {

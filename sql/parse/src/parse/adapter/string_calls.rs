@@ -5,7 +5,7 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::Token;
 
-use super::is_word;
+use super::words::is_word;
 
 /// Parses a call of one of these functions, if one comes next.
 pub(super) fn parse(parser: &mut Parser) -> Option<Result<Expr, ParserError>> {

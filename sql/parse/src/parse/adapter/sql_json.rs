@@ -33,7 +33,7 @@ fn words_of(value: &Value) -> Option<&str> {
 }
 
 /// Whether the node stands for the type in a chain, and not for a constant.
-pub(super) fn is_type(typed: &ast::TypedString) -> bool {
+pub(in crate::parse) fn is_type(typed: &ast::TypedString) -> bool {
     words_of(&typed.value.value).is_some()
 }
 
@@ -79,7 +79,7 @@ pub fn has_json_clauses(arguments: &[FunctionArg]) -> bool {
 pub fn json_form(call: &ast::Function) -> Option<JsonForm> {
     let [name] = &call.name.0[..] else { return None };
     let name = name.as_ident().filter(|name| has_json_prefix(&name.value))?;
-    let form = JsonForm::named(&super::fold(name))?;
+    let form = JsonForm::named(&crate::parse::fold(name))?;
     match &call.args {
         FunctionArguments::List(list) if form == JsonForm::Object => {
             (list.args.is_empty() || has_json_clauses(&list.args)).then_some(form)

@@ -6,12 +6,13 @@ use std::ops::Range;
 
 use sqlparser::ast;
 use sqlparser::keywords::Keyword;
-use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::dialect::QuorateDialect;
-use super::{MAX_NESTING, Positions, at, first_word, grammar_error, is_word};
+use super::grammar_error;
+use super::words::{first_word, is_word};
 use crate::error::{Error, SqlState};
+use crate::parse::{Positions, at};
 
 const WORDS: [&str; 4] = ["AS", "OF", "SYSTEM", "TIME"];
 /// The most in one statement.
@@ -35,7 +36,7 @@ fn is_any(token: &TokenWithSpan, words: &[&str]) -> bool {
 }
 
 /// Takes the clauses out of a statement's tokens.
-pub(super) fn take(tokens: &mut Vec<TokenWithSpan>, positions: &Positions) -> Result<Vec<AsOf>, Error> {
+pub(in crate::parse) fn take(tokens: &mut Vec<TokenWithSpan>, positions: &Positions) -> Result<Vec<AsOf>, Error> {
     let mut clauses: Vec<AsOf> = Vec::new();
     let begins = |here: &[TokenWithSpan]| here.iter().zip(WORDS).all(|(token, word)| is_word(token, word));
     while let Some(start) = tokens.windows(WORDS.len()).position(begins) {
@@ -78,8 +79,7 @@ fn controls_transaction(tokens: &[TokenWithSpan]) -> bool {
 /// The expression at the beginning of some tokens, and how many of them it takes.
 fn parse_expr(tokens: &[TokenWithSpan], positions: &Positions) -> Result<(ast::Expr, usize), Error> {
     let dialect = QuorateDialect::new(tokens.len());
-    let mut parser =
-        Parser::new(&dialect).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens.to_vec());
+    let mut parser = dialect.parser(tokens.to_vec());
     let moment = parser.parse_expr().map_err(|error| grammar_error(&error, tokens, positions))?;
     Ok((moment, parser.index().min(tokens.len())))
 }

@@ -7,9 +7,8 @@
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::compat::keyword;
-use super::dialect::is_isnull;
 use super::strings::text_of;
+use super::words::{is_isnull, keyword};
 use crate::error::{Error, SqlState};
 
 /// Unoptimized code has much larger stack frames.

@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use crate::parse::{MAX_NESTING, strings};
+use crate::parse::adapter::dialect::MAX_NESTING;
+use crate::parse::adapter::strings;
 
 /// A run is cut off once it has this length, which bounds the memory needed to parse it.
 const CHUNK_BYTES: usize = 8 << 10;

@@ -8,14 +8,12 @@ use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::{JsonForm, NEXT_ITEM, has_json_prefix};
-use crate::parse::compat::keyword;
-use crate::parse::{fold, is_word};
+use crate::parse::adapter::marker::Marker;
+use crate::parse::adapter::words::{is_word, keyword};
+use crate::parse::fold;
 
 type Parsed<T> = Result<T, ParserError>;
 
-/// A placeholder that no SQL text can contain. The library reads `JSON_TABLE` as a call, whose only argument this
-/// begins.
-const TABLE_ARGUMENTS: &str = "JSON_TABLE";
 /// Each link is a level of the syntax tree.
 const MAX_LINKS: usize = 256;
 const MAX_NESTED_PATHS: usize = 32;
@@ -72,7 +70,7 @@ pub(in crate::parse) fn rewrite(tokens: &mut Vec<TokenWithSpan>) {
     marked.sort_unstable();
     let mut marked = marked.into_iter().peekable();
     for (at, token) in std::mem::take(tokens).into_iter().enumerate() {
-        let marker = marked.next_if_eq(&at).map(|_| Token::Placeholder(TABLE_ARGUMENTS.to_owned()));
+        let marker = marked.next_if_eq(&at).map(|_| Marker::JsonTable.token());
         let marker = marker.map(|marker| TokenWithSpan::new(marker, token.span));
         tokens.extend([token].into_iter().chain(marker));
     }
@@ -81,7 +79,7 @@ pub(in crate::parse) fn rewrite(tokens: &mut Vec<TokenWithSpan>) {
 /// Parses a call of an SQL/JSON function, or the arguments of `JSON_TABLE`, if that comes next.
 pub(in crate::parse) fn parse(parser: &mut Parser) -> Option<Parsed<Expr>> {
     match (&parser.peek_token_ref().token, &parser.peek_nth_token_ref(1).token) {
-        (Token::Placeholder(marker), _) if marker == TABLE_ARGUMENTS => Some(table_arguments(parser)),
+        (marker, _) if Marker::JsonTable.is_token(marker) => Some(table_arguments(parser)),
         (Token::Word(word), Token::LParen) if word.quote_style.is_none() && has_json_prefix(&word.value) => {
             JsonForm::named(&word.value.to_lowercase()).map(|form| call(parser, form))
         }

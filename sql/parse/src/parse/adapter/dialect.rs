@@ -14,18 +14,14 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::compat::keyword;
+use super::marker::Marker;
 use super::string_calls;
 use super::syntax::DeepCopy;
+use super::words::{is_isnull, is_word, keyword};
 use crate::keywords;
 
-/// Whether it is the postfix operator ISNULL, which the library would read as an alias.
-pub(super) fn is_isnull(token: &TokenWithSpan) -> bool {
-    matches!(&token.token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull"))
-}
-
 fn peek_at_local(parser: &Parser) -> bool {
-    parser.peek_keyword(Keyword::AT) && super::is_word(parser.peek_nth_token_ref(1), "LOCAL")
+    parser.peek_keyword(Keyword::AT) && is_word(parser.peek_nth_token_ref(1), "LOCAL")
 }
 
 /// `value AT LOCAL` as the call that it stands for.
@@ -256,21 +252,24 @@ const LOOKAHEAD_PER_PARSE: usize = 64;
 const NESTED_JOINS_MAX: usize = 100;
 const NESTED_JOIN_STACK: usize = 64 << 10;
 
+/// The maximum nesting of parentheses and subqueries.
+pub(super) const MAX_NESTING: usize = 150;
+
 /// The dialect of one statement.
 #[derive(Debug)]
-pub(super) struct QuorateDialect {
+pub(in crate::parse) struct QuorateDialect {
     postgresql: PostgreSqlDialect,
     /// How many more operands may be read.
     parse_budget: Cell<usize>,
     /// The joins parsed so far.
     joins: Cell<usize>,
     /// Why the reading was stopped, if that was for want of memory.
-    pub(super) exhausted: Cell<Option<quorate_budget::Exhausted>>,
+    pub(in crate::parse) exhausted: Cell<Option<quorate_budget::Exhausted>>,
 }
 
 impl QuorateDialect {
     /// For a statement of so many tokens.
-    pub(super) fn new(tokens: usize) -> QuorateDialect {
+    pub(in crate::parse) fn new(tokens: usize) -> QuorateDialect {
         let left = Cell::new(tokens.saturating_mul(PARSES_PER_TOKEN).saturating_add(BASE_PARSE_BUDGET));
         QuorateDialect {
             postgresql: PostgreSqlDialect {},
@@ -278,6 +277,10 @@ impl QuorateDialect {
             joins: Cell::new(0),
             exhausted: Cell::new(None),
         }
+    }
+
+    pub(in crate::parse) fn parser(&self, tokens: Vec<TokenWithSpan>) -> Parser<'_> {
+        Parser::new(self).with_recursion_limit(MAX_NESTING).with_tokens_with_locations(tokens)
     }
 
     /// Looks behind the parentheses that open after so many further tokens. Reads no further than that.
@@ -353,7 +356,7 @@ impl Dialect for QuorateDialect {
         let begins_clause = match keyword {
             Keyword::FOR => true,
             Keyword::ON => parser.peek_keyword(Keyword::CONFLICT),
-            Keyword::WINDOW => super::is_word(parser.peek_nth_token_ref(1), "AS"),
+            Keyword::WINDOW => is_word(parser.peek_nth_token_ref(1), "AS"),
             _ => false,
         };
         // The library also reserves the clauses of other dialects. Of these, MINUS works as EXCEPT.
@@ -363,7 +366,7 @@ impl Dialect for QuorateDialect {
     }
 
     fn is_identifier_generating_function_name(&self, name: &Ident, _: &[ObjectNamePart]) -> bool {
-        super::target_subscripts::is_marker(name)
+        Marker::Subscript.is_name(name)
     }
 
     fn is_table_alias(&self, keyword: &Keyword, parser: &mut Parser) -> bool {
@@ -442,7 +445,7 @@ impl Dialect for QuorateDialect {
             if is_after_any(parser) && self.peek_after_parentheses(parser, 0) == AfterParentheses::Query {
                 return Some(parser.parse_query().map(Expr::Subquery));
             }
-            let is_values = super::is_word(parser.peek_nth_token_ref(1), "VALUES") && is_parenthesis(parser, 2);
+            let is_values = is_word(parser.peek_nth_token_ref(1), "VALUES") && is_parenthesis(parser, 2);
             if is_values
                 || is_parenthesis(parser, 1) && self.peek_after_parentheses(parser, 1) == AfterParentheses::Query
             {
@@ -533,7 +536,7 @@ impl Dialect for QuorateDialect {
         if string_calls::peek_similar_clause(parser) || peek_operator_as_alias(parser) {
             return Some(Ok(self.prec_unknown()));
         }
-        if super::json_members::is_separator(&parser.peek_token_ref().token) {
+        if Marker::JsonMember.is_token(&parser.peek_token_ref().token) {
             return Some(Ok(self.prec_unknown() + 1));
         }
         if is_isnull(parser.peek_token_ref()) {

@@ -3,12 +3,12 @@
 //! Each rewrite takes time linear in the statement. The library's syntax tree has no field for a frame's EXCLUDE
 //! clause, so the clause becomes a marker at the start of PARTITION BY, which [`FrameExclusion::split`] takes off.
 
-use sqlparser::ast::{Expr, Value};
+use sqlparser::ast::Expr;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::compat::keyword;
-use super::is_word;
+use super::marker::Marker;
+use super::words::{is_word, keyword};
 
 /// The EXCLUDE clause of a window frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,20 +24,19 @@ pub enum FrameExclusion {
     Ties,
 }
 
-/// The clauses as written. Each is also the name of its marker, a placeholder that no SQL text can contain.
-const EXCLUSIONS: [(&str, FrameExclusion); 4] = [
-    ("EXCLUDE NO OTHERS", FrameExclusion::NoOthers),
-    ("EXCLUDE CURRENT ROW", FrameExclusion::CurrentRow),
-    ("EXCLUDE GROUP", FrameExclusion::Group),
-    ("EXCLUDE TIES", FrameExclusion::Ties),
+/// The text of each marker is the clause as it is written.
+const EXCLUSIONS: [(Marker, FrameExclusion); 4] = [
+    (Marker::ExcludeNoOthers, FrameExclusion::NoOthers),
+    (Marker::ExcludeCurrentRow, FrameExclusion::CurrentRow),
+    (Marker::ExcludeGroup, FrameExclusion::Group),
+    (Marker::ExcludeTies, FrameExclusion::Ties),
 ];
 
 impl FrameExclusion {
     /// Splits a parsed PARTITION BY list into the window's EXCLUDE clause and the partition keys.
     pub fn split(partition_by: &[Expr]) -> (FrameExclusion, &[Expr]) {
-        if let [Expr::Value(first), keys @ ..] = partition_by
-            && let Value::Placeholder(name) = &first.value
-            && let Some((_, exclusion)) = EXCLUSIONS.iter().find(|(clause, _)| clause == name)
+        if let [first, keys @ ..] = partition_by
+            && let Some((_, exclusion)) = EXCLUSIONS.iter().find(|(clause, _)| clause.is_expr(first))
         {
             return (*exclusion, keys);
         }
@@ -92,8 +91,8 @@ pub(super) fn rewrite(tokens: &mut Vec<TokenWithSpan>) {
                     && matches!(previous, Keyword::PRECEDING | Keyword::FOLLOWING | Keyword::ROW)
                     && let Some(clause) = exclusion_at(&tokens[at..])
                 {
-                    removed.extend(at..at + clause.split(' ').count());
-                    let marker = Token::Placeholder(clause.to_owned());
+                    removed.extend(at..at + clause.text().split(' ').count());
+                    let marker = clause.token();
                     inserted.push(match keyword(&tokens[*clauses]) {
                         Keyword::PARTITION => (*clauses + 2, vec![marker, Token::Comma]),
                         _ => (*clauses, vec![Token::make_keyword("PARTITION"), Token::make_keyword("BY"), marker]),
@@ -143,10 +142,10 @@ fn is_frame_unit(token: &TokenWithSpan) -> bool {
 }
 
 /// The EXCLUDE clause that the tokens begin with, if it ends the window definition.
-fn exclusion_at(tokens: &[TokenWithSpan]) -> Option<&'static str> {
+fn exclusion_at(tokens: &[TokenWithSpan]) -> Option<Marker> {
     EXCLUSIONS.iter().map(|(clause, _)| *clause).find(|clause| {
         let mut tokens = tokens.iter();
-        clause.split(' ').all(|word| tokens.next().is_some_and(|token| is_word(token, word)))
+        clause.text().split(' ').all(|word| tokens.next().is_some_and(|token| is_word(token, word)))
             && tokens.next().is_some_and(|token| token.token == Token::RParen)
     })
 }

@@ -9,13 +9,13 @@ use sqlparser::ast::{self, Expr, SetExpr};
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::compat::keyword;
+use super::marker::Marker;
 use super::strings::text_of;
 use super::syntax::DeepCopy;
-use super::{fold, is_word, stored};
+use super::words::{is_word, keyword};
 use crate::keywords::quote_ident;
+use crate::parse::{fold, stored};
 
-const MARKER: &str = "SEARCH OR CYCLE";
 /// The longest constant is like `timestamp (3) with time zone '…'`.
 const MAX_CONSTANT_TOKENS: usize = 12;
 
@@ -49,9 +49,7 @@ pub struct SearchAndCycle {
 impl SearchAndCycle {
     /// The clauses of the preceding CTE; `None` if this is a real one.
     pub fn of(cte: &ast::Cte) -> Option<SearchAndCycle> {
-        let (SetExpr::Values(values), None, MARKER) =
-            (&*cte.query.body, cte.alias.name.quote_style, cte.alias.name.value.as_str())
-        else {
+        let (SetExpr::Values(values), true) = (&*cte.query.body, Marker::SearchOrCycle.is_name(&cte.alias.name)) else {
             return None;
         };
         let name = |expr: &Expr| if let Expr::Value(it) = expr { it.value.clone().into_string() } else { None };
@@ -178,7 +176,7 @@ fn marker_cte(tokens: &[TokenWithSpan]) -> Option<(usize, Vec<Token>)> {
     if rows.is_empty() {
         return None;
     }
-    let name = Token::make_word(MARKER, None);
+    let name = Marker::SearchOrCycle.token();
     let start = vec![Token::Comma, name, Token::make_keyword("AS"), Token::LParen, Token::make_keyword("VALUES")];
     Some((tokens.len() - clauses.0.len(), [start, rows.join(&Token::Comma), vec![Token::RParen]].concat()))
 }
@@ -208,7 +206,7 @@ struct Group {
 }
 
 /// Rewrites SEARCH and CYCLE. The target of ON CONFLICT in a nested INSERT, where the library reads only column names,
-/// becomes one word with its text, which [`super::modifying_statement`] parses.
+/// becomes one word with its text, which [`crate::parse::modifying_statement`] parses.
 pub(super) fn rewrite(tokens: &mut Vec<TokenWithSpan>) {
     let may_apply = |pair: &[TokenWithSpan]| match pair[0].token {
         Token::RParen => is_word(&pair[1], "SEARCH") || is_word(&pair[1], "CYCLE"),

@@ -18,13 +18,13 @@ use super::{numbers, unicode_escapes};
 use crate::error::Error;
 
 /// Stands for each character between two pieces of a constant.
-pub(super) const GAP_FILLER: char = '\0';
+pub(in crate::parse) const GAP_FILLER: char = '\0';
 
 /// The text with its constants in one piece each, without Unicode escapes in `U&` tokens, and with decimal integers.
 ///
 /// # Errors
 /// 42601 for an invalid Unicode escape or integer, with its position.
-pub(super) fn join_lines(text: &str) -> Result<Cow<'_, str>, Error> {
+pub(in crate::parse) fn join_lines(text: &str) -> Result<Cow<'_, str>, Error> {
     numbers::to_decimal(unicode_escapes::rewrite(join_pieces(text))?)
 }
 
@@ -49,13 +49,13 @@ fn join_pieces(text: &str) -> Cow<'_, str> {
 }
 
 /// How many tokens a text has, or a few more.
-pub(super) fn token_count_bound(text: &str) -> usize {
+pub(in crate::parse) fn token_count_bound(text: &str) -> usize {
     let scanner = Scanner::scan_all(text);
     scanner.steps + 2 * scanner.gaps.len() + 1
 }
 
 /// The byte ranges of the words, constants and punctuation of a text, without allocating tokens.
-pub(super) fn lexemes(text: &str) -> impl Iterator<Item = Range<usize>> {
+pub(in crate::parse) fn lexemes(text: &str) -> impl Iterator<Item = Range<usize>> {
     let mut scanner = Scanner::new(text);
     std::iter::from_fn(move || scanner.step()).filter(|range| {
         !matches!(text.as_bytes()[range.clone()], [b'-', b'-', ..] | [b'/', b'*', ..])
@@ -88,7 +88,7 @@ pub(super) fn normalize_token(token: &mut TokenWithSpan, before: &[TokenWithSpan
 }
 
 /// What is in a string constant, however it is quoted.
-pub(super) fn text_of(token: &Token) -> Option<&str> {
+pub(in crate::parse) fn text_of(token: &Token) -> Option<&str> {
     match token {
         Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) | Token::UnicodeStringLiteral(text) => {
             Some(text)
@@ -99,7 +99,7 @@ pub(super) fn text_of(token: &Token) -> Option<&str> {
 }
 
 /// A token for messages: most constants are written without an E.
-pub(super) fn as_written(token: &Token) -> String {
+pub(in crate::parse) fn as_written(token: &Token) -> String {
     match token {
         Token::EscapedStringLiteral(value) => format!("'{}'", value.replace('\'', "''")),
         other => other.to_string(),
@@ -278,15 +278,15 @@ mod tests {
     use rand::seq::IndexedRandom as _;
     use rand::{Rng as _, SeedableRng as _};
 
-    use super::super::parse;
     use super::*;
     use crate::parse::Statement;
+    use crate::parse::parse;
 
     /// The constants of a text.
     fn constants(text: &str) -> Vec<String> {
         let joined = join_lines(text).expect(text);
         assert_eq!(joined.chars().count(), text.chars().count(), "positions stay: {text}");
-        let dialect = super::super::QuorateDialect::new(0);
+        let dialect = crate::parse::QuorateDialect::new(0);
         let tokens = sqlparser::tokenizer::Tokenizer::new(&dialect, &joined).tokenize_with_location().expect(text);
         let settled = tokens.into_iter().map(|mut token| {
             normalize_token(&mut token, &[]);

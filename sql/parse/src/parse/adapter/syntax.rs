@@ -168,20 +168,6 @@ fn with_stack_for<T: ast::Visit>(node: &T, copy: impl FnOnce() -> T) -> T {
     stacker::maybe_grow(needed, needed, copy)
 }
 
-/// Meant for DDL, which shares its queries. It does not grow the stack.
-impl DeepCopy for super::Statement {
-    #[inline(never)]
-    fn deep_copy(&self) -> Self {
-        self.clone()
-    }
-}
-
-impl DeepCopy for super::Insert {
-    fn deep_copy(&self) -> Self {
-        super::Insert { syntax: self.syntax.deep_copy(), arbiter: self.arbiter.clone() }
-    }
-}
-
 macro_rules! deep_copy {
     ($($node:ty,)*) => {
         $(impl DeepCopy for $node {

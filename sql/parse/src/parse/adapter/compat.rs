@@ -6,29 +6,18 @@
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan};
 
+use super::marker::Marker;
 use super::strings;
-
-/// The field name that `(record).*` is rewritten to.
-pub const ALL_FIELDS: &str = "*";
-const VARIADIC: &str = "VARIADIC";
-
-/// Whether the name of a named argument is the rewritten keyword VARIADIC.
-pub fn is_variadic_marker(name: &sqlparser::ast::Ident) -> bool {
-    name.quote_style.is_none() && name.value == VARIADIC
-}
+use super::words::{is_word, keyword};
 
 /// Whether a locking clause is FOR NO KEY UPDATE or FOR KEY SHARE, and the names after its OF, if it has any.
 pub fn split_lock_clause(clause: &sqlparser::ast::LockClause) -> (bool, Option<&[sqlparser::ast::ObjectNamePart]>) {
     match clause.of.as_ref().map(|names| &names.0[..]) {
-        Some([first, names @ ..]) if first.as_ident().is_some_and(|name| name.value.is_empty()) => {
+        Some([first, names @ ..]) if first.as_ident().is_some_and(|name| Marker::KeyLock.is_name(name)) => {
             (true, Some(names).filter(|names| !names.is_empty()))
         }
         names => (false, names),
     }
-}
-
-fn is_variadic(token: &TokenWithSpan) -> bool {
-    matches!(&token.token, Token::Word(word) if word.quote_style.is_none() && word.value.eq_ignore_ascii_case(VARIADIC))
 }
 
 /// Whether a token after `AS (` is a column's name, and not the start of a statement.
@@ -47,7 +36,7 @@ fn takes_row(token: &Token) -> bool {
 }
 
 /// Appends the next token of a statement, rewriting it or the tokens before it.
-pub(super) fn append(tokens: &mut Vec<TokenWithSpan>, mut token: TokenWithSpan) {
+pub(in crate::parse) fn append(tokens: &mut Vec<TokenWithSpan>, mut token: TokenWithSpan) {
     strings::normalize_token(&mut token, tokens);
     let weaker: &[Keyword] = match keyword(&token) {
         Keyword::UPDATE => &[Keyword::FOR, Keyword::NO, Keyword::KEY],
@@ -57,13 +46,12 @@ pub(super) fn append(tokens: &mut Vec<TokenWithSpan>, mut token: TokenWithSpan) 
     // `FOR NO KEY UPDATE OF a` becomes `FOR UPDATE OF "".a`, and likewise `FOR KEY SHARE`.
     if !weaker.is_empty() && ends_with(tokens, weaker) {
         tokens.truncate(tokens.len() + 1 - weaker.len());
-        let added =
-            [Token::make_keyword("OF"), Token::make_word("", Some('"'))].map(|it| TokenWithSpan::new(it, token.span));
+        let added = [Token::make_keyword("OF"), Marker::KeyLock.token()].map(|it| TokenWithSpan::new(it, token.span));
         tokens.push(token);
         return tokens.extend(added);
     }
     if keyword(&token) == Keyword::OF
-        && matches!(tokens.last(), Some(TokenWithSpan { token: Token::Word(word), .. }) if word.value.is_empty())
+        && tokens.last().is_some_and(|last| Marker::KeyLock.is_token(&last.token))
         && ends_with_locked_names(tokens)
     {
         token.token = Token::Period;
@@ -74,7 +62,7 @@ pub(super) fn append(tokens: &mut Vec<TokenWithSpan>, mut token: TokenWithSpan) 
         ([.., close, period], Token::Mul)
             if matches!(close.token, Token::RParen | Token::RBracket) && period.token == Token::Period =>
         {
-            token.token = Token::make_word(ALL_FIELDS, Some('"'));
+            token.token = Marker::AllFields.token();
         }
         // The library ends a select item or an argument at `relation.*`, so an operator after it needs parentheses.
         ([.., name, period, star], next)
@@ -96,11 +84,11 @@ pub(super) fn append(tokens: &mut Vec<TokenWithSpan>, mut token: TokenWithSpan) 
         // `VARIADIC array` becomes the named argument `VARIADIC => array`.
         ([.., before, marker], next)
             if matches!(before.token, Token::LParen | Token::Comma)
-                && is_variadic(marker)
+                && is_word(marker, "VARIADIC")
                 && *next != Token::RArrow =>
         {
             let last = tokens.len() - 1;
-            tokens[last].token = Token::make_word(VARIADIC, None);
+            tokens[last].token = Marker::Variadic.token();
             tokens.push(TokenWithSpan::new(Token::RArrow, span));
         }
         // `function() AS (column type, …)` gets an empty alias.
@@ -153,13 +141,6 @@ pub(super) fn fetch_as_limit(tokens: &mut Vec<TokenWithSpan>) {
     }
     if dropped {
         tokens.retain(|token| token.token != Token::EOF);
-    }
-}
-
-pub(super) fn keyword(token: &TokenWithSpan) -> Keyword {
-    match &token.token {
-        Token::Word(word) => word.keyword,
-        _ => Keyword::NoKeyword,
     }
 }
 

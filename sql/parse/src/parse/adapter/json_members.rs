@@ -5,13 +5,8 @@
 
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::is_word;
-
-const SEPARATOR: &str = "VALUE";
-
-pub(super) fn is_separator(token: &Token) -> bool {
-    matches!(token, Token::CustomBinaryOperator(symbol) if symbol == SEPARATOR)
-}
+use super::marker::Marker;
+use super::words::is_word;
 
 /// Whether a word after this token cannot begin an operand.
 fn ends_operand(token: &TokenWithSpan) -> bool {
@@ -35,10 +30,10 @@ pub(super) fn rewrite(tokens: &mut [TokenWithSpan]) {
             (Token::RParen | Token::RBracket, _) => drop(open.pop()),
             (Token::Comma, Some(Some(is_due))) => *is_due = true,
             (found, Some(Some(is_due @ true)))
-                if ends_operand(before) && (*found == Token::Colon || is_word(token, SEPARATOR)) =>
+                if ends_operand(before) && (*found == Token::Colon || is_word(token, "VALUE")) =>
             {
                 *is_due = false;
-                tokens[at].token = Token::CustomBinaryOperator(SEPARATOR.to_owned());
+                tokens[at].token = Marker::JsonMember.token();
             }
             _ => {}
         }

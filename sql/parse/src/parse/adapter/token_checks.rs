@@ -6,7 +6,7 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use crate::error::{Error, SqlState};
 
 /// How many operators may follow one another between two commas: each is a level of the syntax tree, which is walked by recursion.
-pub(super) const MAX_OPERATORS: usize = 1000;
+pub(in crate::parse) const MAX_OPERATORS: usize = 1000;
 
 /// How often the library may read a subquery because of the joins that it is in, and how many tokens it may read in all for that.
 const MAX_REPARSES: usize = 1000;
@@ -22,7 +22,7 @@ pub(super) fn refuse_long_chains(tokens: &[TokenWithSpan]) -> Result<(), Error> 
     let mut total = 0;
     // The binder reads the operands of AND and OR in a loop, so only the limit in `depth` applies to them. But earlier
     // releases, which count them, must be able to read every stored definition.
-    let is_definition = matches!(tokens.first().map(super::compat::keyword), Some(Keyword::CREATE | Keyword::ALTER));
+    let is_definition = matches!(tokens.first().map(super::words::keyword), Some(Keyword::CREATE | Keyword::ALTER));
     for token in tokens {
         let chain = chains.last_mut().expect("the outermost level stays");
         let before = chain.depth();
@@ -44,7 +44,7 @@ pub(super) fn refuse_long_chains(tokens: &[TokenWithSpan]) -> Result<(), Error> 
             | Token::EscapedStringLiteral(_)
             | Token::Placeholder(_)
             | Token::Period => {}
-            Token::Word(_) if super::dialect::is_isnull(token) => chain.operators += 1,
+            Token::Word(_) if super::words::is_isnull(token) => chain.operators += 1,
             Token::Word(word) => match word.keyword {
                 Keyword::AND | Keyword::OR => {
                     chain.connectives += usize::from(is_definition);
@@ -134,7 +134,7 @@ impl Group {
 ///
 /// # Errors
 /// 54001.
-pub(super) fn refuse_excessive_reparsing(tokens: &[TokenWithSpan]) -> Result<(), Error> {
+pub(in crate::parse) fn refuse_excessive_reparsing(tokens: &[TokenWithSpan]) -> Result<(), Error> {
     let keyword = |index: usize| match &tokens[index].token {
         Token::Word(word) => word.keyword,
         _ => Keyword::NoKeyword,
@@ -207,7 +207,7 @@ pub(super) fn refuse_excessive_reparsing(tokens: &[TokenWithSpan]) -> Result<(),
 
 /// What the library would take for something else: the word of a clause where an operand must stand (`SELECT 1 + FROM t`), and a table's name
 /// behind INSERT without INTO.
-pub(super) fn misplaced_word(tokens: &[TokenWithSpan]) -> Option<&TokenWithSpan> {
+pub(in crate::parse) fn misplaced_word(tokens: &[TokenWithSpan]) -> Option<&TokenWithSpan> {
     let keyword = |token: &TokenWithSpan| match &token.token {
         Token::Word(word) => word.keyword,
         _ => Keyword::NoKeyword,

@@ -2,15 +2,16 @@
 //!
 //! Each option becomes a leading item of the list: a placeholder that no SQL text can contain, with the alias.
 
-use sqlparser::ast::{Expr, SelectItem, Value};
+use sqlparser::ast::SelectItem;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::compat::keyword;
-use super::{fold, is_word};
+use super::marker::Marker;
+use super::words::{is_word, keyword};
 use crate::error::Error;
+use crate::parse::fold;
 
-const VERSIONS: [&str; 2] = ["OLD", "NEW"];
+const VERSIONS: [Marker; 2] = [Marker::ReturningOld, Marker::ReturningNew];
 
 /// The names that WITH gives to the old and the new row, and the items after it.
 ///
@@ -18,12 +19,11 @@ const VERSIONS: [&str; 2] = ["OLD", "NEW"];
 /// 42601 for an option that is given twice.
 pub fn split_returning(mut items: &[SelectItem]) -> Result<([Option<String>; 2], &[SelectItem]), Error> {
     let mut aliases = [None, None];
-    while let [SelectItem::ExprWithAlias { expr: Expr::Value(marker), alias }, rest @ ..] = items
-        && let Value::Placeholder(word) = &marker.value
-        && let Some(version) = VERSIONS.iter().position(|version| version == word)
+    while let [SelectItem::ExprWithAlias { expr, alias }, rest @ ..] = items
+        && let Some(version) = VERSIONS.iter().position(|version| version.is_expr(expr))
     {
         if aliases[version].replace(fold(alias)).is_some() {
-            return Err(Error::syntax(format!("{word} cannot be specified multiple times")));
+            return Err(Error::syntax(format!("{} cannot be specified multiple times", VERSIONS[version].text())));
         }
         items = rest;
     }
@@ -35,7 +35,7 @@ fn count_options(tokens: &[TokenWithSpan]) -> Option<usize> {
     for (count, option) in (1..).zip(tokens.chunks(4)) {
         let [version, word, TokenWithSpan { token: Token::Word(_), .. }, end] = option else { break };
         match end.token {
-            _ if !VERSIONS.iter().any(|it| is_word(version, it)) || keyword(word) != Keyword::AS => break,
+            _ if !VERSIONS.iter().any(|it| is_word(version, it.text())) || keyword(word) != Keyword::AS => break,
             Token::RParen => return Some(count),
             Token::Comma => {}
             _ => break,
@@ -53,7 +53,7 @@ pub(super) fn rewrite(tokens: &mut Vec<TokenWithSpan>) {
             && let Some(count) = count_options(options)
         {
             for option in options.chunks_mut(4).take(count) {
-                option[0].token = Token::Placeholder(option[0].to_string().to_uppercase());
+                option[0].token = VERSIONS[usize::from(is_word(&option[0], "NEW"))].token();
                 option[3].token = Token::Comma;
             }
             (with.token, open.token, has_changed) = (Token::EOF, Token::EOF, true);
