@@ -9,7 +9,7 @@ use sqlparser::ast;
 use super::copy::Copy;
 use super::database::DatabaseStatement;
 use super::syntax::DeepCopy;
-use super::{Ddl, Insert, LockTables, RoleStatement, SetDefault};
+use super::{Ddl, Insert, LockTables, RoleStatement, SetDefault, fold};
 use crate::types::Type;
 
 /// A table as a statement names it.
@@ -153,6 +153,30 @@ impl Statement {
         matches!(self, Query(_) | Insert(_) | Update(_) | Delete(_) | Merge(_) | With(..))
     }
 
+    /// Whether it is a query with FOR UPDATE or FOR SHARE at its top level.
+    pub fn has_locking_clause(&self) -> bool {
+        fn locks(query: &ast::Query) -> bool {
+            !query.locks.is_empty() || matches!(&*query.body, ast::SetExpr::Query(inner) if locks(inner))
+        }
+        matches!(self, Statement::Query(query) if locks(query))
+    }
+
+    /// The parts of the name that a CALL passes for a parameter; `None` if the argument is not a plain name or `$n`.
+    pub fn call_argument_name(&self, ordinal: usize, parameter: Option<&str>) -> Option<Vec<String>> {
+        let Statement::Call(call) = self else { return None };
+        let ast::FunctionArguments::List(list) = &call.args else { return None };
+        let argument = list.args.iter().enumerate().find_map(|(at, argument)| {
+            let (name, value) = match argument {
+                ast::FunctionArg::Unnamed(value) => (None, value),
+                ast::FunctionArg::Named { name, arg, .. } => (Some(fold(name)), arg),
+                ast::FunctionArg::ExprNamed { name, arg, .. } => (name_in(name)?.pop(), arg),
+            };
+            let is_meant = name.map_or(at == ordinal, |name| Some(name.as_str()) == parameter);
+            if let (true, ast::FunctionArgExpr::Expr(value)) = (is_meant, value) { Some(value) } else { None }
+        });
+        name_in(argument?)
+    }
+
     /// Whether it may change what queries under way are about to read.
     pub fn may_write(&self) -> bool {
         if let Statement::Explain(explain) = self {
@@ -174,6 +198,19 @@ impl Statement {
                 | Statement::Do(_)
                 | Statement::Execute { .. }
         )
+    }
+}
+
+/// The parts of the name that an argument consists of.
+fn name_in(argument: &ast::Expr) -> Option<Vec<String>> {
+    match argument {
+        ast::Expr::Identifier(name) => Some(vec![fold(name)]),
+        ast::Expr::CompoundIdentifier(parts) => Some(parts.iter().map(fold).collect()),
+        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(number), .. }) => {
+            Some(vec![number.clone()])
+        }
+        ast::Expr::Nested(inner) => name_in(inner),
+        _ => None,
     }
 }
 

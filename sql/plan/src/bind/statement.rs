@@ -2,11 +2,15 @@
 
 use std::sync::Arc;
 
+use sqlparser::ast;
+
 use super::binder::Binder;
+use super::name_scope::Clause;
 use super::privileges::PrivilegeScope;
 use super::queries::with::materialization::WithOwner;
 use super::writes::copy::bind_copy;
 use super::writes::create_as::table_query;
+use crate::cast::CastContext;
 use crate::context::RoutineCall;
 use crate::error::Error;
 use crate::logical::expression::Expr;
@@ -14,6 +18,7 @@ use crate::logical::query::BoundQuery;
 use crate::logical::statement::BoundStatement;
 use crate::parse::privileges::Privileges;
 use crate::parse::{Parsed, Statement, TableLock, TableName};
+use crate::types::Type;
 
 /// A bound statement, with the parts that a utility statement needs planned.
 pub(crate) struct BoundCommand {
@@ -58,6 +63,25 @@ impl Binder<'_> {
             table_query: table_query(self, syntax)?,
             call: if let Statement::Call(call) = syntax { Some(self.bind_call_statement(call)?) } else { None },
         })
+    }
+
+    /// Binds an argument of EXECUTE for a parameter of type `ty`.
+    ///
+    /// # Errors
+    /// 0A000 for a subquery, a parameter or `nextval()`; the errors of binding.
+    pub fn execute_argument(mut self, argument: &ast::Expr, ty: &Type) -> Result<Expr, Error> {
+        let typed = self.in_scope(Clause::Execute, |binder| binder.expression(argument))?;
+        // A literal of a user-defined type is decoded when the statement is planned.
+        let is_literal = typed.ty == Type::Unknown && matches!(ty.element().unwrap_or(ty), Type::User(_));
+        let expr = if is_literal { typed.expr } else { self.coerce(typed, ty, CastContext::Assignment)? };
+        if !self.init_plans.is_empty() || !self.parameters.is_empty() {
+            let hint = "Use constants as the arguments of EXECUTE.";
+            return Err(Error::unsupported("a subquery or parameter in EXECUTE", hint));
+        }
+        if !self.sequences.is_empty() {
+            return Err(Error::unsupported("nextval() in EXECUTE", "Put it into the prepared statement."));
+        }
+        Ok(expr)
     }
 
     fn require_lock_privileges(&mut self, tables: &[TableName], mode: TableLock) -> Result<(), Error> {
