@@ -21,10 +21,10 @@ pub mod target;
 
 pub(crate) mod barrier;
 pub(crate) mod corrections;
+pub(crate) mod feature_level;
 pub(crate) mod implication;
 pub(crate) mod limits;
 pub(crate) mod volatile;
 
-mod feature_level;
 mod outer_references;
 mod row_order;

@@ -3,6 +3,26 @@
 use super::expression::{Comparison, Expr};
 use crate::cast::Cast;
 
+/// The level of the first release, which every binary supports.
+const BASE: u32 = 1;
+/// Numerics of more than 38 digits.
+pub(crate) const LONG_NUMERICS: u32 = 3;
+/// Interval literals with a precision, or in a syntax that level 2 rejects.
+pub(crate) const INTERVAL_SYNTAX: u32 = 3;
+/// `ARRAY[…]::type[]` casts each item, so the items need no common type.
+pub(crate) const ARRAY_ITEM_CASTS: u32 = 3;
+pub(crate) const ICU_COLLATIONS: u32 = 3;
+/// Other spellings of the names of collations.
+pub(crate) const COLLATION_ALIASES: u32 = 4;
+/// The SQL/JSON functions and `JSON_TABLE`.
+pub(crate) const SQL_JSON: u32 = 4;
+/// `json_build_object` returns `json`, and is converted where the expression needs text.
+pub(crate) const JSON_OBJECT_AS_TEXT: u32 = 4;
+/// The system column `xmin`.
+pub(crate) const ROW_VERSIONS: u32 = 4;
+/// Replicas apply ORDER BY with LIMIT during a scan.
+pub(crate) const TOP_N_PUSHDOWN: u32 = 4;
+
 fn of_cast(cast: &Cast) -> u32 {
     cast.from.feature_level().max(cast.to.feature_level())
 }
@@ -14,7 +34,7 @@ fn of_comparison(comparison: &Comparison) -> u32 {
 impl Expr {
     /// The first feature level whose binaries have all of its types, operators and functions.
     pub(crate) fn feature_level(&self) -> u32 {
-        let mut level = 1;
+        let mut level = BASE;
         self.walk(&mut |part| {
             level = level.max(match part {
                 Expr::Constant(value) => value.feature_level(),
@@ -23,13 +43,13 @@ impl Expr {
                 Expr::Function(function, _) => function.feature_level.max(function.result.feature_level()),
                 Expr::Cast(cast) => of_cast(&cast.0),
                 Expr::Quantified(quantified) => quantified.op.feature_level,
-                Expr::In { list, .. } => list.iter().map(of_comparison).max().unwrap_or(1),
+                Expr::In { list, .. } => list.iter().map(of_comparison).max().unwrap_or(BASE),
                 Expr::CaseOf { branches, .. } => {
-                    branches.iter().map(|(when, _)| of_comparison(when)).max().unwrap_or(1)
+                    branches.iter().map(|(when, _)| of_comparison(when)).max().unwrap_or(BASE)
                 }
                 Expr::NullIf(both) => of_comparison(&both.1),
                 Expr::Array(element, _) => element.clone().array().feature_level(),
-                _ => 1,
+                _ => BASE,
             });
         });
         level

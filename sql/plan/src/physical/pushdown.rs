@@ -12,6 +12,7 @@ use crate::logical::conditions::is_row_independent;
 use crate::logical::corrections::Analysis;
 use crate::logical::corrections::regex::has_rust_pattern;
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::types::Type;
 
 /// Bytes a row that have to be saved before leaving out columns is worth a program of its own.
@@ -111,7 +112,7 @@ pub fn possible_pushdown(plan: &SelectPlan, replicas: Semantics, eval_const: Con
         }
     }
     let projection = Vec::from_iter((0..used.len()).filter(|index| used[*index]));
-    let top_n = replicas >= Semantics::of_level(4)
+    let top_n = replicas >= Semantics::of_level(feature_level::TOP_N_PUSHDOWN)
         && pushed == all.len()
         && (plan.grouping.is_none() && !plan.distinct && !plan.order_by.is_empty())
         && !(access.ordered || access.reverse || projection.is_empty())

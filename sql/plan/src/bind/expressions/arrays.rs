@@ -11,6 +11,7 @@ use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::functions::{BinaryOp, Body, FunctionSig, subscript_function};
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::parse::long_list;
 use crate::types::{Extended, Type};
 use crate::value::{Array, SliceBounds, Value};
@@ -124,19 +125,24 @@ impl Binder<'_> {
         // Casting the whole array has the same result here, and is the form that feature level 2 stores and prints.
         let is_uniform = items.iter().all(|item| {
             item.ty == items[0].ty
-                && (item.ty != Type::Unknown || (matches!(item.expr, Expr::Constant(_)) && element.feature_level() < 3))
+                && (item.ty != Type::Unknown
+                    || (matches!(item.expr, Expr::Constant(_))
+                        && element.feature_level() < feature_level::ARRAY_ITEM_CASTS))
         });
         if is_uniform {
             return self.coerce_to_common_type("ARRAY", items);
         }
         // Feature level 2 converts the items to their common type first, and its index entries must stay valid.
         if (self.mode.binds_stored_text || self.binds_new_expression())
-            && element.feature_level() < 3
+            && element.feature_level() < feature_level::ARRAY_ITEM_CASTS
             && let Ok(converted) = self.coerce_to_common_type("ARRAY", items.clone())
         {
             return Ok(converted);
         }
-        self.require_level_to_store(3, "an ARRAY constructor whose items have no common type")?;
+        self.require_level_to_store(
+            feature_level::ARRAY_ITEM_CASTS,
+            "an ARRAY constructor whose items have no common type",
+        )?;
         let is_nested = items.iter().any(|item| item.ty.element().is_some());
         let ty = if is_nested { element.clone().array() } else { element.clone() };
         let items = items.into_iter().map(|item| self.coerce(item, &ty, CastContext::Explicit));

@@ -16,6 +16,7 @@ use crate::context::EvalContext;
 use crate::error::{Error, SqlState};
 use crate::functions::{FunctionSig, collation_key, has_collated_strings, value_of_collation_key};
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::parse::{collation_name, is_byte_order};
 use crate::response::Column;
 use crate::types::{Category, Type};
@@ -258,12 +259,12 @@ impl Binder<'_> {
     pub(crate) fn collate(&mut self, operand: &ast::Expr, name: &ast::ObjectName) -> Result<TypedExpr, Error> {
         let (written, name) = (name, collation_name(name)?);
         if written.0.last().and_then(|part| part.as_ident()).is_some_and(|part| crate::parse::fold(part) != name) {
-            self.require_level_to_store(4, format_args!("the collation {written}"))?;
+            self.require_level_to_store(feature_level::COLLATION_ALIASES, format_args!("the collation {written}"))?;
         }
         let operand = self.expression(operand)?;
         let is_icu = icu_collation(Some(&name), &operand.ty)?.is_some();
         if is_icu {
-            self.require_level_to_store(3, "an ICU collation")?;
+            self.require_level_to_store(feature_level::ICU_COLLATIONS, "an ICU collation")?;
         }
         let derived =
             DerivedCollation { name: name.into(), is_icu, is_explicit: true, is_of_record: false, conflict: None };

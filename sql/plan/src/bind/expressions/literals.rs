@@ -10,6 +10,7 @@ use crate::corrections::Semantics;
 use crate::error::Error;
 use crate::format::{FormatSettings, IntervalStyle, decode_text, parse_interval_fields, to_text};
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::types::{Category, Extended, IntervalFields, Type};
 use crate::value::{Array, Numeric, Value};
 
@@ -79,10 +80,10 @@ impl Binder<'_> {
             _ => read().map_err(|error| self.locate(error, &interval.value))?,
         };
         if released.is_err() {
-            self.require_level_to_store(3, interval)?;
+            self.require_level_to_store(feature_level::INTERVAL_SYNTAX, interval)?;
         }
         if let Some(digits) = precision {
-            self.require_level_to_store(3, "an interval precision")?;
+            self.require_level_to_store(feature_level::INTERVAL_SYNTAX, "an interval precision")?;
             value = value.round_seconds(digits.min(6) as u32)?;
         }
         Ok(TypedExpr::new(Expr::Constant(Value::Interval(value)), Type::INTERVAL))

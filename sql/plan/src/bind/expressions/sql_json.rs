@@ -10,13 +10,11 @@ use crate::cast::CastContext;
 use crate::error::{Error, SqlState};
 use crate::functions::json_array_of_rows;
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::parse::sql_json::{JsonClauses, JsonForm, JsonInput, has_json_clauses, json_form};
 use crate::parse::syntax::DeepCopy as _;
 use crate::types::Type;
 use crate::value::Value;
-
-/// The feature level from which stored definitions may use these forms.
-pub(crate) const SQL_JSON_LEVEL: u32 = 4;
 
 /// Whether a call has syntax that no user-defined function can take.
 pub(super) fn has_json_syntax(call: &ast::Function) -> bool {
@@ -45,7 +43,7 @@ impl Binder<'_> {
     /// Binds an SQL/JSON function; `None` for any other call.
     pub(super) fn sql_json(&mut self, call: &ast::Function) -> Result<Option<TypedExpr>, Error> {
         let Some(form) = json_form(call) else { return Ok(None) };
-        self.require_level_to_store(SQL_JSON_LEVEL, form.name())?;
+        self.require_level_to_store(feature_level::SQL_JSON, form.name())?;
         let is_aggregate = matches!(form, JsonForm::ObjectAggregate | JsonForm::ArrayAggregate);
         if !is_aggregate && (call.filter.is_some() || call.over.is_some()) {
             return Err(Error::syntax(format!("{} is not an aggregate function", form.name())));

@@ -12,6 +12,7 @@ use crate::extended::tid::Tid;
 use crate::functions::{BinaryOp, Body, FunctionSig, Volatility, key_of_address, written_xmin, xmin_of_address};
 use crate::logical::conditions::is_row_independent;
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::session_registry::locked;
 use crate::types::{Extended, Type};
 use crate::value::Value;
@@ -150,7 +151,7 @@ impl Binder<'_> {
             ("xmin", ..) if found.system_oid.is_some() => {
                 Ok(Some(TypedExpr::new(Expr::Coalesce(vec![Expr::Constant(Value::Null)]), Type::Oid)))
             }
-            ("xmin", ..) if self.context.grid_semantics() < Semantics::of_level(4) => {
+            ("xmin", ..) if self.context.grid_semantics() < Semantics::of_level(feature_level::ROW_VERSIONS) => {
                 let hint = "Finalize the upgrade with quorate-admin gridUpgrade -finalize.";
                 Err(Error::unsupported("the system column xmin below feature level 4", hint).located(position))
             }

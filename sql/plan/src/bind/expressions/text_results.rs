@@ -15,6 +15,7 @@ use crate::corrections::Semantics;
 use crate::error::{Error, SqlState};
 use crate::functions::address_as_text;
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::types::Type;
 
 /// A set of the functions, as bits.
@@ -104,7 +105,7 @@ impl Binder<'_> {
             }
             _ if is_in_view => {}
             Expr::Function(function, arguments) if function.name == "json_build_object" && record_call(JSON) => {
-                self.require_level_to_store(4, "json_build_object as text")?;
+                self.require_level_to_store(feature_level::JSON_OBJECT_AS_TEXT, "json_build_object as text")?;
                 if let FunctionArguments::List(list) = &written.args {
                     let values = arguments.iter_mut().zip(&mut function.arguments).zip(&list.args).skip(1).step_by(2);
                     values.for_each(|((value, ty), written)| restore_object(value, ty, written));

@@ -7,7 +7,6 @@ use sqlparser::ast::{self, FunctionArg};
 use super::from::rename;
 use crate::bind::binder::{Binder, TypedExpr};
 use crate::bind::expressions::records::field;
-use crate::bind::expressions::sql_json::SQL_JSON_LEVEL;
 use crate::bind::expressions::sql_json::queries::{JsonOperands, is_error, literal};
 use crate::bind::level::{Level, Relation};
 use crate::bind::name_scope::Clause;
@@ -16,6 +15,7 @@ use crate::error::{Error, SqlState};
 use crate::extended::json::Quoted;
 use crate::functions::json_table_function;
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::logical::query::{BoundQuery, BoundSource};
 use crate::logical::relational::Node;
 use crate::parse::fold;
@@ -64,7 +64,7 @@ impl Binder<'_> {
         arguments: &[FunctionArg],
         alias: Option<&ast::TableAlias>,
     ) -> Result<(BoundSource, Relation, bool), Error> {
-        self.require_level_to_store(SQL_JSON_LEVEL, "JSON_TABLE")?;
+        self.require_level_to_store(feature_level::SQL_JSON, "JSON_TABLE")?;
         self.level = Level::new(None, Clause::From);
         let (table, mut definitions) = (JsonClauses::of_table(arguments)?, Definitions::default());
         if !matches!(table.on_error, None | Some(JsonBehavior::Words("ERROR" | "EMPTY" | "EMPTY ARRAY"))) {

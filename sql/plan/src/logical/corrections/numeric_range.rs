@@ -5,6 +5,7 @@
 use super::Analysis;
 use crate::functions::BinaryOp;
 use crate::logical::expression::Expr;
+use crate::logical::feature_level;
 use crate::types::{NUMERIC_MAX_DIGITS, Type};
 use crate::value::{Numeric, Value};
 
@@ -137,7 +138,7 @@ impl Analysis<'_> {
 
 fn has_long_number(value: &Value) -> bool {
     match value {
-        Value::Numeric(number) => number.feature_level() >= 3,
+        Value::Numeric(number) => number.feature_level() >= feature_level::LONG_NUMERICS,
         Value::Array(array) => array.values().iter().any(has_long_number),
         _ => false,
     }
